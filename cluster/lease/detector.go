@@ -30,18 +30,23 @@ type Probe struct {
 func (d *Detector) Probed(now time.Duration, p Probe, owned []*cluster.Container) (suspects []*cluster.Container) {
 	failing := map[int]time.Duration{}
 	for _, c := range owned {
-		if Watched(c) && !c.HA.Failover.Pending() && c.DiskFailed() && !c.WritesShared() {
+		if !Watched(c) || c.HA.Failover.Pending() {
+			continue
+		}
+		if c.DiskFailed() && !c.WritesShared() {
 			suspects = append(suspects, c)
 			continue
 		}
-		if !Watched(c) || c.HA.Failover.Pending() || p.Answered && !slices.Contains(p.Fenced, c.ID) {
+		if p.Answered && !slices.Contains(p.Fenced, c.ID) {
 			continue
 		}
+
 		since, known := d.failing[c.ID]
 		if !known {
 			since = p.Asked
 		}
-		if failing[c.ID] = since; now-since >= d.Duration.Suspect() {
+		failing[c.ID] = since
+		if now-since >= d.Duration.Suspect() {
 			suspects = append(suspects, c)
 		}
 	}

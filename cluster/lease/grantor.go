@@ -21,8 +21,19 @@ func (t Takeover) forbids(c Claim, v View) bool {
 	if !t.Created.Equal(c.Created) { // generations also order the containers that had the same CTID
 		return c.Generation < t.Generation
 	}
+	if c.Serial != t.Serial {
+		return c.Serial < t.Serial
+	}
 	aborted := v.HA.Serial == t.Serial && v.ended() >= t.Attempt // a commit would have changed the serial
-	return c.Serial < t.Serial || c.Serial == t.Serial && !aborted
+	return !aborted
+}
+
+// newerThan reports whether the takeover belongs to a later generation or a later failover than v shows.
+func (t Takeover) newerThan(v View) bool {
+	if t.Generation > v.Generation {
+		return true
+	}
+	return t.Created.Equal(v.Created) && t.Attempt > v.HA.Failover.Attempt
 }
 
 // Grantor grants leases for the containers whose standby is on this host, and decides when it may take over.
@@ -40,6 +51,14 @@ type wait struct {
 	created          time.Time
 	attempt, yielded uint64
 	synced           uint64 // the last attempt for which the owner has yielded after a last sync
+}
+
+// over reports whether the wait is for the given failover, and the owner's leases have expired or it has yielded.
+func (w wait) over(now time.Duration, attempt uint64) bool {
+	if w.attempt != attempt {
+		return false
+	}
+	return now >= w.until || w.yielded == attempt
 }
 
 // NewGrantor returns a Grantor with the takeovers that earlier agents have stored in the same cluster epoch.
@@ -62,14 +81,10 @@ func (g *Grantor) Takeovers() (all []Takeover) {
 // Grant answers the request of a host. The view is from the local replica. A grant is the promise not to take over for
 // the Duration, and this host can make it however old its replica is.
 func (g *Grantor) Grant(now time.Duration, from string, r Request, v View) Reply {
-	t, tried := g.takeovers[r.ID]
-	switch {
-	case !r.describes(v) || r.Standby != g.host || v.HA.Serial > r.Serial || tried && t.forbids(r.Claim, v):
-		return Reply{View: v}
-	// A host that has lost the container, or waits for a migration from a suspected owner, must not delay a takeover.
-	case !r.heldBy(from, v) || v.Host != from && v.HA.Failover.Pending():
+	if !g.mayGrant(from, r, v) {
 		return Reply{View: v}
 	}
+
 	w := g.waitOf(v)
 	w.until = now + g.duration.Grant()
 	w.yielded = max(w.yielded, r.Yielded)
@@ -79,6 +94,25 @@ func (g *Grantor) Grant(now time.Duration, from string, r Request, v View) Reply
 		g.waits[r.ID] = w
 	}
 	return Reply{Granted: true, View: v}
+}
+
+// mayGrant reports whether the host from may get a lease from this host.
+func (g *Grantor) mayGrant(from string, r Request, v View) bool {
+	if !r.describes(v) || r.Standby != g.host {
+		return false
+	}
+	if v.HA.Serial > r.Serial { // the request is for an earlier assignment of the standby
+		return false
+	}
+	if t, tried := g.takeovers[r.ID]; tried && t.forbids(r.Claim, v) {
+		return false
+	}
+
+	// A host that has lost the container, or waits for a migration from a suspected owner, must not delay a takeover.
+	if !r.heldBy(from, v) {
+		return false
+	}
+	return v.Host == from || !v.HA.Failover.Pending()
 }
 
 // waitOf drops the attempt numbers of an earlier container with the same CTID.
@@ -98,17 +132,24 @@ func (g *Grantor) Due(now time.Duration, v View, usable bool) bool {
 	if attempt == 0 || v.HA.Standby != g.host {
 		return false
 	}
+
 	w := g.waitOf(v)
 	if attempt > w.attempt { // the quorum may have granted a lease just before
-		w.attempt, w.until = attempt, now+g.duration.Grant()
+		w.attempt = attempt
+		w.until = now + g.duration.Grant()
 		g.waits[v.ID] = w
 	}
-	if !usable || attempt < w.attempt || now < w.until && w.yielded != attempt {
+
+	if !usable {
 		return false
 	}
-	if t := g.takeovers[v.ID]; t.Generation > v.Generation || t.Created.Equal(v.Created) && t.Attempt > attempt {
+	if !w.over(now, attempt) {
+		return false
+	}
+	if g.takeovers[v.ID].newerThan(v) {
 		return false // the replica is behind
 	}
+
 	g.takeovers[v.ID] = Takeover{
 		ID: v.ID, Created: v.Created, Generation: v.Generation, Serial: v.HA.Serial, Attempt: attempt,
 	}
@@ -121,5 +162,5 @@ func (g *Grantor) Waited(now time.Duration, v View) (over, synced bool) {
 	g.Due(now, v, false) // begins the wait
 	w := g.waitOf(v)
 	attempt := v.HA.Failover.Attempt
-	return w.attempt == attempt && (now >= w.until || w.yielded == attempt), w.synced == attempt
+	return w.over(now, attempt), w.synced == attempt
 }

@@ -45,7 +45,10 @@ type Lease struct {
 func (l Lease) Open(now time.Duration) bool { return l.Released || now < l.Expiry }
 
 // NeedsSync reports whether the caller must freeze the container, send a last sync, and call Holder.Synced.
-func (l Lease) NeedsSync() bool { return l.active() && l.Yielding && l.YieldedAt == 0 && !l.Refused }
+func (l Lease) NeedsSync() bool {
+	syncEnded := l.YieldedAt != 0 || l.Refused
+	return l.active() && l.Yielding && !syncEnded
+}
 
 func (l Lease) active() bool { return !l.Superseded && !l.Released }
 
@@ -94,7 +97,9 @@ func (h *Holder) Own(now time.Duration, v View, running bool) error {
 	if l := h.leases[v.ID]; l != nil {
 		same := l.describes(v) && l.Generation == v.Generation
 		switch {
-		case l.describes(v) && l.Generation > v.Generation || same && l.Superseded:
+		case l.describes(v) && l.Generation > v.Generation:
+			return ErrSuperseded
+		case same && l.Superseded:
 			return ErrSuperseded
 		case !same && running:
 			return ErrOldCopy
@@ -157,18 +162,23 @@ func (h *Holder) Observe(now time.Duration, v View) {
 }
 
 func (l *Lease) observeFailover(v View) {
-	if l.Ended = max(l.Ended, v.ended()); l.Attempt <= l.Ended {
+	l.Ended = max(l.Ended, v.ended())
+	if l.Attempt <= l.Ended {
 		l.Attempt = 0
 		l.Yielding = false
 		l.YieldedAt = 0
 		l.Refused = false
 		l.Unsynced = false
 	}
+
 	if f := v.HA.Failover; f.Attempt > l.Ended && l.Attempt == 0 {
+		l.Attempt = f.Attempt
 		l.Lossy = f.AcceptLoss || f.DiskFailed
 		l.DiskFailed = f.DiskFailed && !f.Forced
+		mustYield := f.Forced || f.DiskFailed
 		// With a writable shared mount, giving way would get this host switched off.
-		if l.Attempt, l.Yielding = f.Attempt, (f.Forced || f.DiskFailed) && !v.Shared; l.Yielding {
+		l.Yielding = mustYield && !v.Shared
+		if l.Yielding {
 			l.Expiry = 0
 		}
 	}
@@ -192,8 +202,15 @@ func (h *Holder) Requests() (all []Request) {
 // If not, the caller asks the quorum.
 func (h *Holder) FromStandby(asked, now time.Duration, r Request, reply Reply) bool {
 	h.Observe(now, reply.View)
+	if !reply.Granted {
+		return false
+	}
+
 	l := h.leases[r.ID]
-	return reply.Granted && l != nil && l.Since <= asked && h.renew(l, asked)
+	if l == nil || asked < l.Since { // the grant is for an earlier lease
+		return false
+	}
+	return h.renew(l, asked)
 }
 
 // FromQuorum handles a view that the leader read after a barrier, for a request that was sent at the time asked. Such
@@ -241,8 +258,11 @@ func (h *Holder) Skipped(now time.Duration, id int, attempt uint64) {
 // last sync failed, or if the standby has not taken over in time. An owner whose disk has failed gains nothing by that.
 func (h *Holder) Aborts(now time.Duration) (all []state.AbortFailover) {
 	for _, l := range h.Leases() {
+		if !l.active() || l.Attempt == 0 {
+			continue
+		}
 		late := l.YieldedAt != 0 && !l.DiskFailed && now > l.YieldedAt+2*h.duration.Grant()
-		if l.active() && l.Attempt != 0 && (!l.Yielding || l.Refused || late) {
+		if !l.Yielding || l.Refused || late {
 			all = append(all, state.AbortFailover{ID: l.ID, Host: h.host, Attempt: l.Attempt})
 		}
 	}

@@ -87,8 +87,12 @@ func (c Claim) describes(v View) bool {
 // heldBy reports whether v shows host as the owner in the claimed generation, or as the target of the migration that
 // would create it.
 func (c Claim) heldBy(host string, v View) bool {
-	return c.describes(v) &&
-		(v.Generation == c.Generation && v.Host == host || v.Generation+1 == c.Generation && v.Target == host)
+	if !c.describes(v) {
+		return false
+	}
+	isOwner := v.Generation == c.Generation && v.Host == host
+	isTarget := v.Generation+1 == c.Generation && v.Target == host
+	return isOwner || isTarget
 }
 
 // Request asks a standby for a grant.

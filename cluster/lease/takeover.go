@@ -30,7 +30,9 @@ func Assess(
 		end = cp.HeardAt
 	}
 	loss = max(0, min(now.Sub(cp.SyncedAt), end.Add(d.Grant()).Sub(cp.SyncedAt)))
-	idle := cp.Final && (c.State == cluster.Stopped || c.State == cluster.Suspended)
+
+	atRest := c.State == cluster.Stopped || c.State == cluster.Suspended
+	idle := cp.Final && atRest
 	switch {
 	case synced:
 		return 0, ""
@@ -44,7 +46,8 @@ func Assess(
 				h.Standby, cluster.Seconds(loss))
 		}
 	case c.DiskFault != nil:
-		if loss = min(loss, time.Duration(c.DiskFault.LagMS)*time.Millisecond); h.Stale {
+		loss = min(loss, time.Duration(c.DiskFault.LagMS)*time.Millisecond)
+		if h.Stale {
 			refusal = tooFarBehind(c, loss)
 		}
 	case h.Stale, !idle && cp.HeardAt.Sub(cp.SyncedAt) > c.MaxLag():
@@ -54,6 +57,7 @@ func Assess(
 	default:
 		return min(loss, c.MaxLag()+d.Grant()), ""
 	}
+
 	if h.Failover.AcceptLoss {
 		return loss, ""
 	}

@@ -143,7 +143,8 @@ func (l *ClusterCoordinator) Restarted(ctx context.Context, operation string, ru
 func (l *ClusterCoordinator) Finish(ctx context.Context, operation string, result cluster.MoveResult) error {
 	for {
 		err := l.finish(ctx, operation, result)
-		if err == nil || ctx.Err() != nil || errors.Is(err, cluster.ErrStale) || errors.Is(err, cluster.ErrNotFound) {
+		refused := errors.Is(err, cluster.ErrStale) || errors.Is(err, cluster.ErrNotFound)
+		if err == nil || refused || ctx.Err() != nil {
 			return err
 		}
 	}

@@ -29,15 +29,18 @@ func (m *outgoing) copyDisks(ctx context.Context) error {
 		var lost *wire.ConnError
 		var remote *wire.RemoteError
 		// After a redial, the target may refuse only because it still holds the old connection.
-		again := errors.As(err, &lost) || m.dials > 1 && errors.As(err, &remote)
+		refusedRedial := m.dials > 1 && errors.As(err, &remote)
+		again := errors.As(err, &lost) || refusedRedial
 		if err == nil || !again || m.dials >= maxDials {
 			return err
 		}
+
 		m.Log.Warn("migration connection failed, reconnecting", "operation", m.op.ID, "container", m.op.Container,
 			"error", err)
 		m.disconnect()
 		if m.s != nil {
-			m.s, m.sent = nil, m.s.Bytes
+			m.sent = m.s.Bytes
+			m.s = nil
 		}
 		if wait.Sleep(ctx, pause.Next()) != nil {
 			return err
@@ -284,7 +287,8 @@ func (a *incoming) receivePass(ctx context.Context, body []byte) error {
 		err = in.Drain()
 	}
 	// This leaves little to sync during the downtime.
-	if err == nil && !msg.Last && (a.prepared() || a.op.Mode == cluster.ModeNearLive) {
+	syncEarly := a.prepared() || a.op.Mode == cluster.ModeNearLive
+	if err == nil && !msg.Last && syncEarly {
 		err = a.sync()
 	}
 	if err != nil {

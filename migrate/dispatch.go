@@ -25,7 +25,10 @@ func (mgr *Manager) workFor(op *cluster.Operation) func(context.Context, *cluste
 			return mgr.runSource
 		}
 	case op.To:
-		if op.Status == cluster.OpCommitted || !op.Final() && mgr.target.HasJournal(op.ID) {
+		if op.Status == cluster.OpCommitted {
+			return mgr.recoverTarget
+		}
+		if !op.Final() && mgr.target.HasJournal(op.ID) {
 			return mgr.recoverTarget
 		}
 	}

@@ -61,7 +61,8 @@ func (m *outgoing) predict(context.Context) error {
 		m.predicted.memory = c.MemoryTime(m.precopy.measured)
 	}
 	if m.postCopy {
-		m.predicted.memory, m.predicted.avoided = 0, m.predicted.memory
+		m.predicted.avoided = m.predicted.memory
+		m.predicted.memory = 0
 	}
 	if budget := m.maxDowntime(); budget > 0 && m.predicted.total() > budget {
 		return fmt.Errorf("%w: the predicted downtime is about %s (%s for the memory, and %s for %d processes with "+

@@ -50,8 +50,8 @@ func newBudget(s runtime.Spec, sharedPages int64) budget {
 func (b *budget) takeImage(name string, size int64) error {
 	if size > 0 && strings.HasPrefix(name, runtime.DeletedFileImage) {
 		fromDisk := min(size, b.disk)
-		b.disk = b.disk - fromDisk
-		size = size - fromDisk
+		b.disk -= fromDisk
+		size -= fromDisk
 	}
 	return b.take(size)
 }

@@ -81,9 +81,11 @@ func (mgr *Manager) pruneLogs(s *state.State) {
 	files, _ := dir.ReadDir(-1)
 	for _, f := range files {
 		operation, name, _ := strings.Cut(f.Name(), ".")
-		info, err := f.Info()
-		if name != dumpLog && name != restoreLog || s.Operation(operation) != nil || err != nil ||
-			time.Since(info.ModTime()) < minLogAge {
+		isLog := name == dumpLog || name == restoreLog
+		if !isLog || s.Operation(operation) != nil {
+			continue
+		}
+		if info, err := f.Info(); err != nil || time.Since(info.ModTime()) < minLogAge {
 			continue
 		}
 		if err := mgr.source.Disk.RemoveAll(filepath.Join(mgr.source.Dir, f.Name())); err != nil {

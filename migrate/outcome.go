@@ -137,7 +137,10 @@ func (src *Source) rollBack(ctx context.Context, op *cluster.Operation, spec run
 	if err := src.Hook.at(FailpointSourceLost, op.ID); err != nil {
 		return err
 	}
-	if err := errors.Join(src.Host.Kill(ctx, op.Container), src.Host.Start(ctx, spec)); err != nil {
+	if err := src.Host.Kill(ctx, op.Container); err != nil {
+		return fmt.Errorf("failed to start container %d from disk: %w", op.Container, err)
+	}
+	if err := src.Host.Start(ctx, spec); err != nil {
 		return fmt.Errorf("failed to start container %d from disk: %w", op.Container, err)
 	}
 	if err := src.Hook.at(FailpointSourceRestarted, op.ID); err != nil {

@@ -137,7 +137,8 @@ func (a *incoming) finishPostCopy(ctx context.Context) error {
 func (a *incoming) fetchAll(ctx context.Context) error {
 	started := time.Now()
 	err := a.lazy.FetchAll(ctx)
-	if a.refuseReconnects(); err != nil {
+	a.refuseReconnects()
+	if err != nil {
 		return err
 	}
 	a.complete = true
@@ -148,7 +149,8 @@ func (a *incoming) fetchAll(ctx context.Context) error {
 // salvage fetches the remaining pages after a step has failed after the commit. The source still has them, and a
 // complete copy can be recovered as in any live migration.
 func (a *incoming) salvage(ctx context.Context) error {
-	if a.lazy == nil || !a.committed || a.complete || a.lazy.Err() != nil {
+	incomplete := a.lazy != nil && !a.complete
+	if !incomplete || !a.committed || a.lazy.Err() != nil {
 		return nil
 	}
 	return a.fetchAll(ctx)
@@ -188,7 +190,8 @@ func (a *incoming) closePostCopy() {
 			a.Log.Warn("failed to release the page fetcher", "container", a.spec.ID, "error", err)
 		}
 	}
-	if a.lazy == nil || !a.complete && !a.dead {
+	needsPages := !a.complete && !a.dead
+	if a.lazy == nil || needsPages {
 		return
 	}
 	if err := a.lazy.Close(); err != nil {

@@ -89,10 +89,12 @@ func (a *incoming) ensureRunning(ctx context.Context) (restarted bool, err error
 		return false, err
 	}
 	a.journal = j
+
 	if st.Running && st.Frozen && whole { // still held, so it has never run
 		return false, a.resumeHeld(ctx)
 	}
-	if whole && (st.Running || !a.running) {
+	needsStart := a.running && !st.Running
+	if whole && !needsStart {
 		return false, nil
 	}
 	if !a.running {

@@ -32,13 +32,19 @@ func (a *incoming) restore(ctx context.Context) error {
 		return err
 	}
 	err := a.restoreOnce(ctx)
-	if err == nil || ctx.Err() != nil || a.postCopy() || errors.Is(err, runtime.ErrCopyRan) ||
-		errors.Is(err, runtime.ErrFilesChanged) {
+	if err == nil || ctx.Err() != nil {
 		return err
 	}
+	if a.postCopy() || errors.Is(err, runtime.ErrCopyRan) || errors.Is(err, runtime.ErrFilesChanged) {
+		return err
+	}
+
 	a.Log.Warn("restore failed, retrying", "container", a.spec.ID, "error", err)
 	a.closeStage() // it may have caused the failure, and Kill removes the cgroup that it is charged to
-	if again := errors.Join(a.Host.Kill(ctx, a.spec.ID), a.Host.PrepareRestore(ctx, a.spec, a.images)); again != nil {
+	if again := a.Host.Kill(ctx, a.spec.ID); again != nil {
+		return errors.Join(err, again)
+	}
+	if again := a.Host.PrepareRestore(ctx, a.spec, a.images); again != nil {
 		return errors.Join(err, again)
 	}
 	return a.restoreOnce(ctx)

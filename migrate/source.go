@@ -370,7 +370,10 @@ func (m *outgoing) checkpoint(ctx context.Context) error {
 	}()
 	var rechecked errgroup.Group
 	rechecked.Go(m.recheck) // it reads every descriptor, which must not delay the layer's last pass
-	err := errors.Join(m.checkExecProcesses(), m.Hook.at(FailpointSourceDelta, m.op.ID))
+	err := m.checkExecProcesses()
+	if err == nil {
+		err = m.Hook.at(FailpointSourceDelta, m.op.ID)
+	}
 	if err == nil {
 		err = m.lastPass(passCtx)
 	}

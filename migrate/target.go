@@ -94,9 +94,11 @@ func (t *Target) Serve(
 	a := &incoming{Target: t, peer: peer, s: wire.New(conn), clock: newStopwatch()}
 	late := time.AfterFunc(helloTimeout, func() { conn.Close() })
 	k, body, err := a.s.Receive()
-	if late.Stop(); err == nil && k == msgReconnect {
+	late.Stop()
+	if err == nil && k == msgReconnect {
 		return t.reconnect(conn, a.s, body, peer)
 	}
+
 	defer a.closeDisks()
 	if err == nil {
 		err = a.hello(ctx, k, body, claim)
@@ -114,7 +116,9 @@ func (t *Target) Serve(
 		err = a.Host.ClassifyDiskFull(a.spec.ID, err)
 		_ = a.root.Wait() // do not remove what is still being set up
 		a.closeStage()
-		err = errors.Join(err, a.salvage(ctx), a.abandon(ctx, err))
+		salvageErr := a.salvage(ctx)
+		abandonErr := a.abandon(ctx, err)
+		err = errors.Join(err, salvageErr, abandonErr)
 		a.sendError(conn, err)
 		_ = a.synced.Wait() // likewise, but the source need not wait for it
 		a.closeDisks()
@@ -180,7 +184,8 @@ func (a *incoming) readOperation(ctx context.Context, id string) (*cluster.Opera
 	if err != nil {
 		return nil, nil, fmt.Errorf("failed to read the migration's record: %w", err)
 	}
-	if op.Kind != cluster.OpMigrate || op.Status != cluster.OpRunning || op.From != a.peer || op.To != a.Name {
+	migrating := op.Kind == cluster.OpMigrate && op.Status == cluster.OpRunning
+	if !migrating || op.From != a.peer || op.To != a.Name {
 		return nil, nil, fmt.Errorf("operation %s is not a running migration from %s to %s", op.ID, a.peer, a.Name)
 	}
 	return op, ct, nil
@@ -193,7 +198,8 @@ func (a *incoming) setUp(
 	if err := a.Hook.at(FailpointTargetHello, op.ID); err != nil {
 		return err
 	}
-	a.op, a.images = op, a.imagesOf(op.ID)
+	a.op = op
+	a.images = a.imagesOf(op.ID)
 	a.running = ct.ShouldRun()
 	if a.FetchSize != nil {
 		if size := a.FetchSize(ct); size > 0 {
@@ -229,9 +235,12 @@ func (a *incoming) setUp(
 	if err := a.Hook.at(FailpointTargetCleared, op.ID); err != nil {
 		return err
 	}
+	if err := a.Disk.RemoveAll(a.images); err != nil {
+		return fmt.Errorf("failed to create the checkpoint directory: %w", err)
+	}
 	// The parent directory is private. CRIU reads the images as the container's root user, which can reach this
 	// directory only through CRIU's descriptor.
-	if err := errors.Join(a.Disk.RemoveAll(a.images), a.Disk.MkdirAll(a.images, 0o755)); err != nil {
+	if err := a.Disk.MkdirAll(a.images, 0o755); err != nil {
 		return fmt.Errorf("failed to create the checkpoint directory: %w", err)
 	}
 	a.journal = journal{Operation: op.ID, Container: op.Container, Boot: a.Disk.Boot(), Stage: stageReceiving}

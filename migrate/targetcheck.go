@@ -65,7 +65,8 @@ func CheckTarget(o SourceInfo, p TargetInfo) []Blocker {
 	if p.Network != "" {
 		add("run 'vzcluster doctor' there, or choose another host", "on %s, %s", p.Host, p.Network)
 	}
-	if o.Need.Disk = max(o.Need.Disk, p.Reserved+o.Need.Saved); p.SharesBlocks {
+	o.Need.Disk = max(o.Need.Disk, p.Reserved+o.Need.Saved)
+	if p.SharesBlocks {
 		o.Need.Disk -= o.Need.Shared
 	}
 	if p.Free.Disk < o.Need.Disk {

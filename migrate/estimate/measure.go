@@ -17,8 +17,8 @@ func Measure(pids []int) Container {
 	c := Container{Slowness: recentSlowness()}
 	for _, pid := range pids {
 		if threads := entries(pid, "task"); threads > 0 {
-			c.Processes = c.Processes + 1
-			c.Threads = c.Threads + threads
+			c.Processes++
+			c.Threads += threads
 			c.Files = c.Files + entries(pid, "fd")
 		}
 	}

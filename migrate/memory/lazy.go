@@ -266,10 +266,16 @@ func (l *Lazy) next() (w PageRequest, ok bool) {
 		l.urgent = l.urgent[1:]
 		return w, true
 	}
-	for l.fetching && l.accepted && len(l.background) > 0 && len(l.open) < maxOpen {
+	if !l.fetching || !l.accepted {
+		return PageRequest{}, false
+	}
+
+	for len(l.background) > 0 && len(l.open) < maxOpen {
 		r := &l.background[0]
 		w = PageRequest{r.space, r.page, uint32(min(maxRequestPages, r.n))}
-		if r.page, r.n = r.page+uint64(w.N), r.n-uint64(w.N); r.n == 0 {
+		r.page += uint64(w.N)
+		r.n -= uint64(w.N)
+		if r.n == 0 {
 			l.background = l.background[1:]
 		}
 		if l.needed(w) {
@@ -334,7 +340,7 @@ func (l *Lazy) waitComplete() error {
 	defer l.mu.Unlock()
 	l.fetching = true
 	l.change.Broadcast()
-	for !l.done() && (!l.accepted || len(l.background)+len(l.urgent)+len(l.open) > 0) {
+	for !l.done() && l.expectsPages() {
 		l.change.Wait()
 	}
 	if l.done() {
@@ -350,6 +356,11 @@ func (l *Lazy) waitComplete() error {
 	}
 	l.isComplete = true
 	return nil
+}
+
+// expectsPages reports whether CRIU may still pass processes, or a request is queued or open. The caller holds l.mu.
+func (l *Lazy) expectsPages() bool {
+	return !l.accepted || len(l.background)+len(l.urgent)+len(l.open) > 0
 }
 
 // Close releases the processes. They must have exited or have all of their memory.

@@ -56,7 +56,9 @@ func (l *Lazy) planProcess(space Space, name string) error {
 		if err != nil || v[4]&pePresent != 0 || v[4]&peLazy == 0 {
 			return err
 		}
-		if page < end || page > maxPage || n == 0 || n > maxMissing {
+		validStart := page >= end && page <= maxPage
+		validLength := n > 0 && n <= maxMissing
+		if !validStart || !validLength {
 			return fmt.Errorf("%w: %d pages starting at page %#x", ErrProtocol, n, page)
 		}
 		end = page + n
@@ -79,7 +81,7 @@ func (l *Lazy) Deliver(reply []byte) error {
 	end := w.Page + uint64(w.N)
 	for next < end {
 		r, err := readRecord(in)
-		if err == nil && (r.space != w.Space || r.page != next || next+uint64(r.n) > end || r.kind == recOpen) {
+		if err == nil && !r.answers(w, next) {
 			err = io.ErrUnexpectedEOF
 		}
 		if err != nil {
@@ -94,6 +96,7 @@ func (l *Lazy) Deliver(reply []byte) error {
 		}
 		next += uint64(r.n)
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.requested, w)
@@ -105,11 +108,20 @@ func (l *Lazy) Deliver(reply []byte) error {
 	} else {
 		return fmt.Errorf("%w: reply without a request", ErrProtocol)
 	}
-	if l.timeout.Stop(); len(l.open) > 0 && !l.done() {
+	l.timeout.Stop()
+	if len(l.open) > 0 && !l.done() {
 		l.timeout.Reset(l.Timeout)
 	}
 	l.change.Broadcast()
 	return nil
+}
+
+// answers reports whether r continues the reply to w at the page next, and holds only requested pages.
+func (r record) answers(w PageRequest, next uint64) bool {
+	if r.kind == recOpen || r.space != w.Space {
+		return false
+	}
+	return r.page == next && next+uint64(r.n) <= w.Page+uint64(w.N)
 }
 
 // content reads the page contents of a record into data.
@@ -189,17 +201,20 @@ func (s *Store) read(space Space, page uint64, data []byte) error {
 	if _, err := s.open(space); err != nil {
 		return err
 	}
-	for n := uint64(0); len(data) > 0; data, page = data[n*PageSize:], page+n {
+	for len(data) > 0 {
 		at := f.slots.get(page)
 		if at == 0 {
 			return fmt.Errorf("%w: page %#x of space %#x was never sent", ErrProtocol, page, uint64(space))
 		}
-		for n = 1; n < uint64(len(data)/PageSize) && f.slots.get(page+n) == at+uint32(n); {
+		n := uint64(1)
+		for n < uint64(len(data)/PageSize) && f.slots.get(page+n) == at+uint32(n) {
 			n++
 		}
 		if err := readPages(f.file, at-1, data[:n*PageSize]); err != nil {
 			return err
 		}
+		data = data[n*PageSize:]
+		page += n
 	}
 	return nil
 }

@@ -158,14 +158,14 @@ func (unguarded) Release() error          { return nil }
 func (g unguarded) Lost() <-chan struct{} { return g.lost }
 
 // startPostCopy starts a Lazy for a helper, with a source that may or may not reply.
-func startPostCopy(t *testing.T, answers bool, patience time.Duration) (*helper, *Lazy, chan error) {
+func startPostCopy(t *testing.T, answers bool, timeout time.Duration) (*helper, *Lazy, chan error) {
 	t.Helper()
 	dir := t.TempDir()
 	p := newHelper(t, dir)
 	writeImage(t, dir, "pagemap-1.img", message(1, 1), message(1, p.first*PageSize, 4, peLazy, 5, missingPages))
 	questions, failed := make(chan []byte, missingPages), make(chan error, 1)
 	l, err := StartLazy(dir, LazyConfig{
-		Guard: unguarded{make(chan struct{})}, Timeout: patience,
+		Guard: unguarded{make(chan struct{})}, Timeout: timeout,
 		Request: func(q []byte) { questions <- q },
 		Fail:    func(err error) { failed <- err },
 	})

@@ -47,10 +47,12 @@ func (o *omitted) compare() {
 	o.comparisons = map[Space]*comparison{}
 	var runs []func()
 	for space, s := range o.read.segments {
-		if s.remap(); s.mapped != nil {
+		s.remap()
+		if s.mapped != nil {
 			c := &comparison{segment: s, done: make(chan struct{})}
 			sent := o.send.sent(space)
-			o.comparisons[space], runs = c, append(runs, func() { c.run(sent, o.send.hash) })
+			o.comparisons[space] = c
+			runs = append(runs, func() { c.run(sent, o.send.hash) })
 		}
 	}
 	go func() {

@@ -123,7 +123,8 @@ func (p *pageServer) open(space Space, reply, offered bool, birth uint64) error 
 }
 
 func (p *pageServer) pages(space Space, addr, pages uint64, flags uint32) error {
-	if flags == peParent && addr%PageSize == 0 && space == p.omit.granted && space.valid() {
+	mayOmit := space == p.omit.granted && space.valid()
+	if flags == peParent && addr%PageSize == 0 && mayOmit {
 		p.try(func() error { return p.omit.pages(extent{addr / PageSize, addr/PageSize + pages}) })
 		return nil
 	}
@@ -138,8 +139,8 @@ func (p *pageServer) pages(space Space, addr, pages uint64, flags uint32) error 
 			return err
 		}
 		p.try(func() error { return p.send.Pages(space, first, buf, byte(flags)) })
-		first = first + n
-		pages = pages - n
+		first += n
+		pages -= n
 	}
 	return nil
 }

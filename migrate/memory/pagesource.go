@@ -29,7 +29,8 @@ func DecodePageRequest(b []byte) (PageRequest, error) {
 		return PageRequest{}, fmt.Errorf("%w: truncated page request", ErrProtocol)
 	}
 	w := PageRequest{Space(binary.BigEndian.Uint64(b)), binary.BigEndian.Uint64(b[8:]), binary.BigEndian.Uint32(b[16:])}
-	if !w.Space.valid() || w.N == 0 || w.N > maxRequestPages || w.Page > maxPage {
+	validLength := w.N > 0 && w.N <= maxRequestPages
+	if !w.Space.valid() || !validLength || w.Page > maxPage {
 		return w, fmt.Errorf("%w: request for %d pages starting at page %#x", ErrProtocol, w.N, w.Page)
 	}
 	return w, nil

@@ -42,7 +42,8 @@ func (p *parts) changed(s *Sender, r record, page []byte) (changed byte) {
 		}
 		return 0
 	}
-	if !known && (s.last || p.left == 0) { // nothing is sent after the last pass
+	mayTrackMore := !s.last && p.left != 0 // nothing is sent after the last pass
+	if !known && !mayTrackMore {
 		return 0
 	}
 	var now partHashes

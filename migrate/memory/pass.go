@@ -226,7 +226,8 @@ func (p *pass) store(r record, done uint32, data []byte) (n uint32, err error) {
 	if p.last {
 		p.list = appendSlotRun(p.list, slotRun{page, at, n, r.flags | pePresent})
 	}
-	if r.kind == recHave || r.kind == recZero && isNew { // leave extends the file, and the hole reads as zeros
+	isHole := r.kind == recZero && isNew // leave extends the file, and the hole reads as zeros
+	if r.kind == recHave || isHole {
 		return n, nil
 	}
 	return n, p.file.write(at, data[done*PageSize:][:n*PageSize])
@@ -280,11 +281,14 @@ func (p *pass) sort(f *pagesFile) error {
 	end := uint32(0)
 	sorted := true
 	for _, e := range p.list {
-		end, sorted = end+e.n, sorted && e.at == end
+		sorted = sorted && e.at == end
+		end += e.n
 	}
-	if f.end = end; sorted {
+	f.end = end
+	if sorted {
 		return nil
 	}
+
 	old := f.file
 	name := fmt.Sprintf("pages-%d.img", f.number)
 	defer old.Close()
@@ -300,7 +304,10 @@ func (p *pass) sort(f *pagesFile) error {
 		p.list[i].at = end
 		for done := uint32(0); done < e.n; done += maxRun {
 			data := p.buf[:min(e.n-done, maxRun)*PageSize]
-			if err := errors.Join(readPages(old, e.at+done, data), f.write(end+done, data)); err != nil {
+			if err := readPages(old, e.at+done, data); err != nil {
+				return err
+			}
+			if err := f.write(end+done, data); err != nil {
 				return err
 			}
 		}

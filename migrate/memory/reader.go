@@ -96,7 +96,8 @@ func (r *Reader) find(pids []int) (all []*running, err error) {
 	for _, pid := range pids {
 		inside, size, err := readStatus(pid)
 		p := &running{pid: pid, space: ProcessSpace(inside)}
-		if err == nil && r.tracer != nil && (size >= minTracked || r.processes[p.space].tracked()) {
+		worthTracking := size >= minTracked || r.processes[p.space].tracked()
+		if err == nil && r.tracer != nil && worthTracking {
 			p.started, err = startOf(pid)
 		}
 		if gone(err) || found[p.space] != nil { // a PID may be reused during the round
@@ -108,7 +109,9 @@ func (r *Reader) find(pids []int) (all []*running, err error) {
 		if old := r.processes[p.space]; old != nil && old.pid == pid && old.started == p.started {
 			p = old
 		}
-		p.size, found[p.space], all = size, p, append(all, p)
+		p.size = size
+		found[p.space] = p
+		all = append(all, p)
 	}
 	for space, p := range r.processes {
 		if found[space] != p {
@@ -129,7 +132,10 @@ func (r *Reader) arm(ctx context.Context, pids []int, all []*running) (settled b
 	}
 	r.startTracking(ctx, all)
 	for _, p := range all {
-		if p.tracked() && (p.arm() != nil || hasAsyncIO(p.pid)) { // the next round starts anew
+		if !p.tracked() {
+			continue
+		}
+		if p.arm() != nil || hasAsyncIO(p.pid) { // the next round starts anew
 			p.stopTracking()
 		}
 	}
@@ -242,11 +248,14 @@ func (p *running) read(ctx context.Context, settled bool, buf []byte, visit Visi
 		}
 		for i := 0; i < len(wanted) && err == nil; i++ {
 			err = from.read(wanted[i], buf, func(first uint64, data []byte) error {
-				if e := (extent{first, first + uint64(len(data)/PageSize)}); tracked &&
-					p.tracker.confirm(pagemap, e) == nil {
+				e := extent{first, first + uint64(len(data)/PageSize)}
+				if tracked && p.tracker.confirm(pagemap, e) == nil {
 					done.add(e)
 				}
-				return errors.Join(ctx.Err(), visit(p.space, first, data))
+				if err := ctx.Err(); err != nil {
+					return err
+				}
+				return visit(p.space, first, data)
 			})
 		}
 		if err != nil {
@@ -324,10 +333,12 @@ func parseMap(line string) (r region, ok bool) {
 		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 	}
 	r.shared = f[1][3] == 's'
-	r.file = r.shared || name != "" && !named("[heap]", "[stack]", "[anon:")
+	anonymous := name == "" || named("[heap]", "[stack]", "[anon:")
+	r.file = r.shared || !anonymous
 	r.ring = named("/[aio]", "anon_inode:[io_uring]")
 	segment := named("/dev/zero (deleted)", "/SYSV", "/memfd:", "[anon_shmem:")
-	r.skip = strings.HasPrefix(f[1], "---") || r.shared && !segment || named("[v") // vvar and vdso
+	sharedFile := r.shared && !segment
+	r.skip = strings.HasPrefix(f[1], "---") || sharedFile || named("[v") // vvar and vdso
 	return r, errors.Join(errs[:]...) == nil && r.start < r.end && name != "[vsyscall]"
 }
 
@@ -382,7 +393,8 @@ func (m liveMemory) read(e extent, buf []byte, visit func(first uint64, data []b
 				kinds[page-piece.first] = entry&pmExclusive | 1
 			}
 		})
-		for i, end := uint64(0), piece.end-piece.first; i < end && err == nil; {
+		end := piece.end - piece.first
+		for i := uint64(0); i < end && err == nil; {
 			n := uint64(1)
 			got := 0
 			for i+n < end && kinds[i+n] == kinds[i] {

@@ -36,7 +36,9 @@ type record struct {
 
 func (r record) encode() [headerSize]byte {
 	var b [headerSize]byte
-	b[0], b[1], b[2] = byte(r.kind), r.flags, r.parts
+	b[0] = byte(r.kind)
+	b[1] = r.flags
+	b[2] = r.parts
 	binary.BigEndian.PutUint32(b[4:], r.n)
 	binary.BigEndian.PutUint64(b[8:], uint64(r.space))
 	binary.BigEndian.PutUint64(b[16:], r.page)
@@ -68,7 +70,8 @@ func (r record) check() error {
 		return fmt.Errorf("%w: invalid space %#x", ErrProtocol, uint64(r.space))
 	case r.kind == recOpen:
 		return nil
-	case r.n == 0 || r.n > maxRun || r.page > maxPage || r.page+uint64(r.n) > maxPage:
+	case r.n == 0 || r.n > maxRun,
+		r.page > maxPage || r.page+uint64(r.n) > maxPage:
 		return fmt.Errorf("%w: %d pages starting at page %#x", ErrProtocol, r.n, r.page)
 	case (r.kind == recPart) != (r.parts != 0) || r.parts >= allParts:
 		return fmt.Errorf("%w: invalid part mask %#x", ErrProtocol, r.parts)

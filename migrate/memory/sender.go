@@ -111,7 +111,10 @@ func (s *Sender) runs(
 	s.stats.Pages += n
 	var run record // consecutive pages that share one record
 	flush := func(end int) error {
-		if run.n == 0 || run.kind == recHave && !s.last {
+		if run.n == 0 {
+			return nil
+		}
+		if run.kind == recHave && !s.last {
 			return nil
 		}
 		if run.kind != recData && run.kind != recPart {
@@ -133,7 +136,8 @@ func (s *Sender) runs(
 			r.kind = recPart
 		}
 		note(r.page, h)
-		if run.n > 0 && run.kind == r.kind && run.from == r.from && run.parts == r.parts && run.n < maxRun {
+		sameEncoding := run.kind == r.kind && run.from == r.from && run.parts == r.parts
+		if sameEncoding && run.n > 0 && run.n < maxRun {
 			run.n++
 			continue
 		}
@@ -155,8 +159,8 @@ func (s *Sender) Same(space Space, first, n uint64) error {
 		if err := s.write(run, nil); err != nil {
 			return err
 		}
-		first = first + uint64(run.n)
-		n = n - uint64(run.n)
+		first += uint64(run.n)
+		n -= uint64(run.n)
 	}
 	return nil
 }

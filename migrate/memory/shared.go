@@ -83,7 +83,8 @@ func (s *segment) remap() {
 	if length == int64(len(s.mapped)) {
 		return
 	}
-	if s.unmap(); used >= minTracked && length/maxSparseness <= used && s.birth != 0 {
+	s.unmap()
+	if used >= minTracked && length/maxSparseness <= used && s.birth != 0 {
 		// nil leaves it to CRIU
 		s.mapped, _ = unix.Mmap(int(s.file.Fd()), 0, int(length), unix.PROT_READ, unix.MAP_SHARED)
 	}
@@ -122,10 +123,13 @@ func (s *segment) read(ctx context.Context, space Space, buf []byte, visit Visit
 			return fmt.Errorf("failed to read shared memory: %w", err)
 		}
 		s.populate(e)
-		if n < PageSize {
-			return ctx.Err()
+		if err := ctx.Err(); err != nil {
+			return err
 		}
-		return errors.Join(ctx.Err(), visit(space, e.first, buf[:n&^(PageSize-1)]))
+		if n < PageSize {
+			return nil
+		}
+		return visit(space, e.first, buf[:n&^(PageSize-1)])
 	})
 }
 
@@ -182,10 +186,11 @@ func (c *comparison) run(sent *table[xxh3.Uint128], hash func(page []byte) xxh3.
 		workers.Go(func() {
 			for k := range work {
 				k.err = c.access(k.extent, func(pages []byte) {
-					for page := k.first; page < k.end; page, pages = page+1, pages[PageSize:] {
+					for page := k.first; page < k.end; page++ {
 						if hash(pages[:PageSize]) != sent.get(page) {
 							k.changed.add(extent{page, page + 1})
 						}
+						pages = pages[PageSize:]
 					}
 				})
 				runtime.Gosched() // CRIU waits for the page server's replies

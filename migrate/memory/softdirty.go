@@ -50,7 +50,10 @@ func (p *softDirty) same(page, entry uint64) bool {
 // process, because processes may share an address space. Later children inherit their parent's bits, and other new
 // processes have all bits set.
 func newSoftDirty(pid int, reset bool) tracker {
-	if clearsItself(pid) || reset && clearSoftDirty(pid) != nil {
+	if clearsItself(pid) {
+		return nil
+	}
+	if reset && clearSoftDirty(pid) != nil {
 		return nil
 	}
 	return &softDirty{read: newTable[uint64]()}

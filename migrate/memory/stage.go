@@ -59,7 +59,8 @@ func (s *stager) active() bool { return s.to != nil && s.err == nil }
 // wait finishes the write in the background. It must precede every other use of the stage.
 func (s *stager) wait() (ok bool) {
 	if s.writing != nil {
-		s.writing, s.err = nil, cmp.Or(s.err, s.writing())
+		s.err = cmp.Or(s.err, s.writing())
+		s.writing = nil
 		s.size = s.to.Size()
 	}
 	return s.err == nil
@@ -78,7 +79,8 @@ func (s *stager) update(r record, data []byte) {
 		return
 	}
 	in := s.space(r.space)
-	for page, end := r.page, r.page+uint64(r.n); page < end && s.err == nil; {
+	end := r.page + uint64(r.n)
+	for page := r.page; page < end && s.err == nil; {
 		region := page / regionPages
 		n := min(end, (region+1)*regionPages) - page
 		if offset, ok := in.offsets[region]; ok && s.wait() {
@@ -100,9 +102,13 @@ func (s *stager) wants(space Space, f *pagesFile, region uint64) bool {
 	if _, staged := in.offsets[region]; staged || slots == nil || in.copied[region] {
 		return false
 	}
-	if space.Shared() && (f.end < minShared || region >= maxShared || in.area == 0 && s.areas == runtime.StageAreas-1) {
-		return false
+	if space.Shared() {
+		noAreaLeft := in.area == 0 && s.areas == runtime.StageAreas-1
+		if f.end < minShared || region >= maxShared || noAreaLeft {
+			return false
+		}
 	}
+
 	n := 0
 	for _, at := range slots {
 		if at != 0 {
@@ -123,20 +129,21 @@ func (s *stager) add(space Space, f *pagesFile, region uint64) {
 		s.buf = make([]byte, regionSize)
 		s.busy = make([]byte, regionSize)
 	}
-	if s.err = cmp.Or(s.err, f.read(region*regionPages, s.buf)); !s.wait() {
+	s.err = cmp.Or(s.err, f.read(region*regionPages, s.buf))
+	if !s.wait() {
 		return
 	}
 	in := s.space(space)
 	offset := region * regionSize
 	if !space.Shared() {
 		offset = s.end
-		s.end = s.end + regionSize
+		s.end += regionSize
 	} else if in.area == 0 {
 		s.areas++
 		in.area = s.areas
 	}
 	in.offsets[region] = offset
-	s.used = s.used + regionSize
+	s.used += regionSize
 	area := in.area
 	data := s.buf
 	s.buf, s.busy = s.busy, s.buf
@@ -145,8 +152,10 @@ func (s *stager) add(space Space, f *pagesFile, region uint64) {
 
 // pause ends the charging at the end of a round, so that this does not add to the downtime.
 func (s *stager) pause() {
-	if s.wait(); s.charging {
-		s.charging, s.err = false, errors.Join(s.err, s.to.Charge(false))
+	s.wait()
+	if s.charging {
+		s.charging = false
+		s.err = errors.Join(s.err, s.to.Charge(false))
 	}
 }
 
@@ -162,7 +171,8 @@ func (s *stager) settle(space Space, list []slotRun) {
 	listed := map[uint64][]piece{}
 	for _, e := range list {
 		s.need += int64(e.n) * PageSize
-		for page, end := e.page, e.page+uint64(e.n); page < end; {
+		end := e.page + uint64(e.n)
+		for page := e.page; page < end; {
 			region := page / regionPages
 			p := piece{page % regionPages, min(end, (region+1)*regionPages) - page}
 			if have := listed[region]; len(have) > 0 && have[len(have)-1].first+have[len(have)-1].n == p.first {
@@ -230,8 +240,8 @@ func gaps(listed []piece) (missing []piece) {
 func appendRun(runs []runtime.StagedRun, r runtime.StagedRun) []runtime.StagedRun {
 	if len(runs) > 0 {
 		last := &runs[len(runs)-1]
-		if last.Area == r.Area && last.Owner == r.Owner && last.Address+last.Length == r.Address &&
-			last.Offset+last.Length == r.Offset {
+		adjacent := last.Address+last.Length == r.Address && last.Offset+last.Length == r.Offset
+		if last.Area == r.Area && last.Owner == r.Owner && adjacent {
 			last.Length += r.Length
 			return runs
 		}

@@ -42,7 +42,8 @@ func Open(images string, charge func(bytes int64) error) (*Store, error) {
 // StageIn makes the store also write dense memory to a stage, and spares the last pass the sorting of the pages files.
 // Call it before the first pass. A failure of the stage fails no pass.
 func (s *Store) StageIn(stage runtime.Stage) {
-	s.scattered, s.stage = true, stager{to: stage, size: stage.Size(), spaces: map[Space]*stagedSpace{}}
+	s.scattered = true
+	s.stage = stager{to: stage, size: stage.Size(), spaces: map[Space]*stagedSpace{}}
 }
 
 // Staged returns how many bytes are staged, or why staging has failed. After the last pass, only the bytes that were
@@ -69,7 +70,8 @@ func (s *Store) Receive(in io.Reader, last bool) (err error) {
 		if err != nil {
 			return err
 		}
-		if (r.kind == recOpen || r.kind == recHave) && !last {
+		lastPassOnly := r.kind == recOpen || r.kind == recHave
+		if lastPassOnly && !last {
 			return fmt.Errorf("%w: record of kind %d in a round", ErrProtocol, r.kind)
 		}
 		if err := p.apply(r); err != nil {
@@ -141,9 +143,9 @@ func (f *pagesFile) assign(page uint64, at, n uint32) {
 		for i := range k {
 			slots[i] = at + i + 1
 		}
-		page = page + uint64(k)
-		at = at + k
-		n = n - k
+		page += uint64(k)
+		at += k
+		n -= k
 	}
 }
 
@@ -156,7 +158,7 @@ func (f *pagesFile) read(page uint64, data []byte) error {
 		} else if err := readPages(f.file, at-1, data[:n*PageSize]); err != nil {
 			return err
 		}
-		page = page + uint64(n)
+		page += uint64(n)
 		data = data[n*PageSize:]
 	}
 	return nil

@@ -75,7 +75,10 @@ func (p *running) exists() bool {
 func (p *running) mayShareMemory(other int) bool {
 	const kcmpVM = 1
 	order, _, errno := unix.Syscall6(unix.SYS_KCMP, uintptr(p.pid), uintptr(other), kcmpVM, 0, 0, 0)
-	return errno != unix.ESRCH && (errno != 0 || order == 0)
+	if errno != 0 {
+		return errno != unix.ESRCH
+	}
+	return order == 0
 }
 
 // hasAsyncIO reports whether a process may have asynchronous reads in flight. They fill pinned pages at any later time,

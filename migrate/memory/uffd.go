@@ -114,9 +114,12 @@ func parseEvent(b []byte) (event, error) {
 	case eventFork:
 		e.child = int(binary.NativeEndian.Uint32(b[8:]))
 	case eventRemap:
-		e.from, e.to, e.length = at(0), at(1), at(2)
+		e.from = at(0)
+		e.to = at(1)
+		e.length = at(2)
 	case eventRemove, eventUnmap:
-		e.start, e.end = at(0), at(1)
+		e.start = at(0)
+		e.end = at(1)
 	default:
 		return e, fmt.Errorf("unknown userfaultfd event %#x", e.kind)
 	}

@@ -122,12 +122,13 @@ func nestedContainers(all []runtime.Process, own map[string]string) (found []clu
 		id := p.Namespaces["pid"]
 		what := "it runs in a nested container, with a pid namespace of its own"
 		if id == "" || own["pid"] == "" || id == own["pid"] {
-			if !strings.HasPrefix(p.Unit, "docker-") && !strings.HasPrefix(p.Unit, "libpod-") ||
-				!strings.HasSuffix(p.Unit, ".scope") || maps.Equal(p.Namespaces, own) || len(p.Namespaces) == 0 {
+			hasOwnNamespaces := len(p.Namespaces) > 0 && !maps.Equal(p.Namespaces, own)
+			if !isContainerScope(p.Unit) || !hasOwnNamespaces {
 				rest = append(rest, p)
 				continue
 			}
-			id, what = p.Unit, "it runs in a nested container" // as with --pid=host
+			id = p.Unit
+			what = "it runs in a nested container" // as with --pid=host
 		}
 		if !seen[id] {
 			found = append(found, blockerOf(p, what, "stop the nested container (docker stop, podman stop), "+
@@ -136,6 +137,14 @@ func nestedContainers(all []runtime.Process, own map[string]string) (found []clu
 		seen[id] = true
 	}
 	return found, rest
+}
+
+// isContainerScope reports whether Docker or Podman has created the systemd unit for a container.
+func isContainerScope(unit string) bool {
+	if !strings.HasSuffix(unit, ".scope") {
+		return false
+	}
+	return strings.HasPrefix(unit, "docker-") || strings.HasPrefix(unit, "libpod-")
 }
 
 // namespaceRemedy returns the remedy for a process that has a namespace of its own, and is not in a nested container.
@@ -171,8 +180,9 @@ func ForeignProcess(p runtime.Process) cluster.Blocker {
 func processBlockers(p runtime.Process, own map[string]string) func(yield func(what, remedy string) bool) {
 	return func(yield func(what, remedy string) bool) {
 		for _, kind := range slices.Sorted(maps.Keys(sandboxSettings)) {
-			if id := p.Namespaces[kind]; id != "" && own[kind] != "" && id != own[kind] &&
-				!yield("it has a "+kind+" namespace of its own", namespaceRemedy(p, kind)) {
+			id := p.Namespaces[kind]
+			unshared := id != "" && own[kind] != "" && id != own[kind]
+			if unshared && !yield("it has a "+kind+" namespace of its own", namespaceRemedy(p, kind)) {
 				return
 			}
 		}
@@ -285,8 +295,10 @@ func dumpableDevice(f runtime.File) bool {
 	switch {
 	case major == mem, major == tty && minor < 64, major == aux && minor <= 2, major >= ptyFirst && major <= ptyLast:
 		return true
-	case major == misc:
-		return minor == autofs || minor == tun && f.Target == runtime.TUNDevice
+	case major == misc && minor == autofs:
+		return true
+	case major == misc && minor == tun:
+		return f.Target == runtime.TUNDevice
 	}
 	return false
 }
@@ -296,8 +308,10 @@ var undumpableFS = []string{"fuse", "fuseblk", "nfs", "nfs4", "cifs", "smb3", "9
 
 // isProcFS reports whether m is one of the files that show a container its own limits. The target mounts them again.
 func isProcFS(m runtime.Mount) bool {
-	return m.Type == runtime.ProcFSType &&
-		(strings.HasPrefix(m.Path, "/proc/") || strings.HasPrefix(m.Path, "/sys/devices/system/cpu/"))
+	if m.Type != runtime.ProcFSType {
+		return false
+	}
+	return strings.HasPrefix(m.Path, "/proc/") || strings.HasPrefix(m.Path, "/sys/devices/system/cpu/")
 }
 
 func mountBlockers(mounts []runtime.Mount) []cluster.Blocker {

@@ -31,7 +31,8 @@ func pendingChanges(scan runtime.Scan, want runtime.Spec) (out []cluster.Blocker
 			add(fmt.Sprintf("a host directory stays mounted on %s until the next start", m.Path))
 		}
 	}
-	if want.Nesting && (slices.ContainsFunc(scan.Mounts, isProcFS) || has("/proc/partitions")) {
+	startedWithoutNesting := slices.ContainsFunc(scan.Mounts, isProcFS) || has("/proc/partitions")
+	if want.Nesting && startedWithoutNesting {
 		add("the nesting feature takes effect at the next start")
 	}
 	if !want.Nesting && has(runtime.DevicesCgroup) {

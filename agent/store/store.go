@@ -1,5 +1,5 @@
 // Package store is an agent's access to the replicated state: it reads and watches the local replica, reads from the
-// leader, and commits commands. The rules of the state belong to package cluster, and raft to package raftstore.
+// leader, and commits commands. The rules of the state belong to package cluster/state, and raft to package raftstore.
 //
 // The one rule for callers: every write goes through Commit.
 package store

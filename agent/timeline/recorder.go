@@ -1,5 +1,5 @@
 // Package timeline records what a host observes in the cluster's timeline, and serves that timeline to users. Events
-// that follow from a change of the state need no recording: package cluster derives them.
+// that follow from a change of the state need no recording: package cluster/state derives them.
 //
 // The one rule for callers: put no secret into an event, and put what may name a host into its Detail.
 package timeline

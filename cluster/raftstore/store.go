@@ -1,7 +1,9 @@
 // Package raftstore replicates the cluster State with hashicorp/raft. It stores the log and votes in bbolt, and
 // snapshots in files.
 //
-// It owns consensus and durability. Package cluster defines what commands do, and the agent decides who may send them.
+// It owns consensus and durability. Package cluster/state defines what commands do, and the agent decides who may send
+// them.
+//
 // The one rule for callers: after ErrUnknownOutcome a command may or may not be committed; call Barrier and read the
 // state before assuming either.
 package raftstore

@@ -20,7 +20,9 @@ func (s *State) localUser(name string, proof *Proof) (cluster.User, error) {
 	case u.OIDC != nil:
 		return *u, cluster.Refuse(cluster.ErrInvalid,
 			"user %s logs in through the identity provider; change the password or the second factor there", name)
-	case proof != nil && (proof.Password == "" || proof.Password != u.Secrets.Password):
+	case proof == nil:
+		return *u, nil
+	case proof.Password == "" || proof.Password != u.Secrets.Password:
 		return *u, cluster.Refuse(cluster.ErrToken, "the password has changed; use the new one")
 	}
 	return *u, nil
@@ -63,7 +65,8 @@ func (c SetPassword) apply(s *State) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if u.Secrets.Password = c.Hash; c.Hash == "" {
+	u.Secrets.Password = c.Hash
+	if c.Hash == "" {
 		u.Secrets = cluster.UserSecrets{}
 	}
 	return s.putSecrets(u, c.Keep)
@@ -147,7 +150,10 @@ func (c AddOwnToken) apply(s *State) (any, error) {
 			"an API token from this login must expire by %s; choose a shorter lifetime, or ask an administrator",
 			limit.UTC().Format("2006-01-02 15:04 UTC"))
 	}
-	if t.User, t.Login = creator.User.Name, (cluster.Login{}); creator.Token.Login.Method == "" {
+
+	t.User = creator.User.Name
+	t.Login = cluster.Login{}
+	if creator.Token.Login.Method == "" {
 		t.Login.Parent = c.Creator
 	}
 	s.dropInvalidLogins() // they must not count against MaxAPITokens

@@ -313,7 +313,8 @@ func (c *addressChooser) choose(word string) error {
 	pool := c.pools[0]
 	if a, err := parseAddress(word); err == nil {
 		for _, p := range c.pools {
-			if p.prefix.Contains(a) || p.prefix.Addr().Is4() == a.Is4() && !pool.prefix.Contains(a) {
+			fallback := p.prefix.Addr().Is4() == a.Is4() && !pool.prefix.Contains(a)
+			if p.prefix.Contains(a) || fallback {
 				pool = p
 			}
 		}
@@ -356,9 +357,14 @@ func (c *addressChooser) owner(a netip.Addr) string {
 func (c *addressChooser) auto(word string) error {
 	found := false
 	for _, p := range c.pools {
-		if v4 := p.prefix.Addr().Is4(); word == autoAddress4 && !v4 || word == autoAddress6 && v4 {
+		v4 := p.prefix.Addr().Is4()
+		if word == autoAddress4 && !v4 {
 			continue
 		}
+		if word == autoAddress6 && v4 {
+			continue
+		}
+
 		found = true
 		a, ok := c.existing(p)
 		if !ok {

@@ -119,7 +119,9 @@ func (b Backups) Manifest(op *cluster.Operation, at time.Time) *cluster.Manifest
 		b.addCluster(m)
 	} else if c := s.Container(op.Container); c != nil {
 		r := s.ContainerRecord(c)
-		m.Backup, m.Container, m.Running = b.describe(c), r.Settings, c.WantsToRun()
+		m.Backup = b.describe(c)
+		m.Container = r.Settings
+		m.Running = c.WantsToRun()
 		m.Container.Snapshots = nil
 		m.Container.Placement = ""
 		m.Projects = []cluster.Project{*s.Project(c.Project)}
@@ -152,7 +154,9 @@ func (b Backups) Manifest(op *cluster.Operation, at time.Time) *cluster.Manifest
 func (b Backups) addCluster(m *cluster.Manifest) {
 	s := b.s
 	m.Backup = cluster.Backup{Kind: cluster.BackupOfCluster, Cluster: s.settings.ID}
-	m.Projects, m.Networks, m.Volumes = values(s.Projects()), values(s.Networks()[1:]), values(s.Volumes())
+	m.Projects = values(s.Projects())
+	m.Networks = values(s.Networks()[1:])
+	m.Volumes = values(s.Volumes())
 	m.Cluster = &cluster.ClusterManifest{
 		Templates: values(s.Templates()), Users: values(s.Users()), OIDC: s.oidc,
 		APITokens: values(slices.DeleteFunc(s.APITokens(""), (*cluster.APIToken).IsLogin)),

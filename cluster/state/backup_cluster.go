@@ -123,7 +123,8 @@ func (r restorer) addUsers(m *cluster.Manifest) error {
 			return err
 		}
 		for _, t := range m.Cluster.APITokens {
-			if t.User == u.Name && !t.IsLogin() && t.Expires.After(r.op.Started) && r.s.apiTokens[t.ID] == nil {
+			valid := !t.IsLogin() && t.Expires.After(r.op.Started)
+			if t.User == u.Name && valid && r.s.apiTokens[t.ID] == nil {
 				put(r.s, &r.s.apiTokens, t.ID, &t)
 			}
 		}
@@ -146,7 +147,8 @@ func (r restorer) addSettings(m *cluster.Manifest) (err error) {
 // cluster, under whatever name.
 func (r restorer) addSchedules(m *cluster.Manifest) error {
 	for _, p := range m.Cluster.SnapshotSchedules {
-		if p.Created = r.op.Started; r.s.snapshotSchedules[p.Name] == nil {
+		p.Created = r.op.Started
+		if r.s.snapshotSchedules[p.Name] == nil {
 			if _, err := (AddSnapshotSchedule{Schedule: p}).apply(r.s); err != nil {
 				return err
 			}

@@ -26,8 +26,10 @@ func (b Backups) Active() (ops []*cluster.Operation) {
 func (b Backups) HasTurn(op *cluster.Operation) bool {
 	alone := func(o *cluster.Operation) bool { return o.Kind == cluster.OpPrune || o.Kind == cluster.OpVerify }
 	return !slices.ContainsFunc(b.Active(), func(o *cluster.Operation) bool {
-		return o.Backup.Target == op.Backup.Target && o.Backup.Serial < op.Backup.Serial &&
-			o.Status == cluster.OpRunning && !o.HasItems() && (alone(o) || alone(op))
+		ahead := o.Backup.Target == op.Backup.Target && o.Backup.Serial < op.Backup.Serial
+		usesRepository := o.Status == cluster.OpRunning && !o.HasItems()
+		exclusive := alone(o) || alone(op)
+		return ahead && usesRepository && exclusive
 	})
 }
 
@@ -74,8 +76,9 @@ func (b Backups) prepare(given *cluster.Operation, kinds ...cluster.OperationKin
 // waitingItem returns the operation of an item that has not started, or ErrStale.
 func (b Backups) waitingItem(id string, item int) (*cluster.Operation, error) {
 	op := b.s.operations[id]
-	if op == nil || !op.HasItems() || op.Final() || item < 0 || item >= len(op.Backup.Items) ||
-		op.Backup.Items[item].Status != "" {
+	active := op != nil && op.HasItems() && !op.Final()
+	hasItem := active && item >= 0 && item < len(op.Backup.Items)
+	if !hasItem || op.Backup.Items[item].Status != "" {
 		return nil, cluster.Refuse(cluster.ErrStale, "item %d of operation %s is not waiting", item, id)
 	}
 	return op, nil
@@ -138,7 +141,10 @@ func (b Backups) settle(op *cluster.Operation, at time.Time) {
 			return
 		}
 	}
-	if op.Status, op.Ended = cluster.OpDone, at; len(failed) > 0 {
+
+	op.Status = cluster.OpDone
+	op.Ended = at
+	if len(failed) > 0 {
 		op.Status = cluster.OpFailed
 		op.Error = fmt.Sprintf("%d of %d failed; %s: %s", len(failed), len(op.Backup.Items),
 			cmp.Or(failed[0].Name, "the cluster's state"), failed[0].Error)
@@ -203,7 +209,8 @@ func (b Backups) lock(op *cluster.Operation) error {
 		return err
 	}
 	job := op.Backup
-	job.Project, job.Name = cluster.ProjectName(old.Project), old.Key()
+	job.Project = cluster.ProjectName(old.Project)
+	job.Name = old.Key()
 	for _, m := range old.Mounts {
 		if !m.Managed() {
 			job.Notes = append(job.Notes,
@@ -234,12 +241,17 @@ type EndBackup struct {
 func (c EndBackup) apply(s *State) (any, error) {
 	old, err := s.mustOperation(c.Operation, cluster.OpBackup, cluster.OpRestore, cluster.OpBackupMany,
 		cluster.OpRestoreCluster, cluster.OpVerify, cluster.OpPrune)
-	if err != nil || old.Final() || old.Status == cluster.OpCommitted && old.Backup.Restore.Swapped {
+	if err != nil || old.Final() {
 		return old, err
 	}
-	if c.Error == "" && (old.Kind == cluster.OpRestore || old.HasItems()) {
+	if old.Status == cluster.OpCommitted && old.Backup.Restore.Swapped {
+		return old, nil
+	}
+	needsError := old.Kind == cluster.OpRestore || old.HasItems()
+	if needsError && c.Error == "" {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "a %s can only be ended with an error", old.Kind)
 	}
+
 	b := s.Backups()
 	op := editOperation(old)
 	op.Status = cluster.OpDone
@@ -296,7 +308,9 @@ func (b Backups) setStatus(op *cluster.Operation) {
 		return
 	}
 	ct := *old
-	if ct.Backup.Failed, ct.Backup.Error = op.Ended, op.Error; op.Error == "" {
+	ct.Backup.Failed = op.Ended
+	ct.Backup.Error = op.Error
+	if op.Error == "" {
 		ct.Backup = cluster.BackupStatus{ID: op.Backup.ID, Target: op.Backup.Target, Time: op.Started}
 	}
 	b.s.putContainer(&ct)
@@ -335,7 +349,9 @@ func (c SkipBackupItem) apply(s *State) (any, error) {
 		return nil, err
 	}
 	item := parent.Backup.Items[c.Item]
-	if item.Status, item.Error = cluster.OpFailed, c.Error; c.Error == "" {
+	item.Status = cluster.OpFailed
+	item.Error = c.Error
+	if c.Error == "" {
 		item.Status = cluster.OpDone
 		item.Notes = []string{c.Note}
 	} else if ct := s.Container(item.Container); ct != nil && parent.Kind == cluster.OpBackupMany {
@@ -389,7 +405,9 @@ func backupEvents(op *cluster.Operation) []cluster.TimelineEvent {
 	default: // each item has its own event
 		return nil
 	}
-	if e.Message = done; op.Status != cluster.OpDone {
+
+	e.Message = done
+	if op.Status != cluster.OpDone {
 		e.Type = cluster.TypeBackupFailed
 		e.Message = failed
 	}

@@ -16,8 +16,11 @@ import (
 // CheckOriginal returns ErrConflict if the original has lost or gained a right since the restore began. The restore
 // must then fail, because the settings of the backup were admitted under the former rights.
 func CheckOriginal(p *cluster.RestorePlan, s *State) error {
-	if o := s.Container(p.Original); o != nil && !p.Swapped && o.Created.Equal(p.OriginalCreated) &&
-		grantsOf(o) != p.Grants {
+	o := s.Container(p.Original)
+	if o == nil || p.Swapped || !o.Created.Equal(p.OriginalCreated) {
+		return nil
+	}
+	if grantsOf(o) != p.Grants {
 		return cluster.Refuse(cluster.ErrConflict,
 			"the settings of %s were changed during the restore, which would undo that change; "+
 				"repeat the restore if you want the settings of the backup", o.Ref())
@@ -81,9 +84,14 @@ func (c *BeginRestore) Original(s *State) *cluster.Container {
 	if o := s.containers.named(c.Project(), c.Name()); o != nil {
 		return o
 	}
+
 	old := c.Manifest.Container
-	if o := s.Container(old.ID); o != nil && !c.IsCopy() && o.InTrash() && !o.Replaced && o.Key() == old.Key() &&
-		o.Created.Equal(old.Created) {
+	o := s.Container(old.ID)
+	if o == nil || c.IsCopy() {
+		return nil
+	}
+	sameContainer := o.Key() == old.Key() && o.Created.Equal(old.Created)
+	if sameContainer && o.InTrash() && !o.Replaced {
 		return o
 	}
 	return nil
@@ -113,7 +121,8 @@ func (c *BeginRestore) HostMounts() []cluster.Mount {
 	return slices.DeleteFunc(slices.Clone(c.Manifest.Container.Mounts), func(m cluster.Mount) bool {
 		// The volume's record decides, because the state overwrites the source of a mount.
 		i := slices.IndexFunc(c.Manifest.Volumes, func(v cluster.Volume) bool { return v.Name == m.Volume })
-		return slices.Contains(c.Options.Unbind, m.Path) || m.Volume != "" && i >= 0 && c.Manifest.Volumes[i].Managed()
+		managed := m.Volume != "" && i >= 0 && c.Manifest.Volumes[i].Managed()
+		return managed || slices.Contains(c.Options.Unbind, m.Path)
 	})
 }
 
@@ -188,7 +197,8 @@ func (c BeginRestore) apply(s *State) (any, error) {
 	op.From = placed.Host
 	op.Generation = placed.Generation
 	op.Task.Digest = placed.Digest
-	op.Backup.Project, op.Backup.Name = cluster.ProjectName(placed.Project), cluster.Qualify(placed.Project, c.Name())
+	op.Backup.Project = cluster.ProjectName(placed.Project)
+	op.Backup.Name = cluster.Qualify(placed.Project, c.Name())
 	s.Backups().record(op)
 	return op, nil
 }
@@ -209,13 +219,14 @@ func (c *BeginRestore) checkOriginal(s *State, o *cluster.Container) error {
 		if op.Kind != cluster.OpRestore {
 			continue
 		}
-		if op.Backup.Name == cluster.Qualify(c.Project(), c.Name()) ||
-			o != nil && (o.ID == op.Container || o.ID == op.Backup.Restore.Original) {
+		if c.overlaps(op, o) {
 			return cluster.Refuse(cluster.ErrLocked,
 				"a restore of %s is in progress (operation %s); try again when it has finished", c.Name(), op.ID)
 		}
 	}
-	if c.Base != 0 && (o == nil || o.ID != c.Base) {
+
+	isBase := o != nil && o.ID == c.Base
+	if c.Base != 0 && !isBase {
 		return cluster.Refuse(cluster.ErrConflict, "container %d was renamed or replaced meanwhile; try again", c.Base)
 	}
 	if o != nil && !o.InTrash() && !c.Options.Replace {
@@ -224,6 +235,17 @@ func (c *BeginRestore) checkOriginal(s *State, o *cluster.Container) error {
 			o.Name, o.ID)
 	}
 	return nil
+}
+
+// overlaps reports whether the restore op has the same name as this one, or involves the original, which may be nil.
+func (c *BeginRestore) overlaps(op *cluster.Operation, original *cluster.Container) bool {
+	if op.Backup.Name == cluster.Qualify(c.Project(), c.Name()) {
+		return true
+	}
+	if original == nil {
+		return false
+	}
+	return original.ID == op.Container || original.ID == op.Backup.Restore.Original
 }
 
 func (c *BeginRestore) addProject(r restorer) error {
@@ -244,7 +266,10 @@ func (c *BeginRestore) settings(r restorer, original *cluster.Container) cluster
 	old := c.Manifest.Container
 	o := c.Options
 	ct := *old
-	ct.Name, ct.Project, ct.Host, ct.Created = c.Name(), c.Project(), o.Host, r.op.Started
+	ct.Name = c.Name()
+	ct.Project = c.Project()
+	ct.Host = o.Host
+	ct.Created = r.op.Started
 	ct.HA = cluster.HA{}
 	ct.RPOMS = 0
 	ct.MaxLagMS = 0
@@ -262,11 +287,14 @@ func (c *BeginRestore) settings(r restorer, original *cluster.Container) cluster
 		Start: c.Manifest.Running && !c.IsCopy(), RPOMS: int64(old.RPOMS), MaxLagMS: int64(old.MaxLagMS),
 		Template: c.keepsTemplate(),
 	}
-	if ct.Hostname = cmp.Or(old.Hostname, ct.Name); old.Hostname == old.Name {
+
+	ct.Hostname = cmp.Or(old.Hostname, ct.Name)
+	if old.Hostname == old.Name {
 		ct.Hostname = ct.Name
 	}
-	if c.IsCopy() || r.s.Container(old.ID) != nil || old.ID < cluster.FirstCTID ||
-		!c.Admin && r.op.Backup.Target == "" {
+	idAvailable := r.s.Container(old.ID) == nil && old.ID >= cluster.FirstCTID
+	untrustedFile := !c.Admin && r.op.Backup.Target == ""
+	if c.IsCopy() || !idAvailable || untrustedFile {
 		ct.ID = 0
 	}
 	if original != nil {
@@ -299,11 +327,13 @@ func (c *BeginRestore) settings(r restorer, original *cluster.Container) cluster
 // renamed returns the backup's container if it exists under another name and the restore would double it, or nil.
 func (c *BeginRestore) renamed(s *State, original *cluster.Container) *cluster.Container {
 	origin := c.Manifest.Container.Lineage()
-	if c.Operation.Parent != "" || original != nil && original.Lineage() == origin {
+	replacesItself := original != nil && original.Lineage() == origin
+	if c.Operation.Parent != "" || replacesItself {
 		return nil
 	}
 	for _, o := range s.Containers() {
-		if o.Project == c.Project() && o.Lineage() == origin && !o.InTrash() && o.Desired != cluster.WantDestroyed {
+		deleted := o.InTrash() || o.Desired == cluster.WantDestroyed
+		if o.Project == c.Project() && o.Lineage() == origin && !deleted {
 			return o
 		}
 	}
@@ -319,8 +349,9 @@ func (c *BeginRestore) NICs(s *State) []cluster.NIC {
 		}
 	}
 	if ref := c.Options.Network; ref != "" {
-		if nics[0].Network = ref; s.NetworkFor(c.Project(), ref) != nil {
-			nics[0].Network = s.NetworkFor(c.Project(), ref).Key()
+		nics[0].Network = ref
+		if n := s.NetworkFor(c.Project(), ref); n != nil {
+			nics[0].Network = n.Key()
 		}
 	}
 	if nics[0].Network == cluster.DefaultNetwork {
@@ -377,7 +408,8 @@ func (c *BeginRestore) requestAddresses(r restorer, ct, original *cluster.Contai
 		default:
 			nics[i].Addresses = r.s.similarAddresses(nic, !c.IsCopy())
 		}
-		nics[i].Network, nics[i].DHCP = cluster.ExactNetwork(nic.Network), false
+		nics[i].Network = cluster.ExactNetwork(nic.Network)
+		nics[i].DHCP = false
 	}
 	ct.Network = nics[0].Network
 	ct.Addresses = nil
@@ -394,8 +426,8 @@ func (c *BeginRestore) keepMACs(r restorer, ct, original *cluster.Container) {
 			}
 		}
 		// Any user can write a file, and a chosen address may have been withdrawn since the backup.
-		allowed := c.Admin || r.op.Backup.Target != "" && cluster.ChosenMAC(was.MAC) == ""
-		if allowed {
+		assignedByCluster := r.op.Backup.Target != "" && cluster.ChosenMAC(was.MAC) == ""
+		if c.Admin || assignedByCluster {
 			r.s.reclaimMACs(ct, []cluster.NIC{was})
 		}
 		if now, _ := ct.NIC(was.Name); now.MAC != was.MAC {
@@ -412,8 +444,11 @@ func (c *BeginRestore) compare(r restorer, ct *cluster.Container, ports []cluste
 	if !c.IsCopy() && ct.ID != old.ID {
 		r.note("its CTID is %d instead of %d", ct.ID, old.ID)
 	}
-	if c.Options.IP == "" && (len(is) < len(was) || !c.IsCopy() && !slices.Equal(was, is)) {
-		r.note("its addresses are %v instead of %v", is, was)
+	if c.Options.IP == "" {
+		renumbered := !c.IsCopy() && !slices.Equal(was, is)
+		if renumbered || len(is) < len(was) {
+			r.note("its addresses are %v instead of %v", is, was)
+		}
 	}
 	if c.IsCopy() && len(ports) > 0 {
 		r.note("its ports %v are not published, because it is a copy", ports)
@@ -478,7 +513,10 @@ func (c *BeginRestore) addVolumes(r restorer, ct, original *cluster.Container) e
 		default:
 			err = c.addHostVolume(r, c.Manifest.Volumes[at])
 		}
-		if v := r.s.VolumeOf(ct, ct.Mounts[i]); err == nil && v != nil && !m.ReadOnly && !v.MultiWriter {
+
+		v := r.s.VolumeOf(ct, ct.Mounts[i])
+		mustWriteAlone := v != nil && !m.ReadOnly && !v.MultiWriter
+		if err == nil && mustWriteAlone {
 			if o := r.s.volumeUser(v, 0, true); o != nil && o == original {
 				later[i] = cluster.Mount{Volume: v.Name, Path: m.Path}
 			} else if o != nil {
@@ -536,7 +574,8 @@ func (c *BeginRestore) addManagedVolume(
 }
 
 func (c *BeginRestore) addHostVolume(r restorer, v cluster.Volume) (err error) {
-	if v.Project = c.Project(); v.Host != "" {
+	v.Project = c.Project()
+	if v.Host != "" {
 		v.Host = c.Options.Host
 	}
 	switch now := r.s.volumes[v.Key()]; {
@@ -638,7 +677,8 @@ func (c FinishRestore) apply(s *State) (any, error) {
 		if err := r.swap(original, c.At); err != nil {
 			return nil, err
 		}
-		plan.Swapped, original = true, s.Container(plan.Original)
+		plan.Swapped = true
+		original = s.Container(plan.Original)
 	}
 	if original != nil && original.InTrash() &&
 		!slices.Contains([]cluster.ContainerState{cluster.Stopped, cluster.Pending, cluster.Suspended, cluster.Failed},
@@ -686,7 +726,10 @@ func (r restorer) release(ct *cluster.Container, plan cluster.RestorePlan) {
 		ct.MaxLagMS = 0
 		r.note("it is not highly available: %v", err)
 	}
-	if t := s.TemplateOf(ct, ct.Digest); plan.Template && t != nil && s.templates[t.Key()] == nil && len(t.Hosts) > 0 {
+
+	t := s.TemplateOf(ct, ct.Digest)
+	unregistered := t != nil && s.templates[t.Key()] == nil
+	if plan.Template && unregistered && len(t.Hosts) > 0 {
 		_, _ = PutTemplate{Template: *t}.apply(s) // the container can use it either way
 	}
 }
@@ -697,7 +740,8 @@ func (r restorer) swap(original *cluster.Container, at time.Time) error {
 	job := r.op.Backup
 	var had cluster.Container
 	if original != nil {
-		if had = *original; original.Desired != cluster.WantDestroyed {
+		had = *original
+		if original.Desired != cluster.WantDestroyed {
 			if _, err := (TrashContainer{ID: had.ID, At: at}).apply(s); err != nil {
 				return err
 			}
@@ -738,7 +782,9 @@ func (r restorer) swap(original *cluster.Container, at time.Time) error {
 			continue
 		}
 		if old != nil {
-			if user := s.volumeUser(old, 0, false); !had.MountsVolume(old, false) || user != nil && !user.InTrash() {
+			user := s.volumeUser(old, 0, false)
+			inUse := user != nil && !user.InTrash()
+			if inUse || !had.MountsVolume(old, false) {
 				r.note("volume %s is restored as %s", name, restored.Name)
 				continue
 			}

@@ -97,8 +97,10 @@ func (c AdvanceRotation) apply(s *State) (any, error) {
 	}
 	s.changeSettings(func(set *cluster.Settings) {
 		t := &set.Trust
-		if t.Version++; t.Phase == cluster.RotationDistribute {
-			t.Phase, set.GossipKey, t.OtherGossipKey = cluster.RotationSwitch, t.OtherGossipKey, set.GossipKey
+		t.Version++
+		if t.Phase == cluster.RotationDistribute {
+			t.Phase = cluster.RotationSwitch
+			set.GossipKey, t.OtherGossipKey = t.OtherGossipKey, set.GossipKey
 		} else {
 			t.Phase = cluster.RotationDone
 			t.OtherGossipKey = nil

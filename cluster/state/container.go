@@ -28,8 +28,10 @@ func (s *State) chooseID(ct *cluster.Container) error {
 		}
 		ct.ID = s.nextID
 		s.nextID++
-		if s.containers.get(ct.ID) == nil &&
-			(ct.Name != "" || s.containers.named(ct.Project, defaultName(ct.ID)) == nil) {
+		if s.containers.get(ct.ID) != nil {
+			continue
+		}
+		if ct.Name != "" || s.containers.named(ct.Project, defaultName(ct.ID)) == nil {
 			return nil
 		}
 	}
@@ -166,9 +168,13 @@ func (c SetDesired) apply(s *State) (any, error) {
 	if err := s.checkUnlocked(old); err != nil {
 		return nil, err
 	}
+
 	ct := *old
-	ct.Desired, ct.GraceMS, ct.Held = c.Desired, c.GraceMS, "" // resuming its project must not undo a stop
-	if c.Desired == cluster.WantDestroyed && old.Waiting() {   // it has no data and no host to report the removal
+	ct.Desired = c.Desired
+	ct.GraceMS = c.GraceMS
+	ct.Held = "" // resuming its project must not undo a stop
+
+	if c.Desired == cluster.WantDestroyed && old.Waiting() { // it has no data and no host to report the removal
 		s.remove(old)
 		return &ct, nil
 	}
@@ -193,12 +199,18 @@ func (s *State) owned(id int, host string, generation uint64) (*cluster.Containe
 
 // desiredAfter returns the container's desired state after the report.
 func (c ReportContainer) desiredAfter(old *cluster.Container) cluster.Desired {
+	wantedDown := old.Desired == cluster.WantStopped || old.Desired == cluster.WantSuspended
+	wasStopped := old.Desired == cluster.WantStopped && old.State == cluster.Stopped
+	haltedWithMemory := c.Halted && c.State == cluster.Suspended
+
 	switch {
-	case c.Resumed && old.Desired == cluster.WantSuspended, c.Booted &&
-		(old.Desired == cluster.WantStopped || old.Desired == cluster.WantSuspended) && old.Startable():
+	case c.Resumed && old.Desired == cluster.WantSuspended:
 		return cluster.WantRunning
-	case c.Halted && c.State == cluster.Suspended &&
-		(old.Desired == cluster.WantRunning || old.Desired == cluster.WantStopped && old.State == cluster.Stopped):
+	case c.Booted && wantedDown && old.Startable():
+		return cluster.WantRunning
+	case haltedWithMemory && old.Desired == cluster.WantRunning:
+		return cluster.WantSuspended
+	case haltedWithMemory && wasStopped:
 		return cluster.WantSuspended
 	case c.Halted && old.Desired == cluster.WantRunning:
 		return cluster.WantStopped
@@ -244,10 +256,12 @@ func (c ReportContainer) apply(s *State) (any, error) {
 	if !slices.Contains(reportable, c.State) {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "a host cannot report the container state %q", c.State)
 	}
+
 	count := c.Restarted && old.Lost == "" // otherwise a migration already counted this restart
 	if c.Operation == "" && c.State == cluster.Starting {
 		// Count repeated reports once.
-		count = count && (old.State == cluster.Running || old.State == cluster.Failed || old.State == cluster.Sleeping)
+		firstReport := old.State == cluster.Running || old.State == cluster.Failed || old.State == cluster.Sleeping
+		count = count && firstReport
 	}
 	if op := s.operations[c.Operation]; c.Restarted && op != nil {
 		count = count && !op.Restarted
@@ -255,22 +269,28 @@ func (c ReportContainer) apply(s *State) (any, error) {
 		now.Restarted = true
 		put(s, &s.operations, op.ID, &now)
 	}
+
 	lost := old.Lost
 	switch {
 	case count && c.State == cluster.Starting: // Operation is empty after a host failure; the host then starts it
 		lost = c.Operation
 	case c.Restarted && c.State == cluster.Running,
-		c.Operation == "" && (c.State == cluster.Starting || c.State == cluster.Stopped):
+		c.Operation == "" && c.State == cluster.Starting,
+		c.Operation == "" && c.State == cluster.Stopped:
 		lost = "" // other reports may describe the aftermath of the fault
 	}
+
 	want := c.desiredAfter(old)
-	// Keep the restart reason until the next start.
-	same := old.Detail == c.Detail || c.State == cluster.Running && c.Detail == ""
 	former, memory := c.spaceAfter(old)
-	same = same && former == old.FormerSpace && memory == old.SavedMemory && c.SavedCPUClass == old.SavedCPUClass
-	if old.State == c.State && same && old.Lost == lost && !count && want == old.Desired {
+	keepDetail := c.State == cluster.Running && c.Detail == "" // the restart reason stays until the next start
+	sameDetail := old.Detail == c.Detail || keepDetail
+	sameState := old.State == c.State && want == old.Desired && sameDetail
+	sameRestarts := old.Lost == lost && !count
+	sameStorage := former == old.FormerSpace && memory == old.SavedMemory && c.SavedCPUClass == old.SavedCPUClass
+	if sameState && sameRestarts && sameStorage {
 		return old, nil
 	}
+
 	ct := *old
 	ct.FormerSpace = former
 	ct.SavedMemory = memory
@@ -388,8 +408,8 @@ func withFailure(v *cluster.PreflightResult, failure string) *cluster.PreflightR
 	}
 	out := cluster.PreflightResult{Blockers: []cluster.Blocker{}}
 	if v != nil {
-		out.More, out.Blockers =
-			v.More, slices.DeleteFunc(slices.Clone(v.Blockers), func(b cluster.Blocker) bool { return b.Failed })
+		out.More = v.More
+		out.Blockers = slices.DeleteFunc(slices.Clone(v.Blockers), func(b cluster.Blocker) bool { return b.Failed })
 	}
 	if failure != "" {
 		out.Blockers = append(out.Blockers, cluster.Blocker{
@@ -434,7 +454,8 @@ func (c ReportPreflight) apply(s *State) (any, error) {
 	ct := *old
 	v := c.Result
 	v.Blockers = append(slices.Clip(v.Blockers), old.Preflight.Failures()...)
-	if old.State != cluster.Running || old.Preflight != nil && reflect.DeepEqual(*old.Preflight, v) {
+	unchanged := old.Preflight != nil && reflect.DeepEqual(*old.Preflight, v)
+	if old.State != cluster.Running || unchanged {
 		return old, nil
 	}
 	ct.Preflight = &v

@@ -17,7 +17,10 @@ func (s *State) requestAddresses(ct *cluster.Container, n cluster.NIC, ip string
 	all := strings.Split(ip, ",")
 	static := slices.DeleteFunc(slices.Clone(all), func(w string) bool { return strings.TrimSpace(w) == cluster.DHCP })
 	have := n.StaticAddresses()
-	if n.DHCP, n.Addresses = len(static) < len(all), []string{}; len(static) > 0 {
+
+	n.DHCP = len(static) < len(all)
+	n.Addresses = []string{}
+	if len(static) > 0 {
 		if n.Addresses, err = s.chooseAddresses(ct, n.Network, strings.Join(static, ","), have); err != nil {
 			return n, err
 		}
@@ -64,8 +67,10 @@ func (c ReportDHCP) apply(s *State) (any, error) {
 	now := c.Lease
 	was, ok := old.DHCPLease(now.MAC)
 	extends := was.Address != "" && now.Address == was.Address && now.Expires.After(was.Expires)
+	current := ok && was.Network == now.Network && was.Expires.Equal(c.Was)
+	mayReport := c.Host == old.Host || extends
 	switch {
-	case !ok || was.Network != now.Network || !was.Expires.Equal(c.Was) || c.Host != old.Host && !extends:
+	case !current || !mayReport:
 		return nil, cluster.Refuse(cluster.ErrStale, "the DHCP lease of %s in %s has changed", now.MAC, old.Ref())
 	case c.Host != old.Host:
 		now = was
@@ -89,9 +94,12 @@ func (c ReportDHCP) apply(s *State) (any, error) {
 func (s *State) checkLease(id int, was, now cluster.DHCPLease) error {
 	p, _ := netip.ParsePrefix(now.Address)
 	gateway, _ := netip.ParseAddr(now.Gateway)
-	a, usable := p.Addr(), func(a netip.Addr) bool { return a.Is4() && a.IsGlobalUnicast() }
-	if !usable(a) || p.Bits() == 0 || now.Gateway != "" && !usable(gateway) ||
-		(&addressPool{prefix: p.Masked(), gateway: gateway}).reserved(a) != "" {
+	a := p.Addr()
+	usable := func(a netip.Addr) bool { return a.Is4() && a.IsGlobalUnicast() }
+	validAddress := usable(a) && p.Bits() != 0
+	validGateway := now.Gateway == "" || usable(gateway)
+	subnet := addressPool{prefix: p.Masked(), gateway: gateway}
+	if !validAddress || !validGateway || subnet.reserved(a) != "" {
 		return cluster.Refuse(cluster.ErrInvalid, "an interface cannot have the address %q with the gateway %q",
 			now.Address, now.Gateway)
 	}
@@ -127,7 +135,10 @@ func (s *State) leaseConflict(own *cluster.Network, a netip.Addr) string {
 	for _, n := range s.Networks() {
 		pools, _ := poolsOf(n) // they were checked when they were added
 		for _, p := range pools {
-			if p.excludes(n, a) && (n.Key() != own.Key() || p.reserved(a) != "") {
+			if !p.excludes(n, a) {
+				continue
+			}
+			if n.Key() != own.Key() || p.reserved(a) != "" {
 				who = cmp.Or(who, "the pool of network "+n.Key())
 			}
 		}
@@ -139,10 +150,16 @@ func (s *State) leaseConflict(own *cluster.Network, a netip.Addr) string {
 func dhcpEvents(old, c *cluster.Container) (events []cluster.TimelineEvent) {
 	for _, l := range c.DHCPLeases {
 		was, _ := old.DHCPLease(l.MAC)
-		switch changed := l.Address != was.Address; {
-		case l.Error != "" && (changed || was.Error == ""):
+		failing := l.Error != ""
+		wasFailing := was.Error != ""
+		if l.Address == was.Address && failing == wasFailing {
+			continue
+		}
+
+		switch {
+		case failing:
 			events = append(events, c.NewEvent(cluster.TypeDHCPFailed, l.Fault(), ""))
-		case l.Address != "" && l.Error == "" && (changed || was.Error != ""):
+		case l.Address != "":
 			events = append(events,
 				c.NewEvent(cluster.TypeDHCPLeased, l.NIC+" has leased "+l.Address, "from "+l.Server))
 		}

@@ -133,7 +133,7 @@ func (s *State) CheckAllowedSource(ct *cluster.Container, a cluster.AllowedSourc
 			return refuse(cluster.ErrInvalid, "in the overlay network %s, hosts find only the addresses of %s that "+
 				"the cluster has assigned; use --ip-add, or %s", n.Name, pool.prefix, useBridged)
 		case a.Prefix.IsSingleIP() && first == pool.gateway: // a router; the cluster never assigns this address
-		case a.Prefix.Contains(pool.first) || !first.Less(pool.first) && !pool.last.Less(first):
+		case a.Prefix.Contains(pool.first) || pool.inRange(first):
 			return refuse(cluster.ErrConflict, "the cluster assigns %s to %s to containers; choose an address "+
 				"outside of that range, or use --ip-add", pool.first, pool.last)
 		}

@@ -82,7 +82,8 @@ func (s *State) requestFloating(network string, addresses []netip.Addr) {
 
 // putFloating stores f, or deletes it if it has no address left.
 func (s *State) putFloating(f cluster.Floating) {
-	if s.floatingTerm = max(s.floatingTerm, f.Term); len(f.Reserved()) == 0 {
+	s.floatingTerm = max(s.floatingTerm, f.Term)
+	if len(f.Reserved()) == 0 {
 		drop(s, &s.floating, f.Network)
 	} else {
 		put(s, &s.floating, f.Network, &f)
@@ -134,8 +135,16 @@ func hasAddress(h *cluster.Host, a netip.Addr) bool {
 // excludes reports whether the pool of network n keeps a from being a floating address. Hosts route the whole prefix of
 // a NAT or routed network to containers. Other pools share their prefix with the LAN.
 func (p *addressPool) excludes(n *cluster.Network, a netip.Addr) bool {
-	return p.prefix.Contains(a) &&
-		(n.NAT || n.Kind == cluster.NetworkRouted || p.reserved(a) != "" || !a.Less(p.first) && !p.last.Less(a))
+	if !p.prefix.Contains(a) {
+		return false
+	}
+	wholePrefix := n.NAT || n.Kind == cluster.NetworkRouted
+	return wholePrefix || p.reserved(a) != "" || p.inRange(a)
+}
+
+// inRange reports whether a is in the range from which the pool assigns addresses.
+func (p *addressPool) inRange(a netip.Addr) bool {
+	return !a.Less(p.first) && !p.last.Less(a)
 }
 
 // checkNotFloating refuses something new that would use a floating address.
@@ -166,24 +175,34 @@ func (c ClaimFloating) apply(s *State) (any, error) {
 		return nil, cluster.Refuse(cluster.ErrStale, "the floating address of network %s has changed since term %d",
 			c.Network, c.Term)
 	}
-	if h := s.hosts[c.Host]; h == nil || h.Witness ||
-		!c.Yielded && old.Holder != "" && c.Host != old.Holder && c.Host != old.Standby {
+
+	forced := !c.Yielded && old.Holder != "" && old.Holder != c.Host
+	entitled := !forced || c.Host == old.Standby
+	if h := s.hosts[c.Host]; h == nil || h.Witness || !entitled {
 		return nil, cluster.Refuse(cluster.ErrConflict, "host %q may not claim %s", c.Host, old)
 	}
-	if h := s.hosts[c.Standby]; c.Standby != "" && (h == nil || !h.TakesFloating() || c.Standby == c.Host) {
-		return nil, cluster.Refuse(cluster.ErrConflict, "host %q cannot be the standby of %s", c.Standby, old)
+	if c.Standby != "" {
+		if h := s.hosts[c.Standby]; h == nil || !h.TakesFloating() || c.Standby == c.Host {
+			return nil, cluster.Refuse(cluster.ErrConflict, "host %q cannot be the standby of %s", c.Standby, old)
+		}
 	}
+
 	f := *old
-	forced := !c.Yielded && old.Holder != "" && old.Holder != c.Host
-	if f.Held, f.Holder, f.Standby, f.Term = f.Addresses, c.Host, c.Standby, c.Term+1; forced {
+	f.Held = f.Addresses
+	f.Holder = c.Host
+	f.Standby = c.Standby
+	f.Term = c.Term + 1
+	if forced {
 		f.Takeovers++
 	}
 	s.putFloating(f)
+
 	e := cluster.TimelineEvent{
 		Type: cluster.TypeFloatingMoved, Host: c.Host, Message: fmt.Sprintf("%s is on %s", &f, c.Host),
 	}
+	stayed := old.Holder == c.Host && old.Settled()
 	switch {
-	case len(f.Held) == 0 || old.Holder == c.Host && old.Settled():
+	case len(f.Held) == 0 || stayed:
 		return &f, nil
 	case c.Yielded:
 		e.Detail = "handed over by " + old.Holder

@@ -94,14 +94,18 @@ func (s *State) lowestFree(p *addressPool, chosen func(netip.Addr) bool) (netip.
 			return a, nil
 		}
 	}
-	for a, marked := mark, false; a.IsValid() && !p.last.Less(a); a = a.Next() {
+
+	marked := false
+	for a := mark; a.IsValid() && !p.last.Less(a); a = a.Next() {
 		if !free(a) {
 			continue
 		}
 		if !marked { // a chosen address may never be recorded, so the mark must not pass it
 			marks := map[addressPool]netip.Addr{}
 			maps.Copy(marks, h.addressMarks)
-			marks[*p], h.addressMarks, marked = a, marks, true
+			marks[*p] = a
+			h.addressMarks = marks
+			marked = true
 		}
 		if !chosen(a) {
 			return a, nil

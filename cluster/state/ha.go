@@ -47,7 +47,8 @@ func (c ReportDiskFault) apply(s *State) (any, error) {
 // updateDiskFault ends the fault, and the failover that it has caused, after any change from old to c that disproves
 // it. Old is nil for a record from a snapshot of the state.
 func updateDiskFault(c *cluster.Container, old *cluster.Container) {
-	if old != nil && c.Host != old.Host || c.State == cluster.Running {
+	moved := old != nil && c.Host != old.Host
+	if moved || c.State == cluster.Running {
 		c.DiskFault = nil
 	}
 	if f := c.HA.Failover; f.DiskFailed && !f.Forced && !c.DiskFailed() {
@@ -183,9 +184,12 @@ func (c ReportLag) apply(s *State) (any, error) {
 	if !old.HA.Leased() || old.HA.Serial != c.Serial || old.DiskLayout() != c.Layout {
 		return nil, cluster.Refuse(cluster.ErrStale, "the standby or the disks of %s have changed", old.Ref())
 	}
+
 	ct := *old
-	ct.HA.Stale = c.Stale && (old.DiskFault == nil || old.HA.Stale) // nothing is written after a fault
-	if ct.HA.Synced = cmp.Or(c.Synced, old.HA.Synced); ct.HA == old.HA {
+	mayBeStale := old.DiskFault == nil || old.HA.Stale // nothing is written after a fault
+	ct.HA.Stale = c.Stale && mayBeStale
+	ct.HA.Synced = cmp.Or(c.Synced, old.HA.Synced)
+	if ct.HA == old.HA {
 		return old, nil
 	}
 	s.putContainer(&ct)
@@ -207,11 +211,13 @@ type ReportCopy struct {
 
 func (c ReportCopy) apply(s *State) (any, error) {
 	old, err := s.mustContainer(c.ID)
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
-	case old.HA.Standby != c.Host || old.HA.Serial != c.Serial || old.Generation != c.Generation ||
-		old.DiskLayout() != c.Layout:
+	}
+
+	sameStandby := old.HA.Standby == c.Host && old.HA.Serial == c.Serial
+	switch {
+	case !sameStandby || old.Generation != c.Generation || old.DiskLayout() != c.Layout:
 		return nil, cluster.Refuse(cluster.ErrStale, "the owner, the standby or the disks of %s have changed",
 			old.Ref())
 	case !old.HA.Leased() || old.HA.Ready == c.Usable: // only the owner can make a standby ready for the first time
@@ -250,9 +256,14 @@ func (c BeginFailover) apply(s *State) (any, error) {
 	if err := old.CheckFailover(); err != nil {
 		return nil, err
 	}
-	if f := old.HA.Failover; f.Pending() && (f.Forced || !c.Forced) && (f.AcceptLoss || !c.AcceptLoss) {
+
+	f := old.HA.Failover
+	newlyForced := c.Forced && !f.Forced
+	newlyAcceptsLoss := c.AcceptLoss && !f.AcceptLoss
+	if f.Pending() && !newlyForced && !newlyAcceptsLoss {
 		return old, nil
 	}
+
 	ct := *old
 	ct.HA.Attempts++
 	ct.HA.Failover = cluster.Failover{
@@ -266,10 +277,13 @@ func (c BeginFailover) apply(s *State) (any, error) {
 // failingOver returns the container if attempt is its pending failover.
 func (s *State) failingOver(id int, attempt uint64) (*cluster.Container, error) {
 	ct, err := s.mustContainer(id)
-	if err == nil && (!ct.HA.Failover.Pending() || ct.HA.Failover.Attempt != attempt) {
+	if err != nil {
+		return nil, err
+	}
+	if !ct.HA.Failover.Pending() || ct.HA.Failover.Attempt != attempt {
 		return nil, cluster.Refuse(cluster.ErrStale, "the failover of %s has already ended", ct.Ref())
 	}
-	return ct, err
+	return ct, nil
 }
 
 // AbortFailover ends a pending failover without a takeover, and returns the *Container. Host is the owner or the
@@ -316,7 +330,8 @@ func (c BlockFailover) apply(s *State) (any, error) {
 		return old, nil
 	}
 	ct := *old
-	if ct.HA.Failover.Blocked = c.Why; ct.HA.Failover.Forced {
+	ct.HA.Failover.Blocked = c.Why
+	if ct.HA.Failover.Forced {
 		ct.HA.Failover = cluster.Failover{}
 	}
 	recordEvent(&ct, cluster.Event{At: c.At, What: cluster.EventBlocked, From: ct.Host, To: c.Host, Why: c.Why})
@@ -362,7 +377,8 @@ func (c CommitFailover) apply(s *State) (any, error) {
 	ct.Generation++
 	ct.HA.TakenOver = ct.Generation
 	setStandby(&ct.HA, "")
-	if ct.HA.Left = (cluster.LeftBehind{}); c.LossMS > 0 {
+	ct.HA.Left = cluster.LeftBehind{}
+	if c.LossMS > 0 {
 		ct.HA.Left = cluster.LeftBehind{Host: old.Host, LossMS: c.LossMS, At: c.At}
 	}
 	ct.State = cluster.Stopped

@@ -104,7 +104,8 @@ func (s *State) addHost(h cluster.Host) (*cluster.Host, error) {
 	if err := s.CheckMayJoin(&h); err != nil {
 		return nil, err
 	}
-	if h.Labels = maps.Clone(h.Labels); h.Witness {
+	h.Labels = maps.Clone(h.Labels)
+	if h.Witness {
 		h.Capacity = cluster.Resources{}
 	}
 	s.changeSettings(func(set *cluster.Settings) { set.Trust.Version++ })
@@ -123,11 +124,11 @@ func checkHost(h *cluster.Host) error {
 	if err := h.Power.Check(); err != nil {
 		return err
 	}
-	if h.Capacity.Negative() || h.Capacity.Containers != 0 || h.Capacity.Guaranteed != 0 {
+	if !validForHost(h.Capacity) {
 		return cluster.Refuse(cluster.ErrInvalid,
 			"the capacity of host %q cannot be negative, and may only include CPU, memory, disk and network", h.Name)
 	}
-	if h.Reserve.Negative() || h.Reserve.Containers != 0 || h.Reserve.Guaranteed != 0 || h.MaxContainers < 0 {
+	if !validForHost(h.Reserve) || h.MaxContainers < 0 {
 		return cluster.Refuse(cluster.ErrInvalid,
 			"the reserve of host %q cannot be negative, and may only include CPU, memory, disk and network", h.Name)
 	}
@@ -136,6 +137,11 @@ func checkHost(h *cluster.Host) error {
 			"invalid power draw of %d W for host %q; use 1 to %d, or 0 to remove it", h.Watts, h.Name, cluster.MaxWatts)
 	}
 	return nil
+}
+
+// validForHost reports whether r can be the capacity or the reserve of a host.
+func validForHost(r cluster.Resources) bool {
+	return !r.Negative() && r.Containers == 0 && r.Guaranteed == 0
 }
 
 // SetHost changes the non-nil settings of a host and returns the *Host. Capacity may drop below what is reserved; then
@@ -231,12 +237,8 @@ func (c UpdateHost) apply(s *State) (any, error) {
 	if err := s.checkHostAddress(&h); err != nil {
 		return nil, err
 	}
-	same := h.Address == old.Address && h.Gossip == old.Gossip && h.Version == old.Version && h.Level == old.Level &&
-		slices.Equal(h.Addresses, old.Addresses) && slices.Equal(h.MACs, old.MACs) &&
-		h.Capacity == old.Capacity && h.Boot == old.Boot && h.Orphans == old.Orphans &&
-		maps.Equal(h.Labels, old.Labels) &&
-		h.CPUClass == old.CPUClass && h.WireGuard == old.WireGuard
-	if same {
+
+	if sameNetworking(&h, old) && sameAgent(&h, old) && sameMachine(&h, old) {
 		return old, nil
 	}
 	s.putHost(&h)
@@ -244,6 +246,23 @@ func (c UpdateHost) apply(s *State) (any, error) {
 		s.renewNameServers()
 	}
 	return &h, nil
+}
+
+// sameNetworking reports whether two records of a host agree on how it is reached.
+func sameNetworking(a, b *cluster.Host) bool {
+	sameEndpoints := a.Address == b.Address && a.Gossip == b.Gossip && a.WireGuard == b.WireGuard
+	return sameEndpoints && slices.Equal(a.Addresses, b.Addresses) && slices.Equal(a.MACs, b.MACs)
+}
+
+// sameAgent reports whether two records of a host agree on the version and the labels of its agent.
+func sameAgent(a, b *cluster.Host) bool {
+	return a.Version == b.Version && a.Level == b.Level && maps.Equal(a.Labels, b.Labels)
+}
+
+// sameMachine reports whether two records of a host agree on its hardware, its boot and its orphans.
+func sameMachine(a, b *cluster.Host) bool {
+	sameHardware := a.Capacity == b.Capacity && a.CPUClass == b.CPUClass
+	return sameHardware && a.Boot == b.Boot && a.Orphans == b.Orphans
 }
 
 // renewNameServers makes the hosts rewrite /etc/resolv.conf in the containers that use the cluster's name servers.
@@ -286,7 +305,8 @@ func (c SetHostState) apply(s *State) (any, error) {
 	if err := checkHost(&h); err != nil {
 		return nil, err
 	}
-	if (c.State == cluster.HostParking || c.State == cluster.HostParked) && c.State != old.State {
+	parks := c.State == cluster.HostParking || c.State == cluster.HostParked
+	if parks && c.State != old.State {
 		if err := s.checkParking(old); err != nil {
 			return nil, err
 		}
@@ -299,7 +319,9 @@ func (c SetHostState) apply(s *State) (any, error) {
 			return nil, err
 		}
 	}
-	if h.State == old.State && (c.Detail == "" || c.Detail == old.Detail) {
+
+	newDetail := c.Detail != "" && c.Detail != old.Detail
+	if h.State == old.State && !newDetail {
 		return old, nil
 	}
 	h.Since = c.At
@@ -360,11 +382,16 @@ func (s *State) checkLeaving(h *cluster.Host) error {
 // hold memory that the container needs.
 func (s *State) MigrationOf(host string) *cluster.Operation {
 	for _, op := range s.Operations() {
-		if op.Kind == cluster.OpMigrate && !op.Final() && (op.From == host || op.To == host) {
+		if op.Kind == cluster.OpMigrate && !op.Final() && involves(op, host) {
 			return op
 		}
 	}
 	return nil
+}
+
+// involves reports whether host is the source or the target of op.
+func involves(op *cluster.Operation, host string) bool {
+	return op.From == host || op.To == host
 }
 
 func errHostMigrating(host string, op *cluster.Operation) error {

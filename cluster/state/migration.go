@@ -31,7 +31,8 @@ func (c BeginMigration) apply(s *State) (any, error) {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "invalid migration mode %q; use %s", op.Mode,
 			strings.Join(cluster.Modes(), ", "))
 	}
-	if op.MaxDowntimeMS < 0 || op.MaxDowntimeMS > 0 && !cluster.IsLiveMode(op.Mode) {
+	limitsNonLive := op.MaxDowntimeMS > 0 && !cluster.IsLiveMode(op.Mode)
+	if op.MaxDowntimeMS < 0 || limitsNonLive {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "a downtime limit must be positive and requires a %s migration",
 			cluster.ModeLive)
 	}

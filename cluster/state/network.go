@@ -89,21 +89,26 @@ func (c AddNetwork) apply(s *State) (any, error) {
 	if err := n.Check(); err != nil {
 		return nil, err
 	}
-	if n.MTU = 0; n.Kind == cluster.NetworkOverlay && s.Network("").Encrypted {
+
+	n.MTU = 0
+	if n.Kind == cluster.NetworkOverlay && s.Network("").Encrypted {
 		n.Encrypted = true
 	}
 	if n.Kind == cluster.NetworkOverlay && n.VNI == 0 {
 		n.VNI = s.freeVNI()
 	}
 	if old := s.networks[n.Key()]; old != nil {
-		if sameNetworkRecord(old, &n) || c.Network.VNI == 0 && sameExceptVNI(old, &n) {
+		if sameNetworkRecord(old, &n) {
+			return old, nil
+		}
+		if c.Network.VNI == 0 && sameExceptVNI(old, &n) {
 			return old, nil
 		}
 		return nil, cluster.Refuse(cluster.ErrConflict, "network %q already exists; choose another name", n.Name)
 	}
 	for _, o := range s.Networks() {
-		if o.Kind == n.Kind && n.Kind != cluster.NetworkRouted && o.VLAN == n.VLAN && o.VNI == n.VNI &&
-			o.Bridge == n.Bridge {
+		sameLink := o.VLAN == n.VLAN && o.VNI == n.VNI && o.Bridge == n.Bridge
+		if o.Kind == n.Kind && n.Kind != cluster.NetworkRouted && sameLink {
 			return nil, cluster.Refuse(cluster.ErrConflict, "network %s already uses %s; use that network", o.Key(),
 				describeLink(&n))
 		}
@@ -145,8 +150,9 @@ func sameNetworkRecord(n *cluster.Network, o *cluster.Network) bool {
 
 // sameExceptVNI compares networks without the VNI, which the state may have chosen.
 func sameExceptVNI(n *cluster.Network, o *cluster.Network) bool {
-	return n.Kind == o.Kind && n.NAT == o.NAT && n.VLAN == o.VLAN && n.Bridge == o.Bridge &&
-		n.Encrypted == o.Encrypted && slices.Equal(n.Pools, o.Pools)
+	sameLink := n.Kind == o.Kind && n.VLAN == o.VLAN && n.Bridge == o.Bridge
+	sameOptions := n.NAT == o.NAT && n.Encrypted == o.Encrypted
+	return sameLink && sameOptions && slices.Equal(n.Pools, o.Pools)
 }
 
 func (s *State) freeVNI() int {
@@ -217,8 +223,10 @@ func (c AddPool) apply(s *State) (any, error) {
 	}
 	settings := *s.settings
 	if pool.prefix.Addr().Is4() {
-		settings.Pool, settings.PoolFirst, settings.PoolLast, settings.Gateway =
-			c.Pool.Prefix, c.Pool.First, c.Pool.Last, c.Pool.Gateway
+		settings.Pool = c.Pool.Prefix
+		settings.PoolFirst = c.Pool.First
+		settings.PoolLast = c.Pool.Last
+		settings.Gateway = c.Pool.Gateway
 	} else {
 		settings.Pool6 = &c.Pool
 	}
@@ -267,7 +275,8 @@ func (s *State) checkPool(n *cluster.Network, a cluster.AddressPool) (*addressPo
 
 // addNIC adds an interface to a container. n.Addresses holds requests as in SetContainer.IP.
 func (s *State) addNIC(ct *cluster.Container, n cluster.NIC) (err error) {
-	if n.Name == "" || len(n.Name) > cluster.MaxLinkName || strings.ContainsAny(n.Name, "/ :.") || n.Name == "lo" {
+	validLength := n.Name != "" && len(n.Name) <= cluster.MaxLinkName
+	if !validLength || strings.ContainsAny(n.Name, "/ :.") || n.Name == "lo" {
 		return cluster.Refuse(cluster.ErrInvalid,
 			"invalid network interface name %q; use up to %d letters and digits, such as eth1", n.Name,
 			cluster.MaxLinkName)

@@ -33,13 +33,20 @@ func (s *State) putOIDC(p *cluster.OIDCProvider) (any, error) {
 		if p != nil {
 			matches = p.Match(old.OIDC.Groups)
 		}
-		var err error
-		if u := *old; len(matches) == 0 {
-			_, err = DropUser{Name: u.Name}.apply(s)
-		} else if u.Role, u.Project = matches[0].Role, matches[0].Project; u != *old {
-			_, err = s.putUser(u)
+		if len(matches) == 0 {
+			if _, err := (DropUser{Name: old.Name}).apply(s); err != nil {
+				return nil, err
+			}
+			continue
 		}
-		if err != nil {
+
+		u := *old
+		u.Role = matches[0].Role
+		u.Project = matches[0].Project
+		if u == *old {
+			continue
+		}
+		if _, err := s.putUser(u); err != nil {
 			return nil, err
 		}
 	}
@@ -61,7 +68,8 @@ func (c SetOIDC) apply(s *State) (any, error) {
 				"the cluster already has the identity provider %s; remove it first with 'vzcluster oidc rm'", p.Issuer)
 		}
 	}
-	if p.OIDCClient = c.Client; p.Issuer == "" || p.ClientID == "" {
+	p.OIDCClient = c.Client
+	if p.Issuer == "" || p.ClientID == "" {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "an identity provider needs an issuer and a client ID")
 	}
 	if c.Secret != nil {
@@ -152,8 +160,8 @@ func (r restorer) addOIDC(m *cluster.Manifest) error {
 // addOIDCUser restores a user of the identity provider with the rights that the user's groups now have, if any.
 func (r restorer) addOIDCUser(u cluster.User) (added bool, err error) {
 	p := r.s.oidc
-	if p == nil || p.Issuer != u.OIDC.Issuer || r.s.OIDCUser(p.Issuer, u.OIDC.Subject) != nil ||
-		len(p.Match(u.OIDC.Groups)) == 0 {
+	sameIssuer := p != nil && p.Issuer == u.OIDC.Issuer
+	if !sameIssuer || r.s.OIDCUser(p.Issuer, u.OIDC.Subject) != nil || len(p.Match(u.OIDC.Groups)) == 0 {
 		r.note("user %s was not restored, because the identity provider or its users have changed", u.Name)
 		return false, nil
 	}

@@ -61,7 +61,7 @@ func (c AdoptOrphan) apply(s *State) (any, error) {
 	switch {
 	case !c.Orphan.IsVolume():
 		err = a.container()
-	case c.ID != 0 || c.Template != "" || len(c.Unbind) > 0 || c.DiscardMemory:
+	case c.ID != 0, c.Template != "", len(c.Unbind) > 0, c.DiscardMemory:
 		err = cluster.Refuse(cluster.ErrInvalid, "orphan %s is a volume; only its name can be chosen", c.Orphan.ID)
 	default:
 		_, err = a.volume(&c.Orphan, cmp.Or(c.Name, a.volumeName(&c.Orphan, c.Orphan.Name)))
@@ -79,7 +79,15 @@ func (a *adopter) addNote(format string, args ...any) {
 // duplicate reports whether an orphan is another copy of a volume that lives on.
 func (a *adopter) duplicate(o *cluster.Orphan) bool {
 	live := a.s.VolumeBySource(o.Record.Volume)
-	return live != nil && live.LostWith == "" && (!o.FailedOver.IsZero() || o.Record.Same(a.s.VolumeStamp(live)))
+	if live == nil || live.LostWith != "" {
+		return false
+	}
+	return isCopyOf(o, a.s.VolumeStamp(live))
+}
+
+// isCopyOf reports whether an orphan is a copy of the disk that now has its CTID or its source, and the stamp live.
+func isCopyOf(o *cluster.Orphan, live cluster.Stamp) bool {
+	return !o.FailedOver.IsZero() || o.Record.Same(live)
 }
 
 // volumeName returns the default name of an orphaned volume: its former one, or for a duplicate the orphan's ID.
@@ -102,12 +110,15 @@ func (a *adopter) volume(o *cluster.Orphan, name string) (*cluster.Volume, error
 	if a.duplicate(o) {
 		source = fmt.Sprintf("%s.%x", name, a.At.UnixNano())
 	}
-	if same := s.VolumeBySource(source); same != nil && (same.LostWith == "" || same.Key() != key) {
-		return nil, cluster.Refuse(cluster.ErrConflict, "orphan %s is a copy of volume %s, which still exists; "+
-			"mount the orphan's image to read it, or first delete the existing volume and its files with 'vzcluster "+
-			"volume rm %s'", o.ID, same.Key(), same.Key())
-	} else if same != nil && !o.Record.Incoming && o.Record.Generation < same.Generation {
-		a.addNote("volume %s is an outdated copy: it lacks what was written after it left host %s", name, o.Host)
+	if same := s.VolumeBySource(source); same != nil {
+		if same.LostWith == "" || same.Key() != key {
+			return nil, cluster.Refuse(cluster.ErrConflict, "orphan %s is a copy of volume %s, which still exists; "+
+				"mount the orphan's image to read it, or first delete the existing volume and its files with "+
+				"'vzcluster volume rm %s'", o.ID, same.Key(), same.Key())
+		}
+		if !o.Record.Incoming && o.Record.Generation < same.Generation {
+			a.addNote("volume %s is an outdated copy: it lacks what was written after it left host %s", name, o.Host)
+		}
 	}
 	if other := s.volumes[key]; other != nil && other.Source != source {
 		return nil, cluster.Refuse(cluster.ErrConflict, "another volume is named %q; "+
@@ -168,8 +179,7 @@ func (a *adopter) container() error {
 	}
 	granted := old
 	ct.FilterExceptions = cluster.FilterExceptions{}
-	if live := s.containers.get(old.ID); live != nil &&
-		(!o.FailedOver.IsZero() || o.Record.Same(s.ContainerStamp(live))) {
+	if live := s.containers.get(old.ID); live != nil && isCopyOf(o, s.ContainerStamp(live)) {
 		// The copy must neither compete with the container that lives on, nor start unless a user asks for it.
 		ct.RPOMS = 0
 		ct.MaxLagMS = 0
@@ -181,7 +191,8 @@ func (a *adopter) container() error {
 		}
 		a.addNote("it is a copy of %s, so it has no standby, labels or placement rules, and does not start on boot",
 			live.Ref())
-		if granted = new(cluster.Container); old.HasExceptions() {
+		granted = new(cluster.Container)
+		if old.HasExceptions() {
 			a.addNote("as a copy, it does not get %s", old.ExceptionFlags())
 		}
 	}
@@ -189,7 +200,10 @@ func (a *adopter) container() error {
 		return cluster.Refuse(cluster.ErrConflict,
 			"the name %q is taken by container %d; choose another one with --name", ct.Name, other.ID)
 	}
-	if ct.ID = cmp.Or(a.ID, old.ID); a.ID == 0 && (s.containers.get(old.ID) != nil || old.ID < cluster.FirstCTID) {
+
+	ct.ID = cmp.Or(a.ID, old.ID)
+	idAvailable := s.containers.get(old.ID) == nil && old.ID >= cluster.FirstCTID
+	if a.ID == 0 && !idAvailable {
 		ct.ID = 0
 	}
 	if err := a.templates(&ct); err != nil {
@@ -231,7 +245,9 @@ func (a *adopter) finish(old *cluster.Container, ct cluster.Container) error {
 			a.addNote("the MAC address %s is taken, so %s has another one", n.MAC, n.Name)
 		}
 	}
-	if was, is := staticAddresses(old), ct.BareAddresses(); len(was) > 0 && !slices.Equal(was, is) {
+	was := staticAddresses(old)
+	is := ct.BareAddresses()
+	if len(was) > 0 && !slices.Equal(was, is) {
 		a.addNote("not all of its addresses %v are available; its addresses are now %v", was, is)
 	}
 	for _, p := range old.Ports {
@@ -258,7 +274,8 @@ func (a *adopter) memory(old, ct *cluster.Container) error {
 	}
 	saved := a.Orphan.Suspended || slices.ContainsFunc(ct.Snapshots, func(s cluster.Snapshot) bool { return s.Memory })
 	sameMounts := slices.EqualFunc(ct.Mounts, old.Mounts, func(a, b cluster.Mount) bool { return a.Source == b.Source })
-	if saved && (ct.ID != old.ID || ct.UIDBase != old.UIDBase || !sameMounts) {
+	restorable := ct.ID == old.ID && ct.UIDBase == old.UIDBase && sameMounts
+	if saved && !restorable {
 		return cluster.Refuse(cluster.ErrConflict,
 			"orphan %s has saved memory that needs its former CTID %d, user ids from %d and mounts, "+
 				"and these cannot all be kept; --discard-memory adopts only its files", a.Orphan.ID, old.ID,
@@ -279,7 +296,8 @@ func (a *adopter) templates(ct *cluster.Container) error {
 	for _, t := range a.Orphan.Record.Templates {
 		known := s.TemplateByDigest(t.Digest)
 		here := slices.Contains(a.Present, t.Digest)
-		if !here && (known == nil || len(known.Hosts) == 0) {
+		inCluster := known != nil && len(known.Hosts) > 0
+		if !here && !inCluster {
 			if t.Digest == ct.Digest {
 				return cluster.Refuse(cluster.ErrNotFound, "no host has the template %s (%s) of orphan %s; "+
 					"import the same archive with 'vzcluster template import'", t.Name, t.Digest, a.Orphan.ID)
@@ -351,7 +369,9 @@ func (a *adopter) volumeFor(m cluster.Mount) (*cluster.Volume, error) {
 	}
 	for _, v := range s.Volumes() {
 		live := v.Managed() && !a.Orphan.FailedOver.IsZero() && v.AdoptedFrom == "" // it has the data of the new owner
-		if v.Project == old.Project && v.Source == old.Source && (v.Managed() || v.Host == old.Host) && !live {
+		sameSource := v.Project == old.Project && v.Source == old.Source
+		reachable := v.Managed() || v.Host == old.Host
+		if sameSource && reachable && !live {
 			return v, nil
 		}
 	}
@@ -376,13 +396,21 @@ func (a *adopter) volumeFor(m cluster.Mount) (*cluster.Volume, error) {
 // the volume was already adopted. A container that failed over gets only the copy that the same failover left.
 func (a *adopter) orphanedVolume(source string) (newest *cluster.Orphan) {
 	failedOver := a.Orphan.FailedOver
-	if v := a.s.VolumeBySource(source); failedOver.IsZero() && v != nil && v.AdoptedFrom != "" && v.LostWith == "" {
+	v := a.s.VolumeBySource(source)
+	adopted := v != nil && v.AdoptedFrom != "" && v.LostWith == ""
+	if failedOver.IsZero() && adopted {
 		return nil
 	}
+
 	for i := range a.Volumes {
 		o := &a.Volumes[i]
-		if o.Record.Volume == source && (failedOver.IsZero() || o.FailedOver.Equal(failedOver)) &&
-			(newest == nil || o.Since.After(newest.Since)) {
+		if o.Record.Volume != source {
+			continue
+		}
+		if !failedOver.IsZero() && !o.FailedOver.Equal(failedOver) {
+			continue
+		}
+		if newest == nil || o.Since.After(newest.Since) {
 			newest = o
 		}
 	}
@@ -398,7 +426,8 @@ func (a *adopter) addresses(ct *cluster.Container) string {
 	ct.NICs = slices.Clone(ct.NICs)
 	for i, n := range ct.NICs {
 		ct.NICs[i].DHCP = false // the request has it
-		ct.NICs[i].Network, ct.NICs[i].Addresses = cluster.ExactNetwork(n.Network), a.s.similarAddresses(n, true)
+		ct.NICs[i].Network = cluster.ExactNetwork(n.Network)
+		ct.NICs[i].Addresses = a.s.similarAddresses(n, true)
 	}
 	first := a.s.similarAddresses(ct.AllNICs()[0], true)
 	ct.Network = cluster.ExactNetwork(ct.Network)

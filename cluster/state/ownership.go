@@ -27,8 +27,9 @@ func (s *State) abandon(c *cluster.Container, f CommitFailover) {
 		}
 	}
 	s.abandoned = slices.DeleteFunc(slices.Clone(s.abandoned), func(a abandonedCopy) bool {
+		replaced := a.Host == c.Host && slices.ContainsFunc(stamps, a.Stamp.Same)
 		// Data that the cluster does not know becomes an orphan without a record.
-		return a.Host == c.Host && slices.ContainsFunc(stamps, a.Stamp.Same) || !s.Accounts(a.Stamp)
+		return replaced || !s.Accounts(a.Stamp)
 	})
 	why := fmt.Sprintf("%s failed over to %s", c.Ref(), f.Host)
 	if f.LossMS > 0 {
@@ -46,9 +47,14 @@ func (s *State) abandon(c *cluster.Container, f CommitFailover) {
 // failover is final, so a replica that is behind may be used too.
 func (s *State) Abandoned(host string, st cluster.Stamp) (cluster.Ruling, bool) {
 	for _, a := range s.abandoned {
+		if !a.Stamp.Same(st) {
+			continue
+		}
+
 		// The host may have failed before it wrote the latest generation, or may have returned under another name.
-		if a.Stamp.Same(st) && (a.Host == host && st.Generation <= a.Stamp.Generation ||
-			!st.Incoming && st.Generation == a.Stamp.Generation) {
+		leftOnHost := a.Host == host && st.Generation <= a.Stamp.Generation
+		sameCopy := !st.Incoming && st.Generation == a.Stamp.Generation
+		if leftOnHost || sameCopy {
 			return cluster.Ruling{Disposition: cluster.OrphanData, Reason: a.Why, FailedOver: a.At}, true
 		}
 	}
@@ -69,10 +75,14 @@ func (s *State) Accounts(st cluster.Stamp) bool {
 
 // judgeCopy rules on data for which the state names another copy: the one on host, with the stamp owner.
 func (s *State) judgeCopy(st, owner cluster.Stamp, host string, hasData bool) cluster.Ruling {
-	switch sameGeneration := st.Generation == owner.Generation; {
+	sameGeneration := st.Generation == owner.Generation
+	copyOfOwner := st.Role != "" && sameGeneration
+	knownGeneration := st.SupersededBy(owner) || copyOfOwner
+
+	switch {
 	case !hasData && st.Role == cluster.StandbyCopy:
 		return cluster.Ruling{Disposition: cluster.DeleteData, Reason: "nothing was ever written to it"}
-	case host == "" || !st.SupersededBy(owner) && (st.Role == "" || !sameGeneration):
+	case host == "" || !knownGeneration:
 		return cluster.Ruling{
 			Disposition: cluster.OrphanData,
 			Reason:      fmt.Sprintf("the cluster's state is older than this copy of generation %d", st.Generation),
@@ -89,7 +99,10 @@ func (s *State) judgeCopy(st, owner cluster.Stamp, host string, hasData bool) cl
 // anyUser reports whether a container of host uses the disk of a stamp and meets a condition.
 func (s *State) anyUser(host string, st cluster.Stamp, cond func(*cluster.Container) bool) bool {
 	return slices.ContainsFunc(s.On(host), func(c *cluster.Container) bool {
-		return cond(c) && (c.ID == st.Container || slices.Contains(c.ReplicatedVolumes(), st.Volume))
+		if !cond(c) {
+			return false
+		}
+		return c.ID == st.Container || slices.Contains(c.ReplicatedVolumes(), st.Volume)
 	})
 }
 
@@ -102,11 +115,13 @@ func (s *State) Vouch(host string, disk, stored cluster.Stamp) cluster.Stamp {
 	} else if v := s.VolumeBySource(disk.Volume); v != nil && v.Host == host {
 		owner = s.VolumeStamp(v)
 	}
+
 	_, abandoned := s.Abandoned(host, stored)
+	uncommitted := stored.Incoming && stored.Generation >= owner.Generation
 	mayArrive := func(c *cluster.Container) bool { return c.Operation != "" || c.HA.TakenOver == c.Generation }
 	switch {
 	case !owner.Same(disk) || s.anyUser(host, disk, func(c *cluster.Container) bool { return c.DiskFault != nil }):
-	case stored.Same(owner) && !abandoned && (!stored.Incoming || stored.Generation < owner.Generation):
+	case stored.Same(owner) && !abandoned && !uncommitted:
 		return stored
 	case !s.anyUser(host, disk, mayArrive):
 		owner.Role = cluster.MissingCopy
@@ -209,16 +224,21 @@ func (s *State) judgeLayer(host string, st cluster.Stamp) cluster.Ruling {
 	c := s.containers.get(st.Container)
 	if st.Cluster == "" {
 		op := s.ActiveMigration(st.Container)
-		migrating := op != nil && (op.From == host || op.To == host)
-		if migrating || c != nil && c.Host == host && c.HasLayer && c.Desired != cluster.WantDestroyed {
+		migrating := op != nil && involves(op, host)
+		owned := c != nil && c.Host == host
+		wanted := owned && c.HasLayer && c.Desired != cluster.WantDestroyed
+		if migrating || wanted {
 			return cluster.Ruling{Disposition: cluster.KeepData}
 		}
 		return cluster.Ruling{Disposition: cluster.OrphanData, Reason: reasonNoRecord}
 	}
-	switch {
-	case c == nil || !st.Same(s.ContainerStamp(c)):
+	if c == nil || !st.Same(s.ContainerStamp(c)) {
 		return s.judgeUnknown(st)
-	case st.Role == "" && (c.Host == host || c.Operation != ""):
+	}
+
+	mayBeInUse := c.Host == host || c.Operation != ""
+	switch {
+	case st.Role == "" && mayBeInUse:
 		return cluster.Ruling{Disposition: cluster.KeepData}
 	case c.Desired == cluster.WantDestroyed && st.Generation <= c.Generation:
 		return cluster.Ruling{Disposition: cluster.DeleteData, Reason: "a user deleted it"}

@@ -238,7 +238,8 @@ func (s *State) settleSteps(id string) {
 	for i := range plan.Steps {
 		step := &plan.Steps[i]
 		m := s.operations[cluster.StepMigration(id, i)]
-		if m == nil || step.Status != cluster.StepRunning && step.Operation != "" {
+		settled := step.Status != cluster.StepRunning && step.Operation != ""
+		if m == nil || settled {
 			continue
 		}
 		step.Operation = m.ID

@@ -38,7 +38,10 @@ func (s *State) FindIn(selected, ref string) *cluster.Container {
 	if id, err := strconv.Atoi(ref); err == nil {
 		c = s.containers.get(id)
 	}
-	if c == nil || selected != "" && c.Project != cluster.StoredProject(selected) {
+	if c == nil {
+		return nil
+	}
+	if selected != "" && c.Project != cluster.StoredProject(selected) {
 		return nil
 	}
 	return c
@@ -47,7 +50,8 @@ func (s *State) FindIn(selected, ref string) *cluster.Container {
 // usable looks up a template or network for a project. The project's own one wins over that of the default project.
 func usable[T any](project, ref string, get func(key string) *T) *T {
 	owner, name := cluster.SplitName(ref, project)
-	if owner != "" && owner != cluster.StoredProject(project) || strings.Contains(name, "/") {
+	foreign := owner != "" && owner != cluster.StoredProject(project)
+	if foreign || strings.Contains(name, "/") {
 		return nil
 	}
 	if found := get(cluster.Qualify(owner, name)); found != nil || name != ref {
@@ -99,8 +103,10 @@ func (c SetQuota) apply(s *State) (any, error) {
 		return nil, cluster.ErrNoProject(c.Project)
 	}
 	p := *old
-	p.Quota, p.Ports = c.Change.Over(p.Quota), *cmp.Or(c.Ports, &p.Ports)
-	p.Backups, p.Nesting = *cmp.Or(c.Backups, &p.Backups), *cmp.Or(c.Nesting, &p.Nesting)
+	p.Quota = c.Change.Over(p.Quota)
+	p.Ports = *cmp.Or(c.Ports, &p.Ports)
+	p.Backups = *cmp.Or(c.Backups, &p.Backups)
+	p.Nesting = *cmp.Or(c.Nesting, &p.Nesting)
 	p.ProjectRules = *cmp.Or(c.Rules, &p.ProjectRules)
 	if err := p.Check(); err != nil {
 		return nil, err

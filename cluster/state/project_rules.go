@@ -48,8 +48,8 @@ func (s *State) admitNICs(before *State, p *cluster.Project, former, c *cluster.
 				network)
 		}
 		// The limits on bandwidth apply to each interface, so a second one would double them.
-		if (p.Maxima["net_in"] != nil || p.Maxima["net_out"] != nil) &&
-			countNICs(c, network) > max(1, countNICs(former, network)) {
+		limitsBandwidth := p.Maxima["net_in"] != nil || p.Maxima["net_out"] != nil
+		if limitsBandwidth && countNICs(c, network) > max(1, countNICs(former, network)) {
 			return cluster.Refuse(cluster.ErrQuota, "project %s has a maximum for bandwidth, so a container can have "+
 				"only one interface in network %s; add an address to that interface instead", p.Name, network)
 		}
@@ -135,7 +135,8 @@ func (c SuspendProject) apply(s *State) (any, error) {
 		return old, nil
 	}
 	p := *old
-	if p.Suspension = c.Suspension; c.Suspension != nil && old.Suspension != nil {
+	p.Suspension = c.Suspension
+	if c.Suspension != nil && old.Suspension != nil {
 		p.Suspension = &cluster.Suspension{
 			Since: old.Suspension.Since, Reason: cmp.Or(c.Suspension.Reason, old.Suspension.Reason),
 		}
@@ -172,9 +173,11 @@ func (s *State) checkMayRun(c *cluster.Container) error {
 // every record that is stored, so no command can start the container. The desired state must not change while an
 // operation locks the container; the record that unlocks it catches up.
 func (s *State) updateHold(c *cluster.Container) {
-	if c.Held == cluster.WantRunning && (c.InTrash() || c.Disabled || c.Desired == cluster.WantDestroyed) {
+	mustNotStart := c.InTrash() || c.Disabled || c.Desired == cluster.WantDestroyed
+	if c.Held == cluster.WantRunning && mustNotStart {
 		c.Held = cluster.WantStopped
 	}
+
 	switch suspended := s.suspension(c.Project) != nil; {
 	case suspended && c.Desired == cluster.WantRunning && c.Operation == "":
 		c.Held = cluster.WantRunning

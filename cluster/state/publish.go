@@ -51,7 +51,8 @@ func (s *State) checkPort(ct *cluster.Container, p cluster.PublishedPort) error 
 // the trash own no ports.
 func (s *State) portOwner(p cluster.PublishedPort, ct *cluster.Container) *cluster.Container {
 	for _, o := range append(slices.Collect(s.With(PublishesPorts)), ct) {
-		if o.ID == ct.ID && o != ct || o.InTrash() {
+		overridden := o.ID == ct.ID && o != ct
+		if overridden || o.InTrash() {
 			continue
 		}
 		if slices.ContainsFunc(o.Ports,

@@ -26,7 +26,8 @@ func (s *State) Usage(project string) cluster.Usage {
 	u, _ := s.containers.projects.get([]byte(project))
 	for _, v := range s.volumes {
 		if v.Project == project && v.Managed() {
-			if u.Disk += cluster.Charge(v.Size); v.Size == 0 {
+			u.Disk += cluster.Charge(v.Size)
+			if v.Size == 0 {
 				u.NoDiskLimit++
 			}
 		}
@@ -43,7 +44,9 @@ func (s *State) Usage(project string) cluster.Usage {
 		u.Disk += size
 	}
 	for _, op := range s.operations {
-		if op.Kind != cluster.OpSnapshot && (op.Kind != cluster.OpSwitch || op.Task.Bytes == 0) || op.Final() {
+		growingSwitch := op.Kind == cluster.OpSwitch && op.Task.Bytes != 0
+		needsSpace := op.Kind == cluster.OpSnapshot || growingSwitch
+		if !needsSpace || op.Final() {
 			continue
 		}
 		if c := s.containers.get(op.Container); c != nil && c.Project == project {

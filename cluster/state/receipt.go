@@ -128,7 +128,9 @@ func (c CreateOnce) apply(s *State) (any, error) {
 		if made.Kind == cluster.OpClone {
 			id = made.Task.Clone
 		}
-		r.Operation, r.Containers, r.Created = made.ID, []int{id}, s.Container(id).Created
+		r.Operation = made.ID
+		r.Containers = []int{id}
+		r.Created = s.Container(id).Created
 	}
 	s.addReceipt(r)
 	return result, nil

@@ -22,9 +22,13 @@ func (s *State) credential(t *cluster.APIToken) cluster.Credential {
 	if t.Login.Local {
 		u = &cluster.User{Name: t.User, Role: cluster.RoleAdmin}
 	}
-	if u == nil || t.HasCreator() && !s.creatorStands(t) {
+	if u == nil {
 		return cluster.Credential{}
 	}
+	if t.HasCreator() && !s.creatorStands(t) {
+		return cluster.Credential{}
+	}
+
 	c := cluster.Credential{Token: *t, User: *u, Suspension: s.suspension(u.Project)}
 	c.User.Secrets = cluster.UserSecrets{}
 	return c
@@ -36,7 +40,8 @@ func (s *State) creatorStands(t *cluster.APIToken) bool {
 	}
 	p := s.Credential(t.Login.Parent) // a parent is older than its child, so the recursion ends
 	self := p.Token.ID != "" && p.User.Name == t.User && p.Token.Login.Local == t.Login.Local
-	return self || p.User.Role == cluster.RoleAdmin && p.User.Project == ""
+	clusterAdmin := p.User.Role == cluster.RoleAdmin && p.User.Project == ""
+	return self || clusterAdmin
 }
 
 // dropInvalidLogins deletes the links, sessions and tokens whose creator has lost the rights to create them. They would
@@ -88,7 +93,8 @@ func (c AddLoginLink) apply(s *State) (any, error) {
 	if p := s.apiTokens[t.Login.Parent]; p != nil && p.Expires.Before(t.Login.Until) {
 		t.Login.Until = p.Expires
 	}
-	if t.Login.Link = true; t.Login.Until.Before(t.Expires) {
+	t.Login.Link = true
+	if t.Login.Until.Before(t.Expires) {
 		t.Expires = t.Login.Until
 	}
 	if !t.Expires.After(t.Created) {

@@ -83,7 +83,8 @@ func (c SetContainer) apply(s *State) (any, error) {
 	}
 	ct.Env = maps.Clone(old.Env)
 	maps.DeleteFunc(ct.Env, func(name, _ string) bool { return slices.Contains(c.EnvDel, name) })
-	if ct.Env = cluster.MergeEnv(ct.Env, c.Env); !ct.Application.Equal(old.Application) {
+	ct.Env = cluster.MergeEnv(ct.Env, c.Env)
+	if !ct.Application.Equal(old.Application) {
 		if err := s.CheckApplication(&ct, old.Application); err != nil {
 			return nil, err
 		}
@@ -198,7 +199,7 @@ func checkDNS(c *cluster.Container) error {
 
 // ownDNS returns a copy of words, or nil if they select the default.
 func ownDNS(words []string) []string {
-	if len(words) == 0 || len(words) == 1 && words[0] == cluster.DefaultDNS {
+	if len(words) == 0 || slices.Equal(words, []string{cluster.DefaultDNS}) {
 		return nil
 	}
 	return slices.Clone(words)
@@ -376,7 +377,8 @@ func (c SetContainer) setHA(s *State, old, ct *cluster.Container) error {
 		return err
 	}
 	for _, m := range old.Mounts {
-		if ct.HighlyAvailable() && m.SharedWritable() && !slices.Contains(ct.Mounts, m) && !isQuiescent(ct) {
+		unbindsShared := m.SharedWritable() && !slices.Contains(ct.Mounts, m)
+		if ct.HighlyAvailable() && unbindsShared && !isQuiescent(ct) {
 			return cluster.Refuse(cluster.ErrConflict,
 				"%s may write to the shared mount %s until it is stopped, and a failover must know that; "+
 					"stop it before you unbind the mount", ct.Ref(), m.Path)

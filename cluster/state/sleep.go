@@ -40,7 +40,8 @@ func (c ReportSleep) apply(s *State) (any, error) {
 		ct.Detail = ""
 		ct.Preflight = nil
 		ct.SavedCPUClass = cluster.Shorten(c.CPUClass)
-		if ct.Sleep.WantedBy = cluster.Shorten(c.WantedBy); old.State != cluster.Sleeping {
+		ct.Sleep.WantedBy = cluster.Shorten(c.WantedBy)
+		if old.State != cluster.Sleeping {
 			ct.Sleep.Since = c.Since
 		}
 	case old.State != cluster.Sleeping:

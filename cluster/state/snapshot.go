@@ -111,7 +111,10 @@ func (s *State) Snapshot(w io.Writer) error {
 func ReadState(r io.Reader) (*State, error) {
 	var snap snapshot
 	err := json.NewDecoder(r).Decode(&snap)
-	newer := cmp.Or(formatversion.State.Check("the snapshot", snap.Version), snap.Level.CheckRunsAt(cluster.CurrentLevel))
+	newer := cmp.Or(
+		formatversion.State.Check("the snapshot", snap.Version),
+		snap.Level.CheckRunsAt(cluster.CurrentLevel),
+	)
 	if newer != nil { // also the cause of a failed decoding
 		return nil, newer
 	}
@@ -123,7 +126,9 @@ func ReadState(r io.Reader) (*State, error) {
 	}
 	s := NewState()
 	s.level = snap.Level
-	s.settings, s.timeline, s.books = snap.Settings, snap.Timeline.load(), snap.Usage.load()
+	s.settings = snap.Settings
+	s.timeline = snap.Timeline.load()
+	s.books = snap.Usage.load()
 	fill(s.hosts, snap.Hosts, func(h *cluster.Host) string { return h.Name })
 	fill(s.templates, snap.Templates, func(t *cluster.Template) string { return t.Key() })
 	fill(s.replaced, snap.Replaced, func(t *cluster.Template) string { return replacedKey(t) })

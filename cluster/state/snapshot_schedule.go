@@ -85,7 +85,9 @@ func (c BeginSnapshotRun) apply(s *State) (any, error) {
 		delete(selected, id)
 	}
 	p.Waiting = append(p.Waiting, slices.Sorted(maps.Keys(selected))...)
-	if p.Status.Started, p.Failures = c.At, 0; len(p.Waiting) == 0 {
+	p.Status.Started = c.At
+	p.Failures = 0
+	if len(p.Waiting) == 0 {
 		p.Status.Succeeded = c.At
 		p.Status.Error = ""
 	}
@@ -150,7 +152,8 @@ func (s *State) endScheduledTask(op *cluster.Operation) {
 		return
 	}
 	p := *old
-	if p.Pruning = without(p.Pruning, ct.ID); op.Error != "" {
+	p.Pruning = without(p.Pruning, ct.ID)
+	if op.Error != "" {
 		countFailure(&p, ct, fmt.Sprintf("%s %s failed: %s", op.Kind, op.Task.Snapshot, op.Error))
 	} else if len(p.Expired(ct)) > 0 {
 		p.Pruning = append(p.Pruning, ct.ID)

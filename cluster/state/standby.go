@@ -121,7 +121,10 @@ func (s *State) checkPowerMethod(old, h *cluster.Host) error {
 		return nil
 	}
 	for _, c := range s.HighlyAvailable() {
-		if c.NeedsPowerMethod() && (c.Host == h.Name || s.claim(c).holds(h.Name)) {
+		if !c.NeedsPowerMethod() {
+			continue
+		}
+		if c.Host == h.Name || s.claim(c).holds(h.Name) {
 			return cluster.Refuse(cluster.ErrConflict,
 				"host %q needs the power method %s or %s, because %s is highly available and writes to a shared "+
 					"mount; drain the host first, or run 'vzcluster set %s --ha=false'",

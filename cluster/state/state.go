@@ -143,8 +143,10 @@ func (s *State) hostsChanged() {
 }
 
 func (s *State) putHost(h *cluster.Host) {
-	if old := s.hosts[h.Name]; old != nil && (old.Address != h.Address || old.Gossip != h.Gossip) {
-		s.containers.free.forgetAddresses()
+	if old := s.hosts[h.Name]; old != nil {
+		if old.Address != h.Address || old.Gossip != h.Gossip {
+			s.containers.free.forgetAddresses()
+		}
 	}
 	put(s, &s.hosts, h.Name, h)
 	s.hostsChanged()
@@ -194,8 +196,10 @@ func (s *State) On(host string) []*cluster.Container { return s.containers.on(ho
 func (s *State) Select(sel cluster.Selector) []*cluster.Container {
 	return slices.DeleteFunc(s.Containers(), func(c *cluster.Container) bool {
 		op := s.operations[c.Operation]
-		return !sel.Matches(c) || c.InTrash() || c.Desired == cluster.WantDestroyed || c.Waiting() ||
-			c.AwaitsImport() || op != nil && op.Kind == cluster.OpRestore
+		restoring := op != nil && op.Kind == cluster.OpRestore
+		incomplete := c.Waiting() || c.AwaitsImport() || restoring
+		deleted := c.InTrash() || c.Desired == cluster.WantDestroyed
+		return !sel.Matches(c) || deleted || incomplete
 	})
 }
 
@@ -255,8 +259,11 @@ func (s *State) ActiveMigration(ct int) *cluster.Operation {
 // ActiveTask returns the task to run on the container, or nil. A new clone is locked by the task of its source, and has
 // none itself.
 func (s *State) ActiveTask(ct int) *cluster.Operation {
-	if op := s.lockingOperation(ct); op != nil && op.Kind.Local() && op.Container == ct &&
-		op.Status == cluster.OpRunning {
+	op := s.lockingOperation(ct)
+	if op == nil {
+		return nil
+	}
+	if op.Kind.Local() && op.Container == ct && op.Status == cluster.OpRunning {
 		return op
 	}
 	return nil

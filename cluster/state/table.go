@@ -55,7 +55,8 @@ func tally(count int, limits []limitCount) cluster.Tally {
 // mergeTally adds the tally of another host in the zone.
 func mergeTally(t cluster.Tally, o cluster.Tally) cluster.Tally {
 	t.Count += o.Count
-	if o.Max > 0 && (t.Max == 0 || o.Max < t.Max) {
+	stricter := t.Max == 0 || o.Max < t.Max
+	if o.Max > 0 && stricter {
 		t.Max = o.Max
 	}
 	return t
@@ -84,12 +85,14 @@ func (s *State) groupTallies(c *cluster.Container, h *cluster.Host) (onHost, inZ
 		return cluster.Tally{}, cluster.Tally{}
 	}
 	self := s.containers.get(c.ID)
+	selfCounted := self != nil && !self.InTrash() && self.Group() == group
+
 	it := s.containers.groups.root().Iterator()
 	prefix := groupKey(group, "")
 	it.SeekPrefix(prefix)
 	for key, there, ok := it.Next(); ok; key, there, ok = it.Next() {
 		host := string(key[len(prefix):])
-		if self != nil && !self.InTrash() && self.Host == host && self.Group() == group {
+		if selfCounted && self.Host == host {
 			there = there.with(&self.Rules, -1)
 		}
 		if host == h.Name {
@@ -227,7 +230,12 @@ type claim struct {
 }
 
 // holds reports whether the claim includes a host other than the owner.
-func (k claim) holds(host string) bool { return k.c != nil && (k.to == host || k.c.HA.Standby == host) }
+func (k claim) holds(host string) bool {
+	if k.c == nil {
+		return false
+	}
+	return k.to == host || k.c.HA.Standby == host
+}
 
 // begin makes changes in place until end. Copies of the table from before begin are unaffected.
 func (t *table) begin() {

@@ -97,9 +97,10 @@ func (s *State) checkTask(ct *cluster.Container, kind cluster.OperationKind, t *
 			return cluster.Refuse(cluster.ErrStale, "schedule %s did not take snapshot %q of %s", t.Schedule, snap.Name,
 				ct.Ref())
 		}
-		// restoring the memory would run it
-		if kind == cluster.OpSwitch && snap.Memory && !t.DiscardMemory && s.checkMayRun(ct) != nil {
-			return s.checkMayRun(ct)
+		if kind == cluster.OpSwitch && snap.Memory && !t.DiscardMemory { // restoring the memory would run it
+			if err := s.checkMayRun(ct); err != nil {
+				return err
+			}
 		}
 		if kind == cluster.OpSwitch {
 			t.Bytes, err = s.checkSwitch(ct, t)
@@ -164,7 +165,8 @@ func (s *State) beginClone(from *cluster.Container, op *cluster.Operation, as cl
 		return err
 	}
 	ct := *created.(*cluster.Container)
-	if ct.Operation = op.ID; from.LayerSpace() > from.Limits.DiskSpace() { // it gets the larger disk image
+	ct.Operation = op.ID
+	if from.LayerSpace() > from.Limits.DiskSpace() { // it gets the larger disk image
 		ct.FormerSpace = from.LayerSpace()
 	}
 	op.Task.Clone = ct.ID
@@ -257,7 +259,8 @@ func applyTask(c *cluster.Container, op *cluster.Operation, end EndTask) {
 	case cluster.OpReinstall:
 		c.Template = t.Template
 		c.Digest = t.Digest
-		c.RootLogin, c.NextRootLogin = c.NextRootLogin, cluster.RootLogin{}
+		c.RootLogin = c.NextRootLogin
+		c.NextRootLogin = cluster.RootLogin{}
 		resetAfterLayerChange(c, false)
 	}
 }

@@ -99,7 +99,8 @@ func (s *State) addCopies(from, clone *cluster.Container, op *cluster.Operation)
 		op.Task.Copies[m.Source] = v.Source
 		for i, own := range clone.Mounts {
 			if own.SameSource(m) {
-				clone.Mounts[i].Volume, clone.Mounts[i].Source = v.Name, v.Source
+				clone.Mounts[i].Volume = v.Name
+				clone.Mounts[i].Source = v.Source
 			}
 		}
 	}
@@ -137,7 +138,8 @@ func followMounts(ct *cluster.Container, former []cluster.Mount) {
 			for _, m := range ct.Mounts {
 				replaces := func(o cluster.Mount) bool { return o.Path == m.Path && o.SameSource(v) }
 				if slices.ContainsFunc(former, replaces) {
-					volumes[j].Volume, volumes[j].Source = m.Volume, m.Source
+					volumes[j].Volume = m.Volume
+					volumes[j].Source = m.Source
 				}
 			}
 		}

@@ -23,7 +23,10 @@ func (s *State) TemplateOf(c *cluster.Container, digest string) *cluster.Templat
 	for _, project := range []string{c.Project, ""} {
 		var first *cluster.Template
 		for _, t := range s.templates {
-			if t.Project == project && t.Digest == digest && (first == nil || t.Name < first.Name) {
+			if t.Project != project || t.Digest != digest {
+				continue
+			}
+			if first == nil || t.Name < first.Name {
 				first = t
 			}
 		}
@@ -168,8 +171,8 @@ func (s *State) MayRemoveCopy(digest, host string) error {
 			continue
 		}
 		ct := s.containers.get(op.Container)
-		if op.Kind == cluster.OpMigrate && (op.To == host || op.From == host) && ct != nil &&
-			slices.Contains(ct.Digests(), digest) {
+		migrating := op.Kind == cluster.OpMigrate && involves(op, host)
+		if migrating && ct != nil && slices.Contains(ct.Digests(), digest) {
 			return cluster.Refuse(cluster.ErrConflict, "%s is migrating from %s to %s", ct.Ref(), op.From, op.To)
 		}
 		if op.Task != nil && op.Task.Digest == digest && op.From == host {
@@ -227,7 +230,8 @@ func (s *State) withoutTemplate(digest string) (n int) {
 func (s *State) dropUnused(digest string) {
 	for _, key := range slices.Sorted(maps.Keys(s.replaced)) {
 		if with := s.replaced; with[key].Digest == digest {
-			if drop(s, &s.replaced, key); s.withoutTemplate(digest) > 0 {
+			drop(s, &s.replaced, key)
+			if s.withoutTemplate(digest) > 0 {
 				s.replaced = with
 			}
 		}

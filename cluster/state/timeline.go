@@ -114,7 +114,8 @@ func (s *State) addEvents(at time.Time, events []cluster.TimelineEvent) {
 	for t.units > maxTimelineUnits {
 		b := s.budgetToShrink()
 		b = writable(b.Name, b.Project)
-		if t.units -= b.drop(0); len(b.Events) == 0 {
+		t.units -= b.drop(0)
+		if len(b.Events) == 0 {
 			t.budgets.drop([]byte(b.Name))
 		}
 	}
@@ -123,8 +124,8 @@ func (s *State) addEvents(at time.Time, events []cluster.TimelineEvent) {
 // budgetToShrink returns a budget of a deleted project or, without one, the largest.
 func (s *State) budgetToShrink() (chosen *budget) {
 	s.timeline.budgets.root().Walk(func(_ []byte, b *budget) bool {
-		deleted := strings.HasPrefix(b.Name, retiredPrefix) ||
-			b.Project != "" && b.Project != cluster.DefaultProject && s.projects[b.Project] == nil
+		unknownProject := b.Project != "" && b.Project != cluster.DefaultProject && s.projects[b.Project] == nil
+		deleted := strings.HasPrefix(b.Name, retiredPrefix) || unknownProject
 		if chosen == nil || b.Units > chosen.Units || deleted {
 			chosen = b
 		}
@@ -137,7 +138,8 @@ func (s *State) budgetToShrink() (chosen *budget) {
 func (b *budget) add(e *cluster.TimelineEvent) (grown int) {
 	before := b.Units
 	class := e.Class()
-	b.Events, b.Units = append(b.Events, e), b.Units+e.Units()
+	b.Events = append(b.Events, e)
+	b.Units += e.Units()
 	used := 0
 	for _, o := range b.Events {
 		if e.SameSource(o) {
@@ -156,14 +158,17 @@ func (b *budget) add(e *cluster.TimelineEvent) (grown int) {
 // drop removes an event and returns its units.
 func (b *budget) drop(i int) int {
 	e := b.Events[i]
-	b.Events, b.Units, b.Dropped = slices.Delete(b.Events, i, i+1), b.Units-e.Units(), max(b.Dropped, e.ID)
+	b.Events = slices.Delete(b.Events, i, i+1)
+	b.Units -= e.Units()
+	b.Dropped = max(b.Dropped, e.ID)
 	return e.Units()
 }
 
 func (t *Timeline) setHost(name string, log hostLog) {
 	hosts := map[string]hostLog{}
 	maps.Copy(hosts, t.hosts)
-	if hosts[name] = log; log == (hostLog{}) {
+	hosts[name] = log
+	if log == (hostLog{}) {
 		delete(hosts, name)
 	}
 	t.hosts = hosts
@@ -260,7 +265,9 @@ func (c ReportCondition) apply(s *State) (any, error) {
 	log := s.timeline.hosts[c.Host]
 	log.Condition = c.Condition
 	s.timeline.setHost(c.Host, log)
-	s.reported = []cluster.TimelineEvent{{Type: c.Condition, Host: c.Host, Message: c.Host + " is " + word, Detail: c.Why}}
+	s.reported = []cluster.TimelineEvent{
+		{Type: c.Condition, Host: c.Host, Message: c.Host + " is " + word, Detail: c.Why},
+	}
 	s.changed = true
 	return nil, nil
 }

@@ -152,7 +152,8 @@ func joinDetail(what, why string) string {
 
 // operationEvents describes a change of an operation's status. Old and ct, the operation's container, may be nil.
 func operationEvents(old, op *cluster.Operation, ct *cluster.Container) []cluster.TimelineEvent {
-	if old != nil && old.Status == op.Status || op.Status == cluster.OpCommitted {
+	unchanged := old != nil && old.Status == op.Status
+	if unchanged || op.Status == cluster.OpCommitted {
 		return nil
 	}
 	var e cluster.TimelineEvent
@@ -174,7 +175,8 @@ func operationEvents(old, op *cluster.Operation, ct *cluster.Container) []cluste
 		if op.Task != nil && op.Task.Snapshot != "" {
 			what += " " + op.Task.Snapshot
 		}
-		if e = ct.NewEvent(cluster.TypeTaskDone, what+" finished", ""); op.Status != cluster.OpDone {
+		e = ct.NewEvent(cluster.TypeTaskDone, what+" finished", "")
+		if op.Status != cluster.OpDone {
 			e = ct.NewEvent(cluster.TypeTaskFailed, what+" failed", op.Error)
 		}
 	}
@@ -257,7 +259,11 @@ func (s *State) count(host string, change func(*cluster.Totals)) {
 // countMigration counts op if it is a migration that has just ended. Old, its previous record, may be nil.
 func (s *State) countMigration(old, op *cluster.Operation) {
 	mode := slices.Index(cluster.Modes(), op.Mode)
-	if op.Kind != cluster.OpMigrate || mode < 0 || !op.Final() || old != nil && old.Final() {
+	if op.Kind != cluster.OpMigrate || mode < 0 {
+		return
+	}
+	counted := old != nil && old.Final()
+	if !op.Final() || counted {
 		return
 	}
 	s.count(op.To, func(t *cluster.Totals) { addMigration(&t.Migrations[mode], op) })

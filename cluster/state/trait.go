@@ -59,9 +59,9 @@ func (s *State) With(trait Trait) iter.Seq[*cluster.Container] {
 // SameTopology reports whether the settings, the policy, the hosts, the networks, the projects and the floating
 // addresses are those of an earlier State. It may report false although they are equal.
 func (s *State) SameTopology(earlier *State) bool {
-	return s.settings == earlier.settings && s.policy == earlier.policy && sameMap(s.hosts, earlier.hosts) &&
-		sameMap(s.networks, earlier.networks) && sameMap(s.projects, earlier.projects) &&
-		sameMap(s.floating, earlier.floating)
+	sameRules := s.settings == earlier.settings && s.policy == earlier.policy && sameMap(s.projects, earlier.projects)
+	sameNetworks := sameMap(s.networks, earlier.networks) && sameMap(s.floating, earlier.floating)
+	return sameRules && sameNetworks && sameMap(s.hosts, earlier.hosts)
 }
 
 // sameMap reports whether a and b are one map. A change replaces a map with a copy; see put.

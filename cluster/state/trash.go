@@ -71,10 +71,13 @@ type RestoreContainer struct {
 
 func (c RestoreContainer) apply(s *State) (any, error) {
 	old, err := s.unlocked(c.ID)
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
-	case !old.InTrash() && (c.Name == "" || c.Name == old.Name):
+	}
+
+	keepsName := c.Name == "" || c.Name == old.Name
+	switch {
+	case !old.InTrash() && keepsName:
 		return old, nil
 	case !old.InTrash():
 		return nil, cluster.Refuse(cluster.ErrConflict, "%s is not in the trash", old.Ref())

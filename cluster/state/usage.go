@@ -86,7 +86,10 @@ func (s *State) keepBooks(old *State, c Command, now int64) {
 		was := old.Container(id)
 		is := s.Container(id)
 		s.bookChange(was, is, now)
-		if is != nil && billing.RateOf(is).Active() && (was == nil || was.State != is.State || was.Host != is.Host) {
+		if is == nil || !billing.RateOf(is).Active() {
+			continue
+		}
+		if was == nil || was.State != is.State || was.Host != is.Host {
 			up = append(up, is.Host)
 		}
 	}
@@ -140,12 +143,17 @@ func (b *books) account(ct *cluster.Container) *billing.Account {
 func (s *State) bookChange(was, is *cluster.Container, now int64) {
 	b := &s.books
 	same := was != nil && is != nil && billing.KeyOf(was) == billing.KeyOf(is)
-	if a := b.account(was); a != nil && (!same || billing.RateOf(was) != billing.RateOf(is)) {
+	sameRate := same && billing.RateOf(was) == billing.RateOf(is)
+	if a := b.account(was); a != nil && !sameRate {
 		a = b.settled(a, was, now)
 		a.Destroyed = !same
 		b.accounts.put(accountKey(a.Key), a)
 	}
-	if a := b.account(is); is != nil && (a == nil || a.Destroyed) {
+
+	if is == nil {
+		return
+	}
+	if a := b.account(is); a == nil || a.Destroyed {
 		opened := billing.Open(is, s.Project(is.Project), now)
 		if a != nil { // it was created twice with the same CTID and time
 			opened.Records = a.Records
@@ -199,7 +207,8 @@ func (s *State) expireRecords() {
 	for _, a := range slices.Collect(b.all()) {
 		// A container that still exists gets a record in that month.
 		a = b.settled(a, s.Container(a.ID), b.months[0].Start().UnixMilli()+1)
-		if a.DropBefore(b.months[0]); len(a.Records) == 0 {
+		a.DropBefore(b.months[0])
+		if len(a.Records) == 0 {
 			b.accounts.drop(accountKey(a.Key))
 			continue
 		}
@@ -223,8 +232,10 @@ func (b *books) all() iter.Seq[*billing.Account] {
 func (s *State) UsageAccounts(project string, now time.Time) iter.Seq[*billing.Account] {
 	return func(yield func(*billing.Account) bool) {
 		for a := range s.books.all() {
-			if (project == "" || project == cluster.ProjectName(a.Project)) &&
-				!yield(s.books.settled(a, s.Container(a.ID), now.UnixMilli())) {
+			if project != "" && project != cluster.ProjectName(a.Project) {
+				continue
+			}
+			if !yield(s.books.settled(a, s.Container(a.ID), now.UnixMilli())) {
 				return
 			}
 		}

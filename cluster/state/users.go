@@ -92,7 +92,8 @@ func (c SetUser) apply(s *State) (any, error) {
 			"the rights of user %s come from the groups of the identity provider; see 'vzcluster oidc show'", c.Name)
 	}
 	u := *old
-	u.Role, u.Project = *cmp.Or(c.Role, &u.Role), *cmp.Or(c.Project, &u.Project)
+	u.Role = *cmp.Or(c.Role, &u.Role)
+	u.Project = *cmp.Or(c.Project, &u.Project)
 	changed, err := s.putUser(u)
 	if err == nil {
 		s.dropInvalidLogins()

@@ -60,7 +60,8 @@ func (c AddVolume) apply(s *State) (any, error) {
 	if err := cluster.CheckName("volume", v.Name); err != nil {
 		return nil, err
 	}
-	if v.Managed() && (!strings.HasPrefix(v.Source, v.Name+".") || strings.Contains(v.Source, "/")) {
+	namedAfterVolume := strings.HasPrefix(v.Source, v.Name+".") && !strings.Contains(v.Source, "/")
+	if v.Managed() && !namedAfterVolume {
 		return nil, cluster.Refuse(cluster.ErrInvalid,
 			"invalid volume directory %q; "+
 				"use an absolute path such as /srv/data, or omit it to let the cluster manage the data", v.Source)
@@ -68,7 +69,8 @@ func (c AddVolume) apply(s *State) (any, error) {
 	if err := (cluster.Mount{Volume: v.Name, Source: v.Source, Path: "/mnt"}).Check(); err != nil {
 		return nil, err
 	}
-	if v.Size < 0 || v.Size > 0 && !v.Managed() {
+	sizedDirectory := v.Size > 0 && !v.Managed()
+	if v.Size < 0 || sizedDirectory {
 		return nil, cluster.Refuse(cluster.ErrInvalid,
 			"cannot set a size for %s: the size must be positive, and only a volume without a directory has one",
 			v.Source)
@@ -82,12 +84,13 @@ func (c AddVolume) apply(s *State) (any, error) {
 		}
 	}
 	for _, o := range s.Volumes() {
+		hostsOverlap := o.Host == v.Host || o.Host == "" || v.Host == ""
 		switch {
 		case volumeSettings(o) == v:
 			return o, nil
 		case o.Key() == v.Key():
 			return nil, cluster.Refuse(cluster.ErrConflict, "volume %q already exists; choose another name", v.Name)
-		case o.Source == v.Source && (o.Host == v.Host || o.Host == "" || v.Host == ""):
+		case o.Source == v.Source && hostsOverlap:
 			return nil, cluster.Refuse(cluster.ErrConflict, "%s is already volume %s; use that volume", v.Source,
 				o.Key())
 		}
@@ -123,12 +126,14 @@ func (c ResizeVolume) apply(s *State) (any, error) {
 		return nil, errNoVolume(c.Name)
 	}
 	v := *s.volumes[c.Name]
-	if c.Size > 0 && c.Size < v.Size && v.Host != "" && s.HasDiskQuota(v.Project) { // its data may keep the old size
+	shrinks := c.Size > 0 && c.Size < v.Size
+	if shrinks && v.Host != "" && s.HasDiskQuota(v.Project) { // its data may keep the old size
 		return nil, cluster.Refuse(cluster.ErrQuota,
 			"cannot shrink volume %s, because its project has a disk quota; copy its files to a smaller volume instead",
 			v.Name)
 	}
-	if v.Size = c.Size; !v.Managed() || v.Size < 0 {
+	v.Size = c.Size
+	if !v.Managed() || v.Size < 0 {
 		return nil, cluster.Refuse(cluster.ErrInvalid,
 			"volume %s cannot have the size %d: only a volume without a directory has a size", v.Name, v.Size)
 	}
@@ -182,9 +187,14 @@ func (s *State) markStaleWriter(ct *cluster.Container, host *cluster.Host) (kept
 	}
 	for _, m := range ct.Mounts {
 		v := s.VolumeOf(ct, m)
-		if v == nil || v.Host != "" || v.MultiWriter || m.ReadOnly || v.StaleWriter != (cluster.StaleWriter{}) {
+		if v == nil || v.Host != "" {
 			continue
 		}
+		soleWriter := !v.MultiWriter && !m.ReadOnly
+		if !soleWriter || v.StaleWriter != (cluster.StaleWriter{}) {
+			continue
+		}
+
 		now := *v
 		now.StaleWriter = cluster.StaleWriter{Container: ct.Ref(), Host: host.Name, Key: host.Key}
 		s.putVolume(&now)
@@ -204,8 +214,11 @@ func (c ReleaseVolumes) apply(s *State) (any, error) {
 		return nil, errNoVolume(c.Name)
 	}
 	for _, v := range s.Volumes() {
-		if v.StaleWriter != (cluster.StaleWriter{}) &&
-			(v.Key() == c.Name || c.Key != "" && v.StaleWriter.Key == c.Key) {
+		if v.StaleWriter == (cluster.StaleWriter{}) {
+			continue
+		}
+		blockedByHost := c.Key != "" && v.StaleWriter.Key == c.Key
+		if v.Key() == c.Name || blockedByHost {
 			now := *v
 			now.StaleWriter = cluster.StaleWriter{}
 			s.putVolume(&now)
@@ -263,7 +276,10 @@ func (s *State) MountVolumes(ct *cluster.Container) error {
 				m.Volume, cluster.Qualify(ct.Project, name))
 		}
 		m.Volume = v.Name
-		m.Source, m.Shared, m.Size, m.Device = v.Source, v.Host == "" && !v.Managed(), v.Size, v.Device
+		m.Source = v.Source
+		m.Shared = v.Host == "" && !v.Managed()
+		m.Size = v.Size
+		m.Device = v.Device
 		if err := s.pinToVolume(v, ct); err != nil {
 			return err
 		}
@@ -340,7 +356,8 @@ func (s *State) volumeUser(volume *cluster.Volume, except int, writes bool) (tra
 
 // isQuiescent reports whether the container is not running, not requested to run, and not suspended.
 func isQuiescent(c *cluster.Container) bool {
-	return c.Desired != cluster.WantRunning && (c.State == cluster.Stopped || c.State == cluster.Pending)
+	down := c.State == cluster.Stopped || c.State == cluster.Pending
+	return down && c.Desired != cluster.WantRunning
 }
 
 // migratesVolume reports whether a volume is currently migrating with a container.
@@ -374,7 +391,8 @@ func (s *State) loseVolumes(host string) {
 	for _, v := range s.Volumes() {
 		if v.Managed() && v.Host == host {
 			now := *v
-			if now.Host = ""; v.HasData {
+			now.Host = ""
+			if v.HasData {
 				now.LostWith = host
 			} else {
 				now.Source += "+"
@@ -395,10 +413,13 @@ func (s *State) moveVolume(v *cluster.Volume, to string) {
 func (s *State) MigratingVolumes(ct *cluster.Container) (out []string) {
 	for _, m := range ct.Mounts {
 		v := s.VolumeOf(ct, m)
-		if v == nil || !v.Managed() || v.Host != ct.Host || slices.Contains(out, v.Source) {
+		storedOnHost := v != nil && v.Managed() && v.Host == ct.Host
+		if !storedOnHost || slices.Contains(out, v.Source) {
 			continue
 		}
-		if o := s.volumeUser(v, ct.ID, false); o == nil || o.InTrash() && !ct.InTrash() {
+		other := s.volumeUser(v, ct.ID, false)
+		takenOver := other != nil && other.InTrash() && !ct.InTrash()
+		if other == nil || takenOver {
 			out = append(out, v.Source)
 		}
 	}
@@ -435,7 +456,7 @@ func (s *State) StrayVolumes(host string, sources []string) []string {
 			return true
 		}
 		for _, op := range s.operations {
-			if !op.Final() && (op.From == host || op.To == host) && slices.Contains(op.Volumes, source) {
+			if !op.Final() && involves(op, host) && slices.Contains(op.Volumes, source) {
 				return true
 			}
 		}

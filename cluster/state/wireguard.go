@@ -48,13 +48,21 @@ func (s *State) encrypt(n *cluster.Network) error {
 // Constrained returns c, or a copy whose rules also demand WireGuard if c is in an encrypted network. Use it to choose
 // a host, and never store it. c may be nil, or a container that is about to be created.
 func (s *State) Constrained(c *cluster.Container) *cluster.Container {
-	if c == nil || !s.Encrypts() || !slices.ContainsFunc(c.AllNICs(), func(nic cluster.NIC) bool {
-		stored := s.Network(nic.Network)
-		requested := s.NetworkFor(c.Project, nic.Network)
-		return stored != nil && stored.Encrypted || requested != nil && requested.Encrypted
-	}) {
+	if c == nil || !s.Encrypts() {
 		return c
 	}
+
+	encrypted := func(nic cluster.NIC) bool {
+		if stored := s.Network(nic.Network); stored != nil && stored.Encrypted {
+			return true
+		}
+		requested := s.NetworkFor(c.Project, nic.Network)
+		return requested != nil && requested.Encrypted
+	}
+	if !slices.ContainsFunc(c.AllNICs(), encrypted) {
+		return c
+	}
+
 	constrained := *c
 	constrained.Rules.Constraints = append(slices.Clone(c.Rules.Constraints), cluster.WireGuardConstraint())
 	return &constrained

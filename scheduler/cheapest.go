@@ -91,8 +91,8 @@ func (s *hostSearch) keptFirst(ranking []int) (order []int, kept int) {
 			order = append(order, h)
 		default:
 			rest = append(rest, h)
-			c.hosts = c.hosts - 1
-			c.moves = c.moves - n
+			c.hosts--
+			c.moves -= n
 		}
 	}
 	slices.Reverse(rest)
@@ -185,7 +185,8 @@ func replaceHosts(m *Model, c compaction) (steps []Step) {
 	for _, h := range lightestFirst(m, c) {
 		need := m.needOn([]int{h})
 		for k, to := range empty {
-			if m.cost.of[to] >= m.cost.of[h] || c.hosts == 0 || len(m.hostItems[h]) > c.moves || unsafe >= maxUnsafe {
+			withinLimits := c.hosts != 0 && len(m.hostItems[h]) <= c.moves && unsafe < maxUnsafe
+			if m.cost.of[to] >= m.cost.of[h] || !withinLimits {
 				break
 			}
 			if !m.free[to].Fits(need) {
@@ -196,8 +197,8 @@ func replaceHosts(m *Model, c compaction) (steps []Step) {
 				if c.safe() {
 					steps = append(steps, more...)
 					empty = slices.Delete(empty, k, k+1)
-					c.hosts = c.hosts - 1
-					c.moves = c.moves - len(more)
+					c.hosts--
+					c.moves -= len(more)
 					break
 				}
 				unsafe++

@@ -37,8 +37,8 @@ func (c compaction) after(m *Model, steps []Step) compaction {
 			emptied[s.From] = true
 		}
 	}
-	c.hosts = c.hosts - len(emptied)
-	c.moves = c.moves - len(steps)
+	c.hosts -= len(emptied)
+	c.moves -= len(steps)
 	return c
 }
 
@@ -73,7 +73,8 @@ func emptySingleHosts(m *Model, c compaction, before int) (steps []Step) {
 		bestScore := -1.0
 		found := 0
 		for _, h := range lightestFirst(m, c) {
-			if tries++; tries > maxHostTries || found >= maxAlternatives || unsafe >= maxUnsafe {
+			tries++
+			if tries > maxHostTries || found >= maxAlternatives || unsafe >= maxUnsafe {
 				break
 			}
 			if !largestFitsElsewhere(m, h) {
@@ -91,7 +92,9 @@ func emptySingleHosts(m *Model, c compaction, before int) (steps []Step) {
 					continue
 				}
 				found++
-				if score := contiguity(m); m.cost.of[h] > bestCost || m.cost.of[h] == bestCost && score > bestScore {
+				score := contiguity(m)
+				winsTie := m.cost.of[h] == bestCost && score > bestScore
+				if m.cost.of[h] > bestCost || winsTie {
 					if c.safe() {
 						best = more
 						bestCost = m.cost.of[h]
@@ -114,7 +117,7 @@ func emptySingleHosts(m *Model, c compaction, before int) (steps []Step) {
 			}
 		}
 		steps = append(steps, best...)
-		freed = freed + 1
+		freed++
 	}
 	return steps
 }
@@ -200,7 +203,7 @@ func emptyHost(m *Model, host, limit int, choose func(m *Model, it *Item, except
 			if s, ok := displace(m, it, host); ok {
 				steps = append(steps, s)
 				to = s.From
-				spare = spare - 1
+				spare--
 			}
 		}
 		if to < 0 {
@@ -218,16 +221,16 @@ func emptyHost(m *Model, host, limit int, choose func(m *Model, it *Item, except
 func displace(m *Model, it *Item, skip int) (Step, bool) {
 	ok := m.eligibleHosts(it.Rules)
 	for h := range m.hosts {
-		if h == skip || len(m.hostItems[h]) == 0 || m.unavailable[h] != "" || ok != nil && !ok[h] ||
-			!m.groupAllows(it.Rules, h) || !m.staysApart(it, h) {
+		if h == skip || len(m.hostItems[h]) == 0 || !m.isCandidate(h, ok) {
 			continue
 		}
-		if m.leavesClass(it, h) {
+		if !m.groupAllows(it.Rules, h) || !m.staysApart(it, h) || m.leavesClass(it, h) {
 			continue
 		}
 		for _, j := range m.hostItems[h] {
 			other := &m.items[j]
-			if other.fixed || other.ha || m.size(other) >= m.size(it) || !m.free[h].Add(other.Need).Fits(it.Need) {
+			displaceable := !other.fixed && !other.ha && m.size(other) < m.size(it)
+			if !displaceable || !m.free[h].Add(other.Need).Fits(it.Need) {
 				continue
 			}
 			m.Take(int(j))
@@ -266,5 +269,8 @@ func Lightest(m *Model, n int) []int {
 func lighter(m *Model, x, y int) bool {
 	f := m.free[x].MilliCPU * m.capacity[y].MilliCPU
 	g := m.free[y].MilliCPU * m.capacity[x].MilliCPU
-	return f > g || f == g && m.rank[x] < m.rank[y]
+	if f != g {
+		return f > g
+	}
+	return m.rank[x] < m.rank[y]
 }

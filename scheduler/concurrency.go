@@ -60,9 +60,11 @@ func (t ConcurrencyLimits) Next(steps []cluster.Move, started, finished []bool) 
 // dependsOn reports whether step must wait for an earlier step. It must if that step moves the same container, or frees
 // capacity on the target host or in the group's target zone.
 func (t ConcurrencyLimits) dependsOn(step, earlier cluster.Move) bool {
+	if earlier.Container == step.Container || earlier.From == step.To {
+		return true
+	}
 	group := t.Group[step.Container]
-	return earlier.Container == step.Container || earlier.From == step.To ||
-		group != "" && group == t.Group[earlier.Container] && t.Zone[earlier.From] == t.Zone[step.To]
+	return group != "" && group == t.Group[earlier.Container] && t.Zone[earlier.From] == t.Zone[step.To]
 }
 
 // hasBandwidth reports whether the limits allow one more move.
@@ -73,11 +75,13 @@ func (t ConcurrencyLimits) hasBandwidth(step cluster.Move, running []cluster.Mov
 		bytes := rate(step)
 		for _, u := range running {
 			if u.From == host || u.To == host {
-				moves = moves + 1
-				bytes = bytes + rate(u)
+				moves++
+				bytes += rate(u)
 			}
 		}
-		if t.PerHost > 0 && moves >= t.PerHost || t.HostRate > 0 && moves > 0 && bytes > t.HostRate {
+		tooMany := t.PerHost > 0 && moves >= t.PerHost
+		tooFast := t.HostRate > 0 && moves > 0 && bytes > t.HostRate
+		if tooMany || tooFast {
 			return false
 		}
 	}

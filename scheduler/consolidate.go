@@ -101,11 +101,13 @@ func newConsolidation(snap Snapshot) *consolidation {
 	for h, view := range snap.sortedHosts() {
 		c.on = append(c.on, slices.Sorted(slices.Values(c.model.hostItems[h])))
 		why := c.blocker(h, view)
-		if c.keep = append(c.keep, why != ""); why != "" {
+		c.keep = append(c.keep, why != "")
+		if why != "" {
 			c.kept = append(c.kept, why)
 			continue
 		}
-		if c.freeable++; len(c.on[h]) == 0 {
+		c.freeable++
+		if len(c.on[h]) == 0 {
 			c.empty++
 		}
 	}
@@ -114,7 +116,8 @@ func newConsolidation(snap Snapshot) *consolidation {
 
 // steps plans the round within the limits, and applies it to the model.
 func (c *consolidation) steps(limits compaction) []Step {
-	if limits.keep = c.keep; c.before != nil {
+	limits.keep = c.keep
+	if c.before != nil {
 		limits.survivable = c.survivable
 	}
 	if c.freeable <= exactHosts {
@@ -213,7 +216,8 @@ func (c *consolidation) plan(moves []cluster.Move) Plan {
 	migrations := 0
 	gross := 0.0
 	for _, m := range moves {
-		if gross += m.Gain; m.Container >= 0 { // a standby has a negative CTID
+		gross += m.Gain
+		if m.Container >= 0 { // a standby has a negative CTID
 			bytes += memory[m.Container]
 			receivers[m.To] = true
 			migrations++
@@ -246,8 +250,8 @@ func (c *consolidation) why(s Step) string {
 	memory := int64(0)
 	for _, i := range c.on[s.From] {
 		if c.containers[i].ID >= 0 {
-			n = n + 1
-			memory = memory + c.model.items[i].Need.RAM
+			n++
+			memory += c.model.items[i].Need.RAM
 		}
 	}
 	return fmt.Sprintf("%s can be freed: its %s (%s of memory) fit elsewhere; %s goes to %s", from,

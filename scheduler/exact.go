@@ -50,12 +50,14 @@ func subsets(m *Model, c compaction) (sets []subset) {
 		var set subset
 		freed := 0
 		for i, h := range freeable {
-			switch in, n := bits&(1<<i) != 0, len(m.hostItems[h]); {
+			in := bits&(1<<i) != 0
+			n := len(m.hostItems[h])
+			switch {
 			case in && n > 0:
 				set.hosts = append(set.hosts, h)
-				set.saved = set.saved + m.cost.of[h]
-				set.moves = set.moves + n
-				freed = freed + 1
+				set.saved += m.cost.of[h]
+				set.moves += n
+				freed++
 			case in:
 				set.hosts = append(set.hosts, h)
 			case n == 0:
@@ -99,7 +101,8 @@ func (set subset) empty(m *Model, c compaction, backtracks int) []Step {
 		steps[k].To = m.Host(items[k])
 	}
 	safe := c.safe()
-	if m.Undo(steps); !safe {
+	m.Undo(steps)
+	if !safe {
 		return nil
 	}
 	m.trackSurvival()

@@ -122,7 +122,8 @@ func Capacity(snap Snapshot, req Request) Headroom {
 		m.withoutHost(h, func(protected []int) {
 			m.placeBestFit(protected)
 			if n := fill(m, req); n < headroom.AfterAny || headroom.Worst == "" {
-				headroom.AfterAny, headroom.Worst = min(n, headroom.AfterAny), m.Name(h)
+				headroom.AfterAny = min(n, headroom.AfterAny)
+				headroom.Worst = m.Name(h)
 			}
 		})
 	}

@@ -19,8 +19,8 @@ func newHostCosts(hosts []*cluster.Host) hostCosts {
 	var sum, given int64
 	for _, h := range hosts {
 		if h.Watts > 0 {
-			sum = sum + h.Watts
-			given = given + 1
+			sum += h.Watts
+			given++
 		}
 	}
 	c := hostCosts{of: make([]int64, len(hosts)), mean: 1, inWatts: given > 0}
@@ -28,7 +28,8 @@ func newHostCosts(hosts []*cluster.Host) hostCosts {
 		c.mean = float64(sum) / float64(given)
 	}
 	for i, h := range hosts {
-		if c.of[i] = h.Watts; h.Watts <= 0 {
+		c.of[i] = h.Watts
+		if h.Watts <= 0 {
 			c.of[i] = int64(c.mean + 0.5)
 		}
 	}

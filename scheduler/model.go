@@ -147,8 +147,8 @@ func (m *Model) rebuildWaste() {
 	var offer cluster.Resources
 	for h, c := range m.capacity {
 		if len(m.hostItems[h]) > 0 {
-			offer.MilliCPU = offer.MilliCPU + c.MilliCPU
-			offer.RAM = offer.RAM + c.RAM
+			offer.MilliCPU += c.MilliCPU
+			offer.RAM += c.RAM
 		}
 	}
 	m.wasteTable.rebuild(m.demand, offer)
@@ -196,7 +196,7 @@ func (m *Model) Put(item, host int) {
 		}
 		m.use[host] += it.use
 		m.demand = m.demand.Add(it.Need)
-		m.work = m.work + 1
+		m.work++
 		m.hostItems[host] = append(m.hostItems[host], int32(item))
 		it.host = int32(host)
 		it.Need.Cores = cluster.RequiredCores(it.cores, m.capacity[host].Cores)
@@ -262,11 +262,12 @@ func (m *Model) recountGroup(name string, host int) {
 	z := m.zone[host]
 	zone := g.inZone[z]
 	zone.Count += now.Count - before.Count
-	if g.zoneLimited = g.zoneLimited || m.zoneLimit(name, host) > 0; g.zoneLimited {
+	g.zoneLimited = g.zoneLimited || m.zoneLimit(name, host) > 0
+	if g.zoneLimited {
 		zone.Max = 0
 		for h := range g.onHost {
-			if limit := m.zoneLimit(name, h); m.zone[h] == z && limit > 0 && (zone.Max == 0 || limit < zone.Max) {
-				zone.Max = limit
+			if m.zone[h] == z {
+				zone.Max = stricterLimit(zone.Max, m.zoneLimit(name, h))
 			}
 		}
 	}
@@ -276,18 +277,28 @@ func (m *Model) recountGroup(name string, host int) {
 // zoneLimit returns the lowest per-zone limit among a host's members of a group, or 0.
 func (m *Model) zoneLimit(name string, host int) (limit int) {
 	for _, i := range m.hostItems[host] {
-		if r := m.items[i].Rules; r.Group == name && r.MaxPerZone > 0 && (limit == 0 || r.MaxPerZone < limit) {
-			limit = r.MaxPerZone
+		if r := m.items[i].Rules; r.Group == name {
+			limit = stricterLimit(limit, r.MaxPerZone)
 		}
 	}
 	return limit
 }
 
+// stricterLimit returns the lower of two limits, where 0 means no limit.
+func stricterLimit(a, b int) int {
+	if a > 0 && b > 0 {
+		return min(a, b)
+	}
+	return max(a, b)
+}
+
 // groupAllows reports whether the limits of a container's group allow it on a host.
 func (m *Model) groupAllows(r *cluster.Rules, host int) bool {
 	g := m.groups[r.Group]
-	return r.Group == "" || g == nil ||
-		g.onHost[host].Allows(r.MaxPerHost) && g.inZone[m.zone[host]].Allows(r.MaxPerZone)
+	if r.Group == "" || g == nil {
+		return true
+	}
+	return g.onHost[host].Allows(r.MaxPerHost) && g.inZone[m.zone[host]].Allows(r.MaxPerZone)
 }
 
 // eligibleHosts returns the hosts that satisfy the constraints, or nil for all hosts.

@@ -70,7 +70,10 @@ func detour(m *Model, left []Step, exclude func(item int) bool) (Step, bool) {
 	}
 	for _, helps := range []bool{true, false} { // one detour may not be enough
 		for _, w := range order {
-			if exclude(w.Item) || helps && !unblocks(m, w, left) {
+			if exclude(w.Item) {
+				continue
+			}
+			if helps && !unblocks(m, w, left) {
 				continue
 			}
 			from := m.Host(w.Item)

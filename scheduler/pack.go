@@ -46,7 +46,8 @@ func (p *packing) place(items []int) bool {
 		m.Take(items[0])
 	}
 	for _, c := range p.candidates(items[0]) {
-		if p.budget--; p.budget < 0 {
+		p.budget--
+		if p.budget < 0 {
 			break
 		}
 		m.Put(items[0], c.host)
@@ -70,10 +71,16 @@ func (p *packing) candidates(item int) (cs []scoredHost) {
 			return m.free[c.host] == m.free[h] && m.capacity[c.host] == m.capacity[h] &&
 				m.hosts[c.host].CPUClass == m.hosts[h].CPUClass
 		}
-		if m.unavailable[h] != "" || !m.free[h].Fits(*need) || p.plain && slices.ContainsFunc(cs, same) ||
-			!m.groupAllows(m.items[item].Rules, h) || m.Check(item, h) != "" {
+		if m.unavailable[h] != "" || !m.free[h].Fits(*need) {
 			continue
 		}
+		if p.plain && slices.ContainsFunc(cs, same) {
+			continue
+		}
+		if !m.groupAllows(m.items[item].Rules, h) || m.Check(item, h) != "" {
+			continue
+		}
+
 		left, _ := freeShare(m.free[h].Sub(*need), m.capacity[h])
 		cs = append(cs, scoredHost{h, left + m.classPenalty(&m.items[item], h)})
 	}

@@ -28,9 +28,21 @@ func (m *Model) choosePack(it *Item, skip func(int) bool) int {
 	if used.host >= 0 && !affinity && m.addedWaste(used.host, &it.Need) <= m.wasteTolerance() {
 		return used.host
 	}
+
 	empty := m.best(it, skip, false)
-	if used.host < 0 || empty.host >= 0 && (empty.score > used.score ||
-		!affinity && m.addedWaste(used.host, &it.Need)-m.addedWaste(empty.host, &it.Need) > m.wasteTolerance()) {
+	switch {
+	case used.host < 0:
+		return empty.host
+	case empty.host < 0:
+		return used.host
+	case empty.score > used.score:
+		return empty.host
+	case affinity:
+		return used.host
+	}
+
+	extraWaste := m.addedWaste(used.host, &it.Need) - m.addedWaste(empty.host, &it.Need)
+	if extraWaste > m.wasteTolerance() {
 		return empty.host
 	}
 	return used.host

@@ -62,7 +62,9 @@ func Place(snap Snapshot, req Request) Decision {
 			host := m.Host(i)
 			free := m.free[host]
 			m.Take(i)
-			req.cores, req.HA, req.standby = m.items[i].cores, cs[i].HighlyAvailable(), cs[i].HA.Standby
+			req.cores = m.items[i].cores
+			req.HA = cs[i].HighlyAvailable()
+			req.standby = cs[i].HA.Standby
 			req.class = m.items[i].class
 			// The hosts refuse such a migration if it keeps the processes, and say what differs.
 			req.class.mayLeave = true
@@ -81,7 +83,8 @@ func place(m *Model, views []HostView, req Request) Decision {
 	d := Decision{}
 	item := m.Add(Item{Need: req.Need, Rules: &req.Rules, ha: req.HA, class: req.class})
 	if standby := m.Find(req.standby); standby >= 0 && !req.isStandby {
-		m.items[item].standby, req.adjust = int32(standby+1), m.apartFromStandby(standby)
+		m.items[item].standby = int32(standby + 1)
+		req.adjust = m.apartFromStandby(standby)
 	}
 	m.items[item].cores = max(req.Need.Cores, req.cores)
 	for h, v := range views {
@@ -99,12 +102,14 @@ func place(m *Model, views []HostView, req Request) Decision {
 	case best == nil:
 		d.Why = explainNoFit(d.Hosts, req)
 	case req.Pin != "":
-		d.Host, d.Why = best.Host, fmt.Sprintf("%s was requested and has capacity: %s", best.Host, best.Reason)
+		d.Host = best.Host
+		d.Why = fmt.Sprintf("%s was requested and has capacity: %s", best.Host, best.Reason)
 	case fitting == 1:
-		d.Host, d.Why = best.Host, fmt.Sprintf("%s is the only host that can take it: %s", best.Host, best.Reason)
+		d.Host = best.Host
+		d.Why = fmt.Sprintf("%s is the only host that can take it: %s", best.Host, best.Reason)
 	default:
-		d.Host, d.Why = best.Host, fmt.Sprintf("%s %s of %d hosts: %s", best.Host, advantage(m, &req), fitting,
-			best.Reason)
+		d.Host = best.Host
+		d.Why = fmt.Sprintf("%s %s of %d hosts: %s", best.Host, advantage(m, &req), fitting, best.Reason)
 	}
 	return d
 }
@@ -140,8 +145,8 @@ func bestHost(m *Model, item int, hosts []HostReason) (best *HostReason, fitting
 // advantage describes why the chosen host is better than the others.
 func advantage(m *Model, req *Request) string {
 	otherClass := func(h *cluster.Host) bool { return req.class.name != "" && h.CPUClass != req.class.name }
-	if len(req.Rules.Affinities) > 0 || req.adjust != nil ||
-		req.class.mayLeave && slices.ContainsFunc(m.hosts, otherClass) {
+	classMatters := req.class.mayLeave && slices.ContainsFunc(m.hosts, otherClass)
+	if len(req.Rules.Affinities) > 0 || req.adjust != nil || classMatters {
 		return "is the best match"
 	}
 	switch m.placement(&req.Rules) {
@@ -163,7 +168,8 @@ func evaluateHost(m *Model, item, host int, h HostView, req Request) HostReason 
 	case h.Name == req.Exclude:
 		r.Reason = "the container is already on this host"
 	case h.unavailable() != "":
-		r.topic, r.Reason = h.unavailable(), "is "+h.unavailable()
+		r.topic = h.unavailable()
+		r.Reason = "is " + h.unavailable()
 	case req.isStandby && h.Name == req.standby:
 		r.Reason = "the standby is already on this host"
 	case m.Check(item, host) != "":

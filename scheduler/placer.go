@@ -76,12 +76,13 @@ func (p *Placer) Set(id int, c *cluster.Container) {
 	host := -1
 	rules := noRules()
 	if c != nil {
-		host, *rules = p.model.Find(c.Host), c.PlacementRules()
+		host = p.model.Find(c.Host)
+		*rules = c.PlacementRules()
 	}
 	if i, ok := p.items[id]; ok {
 		it := &p.model.items[i]
-		if host >= 0 && p.model.Host(i) == host && it.Need == c.NeedFrom(p.model.capacity[host].Cores) &&
-			it.Rules.Equal(*rules) {
+		stays := host >= 0 && p.model.Host(i) == host
+		if stays && it.Need == c.NeedFrom(p.model.capacity[host].Cores) && it.Rules.Equal(*rules) {
 			return
 		}
 		p.model.Take(i)
@@ -101,13 +102,19 @@ func (p *Placer) Set(id int, c *cluster.Container) {
 // new Placer: the hosts or policy changed, or the model holds too many unused items.
 func (p *Placer) Refresh(hosts []HostView, policy cluster.Policy) bool {
 	views := Snapshot{Hosts: hosts}.sortedHosts()
-	if policy != p.policy || policy.Survive || len(p.model.items) > 2*len(p.items)+1<<14 ||
-		!slices.EqualFunc(views, p.views, sameHost) {
+	if policy != p.policy || policy.Survive {
 		return false
 	}
+	tooManyUnused := len(p.model.items) > 2*len(p.items)+1<<14
+	if tooManyUnused || !slices.EqualFunc(views, p.views, sameHost) {
+		return false
+	}
+
 	p.views = views
 	for i, v := range views {
-		p.model.free[i], p.model.unavailable[i], p.model.use[i] = v.Free(), v.unavailable(), v.Use
+		p.model.free[i] = v.Free()
+		p.model.unavailable[i] = v.unavailable()
+		p.model.use[i] = v.Use
 	}
 	if p.learned {
 		p.model.refreshWaste()
@@ -117,8 +124,12 @@ func (p *Placer) Refresh(hosts []HostView, policy cluster.Policy) bool {
 
 // sameHost reports whether a and b are equal in the fields that Refresh cannot update.
 func sameHost(a, b HostView) bool {
-	return a.Name == b.Name && a.Power == b.Power && a.Watts == b.Watts && a.CPUClass == b.CPUClass &&
-		a.WireGuardKey == b.WireGuardKey && a.Capacity == b.Capacity && maps.Equal(a.Labels, b.Labels)
+	if a.Name != b.Name || a.WireGuardKey != b.WireGuardKey {
+		return false
+	}
+	samePower := a.Power == b.Power && a.Watts == b.Watts
+	sameHardware := a.CPUClass == b.CPUClass && a.Capacity == b.Capacity
+	return samePower && sameHardware && maps.Equal(a.Labels, b.Labels)
 }
 
 // usesPack reports whether anything uses the pack policy, which needs the waste table.

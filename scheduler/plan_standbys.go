@@ -29,7 +29,8 @@ func replaceStandbys(
 	}
 	p := NewPlacer(now)
 	for _, c := range slices.SortedFunc(slices.Values(now.Containers), largerFirst) {
-		if was[c.ID] == "" || c.HA.Standby != host && c.HA.Standby != "" {
+		keepsStandby := c.HA.Standby != host && c.HA.Standby != ""
+		if was[c.ID] == "" || keepsStandby {
 			continue
 		}
 		if c.HA.Leased() && !snap.alive(c.Host) {
@@ -97,7 +98,8 @@ func (s Snapshot) withStandbysAsContainers() Snapshot {
 				Host: c.HA.Standby, State: cluster.Stopped, Operation: c.Operation,
 			},
 		}
-		if standby.Rules.Stay = false; !s.alive(c.Host) {
+		standby.Rules.Stay = false
+		if !s.alive(c.Host) {
 			standby.State = cluster.Unknown
 		}
 		all[i].HA.Standby = ""
@@ -166,5 +168,11 @@ func (m *Model) staysApart(it *Item, host int) bool {
 		return true
 	}
 	other := m.otherHost(it)
-	return other < 0 || other != host && (!it.apart.zones || m.zone[other] != m.zone[host])
+	if other < 0 {
+		return true
+	}
+	if it.apart.zones {
+		return m.zone[other] != m.zone[host]
+	}
+	return other != host
 }

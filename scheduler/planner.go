@@ -18,7 +18,8 @@ type planner struct {
 func newPlanner(snap Snapshot) *planner {
 	m, cs := snap.model()
 	for i := range cs {
-		m.items[i].fixed, m.items[i].price = snap.autoMoveBlocker(cs[i]) != "", price(snap.cost(cs[i]))
+		m.items[i].fixed = snap.autoMoveBlocker(cs[i]) != ""
+		m.items[i].price = price(snap.cost(cs[i]))
 	}
 	return &planner{m, snap, cs}
 }
@@ -89,7 +90,8 @@ func (s Snapshot) mergeMoves(moves []cluster.Move) []cluster.Move {
 	var order []int
 	for i, m := range moves {
 		if _, moved := last[m.Container]; !moved {
-			first[m.Container], order = i, append(order, m.Container)
+			first[m.Container] = i
+			order = append(order, m.Container)
 		}
 		last[m.Container] = i
 		gain[m.Container] += m.Gain
@@ -100,7 +102,8 @@ func (s Snapshot) mergeMoves(moves []cluster.Move) []cluster.Move {
 	var pending []cluster.Move
 	for _, id := range order {
 		m := moves[last[id]]
-		if m.From = moves[first[id]].From; m.From != m.To {
+		m.From = moves[first[id]].From
+		if m.From != m.To {
 			m.Gain = gain[id]
 			if by := moves[first[id]]; by.Why != m.Why {
 				m.Why = by.Why + "; then " + m.Why // each reason names its own hosts

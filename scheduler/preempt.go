@@ -122,7 +122,8 @@ func (r *preemptSearch) markMovable(offline bool) (lower int, why string) {
 		if blocker == "" && stuck(r.model.unavailable[r.model.Host(i)]) {
 			blocker = c.Host + " is " + r.model.unavailable[r.model.Host(i)]
 		}
-		if r.movable[i] = blocker == ""; blocker != "" && why == "" {
+		r.movable[i] = blocker == ""
+		if blocker != "" && why == "" {
 			why = fmt.Sprintf("%s must stay: %s", c.Name, blocker)
 		}
 	}
@@ -136,10 +137,7 @@ func (r *preemptSearch) search() {
 	type candidate struct{ host, least int }
 	var hosts []candidate
 	for h := range r.model.hosts {
-		bars := r.model.unavailable[h] != "" || r.req.Rules.HostViolation(r.model.hosts[h]) != "" ||
-			r.model.Name(h) == r.req.Exclude ||
-			!r.model.capacity[h].Fits(cluster.Resources{Cores: r.req.Need.Cores})
-		if bars || r.req.Pin != "" && r.model.Name(h) != r.req.Pin {
+		if !r.mayTake(h) {
 			continue
 		}
 		if least := r.minVictims(r.victims(h), r.shortfall(h)); least <= maxPreemptMoves {
@@ -155,11 +153,28 @@ func (r *preemptSearch) search() {
 		}
 		victims := r.victims(c.host)
 		r.greedy(c.host, victims)
-		for k := c.least; k <= min(len(victims), maxPreemptMoves) && r.budget > 0 &&
-			(r.best == nil || k <= len(r.best.steps)); k++ {
+		for k := c.least; k <= min(len(victims), maxPreemptMoves) && r.budget > 0; k++ {
+			if r.best != nil && k > len(r.best.steps) {
+				break
+			}
 			r.exact(c.host, victims, nil, k, r.shortfall(c.host), 0)
 		}
 	}
+}
+
+// mayTake reports whether a host could take the request if other containers left it.
+func (r *preemptSearch) mayTake(host int) bool {
+	m := r.model
+	if m.unavailable[host] != "" || m.Name(host) == r.req.Exclude {
+		return false
+	}
+	if r.req.Pin != "" && m.Name(host) != r.req.Pin {
+		return false
+	}
+	if r.req.Rules.HostViolation(m.hosts[host]) != "" {
+		return false
+	}
+	return m.capacity[host].Fits(cluster.Resources{Cores: r.req.Need.Cores})
 }
 
 // victims returns the movable containers of a host, cheapest first.
@@ -235,7 +250,8 @@ func (r *preemptSearch) exact(host int, left, chosen []int, k int, shortfall res
 	}
 	for n, v := range left {
 		more := cost + r.cost(v)
-		if r.budget--; r.budget < 0 || len(left)-n < k || !r.cheaper(len(chosen)+k, more) {
+		r.budget--
+		if r.budget < 0 || len(left)-n < k || !r.cheaper(len(chosen)+k, more) {
 			return // later victims cost at least as much
 		}
 		rest := shortfall.sub(vectorOf(r.model.items[v].Need))
@@ -294,7 +310,13 @@ func (r *preemptSearch) gain(v, host int) (sum float64) {
 
 // cheaper reports whether this number of moves and cost beat the best choice so far.
 func (r *preemptSearch) cheaper(moves int, cost int64) bool {
-	return r.best == nil || moves < len(r.best.steps) || moves == len(r.best.steps) && cost < r.best.cost
+	if r.best == nil {
+		return true
+	}
+	if moves != len(r.best.steps) {
+		return moves < len(r.best.steps)
+	}
+	return cost < r.best.cost
 }
 
 // try finds targets for the chosen victims and records the result if it is the best. It leaves the model unchanged.
@@ -375,12 +397,15 @@ func (r *preemptSearch) moveEach(
 func (r *preemptSearch) displace(v, host int) (Step, bool) {
 	it := &r.model.items[v]
 	for h := range r.model.hosts {
-		if h == host || r.model.unavailable[h] != "" || it.Rules.HostViolation(r.model.hosts[h]) != "" ||
-			r.model.leavesClass(it, h) {
+		if h == host || r.model.unavailable[h] != "" {
+			continue
+		}
+		if it.Rules.HostViolation(r.model.hosts[h]) != "" || r.model.leavesClass(it, h) {
 			continue
 		}
 		for _, j := range r.victims(h) {
-			if r.budget--; r.budget < 0 {
+			r.budget--
+			if r.budget < 0 {
 				return Step{}, false
 			}
 			if !r.model.free[h].Add(r.model.items[j].Need).Fits(it.Need) {

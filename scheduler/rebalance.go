@@ -19,7 +19,14 @@ func Rebalance(snap Snapshot, points int) Plan {
 	moves := snap.planUntilStable(func(s Snapshot) []cluster.Move {
 		r := &rebalancing{planner: newPlanner(s), maxGap: float64(points) / 100}
 		r.model.trackSurvival()
-		for len(r.moves) < maxRebalanceMoves && (r.relieve(false) || s.MayRestart && r.relieve(true)) {
+		for len(r.moves) < maxRebalanceMoves {
+			relieved := r.relieve(false)
+			if !relieved && s.MayRestart {
+				relieved = r.relieve(true)
+			}
+			if !relieved {
+				break
+			}
 		}
 		return r.moves
 	})
@@ -85,7 +92,13 @@ func (r *rebalancing) relieve(restart bool) bool {
 			if r.pressure(src)-least <= r.maxGap {
 				break
 			}
-			if exchange && r.swap(src, hosts) || !exchange && r.moveOne(src, hosts, restart) {
+			var relieved bool
+			if exchange {
+				relieved = r.swap(src, hosts)
+			} else {
+				relieved = r.moveOne(src, hosts, restart)
+			}
+			if relieved {
 				return true
 			}
 		}
@@ -113,7 +126,10 @@ func (r *rebalancing) compare(x, y option) int {
 
 // keepBest adds an option with enough net gain to a sorted list, and keeps at most maxOptions.
 func (r *rebalancing) keepBest(best []option, x option) []option {
-	if x.net < r.snap.minGain() || len(best) == maxOptions && r.compare(x, best[maxOptions-1]) > 0 {
+	if x.net < r.snap.minGain() {
+		return best
+	}
+	if len(best) == maxOptions && r.compare(x, best[maxOptions-1]) > 0 {
 		return best
 	}
 	at, _ := slices.BinarySearchFunc(best, x, r.compare)
@@ -154,8 +170,9 @@ func (r *rebalancing) moveOne(src int, hosts []int, restart bool) bool {
 			break
 		}
 		it := &r.model.items[most.item]
+		mayLeaveClass := restart && it.class.mayLeave
 		for _, dst := range hosts {
-			allowed := restart && it.class.mayLeave || !r.model.leavesClass(it, dst)
+			allowed := mayLeaveClass || !r.model.leavesClass(it, dst)
 			if dst != src && r.model.free[dst].Fits(it.Need) && allowed {
 				gain := r.gain(src, dst, it, &Item{})
 				best = r.keepBest(best, option{most.item, -1, dst, gain, gain - it.price})
@@ -195,8 +212,11 @@ func (r *rebalancing) swap(src int, hosts []int) bool {
 			for _, j := range r.model.hostItems[dst] {
 				x := &r.model.items[most.item]
 				y := &r.model.items[j]
-				if y.fixed || x.Need == y.Need && x.use == y.use ||
-					r.model.leavesClass(x, dst) || r.model.leavesClass(y, src) {
+				if y.fixed {
+					continue
+				}
+				sameLoad := x.Need == y.Need && x.use == y.use
+				if sameLoad || r.model.leavesClass(x, dst) || r.model.leavesClass(y, src) {
 					continue
 				}
 				gain := r.gain(src, dst, x, y)

@@ -63,19 +63,34 @@ func (m *Model) bestAmong(it *Item, policy cluster.Placement, hosts []int, skip 
 	need := &it.Need
 	affinity := len(it.Rules.Affinities) > 0
 	for _, h := range hosts {
-		if len(m.hostItems[h]) > 0 != used || !m.free[h].Fits(*need) || m.unavailable[h] != "" || ok != nil && !ok[h] ||
-			!m.classAllows(it, h) {
+		inUse := len(m.hostItems[h]) > 0
+		if inUse != used || !m.free[h].Fits(*need) {
 			continue
 		}
+		if !m.isCandidate(h, ok) || !m.classAllows(it, h) {
+			continue
+		}
+
 		c := scoredHost{h, m.score(h, need, policy) - m.classPenalty(it, h)}
 		if affinity {
 			c.score += m.affinityScore(it.Rules, h)
 		}
-		if m.better(c, best) && m.groupAllows(it.Rules, h) && m.staysApart(it, h) && (skip == nil || !skip(h)) {
+		if !m.better(c, best) || !m.groupAllows(it.Rules, h) || !m.staysApart(it, h) {
+			continue
+		}
+		if skip == nil || !skip(h) {
 			best = c
 		}
 	}
 	return best
+}
+
+// isCandidate reports whether a host is available and among the eligible ones, which come from eligibleHosts.
+func (m *Model) isCandidate(host int, eligible []bool) bool {
+	if m.unavailable[host] != "" {
+		return false
+	}
+	return eligible == nil || eligible[host]
 }
 
 // score rates a host on which the container fits, from -1 to 1. Higher is better.
@@ -117,8 +132,9 @@ func (m *Model) affinityScore(r *cluster.Rules, h int) float64 {
 		holds := false
 		if a.Key == cluster.GroupKey {
 			for _, name := range a.Values {
-				g := m.groups[name]
-				holds = holds || g != nil && g.onHost[h].Count > 0
+				if g := m.groups[name]; g != nil && g.onHost[h].Count > 0 {
+					holds = true
+				}
 			}
 		} else {
 			holds = a.Holds(m.hosts[h])
@@ -141,17 +157,19 @@ func (m *Model) bestFitAmong(it *Item, hosts []int, except int, usedOnly bool) i
 	least := 0.0
 	ok := m.eligibleHosts(it.Rules)
 	for _, h := range hosts {
-		if h == except || usedOnly && len(m.hostItems[h]) == 0 || m.unavailable[h] != "" || !m.free[h].Fits(it.Need) ||
-			ok != nil && !ok[h] {
+		ignored := usedOnly && len(m.hostItems[h]) == 0
+		if h == except || ignored || !m.isCandidate(h, ok) {
 			continue
 		}
-		if !m.classAllows(it, h) {
+		if !m.free[h].Fits(it.Need) || !m.classAllows(it, h) {
 			continue
 		}
+
 		left := float64(m.free[h].MilliCPU)*m.wasteTable.cpu/cpuCells + float64(m.free[h].RAM)*m.wasteTable.ram/ramCells
 		left += m.classPenalty(it, h)
-		if (best < 0 || left < least || left == least && m.rank[h] < m.rank[best]) && m.groupAllows(it.Rules, h) &&
-			m.staysApart(it, h) {
+		winsTie := best >= 0 && left == least && m.rank[h] < m.rank[best]
+		tighter := best < 0 || left < least || winsTie
+		if tighter && m.groupAllows(it.Rules, h) && m.staysApart(it, h) {
 			best = h
 			least = left
 		}

@@ -100,7 +100,8 @@ func (s Snapshot) after(moves []cluster.Move) Snapshot {
 		} else {
 			to.Reserved = to.Reserved.Add(c.Need())
 		}
-		from.Use, to.Use = from.Use-s.Uses[c.ID].Mean, to.Use+s.Uses[c.ID].Mean
+		from.Use -= s.Uses[c.ID].Mean
+		to.Use += s.Uses[c.ID].Mean
 		c.Host = m.To
 	}
 	return now
@@ -202,6 +203,7 @@ func (s Snapshot) moveBlocker(c cluster.Container) string {
 
 // stateBlocker returns why the container's state prevents a migration ("it is starting"), or "".
 func stateBlocker(c cluster.Container) string {
+	steady := []cluster.ContainerState{cluster.Running, cluster.Stopped, cluster.Suspended, cluster.Sleeping}
 	switch {
 	case isStandby(c) && c.State == cluster.Unknown:
 		return ownerDown
@@ -209,8 +211,7 @@ func stateBlocker(c cluster.Container) string {
 		return "a migration, backup or other operation is in progress"
 	case c.Desired == cluster.WantDestroyed:
 		return "it is being destroyed"
-	case c.State != cluster.Running && c.State != cluster.Stopped && c.State != cluster.Suspended &&
-		c.State != cluster.Sleeping:
+	case !slices.Contains(steady, c.State):
 		return fmt.Sprintf("it is %s", c.State)
 	case c.Immovable() != "":
 		return "it cannot be migrated live: " + c.Immovable()

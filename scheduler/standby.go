@@ -82,7 +82,8 @@ func placeWithStandby(m *Model, views []HostView, req Request) (d Decision, item
 	req.Exclude = d.Host
 	standby := placeStandby(m, views, req, StandbyRequest{})
 	if standby.Host == "" {
-		d.Host, d.Why = "", "it fits on "+d.Host+", but "+standby.Why
+		d.Why = "it fits on " + d.Host + ", but " + standby.Why
+		d.Host = ""
 		return d, item
 	}
 	d.Standby = standby.Host

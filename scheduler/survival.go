@@ -75,12 +75,13 @@ func (s *survival) search(host int) (targets map[int32]int32) {
 func (s *survival) nextFit(host int) (targets map[int32]int32) {
 	m := s.model
 	n := len(s.model.hosts)
+	fits := func(item, to int) bool { return m.free[to].Fits(m.items[item].Need) && m.Check(item, to) == "" }
 	m.withoutHost(host, func(protected []int) {
 		found := make(map[int32]int32, len(protected))
 		at := host
 		for _, i := range protected {
 			k := 0
-			for k < n && (!m.free[(at+k)%n].Fits(m.items[i].Need) || m.Check(i, (at+k)%n) != "") {
+			for k < n && !fits(i, (at+k)%n) {
 				k++
 			}
 			if k == n {

@@ -93,11 +93,11 @@ func (s Snapshot) atPeak() (peak Snapshot, changed bool) {
 		}
 		changed = true
 		peak.cores[c.ID] = c.Need().Cores
-		c.Limits.MilliCPU = c.Limits.MilliCPU + cluster.Millicores(cpu)
-		c.Limits.RAM = c.Limits.RAM + ram
+		c.Limits.MilliCPU += cluster.Millicores(cpu)
+		c.Limits.RAM += ram
 		if h := at[c.Host]; h != nil {
-			h.Reserved.MilliCPU = h.Reserved.MilliCPU + cpu
-			h.Reserved.RAM = h.Reserved.RAM + ram
+			h.Reserved.MilliCPU += cpu
+			h.Reserved.RAM += ram
 		}
 	}
 	return peak, changed
@@ -107,7 +107,7 @@ func (s Snapshot) atPeak() (peak Snapshot, changed bool) {
 func (s Snapshot) overloaded(moves []cluster.Move) bool {
 	return slices.ContainsFunc(s.Hosts, func(h HostView) bool {
 		free := h.Free()
-		return (free.MilliCPU < 0 || free.RAM < 0) &&
-			slices.ContainsFunc(moves, func(m cluster.Move) bool { return m.To == h.Name })
+		short := free.MilliCPU < 0 || free.RAM < 0
+		return short && slices.ContainsFunc(moves, func(m cluster.Move) bool { return m.To == h.Name })
 	})
 }

@@ -5,7 +5,8 @@ package scheduler
 // No host is then fuller than in sequential order. A host takes part in at most perHost steps per wave.
 func Waves(m *Model, steps []Step, perHost int) []int {
 	waves := make([]int, len(steps))
-	left, moved := map[int]int{}, map[int]int{} // first wave after a host's departures, or an item's moves
+	left := map[int]int{}  // first wave after a host's departures
+	moved := map[int]int{} // first wave after an item's moves
 	type part struct {
 		zone  int
 		group string

@@ -57,7 +57,8 @@ func (h *Histogram) Quantile(part float64) float64 {
 	}
 	below := 0.0
 	for i, w := range h.Weights {
-		if below += float64(w); below >= part*total && w > 0 {
+		below += float64(w)
+		if below >= part*total && w > 0 {
 			if i == 0 {
 				return 0
 			}

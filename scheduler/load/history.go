@@ -53,7 +53,9 @@ func (t *Track) Record(at time.Time, now Counters) {
 		Read: rate(prev.Read, now.Read), Written: rate(prev.Written, now.Written),
 		Received: rate(prev.Received, now.Received), Sent: rate(prev.Sent, now.Sent), Waited: [3]int16{-1, -1, -1},
 	}
-	if a, b := prev.Waited, now.Waited; a != nil && b != nil {
+	a := prev.Waited
+	b := now.Waited
+	if a != nil && b != nil {
 		part := func(a, b int64) int16 { return int16(min(rate(a/1000, b/1000), 1000)) }
 		p.Waited = [3]int16{part(a.CPU, b.CPU), part(a.RAM, b.RAM), part(a.IO, b.IO)}
 	}
@@ -65,7 +67,8 @@ func (t *Track) Record(at time.Time, now Counters) {
 func (t *Track) RecordSum(at time.Time, parts []*Track) {
 	first := t.recordedAt.IsZero()
 	elapsed := at.Sub(t.recordedAt)
-	if t.recordedAt = at; first {
+	t.recordedAt = at
+	if first {
 		return
 	}
 	sum := Point{End: uint32(at.Unix()), Seconds: uint32(elapsed.Round(time.Second).Seconds())}
@@ -76,9 +79,12 @@ func (t *Track) RecordSum(at time.Time, parts []*Track) {
 			continue
 		}
 		if p := part.Hour[len(part.Hour)-1]; int64(p.End) > at.Add(-2*minute).Unix() {
-			sum.CPU, sum.RAM = plus(sum.CPU, p.CPU), plus(sum.RAM, p.RAM)
-			sum.Read, sum.Written = plus(sum.Read, p.Read), plus(sum.Written, p.Written)
-			sum.Received, sum.Sent = plus(sum.Received, p.Received), plus(sum.Sent, p.Sent)
+			sum.CPU = plus(sum.CPU, p.CPU)
+			sum.RAM = plus(sum.RAM, p.RAM)
+			sum.Read = plus(sum.Read, p.Read)
+			sum.Written = plus(sum.Written, p.Written)
+			sum.Received = plus(sum.Received, p.Received)
+			sum.Sent = plus(sum.Sent, p.Sent)
 		}
 	}
 	t.add(sum)
@@ -135,8 +141,12 @@ func merge(ps []Point) Point {
 		}
 	}
 	mean := func(sum float64) uint32 { return uint32(sum/seconds + 0.5) }
-	out.Seconds, out.CPU, out.Read, out.Written = uint32(seconds), mean(cpu), mean(read), mean(written)
-	out.Received, out.Sent = mean(received), mean(sent)
+	out.Seconds = uint32(seconds)
+	out.CPU = mean(cpu)
+	out.Read = mean(read)
+	out.Written = mean(written)
+	out.Received = mean(received)
+	out.Sent = mean(sent)
 	for i := range waited {
 		out.Waited[i] = int16(max(waited[i]/seconds, -1))
 	}

@@ -54,7 +54,9 @@ func NewTrack() *Track {
 // Started records that the container just started. It resets the counters and ignores the next minute, because booting
 // does not predict later use.
 func (t *Track) Started(at time.Time) {
-	t.at, t.recordedAt, t.bootEnd = time.Time{}, time.Time{}, at.Add(bootTime)
+	t.at = time.Time{}
+	t.recordedAt = time.Time{}
+	t.bootEnd = at.Add(bootTime)
 }
 
 // Tick records the cumulative CPU time on this host, in microseconds. A decrease indicates a restart.
@@ -67,9 +69,11 @@ func (t *Track) Tick(at time.Time, cpu int64) {
 	}
 	t.at = at
 	t.cpu = cpu
-	if first || used < 0 || elapsed <= 0 || at.Add(-elapsed).Before(t.bootEnd) {
+	measured := !first && used >= 0 && elapsed > 0
+	if !measured || at.Add(-elapsed).Before(t.bootEnd) {
 		return
 	}
+
 	milli := float64(used) / float64(elapsed.Microseconds()) * 1000
 	t.Mean.add(milli, elapsed, at, meanHalfLife)
 	t.Long.add(milli, elapsed, at, longHalfLife)
@@ -85,7 +89,9 @@ type Mean struct {
 
 func (m *Mean) add(value float64, elapsed time.Duration, at time.Time, halfLife time.Duration) {
 	fade := math.Exp2(-float64(at.Sub(m.At)) / float64(halfLife)) // 0 at first
-	m.Sum, m.Weight, m.At = m.Sum*fade+value*elapsed.Seconds(), m.Weight*fade+elapsed.Seconds(), at
+	m.Sum = m.Sum*fade + value*elapsed.Seconds()
+	m.Weight = m.Weight*fade + elapsed.Seconds()
+	m.At = at
 }
 
 // Value returns the mean, or 0 without samples.
@@ -114,7 +120,8 @@ func (t *Track) Steady() int64 {
 // Clone returns a deep copy.
 func (t *Track) Clone() *Track {
 	c := *t
-	c.CPU.Weights, c.RAM.Weights = slices.Clone(t.CPU.Weights), slices.Clone(t.RAM.Weights)
+	c.CPU.Weights = slices.Clone(t.CPU.Weights)
+	c.RAM.Weights = slices.Clone(t.RAM.Weights)
 	c.Hour = slices.Clone(t.Hour)
 	c.Day = slices.Clone(t.Day)
 	return &c

@@ -187,7 +187,8 @@ func ReadHosts(name string, r io.Reader) ([]*cluster.Host, error) {
 		if _, counted := t.col["disk_mib"]; !counted || t.text("disk_mib") == "" {
 			h.Capacity.Disk = 1 << 62 // unlimited
 		}
-		if h.Watts, err = t.number("watts", 1, 0); err != nil || h.Watts > cluster.MaxWatts {
+		h.Watts, err = t.number("watts", 1, 0)
+		if err != nil || h.Watts > cluster.MaxWatts {
 			return nil, t.fieldError("watts", "%q is not an integer from 0 to %d", t.text("watts"), cluster.MaxWatts)
 		}
 		if zone := t.text("zone"); zone != "" {
@@ -233,7 +234,8 @@ func (t *table) container(
 	if at := seen[c.Name]; at > 0 {
 		return c, t.fieldError("name", "%q is already defined on line %d", c.Name, at)
 	}
-	c.file, c.line = t.name, t.line()
+	c.file = t.name
+	c.line = t.line()
 	seen[c.Name] = c.line
 	if c.Need, err = t.resources(); err != nil {
 		return c, err
@@ -254,7 +256,8 @@ func (t *table) container(
 		if rules[key] == nil {
 			rules[key] = map[string]*cluster.Rules{}
 		}
-		if c.Rules = rules[key][group]; c.Rules == nil {
+		c.Rules = rules[key][group]
+		if c.Rules == nil {
 			c.Rules = &cluster.Rules{Group: strings.Clone(group), MaxPerHost: int(limit)}
 			rules[key][c.Rules.Group] = c.Rules
 		}
@@ -309,6 +312,8 @@ func ReadPlacement(name string, r io.Reader, hosts []*cluster.Host, all []Contai
 			return t.fieldError("host", "there is no host %q", host)
 		}
 		seen[all[i].Name] = t.line()
-		all[i].Host, all[i].file, all[i].line = host, t.name, t.line()
+		all[i].Host = host
+		all[i].file = t.name
+		all[i].line = t.line()
 	}
 }

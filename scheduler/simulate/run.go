@@ -140,7 +140,8 @@ func (r *run) place() error {
 		}
 	}
 	r.result.LowerBound = int64(r.bound.hosts(r.demand))
-	r.result.HostsUsed, r.result.Watts = r.model.Used(), r.model.Watts()
+	r.result.HostsUsed = r.model.Used()
+	r.result.Watts = r.model.Watts()
 	return nil
 }
 
@@ -260,8 +261,8 @@ func (r *run) improve(budget int) {
 			return
 		}
 		r.record(steps)
-		budget = budget - len(steps)
-		r.credit = r.credit - float64(len(steps))
+		budget -= len(steps)
+		r.credit -= float64(len(steps))
 	}
 }
 
@@ -319,7 +320,8 @@ func (r *run) consolidate() error {
 	slices.SortStableFunc(r.result.Plan, func(a, b Move) int { return cmp.Compare(a.Step, b.Step) })
 	r.result.Moves = len(steps)
 	r.result.LowerBound = int64(r.bound.hosts(r.demand))
-	r.result.HostsUsed, r.result.Watts = r.model.Used(), r.model.Watts()
+	r.result.HostsUsed = r.model.Used()
+	r.result.Watts = r.model.Watts()
 	return nil
 }
 
@@ -351,7 +353,8 @@ func (r *run) planConsolidation() (steps []scheduler.Step) {
 			ct.Rules = *c.Rules
 		}
 		host := &snap.Hosts[r.where[i]]
-		snap.Containers, host.Reserved = append(snap.Containers, ct), host.Reserved.Add(ct.Need())
+		snap.Containers = append(snap.Containers, ct)
+		host.Reserved = host.Reserved.Add(ct.Need())
 	}
 	for _, m := range scheduler.Consolidate(snap, 0).Moves {
 		steps = append(steps, scheduler.Step{Item: m.Container - 1, From: r.model.Find(m.From), To: r.model.Find(m.To)})

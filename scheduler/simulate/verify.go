@@ -73,7 +73,9 @@ func (v *verifier) findInitialHosts() error {
 		if p.Container != v.all[i].Name {
 			return fmt.Errorf("line %d of the placement is about %s, not about %s", i+1, p.Container, v.all[i].Name)
 		}
-		if v.final[i], v.initial[i] = p.Host, p.Host; p.Host != "" {
+		v.final[i] = p.Host
+		v.initial[i] = p.Host
+		if p.Host != "" {
 			placed++
 		}
 	}
@@ -97,7 +99,8 @@ func (v *verifier) findInitialHosts() error {
 // static verifies a run without time: it places everything and then applies the moves.
 func (v *verifier) static() error {
 	for i, c := range v.all {
-		if v.options.Plan == Consolidate && c.Host != v.initial[i] || c.Host != "" && c.Host != v.initial[i] {
+		hostGiven := v.options.Plan == Consolidate || c.Host != ""
+		if hostGiven && c.Host != v.initial[i] {
 			return fmt.Errorf("%s is on %q, but the result begins with %q", c.Name, c.Host, v.initial[i])
 		}
 		if err := v.put(i, v.initial[i]); err != nil {
@@ -151,8 +154,9 @@ func (v *verifier) events() error {
 		for n < len(v.result.Plan) && v.result.Plan[n].event == k {
 			n++
 		}
-		if rate := v.options.MovesPerArrival; float64(n) > rate*float64(arrived)+1e-6 &&
-			(rate > 0 || v.options.MaxMoves == 0) {
+		rate := v.options.MovesPerArrival
+		rateApplies := rate > 0 || v.options.MaxMoves == 0
+		if rateApplies && float64(n) > rate*float64(arrived)+1e-6 {
 			return fmt.Errorf("at %d s: %d moves after %d arrivals, %g are allowed for each", m.at, n, arrived, rate)
 		}
 		if err := v.moves(n); err != nil {
@@ -217,7 +221,8 @@ func (v *verifier) put(i int, host string) error {
 	if s == nil {
 		return fmt.Errorf("%s is put on %s, which does not exist", c.Name, host)
 	}
-	if s.free = s.free.Sub(c.Need); s.free.MilliCPU < 0 || s.free.RAM < 0 || s.free.Disk < 0 {
+	s.free = s.free.Sub(c.Need)
+	if s.free.MilliCPU < 0 || s.free.RAM < 0 || s.free.Disk < 0 {
 		return fmt.Errorf("%s does not fit on %s", c.Name, host)
 	}
 	if c.Rules != nil && c.Rules.Group != "" {
@@ -230,7 +235,8 @@ func (v *verifier) put(i int, host string) error {
 			}
 		}
 	}
-	if s.count++; s.count == 1 {
+	s.count++
+	if s.count == 1 {
 		v.busy++
 	}
 	v.at[i] = host
@@ -247,7 +253,8 @@ func (v *verifier) leave(i int, host string) {
 		at := slices.Index(limits, c.Rules.MaxPerHost)
 		s.groups[c.Rules.Group] = slices.Delete(limits, at, at+1)
 	}
-	if s.count--; s.count == 0 {
+	s.count--
+	if s.count == 0 {
 		v.busy--
 	}
 }
@@ -256,7 +263,8 @@ func (v *verifier) leave(i int, host string) {
 func (v *verifier) checkTotals() error {
 	r := v.result
 	for i, host := range v.at {
-		if host != "" && host != v.final[i] || host == "" && v.final[i] != "" && v.options.Plan != Replay {
+		departed := host == "" && v.options.Plan == Replay
+		if host != v.final[i] && !departed {
 			return fmt.Errorf("%s is on %q after the moves, the placement has it on %q", v.all[i].Name, host,
 				v.final[i])
 		}

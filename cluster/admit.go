@@ -11,7 +11,8 @@ type Tally struct {
 // Add counts one more container, with its own limit.
 func (t Tally) Add(limit int) Tally {
 	t.Count++
-	if limit > 0 && (t.Max == 0 || limit < t.Max) {
+	stricter := t.Max == 0 || limit < t.Max
+	if limit > 0 && stricter {
 		t.Max = limit
 	}
 	return t
@@ -20,7 +21,9 @@ func (t Tally) Add(limit int) Tally {
 // Allows reports whether one more container fits both its own limit and the limits of the others.
 func (t Tally) Allows(limit int) bool {
 	n := t.Count + 1
-	return (limit == 0 || n <= limit) && (t.Max == 0 || n <= t.Max)
+	fitsOwn := limit == 0 || n <= limit
+	fitsOthers := t.Max == 0 || n <= t.Max
+	return fitsOwn && fitsOthers
 }
 
 // Candidate is a possible host for one container.

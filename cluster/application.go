@@ -46,7 +46,13 @@ func (a Application) Over(image Application) Application {
 	if len(a.Command) > 0 {
 		out.Command = a.Command
 	}
-	if args := out.Args(); len(args) == 0 || isInit(args[0]) || len(a.Entrypoint)+len(a.Command) == 0 && isShell(args) {
+
+	args := out.Args()
+	if len(args) == 0 || isInit(args[0]) {
+		return Application{Env: out.Env}
+	}
+	fromImage := len(a.Entrypoint)+len(a.Command) == 0
+	if fromImage && isShell(args) {
 		return Application{Env: out.Env}
 	}
 	return out
@@ -86,8 +92,9 @@ func (a Application) WithoutSecrets() Application {
 
 // Equal reports whether a and b have the same values.
 func (a Application) Equal(b Application) bool {
-	return slices.Equal(a.Entrypoint, b.Entrypoint) && slices.Equal(a.Command, b.Command) && maps.Equal(a.Env, b.Env) &&
-		a.User == b.User && a.WorkDir == b.WorkDir && a.StopSignal == b.StopSignal
+	sameArgs := slices.Equal(a.Entrypoint, b.Entrypoint) && slices.Equal(a.Command, b.Command)
+	sameEnvironment := maps.Equal(a.Env, b.Env) && a.User == b.User && a.WorkDir == b.WorkDir
+	return sameArgs && sameEnvironment && a.StopSignal == b.StopSignal
 }
 
 // EnvChanges returns the variables to set and the sorted names to remove, to turn one environment into another.
@@ -175,5 +182,6 @@ const ExitedCleanly = "its command exited with status 0"
 
 // Finished reports whether a container with this state and detail was started, and its application has ended well.
 func Finished(state ContainerState, detail string) bool {
-	return (state == Stopped || state == Failed) && strings.HasSuffix(detail, ExitedCleanly)
+	ended := state == Stopped || state == Failed
+	return ended && strings.HasSuffix(detail, ExitedCleanly)
 }

@@ -73,7 +73,7 @@ func (a Automation) Check() error {
 		return Refuse(ErrInvalid, "invalid --spare %d; use 1 to 100 percent", a.Spare)
 	case a.MinGain < 0 || a.MinGain > 100:
 		return Refuse(ErrInvalid, "invalid --min-gain %d; use 1 to 100 percentage points", a.MinGain)
-	case a.HoldMS < 0 || a.CoolDownMS < 0 || a.IdleMS < 0 || a.RestMS < 0:
+	case min(a.HoldMS, a.CoolDownMS, a.IdleMS, a.RestMS) < 0:
 		return Refuse(ErrInvalid, "--hold, --cool-down, --idle and --rest cannot be negative")
 	}
 	return a.Window.check()

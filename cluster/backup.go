@@ -47,15 +47,14 @@ func (t *BackupTarget) Check() error {
 		return err
 	}
 	scheme, rest, _ := strings.Cut(t.URL, ":")
+	validDirectory := path.Clean(t.URL) == t.URL && t.URL != "/"
 	s := t.Secrets
 	switch {
 	case t.URL != printable(t.URL, 1024):
 		return Refuse(ErrInvalid, "the URL of a backup target must be one line of at most 1024 bytes")
-	case t.IsDirectory() && (path.Clean(t.URL) != t.URL || t.URL == "/"):
+	case t.IsDirectory() && !validDirectory:
 		return Refuse(ErrInvalid, "the directory of a backup target must be a clean absolute path other than /")
-	case !t.IsDirectory() &&
-		(scheme != "s3" && scheme != "sftp" || strings.Trim(rest, "/") == "" ||
-			strings.HasPrefix(strings.TrimLeft(rest, "/"), "-")):
+	case !t.IsDirectory() && !isRemoteURL(scheme, rest):
 		return Refuse(ErrInvalid,
 			"invalid URL of a backup target; use an absolute directory, sftp:USER@HOST:/DIR or s3:https://HOST/BUCKET")
 	case hasPassword(t.URL) || hasPassword(rest):
@@ -71,6 +70,15 @@ func (t *BackupTarget) Check() error {
 		return Refuse(ErrInvalid, "the password of a backup target must be one line without spaces at its ends")
 	}
 	return nil
+}
+
+// isRemoteURL reports whether scheme:rest names an S3 or SFTP location that cannot be mistaken for an option.
+func isRemoteURL(scheme, rest string) bool {
+	if scheme != "s3" && scheme != "sftp" {
+		return false
+	}
+	location := strings.TrimLeft(rest, "/")
+	return location != "" && !strings.HasPrefix(location, "-")
 }
 
 func hasPassword(address string) bool {

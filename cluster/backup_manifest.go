@@ -94,10 +94,9 @@ func (m *Manifest) Check(kind BackupKind) error {
 	case m.Version > 0 && m.Backup.Kind == BackupOfContainer && kind != BackupOfContainer:
 		return Refuse(ErrInvalid,
 			"this is a backup of a container, not of the cluster's state; 'vzcluster backup ls' shows both kinds")
-	case m.Version < 1 || m.Backup.Kind != kind || kind == BackupOfCluster && m.Cluster == nil,
-		kind == BackupOfContainer &&
-			(c == nil || m.Template == nil || m.Template.Digest != c.Digest || m.Template.Size < 0 ||
-				c.Project != m.Backup.Project || len(m.Volumes) > MaxMounts || len(m.Networks) > MaxNICs):
+	case m.Version < 1 || m.Backup.Kind != kind,
+		kind == BackupOfCluster && m.Cluster == nil,
+		kind == BackupOfContainer && !m.describesContainer():
 		return Refuse(ErrInvalid, "the manifest of the backup is damaged; use another backup")
 	}
 	for _, v := range m.Volumes {
@@ -112,4 +111,16 @@ func (m *Manifest) Check(kind BackupKind) error {
 		return err
 	}
 	return CheckDigest(c.Digest)
+}
+
+// describesContainer reports whether the manifest has a container, and whether its other parts agree with that.
+func (m *Manifest) describesContainer() bool {
+	c := m.Container
+	if c == nil || c.Project != m.Backup.Project {
+		return false
+	}
+	if t := m.Template; t == nil || t.Digest != c.Digest || t.Size < 0 {
+		return false
+	}
+	return len(m.Volumes) <= MaxMounts && len(m.Networks) <= MaxNICs
 }

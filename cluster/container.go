@@ -58,7 +58,8 @@ const (
 // space of its private layer, and while it sleeps a share of its memory and CPU.
 func (c *Container) Need() Resources {
 	need := c.Limits.Resources()
-	if need.Disk = c.LayerSpace(); c.InTrash() {
+	need.Disk = c.LayerSpace()
+	if c.InTrash() {
 		return Resources{Disk: need.Disk, Cores: need.Cores}
 	}
 	need.Guaranteed = c.Rules.Guarantee

@@ -18,7 +18,8 @@ func (st Stamp) Covers(old Stamp) bool {
 	order := st.Version.Compare(old.Version)
 	// Dozens of migrations can pass while one copy is cached, and each of them was checked against the standby.
 	migratedOften := order == MuchLonger && old.Role != StandbyCopy
-	return st.Same(old) && (order == NotOlder || migratedOften)
+	newEnough := order == NotOlder || migratedOften
+	return st.Same(old) && newEnough
 }
 
 // Given completes a ruling that names a Holder. Held is what the holder has answered: the stamp of its complete copy, a

@@ -84,7 +84,8 @@ func (c *Container) UpdateDHCP() {
 		l.NIC = n.Name
 		l.Network = n.Network
 		l.MAC = n.MAC
-		if n.Addresses = n.StaticAddresses(); l.Address != "" {
+		n.Addresses = n.StaticAddresses()
+		if l.Address != "" {
 			n.Addresses = slices.Insert(n.Addresses, 0, l.Address)
 		}
 		c.PutNIC(n)

@@ -23,7 +23,8 @@ func (c *Container) CheckDNS() error {
 	}
 	for _, a := range c.NameServers {
 		ip, err := netip.ParseAddr(a)
-		if err != nil || ip.Zone() != "" || ip.IsMulticast() || ip.IsUnspecified() {
+		unicast := !ip.IsMulticast() && !ip.IsUnspecified()
+		if err != nil || ip.Zone() != "" || !unicast {
 			return Refuse(ErrInvalid, "invalid name server %q; use an address such as 10.0.0.1, or %s alone", a,
 				DefaultDNS)
 		}
@@ -48,6 +49,8 @@ func isDomain(name string) bool {
 		return true
 	}
 	lower := strings.ToLower(strings.TrimSuffix(name, "."))
-	return lower != "" && len(lower) <= maxDomainLength && strings.Trim(lower, charset) == "" &&
-		strings.Trim(lower, "-.") == lower && !strings.Contains(lower, "..")
+	if lower == "" || len(lower) > maxDomainLength {
+		return false
+	}
+	return isDottedName(lower, charset)
 }

@@ -13,7 +13,10 @@ type LogPosition struct {
 
 // Before reports whether a log that ends at p is older than one that ends at o, by raft's election rule.
 func (p LogPosition) Before(o LogPosition) bool {
-	return p.Term < o.Term || p.Term == o.Term && p.Index < o.Index
+	if p.Term != o.Term {
+		return p.Term < o.Term
+	}
+	return p.Index < o.Index
 }
 
 // Reaches reports whether a log that ends at p can contain the entry o.

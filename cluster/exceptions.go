@@ -35,8 +35,12 @@ func ParseAllowedSource(word string) (AllowedSource, error) {
 	if a, failed := netip.ParseAddr(text); failed == nil && a.Zone() == "" {
 		p, err = a.Prefix(a.BitLen())
 	}
-	switch a := p.Addr(); {
-	case err != nil || nic == "" || a.Is4In6() || a.IsMulticast() || a.IsUnspecified() && p.IsSingleIP():
+
+	a := p.Addr()
+	unspecified := a.IsUnspecified() && p.IsSingleIP()
+	unusable := a.Is4In6() || a.IsMulticast() || unspecified
+	switch {
+	case err != nil || nic == "" || unusable:
 		return AllowedSource{}, Refuse(ErrInvalid, "invalid source %q; use a unicast address or a subnet, "+
 			"such as 192.168.1.50, 10.8.0.0/24 or eth1=10.8.0.0/24", word)
 	case p != p.Masked():

@@ -83,12 +83,19 @@ func (f Features) Check() error {
 			return Refuse(ErrInvalid,
 				"cannot enable %s: Linux does not let a user namespace mount or serve NFS; "+
 					"mount it on the hosts and use --bind DIR:PATH:shared", name)
-		case strings.HasPrefix(name, "/dev/") && path.Clean(name) == name && len(name) <= 256 &&
-			!strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' }):
+		case isDevicePath(name):
 		default:
 			return Refuse(ErrInvalid, "there is no feature %q; use %s, %s, %s, %s, or a device such as /dev/ttyUSB0",
 				name, FeatureNesting, FeatureTUN, FeatureFUSE, FeatureDHCPServer)
 		}
 	}
 	return nil
+}
+
+// isDevicePath reports whether name is a clean path below /dev without spaces or control characters.
+func isDevicePath(name string) bool {
+	if len(name) > 256 || strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' }) {
+		return false
+	}
+	return strings.HasPrefix(name, "/dev/") && path.Clean(name) == name
 }

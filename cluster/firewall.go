@@ -36,7 +36,10 @@ const MaxFirewallRules = 200
 
 // Empty reports whether the firewall allows everything.
 func (f *Firewall) Empty() bool {
-	return f == nil || f.In != Deny && f.Out != Deny && len(f.Rules) == 0
+	if f == nil {
+		return true
+	}
+	return f.In != Deny && f.Out != Deny && len(f.Rules) == 0
 }
 
 // Check returns ErrInvalid if the firewall is invalid.
@@ -147,7 +150,11 @@ func (f *Firewall) Within(outer *Firewall) *Firewall {
 		}
 	}
 	for _, r := range f.Rules {
-		if r.Out && outer.Out != Deny || !r.Out && outer.In != Deny {
+		outerPolicy := outer.In
+		if r.Out {
+			outerPolicy = outer.Out
+		}
+		if outerPolicy != Deny {
 			both.Rules = append(both.Rules, r)
 		}
 	}
@@ -162,7 +169,8 @@ func (f *Firewall) Within(outer *Firewall) *Firewall {
 
 // narrow returns r restricted to the connections that o matches too, and whether there are any.
 func (r FirewallRule) narrow(o FirewallRule) (FirewallRule, bool) {
-	if r.Out != o.Out || r.Proto != "" && o.Proto != "" && r.Proto != o.Proto {
+	otherProtocol := r.Proto != "" && o.Proto != "" && r.Proto != o.Proto
+	if r.Out != o.Out || otherProtocol {
 		return r, false
 	}
 	r.Proto = cmp.Or(r.Proto, o.Proto)

@@ -83,5 +83,9 @@ func (h *Host) LabelsWith(configured map[string]string) map[string]string {
 
 // Awake reports whether a host in this state is expected to be on and to stay on.
 func (s HostState) Awake() bool {
-	return s != HostParking && s != HostParked && s != HostWaking && s != HostLeaving
+	switch s {
+	case HostParking, HostParked, HostWaking, HostLeaving:
+		return false
+	}
+	return true
 }

@@ -73,6 +73,8 @@ func importedArchive(name string) []byte {
 	}
 	var archive bytes.Buffer
 	w := tar.NewWriter(&archive)
-	_, _ = w.WriteHeader(h), w.Close() // the header is valid, and a buffer accepts every write
+	// The header is valid, and a buffer accepts every write.
+	_ = w.WriteHeader(h)
+	_ = w.Close()
 	return archive.Bytes()
 }

@@ -34,7 +34,10 @@ func (l ProjectLinks) check() error {
 func (l ProjectLinks) Connect(a, b string) bool {
 	is := func(pattern, name string) bool { return pattern == anyProject || pattern == name }
 	for pair := range strings.SplitSeq(string(l), ",") {
-		if x, y, _ := strings.Cut(pair, ":"); is(x, a) && is(y, b) || is(x, b) && is(y, a) {
+		x, y, _ := strings.Cut(pair, ":")
+		forward := is(x, a) && is(y, b)
+		backward := is(x, b) && is(y, a)
+		if forward || backward {
 			return true
 		}
 	}

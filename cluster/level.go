@@ -45,7 +45,8 @@ func CheckPeer(self, peer string, level Level) error {
 // CheckRunsAt fails with ErrNewer if an agent of level own is too old for a cluster that uses level l. An own level of
 // zero stands for this build.
 func (l Level) CheckRunsAt(own Level) error {
-	if own = cmp.Or(own, CurrentLevel); l <= own {
+	own = cmp.Or(own, CurrentLevel)
+	if l <= own {
 		return nil
 	}
 	return Refuse(ErrNewer, "this agent is too old for its cluster: the cluster already uses feature level %d, and "+
@@ -75,7 +76,8 @@ func levelOf(v reflect.Value) Level {
 	switch v.Kind() {
 	case reflect.Struct:
 		for f, value := range v.Fields() {
-			if (f.IsExported() || f.Anonymous) && !omitted(f, value) {
+			encoded := f.IsExported() || f.Anonymous
+			if encoded && !omitted(f, value) {
 				level = max(level, FieldLevel(f), levelOf(value))
 			}
 		}
@@ -94,7 +96,10 @@ func levelOf(v reflect.Value) Level {
 // omitted reports whether a field needs no level, because it is zero, or because JSON leaves it out.
 func omitted(f reflect.StructField, v reflect.Value) bool {
 	tag := f.Tag.Get("json")
-	return tag == "-" || v.IsZero() || strings.Contains(tag, ",omitempty") && nilIfEmpty(v).IsZero()
+	if tag == "-" || v.IsZero() {
+		return true
+	}
+	return strings.Contains(tag, ",omitempty") && nilIfEmpty(v).IsZero()
 }
 
 // FieldLevel returns the level in the since tag of a field, or FirstLevel.

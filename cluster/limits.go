@@ -95,7 +95,7 @@ func (l Limits) Check() error {
 		return Refuse(ErrInvalid, "the number of cpus cannot be negative; use 0 for no cpu limit")
 	case l.Disk < 0:
 		return Refuse(ErrInvalid, "the disk size cannot be negative; use 0 for no disk limit")
-	case l.Files < 0 || l.Files > 0 && l.Files < MinFiles:
+	case l.Files != 0 && l.Files < MinFiles:
 		return Refuse(ErrInvalid, "a container needs at least %d inodes; use 0 for no limit", MinFiles)
 	case l.Files > MaxFiles:
 		return Refuse(ErrInvalid, "a container can have at most %d inodes", MaxFiles)
@@ -143,7 +143,7 @@ func (l Limits) checkCPUs() error {
 }
 
 func (l Limits) checkRates() error {
-	if l.IOWeight != 0 && (l.IOWeight < 1 || l.IOWeight > MaxIOWeight) {
+	if l.IOWeight < 0 || l.IOWeight > MaxIOWeight { // 0 selects the default
 		return Refuse(ErrInvalid, "the I/O weight must be between 1 and %d, 100 is normal", MaxIOWeight)
 	}
 	for what, n := range map[string]int64{"reading from": l.ReadRate, "writing to": l.WriteRate} {
@@ -175,7 +175,10 @@ func isRangeList(text string) bool {
 		}
 		a, errA := strconv.ParseUint(from, 10, 16)
 		b, errB := strconv.ParseUint(to, 10, 16)
-		if errA != nil || errB != nil || a > b || b >= MaxCPUCount {
+		if errA != nil || errB != nil {
+			return false
+		}
+		if a > b || b >= MaxCPUCount {
 			return false
 		}
 	}

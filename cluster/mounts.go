@@ -42,7 +42,8 @@ func (m Mount) Check() error {
 		dirs = dirs[1:]
 	}
 	for _, p := range dirs {
-		if !path.IsAbs(p) || path.Clean(p) != p || p == "/" || len(p) > 1024 || strings.ContainsAny(p, ":\n\x00") {
+		belowRoot := path.IsAbs(p) && path.Clean(p) == p && p != "/"
+		if !belowRoot || len(p) > 1024 || strings.ContainsAny(p, ":\n\x00") {
 			return Refuse(ErrInvalid,
 				"cannot mount %q: both directories must be clean absolute paths other than /, without a colon", p)
 		}

@@ -87,7 +87,13 @@ type Network struct {
 
 // AllowsPublishedPorts reports whether hosts can forward ports into the network, as its members or gateways.
 func (n *Network) AllowsPublishedPorts() bool {
-	return n != nil && (n.Kind == NetworkLAN || n.Kind == NetworkRouted || n.Kind == NetworkOverlay && n.NAT)
+	if n == nil {
+		return false
+	}
+	if n.Kind == NetworkOverlay {
+		return n.NAT
+	}
+	return n.Kind == NetworkLAN || n.Kind == NetworkRouted
 }
 
 // Describe names the network in messages.
@@ -141,8 +147,11 @@ func (n *Network) Check() error {
 	default:
 		return Refuse(ErrInvalid, "invalid network kind %q; use vlan, bridge, overlay or routed", n.Kind)
 	}
-	if n.VLAN != 0 && n.Kind != NetworkVLAN || n.Bridge != "" && n.Kind != NetworkBridge ||
-		n.VNI != 0 && n.Kind != NetworkOverlay {
+
+	strayVLAN := n.VLAN != 0 && n.Kind != NetworkVLAN
+	strayBridge := n.Bridge != "" && n.Kind != NetworkBridge
+	strayVNI := n.VNI != 0 && n.Kind != NetworkOverlay
+	if strayVLAN || strayBridge || strayVNI {
 		return Refuse(ErrInvalid,
 			"the VLAN ID, bridge name or VXLAN ID does not match the network kind; give only one of them")
 	}

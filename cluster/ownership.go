@@ -21,14 +21,18 @@ type Stamp struct {
 
 // Same reports whether two stamps name the same container or volume, in any generation.
 func (st Stamp) Same(o Stamp) bool {
-	return st.Cluster == o.Cluster && st.Container == o.Container && st.Volume == o.Volume &&
-		st.Created.Equal(o.Created)
+	sameName := st.Cluster == o.Cluster && st.Container == o.Container && st.Volume == o.Volume
+	return sameName && st.Created.Equal(o.Created)
 }
 
 // SupersededBy reports whether the state has given the data of this copy to the owner with the other stamp. Only Covers
 // says whether that owner still has it.
 func (st Stamp) SupersededBy(owner Stamp) bool {
-	return st.Same(owner) && (owner.Generation > st.Generation || st.Incoming && owner.Generation == st.Generation)
+	if !st.Same(owner) {
+		return false
+	}
+	uncommitted := st.Incoming && owner.Generation == st.Generation
+	return owner.Generation > st.Generation || uncommitted
 }
 
 // OwnerRecord is stored with each layer and volume. It holds all that is needed to adopt the data in any cluster.

@@ -68,7 +68,7 @@ func (p Policy) Check() error {
 		return err
 	}
 	for name, v := range map[string]int64{"cpu": p.CPUPercent, "memory": p.RAMPercent, "disk": p.DiskPercent} {
-		if v != 0 && (v < 1 || v > maxPercent) {
+		if v < 0 || v > maxPercent { // 0 selects the default
 			return Refuse(ErrInvalid, "invalid overcommit of %d%% for %s; use 1 to %d, where 100 means no overcommit",
 				v, name, maxPercent)
 		}

@@ -17,7 +17,8 @@ func (r HostPorts) bounds() (first, last int, ok bool) {
 	}
 	a, errFrom := strconv.ParseUint(from, 10, 16)
 	b, errTo := strconv.ParseUint(to, 10, 16)
-	return int(a), int(b), errFrom == nil && errTo == nil && 0 < a && a <= b
+	parsed := errFrom == nil && errTo == nil
+	return int(a), int(b), parsed && 0 < a && a <= b
 }
 
 // Contains reports whether port is in the range.

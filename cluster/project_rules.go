@@ -74,11 +74,20 @@ func amount(key string, value any) int64 {
 	switch n := reflect.ValueOf(value).Int(); {
 	case n == 0 && key == "io_weight":
 		return 100
-	case n == 0 && (isRate(key) || key == "cpus" || key == "pids" || key == "disk"):
+	case n == 0 && zeroIsUnlimited(key):
 		return math.MaxInt64
 	default:
 		return n
 	}
+}
+
+// zeroIsUnlimited reports whether the value 0 removes a numeric limit.
+func zeroIsUnlimited(key string) bool {
+	switch key {
+	case "cpus", "pids", "disk":
+		return true
+	}
+	return isRate(key)
 }
 
 // isRate reports whether a limit is on bandwidth or I/O. Lowering one only slows a container down.

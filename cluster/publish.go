@@ -42,7 +42,8 @@ func ParsePublishedPort(text string) (p PublishedPort, err error) {
 }
 
 func (p PublishedPort) Check() error {
-	if p.Host == 0 || p.Container == 0 || p.Proto != "tcp" && p.Proto != "udp" {
+	knownProtocol := p.Proto == "tcp" || p.Proto == "udp"
+	if p.Host == 0 || p.Container == 0 || !knownProtocol {
 		return Refuse(ErrInvalid, "invalid published port %s; use ports from 1 to 65535, and tcp or udp", p)
 	}
 	return nil

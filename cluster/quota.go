@@ -69,7 +69,8 @@ func (u Usage) Plus(o Usage, sign int64) Usage {
 // Usage returns what a container counts, without its volumes. In the trash it keeps its files, its
 // suspended memory and its addresses.
 func (c *Container) Usage() (u Usage) {
-	if u.Disk = Charge(c.LayerSpace()) + c.memorySpace(); c.Limits.Disk == 0 {
+	u.Disk = Charge(c.LayerSpace()) + c.memorySpace()
+	if c.Limits.Disk == 0 {
 		u.NoDiskLimit = 1
 	}
 	for _, snap := range c.Snapshots {
@@ -83,7 +84,8 @@ func (c *Container) Usage() (u Usage) {
 	}
 	u.Containers = 1
 	u.RAM = Charge(Charge(c.Limits.RAM) + Charge(c.Limits.Swap))
-	if u.MilliCPU = Charge(int64(c.Limits.MilliCPU)); u.MilliCPU == 0 {
+	u.MilliCPU = Charge(int64(c.Limits.MilliCPU))
+	if u.MilliCPU == 0 {
 		u.NoCPULimit = 1
 	}
 	return u

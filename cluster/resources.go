@@ -3,6 +3,7 @@ package cluster
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -42,9 +43,13 @@ func (r Resources) Sub(o Resources) Resources {
 
 // Fits reports whether need fits in the free capacity r.
 func (r Resources) Fits(need Resources) bool {
-	return need.MilliCPU <= r.MilliCPU && need.RAM <= r.RAM && need.Disk <= r.Disk &&
-		need.Network <= r.Network && need.Containers <= r.Containers && need.Guaranteed <= r.Guaranteed &&
-		(need.Cores <= r.Cores || r.Cores == 0)
+	if need.MilliCPU > r.MilliCPU || need.RAM > r.RAM || need.Disk > r.Disk {
+		return false
+	}
+	if need.Network > r.Network || need.Containers > r.Containers || need.Guaranteed > r.Guaranteed {
+		return false
+	}
+	return need.Cores <= r.Cores || r.Cores == 0
 }
 
 // Lacks describes the first resource of need that exceeds the free capacity r, or returns "".
@@ -91,7 +96,11 @@ func ParseBytesIn(s string, unit int64) (int64, error) {
 	f, err := strconv.ParseFloat(strings.TrimSuffix(text, suffix), 64)
 	valid := suffix == ""
 	for i, prefix := range []string{"", "K", "M", "G", "T"} {
-		if suffix == prefix+"B" || i > 0 && (suffix == prefix || suffix == prefix+"I" || suffix == prefix+"IB") {
+		spellings := []string{prefix + "B"}
+		if prefix != "" {
+			spellings = append(spellings, prefix, prefix+"I", prefix+"IB")
+		}
+		if slices.Contains(spellings, suffix) {
 			unit = 1 << (10 * i)
 			valid = true
 		}
@@ -99,7 +108,8 @@ func ParseBytesIn(s string, unit int64) (int64, error) {
 	if err != nil || !valid {
 		return 0, fmt.Errorf("%q is not a size; use a value such as 512M or 2G", s)
 	}
-	if f *= float64(unit); f >= math.MaxInt64 {
+	f *= float64(unit)
+	if f >= math.MaxInt64 {
 		return 0, fmt.Errorf("size %s is too large", s)
 	}
 	return int64(f), nil
@@ -136,4 +146,4 @@ func (r Resources) Positive() Resources {
 	}
 }
 
-func (r Resources) Negative() bool { return r.MilliCPU < 0 || r.RAM < 0 || r.Disk < 0 || r.Network < 0 }
+func (r Resources) Negative() bool { return min(r.MilliCPU, r.RAM, r.Disk, int64(r.Network)) < 0 }

@@ -22,12 +22,16 @@ func (p RestartPolicy) OrDefault() RestartPolicy {
 
 // Restarts reports whether the policy restarts a container after a clean exit or, if clean is false, after a failure.
 func (p RestartPolicy) Restarts(clean bool) bool {
-	return p == RestartAlways || p != RestartNo && !clean
+	if clean {
+		return p == RestartAlways
+	}
+	return p != RestartNo
 }
 
 func (p RestartPolicy) check() error {
-	if p != "" && p != RestartNo && p != RestartOnFailure && p != RestartAlways {
-		return Refuse(ErrInvalid, "invalid restart policy %q; use no, on-failure or always", p)
+	switch p {
+	case "", RestartNo, RestartOnFailure, RestartAlways:
+		return nil
 	}
-	return nil
+	return Refuse(ErrInvalid, "invalid restart policy %q; use no, on-failure or always", p)
 }

@@ -258,7 +258,9 @@ func (w Window) Open(at time.Time) bool {
 	if w.From < w.To {
 		return on(at) && minute >= w.From && minute < w.To
 	}
-	return on(at) && minute >= w.From || on(at.AddDate(0, 0, -1)) && minute < w.To
+	openedToday := on(at) && minute >= w.From
+	openSinceYesterday := on(at.AddDate(0, 0, -1)) && minute < w.To
+	return openedToday || openSinceYesterday
 }
 
 // String formats the window for ParseWindow.

@@ -41,7 +41,8 @@ func (p *Schedule) Next() time.Time {
 		first = p.Created.Truncate(24 * time.Hour).Add(time.Duration(at.Hour())*time.Hour +
 			time.Duration(at.Minute())*time.Minute)
 		step := min(p.Every(), 24*time.Hour)
-		if first = first.Add(p.Created.Sub(first) / step * step); first.Before(p.Created) {
+		first = first.Add(p.Created.Sub(first) / step * step)
+		if first.Before(p.Created) {
 			first = first.Add(step)
 		}
 	}
@@ -84,7 +85,11 @@ type Selector struct {
 func (sel Selector) Matches(c *Container) bool {
 	for _, label := range sel.Labels {
 		key, want, valued := strings.Cut(label, "=")
-		if got, ok := c.Labels[key]; !ok || valued && got != want {
+		got, ok := c.Labels[key]
+		if !ok {
+			return false
+		}
+		if valued && got != want {
 			return false
 		}
 	}

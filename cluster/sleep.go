@@ -17,7 +17,8 @@ const (
 
 func (s SleepSettings) check() error {
 	invalid := func(d Millis, least time.Duration) bool {
-		return d != 0 && (d < Millis(least.Milliseconds()) || d > Millis(MaxSleepTime.Milliseconds()))
+		inRange := d >= Millis(least.Milliseconds()) && d <= Millis(MaxSleepTime.Milliseconds())
+		return d != 0 && !inRange
 	}
 	if invalid(s.SleepAfter, MinSleepAfter) {
 		return Refuse(ErrInvalid, "invalid --sleep-after; use %s to 365d, or never", MinSleepAfter)
@@ -52,7 +53,8 @@ func (s *Status) ShouldRun() bool { return s.Desired == WantRunning && s.State !
 // UpdateSleep derives the reservation of a container from its state and the policy. A container with a standby reserves
 // everything, because a failover boots it. So does one that needs memory to wake, so that a target must have it.
 func (c *Container) UpdateSleep(p Policy) {
-	if c.Sleep.ReservedPercent = 0; c.State != Sleeping {
+	c.Sleep.ReservedPercent = 0
+	if c.State != Sleeping {
 		c.Sleep.Since = time.Time{}
 		c.Sleep.WantedBy = ""
 	} else if p.SleepPercent < 100 && !c.HighlyAvailable() && c.Sleep.WantedBy == "" {

@@ -96,7 +96,8 @@ func (s *Spec) Value(key string) any {
 }
 
 func nilIfEmpty(v reflect.Value) reflect.Value {
-	if (v.Kind() == reflect.Slice || v.Kind() == reflect.Map) && v.Len() == 0 {
+	collection := v.Kind() == reflect.Slice || v.Kind() == reflect.Map
+	if collection && v.Len() == 0 {
 		return reflect.Zero(v.Type())
 	}
 	return v

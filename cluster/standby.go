@@ -33,7 +33,8 @@ type StandbyMove struct {
 
 // NeedsStandby reports whether the container should have a standby now.
 func (c *Container) NeedsStandby() bool {
-	return c.HighlyAvailable() && !c.Waiting() && !c.InTrash() && c.Desired != WantDestroyed
+	deleted := c.InTrash() || c.Desired == WantDestroyed
+	return c.HighlyAvailable() && !c.Waiting() && !deleted
 }
 
 // AwaitsStandby reports whether the container should have a ready standby and has none.

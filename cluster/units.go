@@ -52,7 +52,8 @@ func (m *Millis) UnmarshalJSON(b []byte) error {
 	if err := d.UnmarshalJSON(b); err != nil {
 		return err
 	}
-	if *m = Millis(time.Duration(d).Milliseconds()); *m == 0 && d > 0 {
+	*m = Millis(time.Duration(d).Milliseconds())
+	if *m == 0 && d > 0 {
 		return fmt.Errorf("invalid duration %s; use at least 1ms", b)
 	}
 	return nil
@@ -79,10 +80,16 @@ func (c *Millicores) UnmarshalJSON(b []byte) error {
 // ParseSize is like ParseBytes, but rejects a bare number below 1 MiB, where the unit was probably forgotten.
 func ParseSize(s string) (int64, error) {
 	n, err := ParseBytes(s)
-	if _, bare := strconv.ParseInt(s, 10, 64); err == nil && bare == nil && n > 0 && n < 1<<20 {
+	if err != nil {
+		return n, err
+	}
+
+	_, err = strconv.ParseInt(s, 10, 64)
+	bare := err == nil
+	if bare && n > 0 && n < 1<<20 {
 		return 0, fmt.Errorf("%s bytes is too small; did you mean %sM?", s, s)
 	}
-	return n, err
+	return n, nil
 }
 
 // ParseCPUs reads cores, such as 2, 0.5 or 500m, into thousandths of a core.

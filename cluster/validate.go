@@ -10,11 +10,7 @@ import (
 // such as "host".
 func CheckName(what, name string) error {
 	const charset = "abcdefghijklmnopqrstuvwxyz0123456789-."
-	ok := len(name) >= 1 && len(name) <= MaxName &&
-		strings.Trim(name, charset) == "" &&
-		strings.Trim(name, "-.") == name &&
-		!strings.Contains(name, "..")
-	if !ok {
+	if name == "" || len(name) > MaxName || !isDottedName(name, charset) {
 		return Refuse(ErrInvalid,
 			"%q is not a valid %s name; "+
 				"use at most 63 lower-case letters, digits, '-' and '.', with a letter or digit at both ends",
@@ -24,6 +20,11 @@ func CheckName(what, name string) error {
 		return Refuse(ErrInvalid, "the container name %q looks like a CTID; include a letter", name)
 	}
 	return nil
+}
+
+// isDottedName reports whether name has only characters of charset, no '-' or '.' at either end, and no empty label.
+func isDottedName(name, charset string) bool {
+	return strings.Trim(name, charset) == "" && strings.Trim(name, "-.") == name && !strings.Contains(name, "..")
 }
 
 func CheckHostname(name string) error {
@@ -176,7 +177,9 @@ func (w Window) check() error {
 // CheckDigest validates a digest, which also makes it safe as a file name.
 func CheckDigest(digest string) error {
 	sum, ok := strings.CutPrefix(digest, "sha256:")
-	if raw, err := hex.DecodeString(sum); !ok || err != nil || len(raw) != 32 || sum != strings.ToLower(sum) {
+	raw, err := hex.DecodeString(sum)
+	lowerHex := err == nil && sum == strings.ToLower(sum)
+	if !ok || !lowerHex || len(raw) != 32 {
 		return Refuse(ErrInvalid, "invalid template digest %q; it must be sha256: and 64 hex digits", digest)
 	}
 	return nil

@@ -57,7 +57,8 @@ func (b *budget) takeImage(name string, size int64) error {
 }
 
 func (b *budget) take(size int64) error {
-	if b.files--; b.files < 0 {
+	b.files--
+	if b.files < 0 {
 		return fmt.Errorf("invalid checkpoint: more than %d files", maxImages)
 	}
 	if size < 0 || size > b.bytes {

@@ -92,7 +92,8 @@ func (src *Source) Resolve(ctx context.Context, op *cluster.Operation, spec runt
 // rollForward kills the source's copy after a commit that the target did not confirm. In a post-copy migration it first
 // serves the pages that the target still needs. The target finishes the operation; the layer stays until then.
 func (src *Source) rollForward(ctx context.Context, op *cluster.Operation) error {
-	if src.servePages(ctx, op, nil); ctx.Err() != nil {
+	src.servePages(ctx, op, nil)
+	if ctx.Err() != nil {
 		return fmt.Errorf("%w: %w", ErrRecoveryNeeded, ctx.Err()) // the next agent serves the remaining pages
 	}
 	if err := src.Host.Kill(ctx, op.Container); err != nil {

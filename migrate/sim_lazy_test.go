@@ -49,7 +49,8 @@ type simPageFetcher struct{ k simKernel }
 
 func (b simPageFetcher) Begin(images string, _ PageStore, ask func([]byte), fail func(error)) (LazyMemory, error) {
 	l := &simLazyMemory{
-		simKernel: b.k, images: images, ask: ask, fail: fail, answers: make(chan []byte, 100), lost: make(chan struct{}),
+		simKernel: b.k, images: images, ask: ask, fail: fail, answers: make(chan []byte, 100),
+		lost: make(chan struct{}),
 	}
 	return l, b.k.do("mark the memory as incomplete", func(h *simHost) error {
 		h.disk.change(func(n map[string]*inode) { n[unfilled(images)] = &inode{} })

@@ -280,7 +280,8 @@ func (m *outgoing) recheck() error {
 		return err
 	}
 	blockers := preflight.Check(runtime.Scan{Processes: keeps.Filter(found, m.spec.Mounts)})
-	if blockers = append(blockers, preflight.CheckMemory(footprint, m.postCopy)...); len(blockers) > 0 {
+	blockers = append(blockers, preflight.CheckMemory(footprint, m.postCopy)...)
+	if len(blockers) > 0 {
 		return fmt.Errorf("%w: %s", ErrRefused, blockers[0])
 	}
 	return nil

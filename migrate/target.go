@@ -104,7 +104,8 @@ func (t *Target) Serve(
 		err = a.hello(ctx, k, body, claim)
 	}
 	if err != nil {
-		if a.sendError(conn, err); a.spec.ID != 0 { // setUp has started
+		a.sendError(conn, err)
+		if a.spec.ID != 0 { // setUp has started
 			return errors.Join(err, a.discard(ctx))
 		}
 		return err

@@ -101,11 +101,14 @@ func (p *Pool) Add(raw net.Conn) *Conn {
 	} else if c.address.Is6() { // one machine can have a whole /64
 		g.source = netip.PrefixFrom(c.address, 64).Masked().Addr()
 	}
-	c.element, c.timer = p.conns.PushBack(c), time.AfterFunc(p.limits.Lifetime, func() { c.expire() })
+	c.element = p.conns.PushBack(c)
+	c.timer = time.AfterFunc(p.limits.Lifetime, func() { c.expire() })
 	p.charge(c, g, silentMemory)
 	evicted := p.evict()
 	p.mu.Unlock()
-	if closeAll(evicted); len(evicted) > 0 {
+
+	closeAll(evicted)
+	if len(evicted) > 0 {
 		runtime.Gosched() // accept no faster than the connections are served
 	}
 	return c
@@ -122,7 +125,8 @@ func (p *Pool) charge(c *Conn, g group, memory int) {
 func (p *Pool) change(g group, by int) {
 	before := p.groups[g]
 	p.used += g.excess(before+by) - g.excess(before)
-	if p.groups[g] = before + by; before+by == 0 {
+	p.groups[g] = before + by
+	if before+by == 0 {
 		delete(p.groups, g)
 	}
 }
@@ -164,10 +168,15 @@ func (p *Pool) victim() *Conn {
 			most = excess
 		}
 	}
+
+	standsOut := most > fairShare
+	mostlySilent := 2*silent > p.used
 	for e := p.conns.Front(); e != nil; e = e.Next() {
 		c := e.Value.(*Conn)
-		if most > fairShare && c.group == heaviest ||
-			most <= fairShare && !c.group.known && c.group.silent == (2*silent > p.used) {
+		if standsOut && c.group == heaviest {
+			return c
+		}
+		if !standsOut && !c.group.known && c.group.silent == mostlySilent {
 			return c
 		}
 	}
@@ -260,7 +269,8 @@ func (c *Conn) release() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.remove(c)
-	if p.known[c.address] = time.Now(); len(p.known) > maxKnown {
+	p.known[c.address] = time.Now()
+	if len(p.known) > maxKnown {
 		oldest := c.address
 		for a, at := range p.known {
 			if at.Before(p.known[oldest]) {

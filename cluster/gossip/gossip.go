@@ -9,7 +9,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -179,7 +178,11 @@ func (g *Gossip) config() (*memberlist.Config, error) {
 
 // SetKeys makes gossip send with key, and accept only that and other, which may be empty. Calls must not overlap.
 func (g *Gossip) SetKeys(key, other []byte) error {
-	err := errors.Join(g.keyring.AddKey(key), g.keyring.UseKey(key))
+	err := g.keyring.AddKey(key)
+	if err == nil {
+		err = g.keyring.UseKey(key)
+	}
+
 	// Remove from the end: removing any other key changes a slice that memberlist reads without a lock.
 	for keys := g.keyring.GetKeys(); err == nil && len(keys) > 1; keys = g.keyring.GetKeys() {
 		if len(keys) == 2 && bytes.Equal(keys[1], other) {
@@ -201,7 +204,9 @@ func splitAddress(address string) (host string, port int, err error) {
 	if err == nil {
 		port, err = strconv.Atoi(text)
 	}
-	if err != nil || (host != "" && net.ParseIP(host) == nil) || port < 0 || port > 65535 {
+	validHost := host == "" || net.ParseIP(host) != nil
+	validPort := port >= 0 && port <= 65535
+	if err != nil || !validHost || !validPort {
 		return "", 0, cluster.Refuse(cluster.ErrInvalid, "invalid gossip address %q; use IP:port", address)
 	}
 	return cmp.Or(host, "0.0.0.0"), port, nil
@@ -392,7 +397,8 @@ func (g *Gossip) verifyDead(address string, refuted func() bool) <-chan struct{}
 		defer close(done)
 		<-g.listening
 		for i := range 3 {
-			if time.Sleep(time.Duration(i) * refuteTime); refuted() {
+			time.Sleep(time.Duration(i) * refuteTime)
+			if refuted() {
 				return
 			}
 			if _, err := g.list.Join([]string{address}); err != nil {

@@ -44,7 +44,8 @@ func listen(c *memberlist.Config) error {
 		return err
 	}
 	if c.BindPort == 0 {
-		c.BindPort, c.AdvertisePort = inner.GetAutoBindPort(), inner.GetAutoBindPort()
+		c.BindPort = inner.GetAutoBindPort()
+		c.AdvertisePort = c.BindPort
 	}
 	t := &transport{NetTransport: inner, streams: make(chan net.Conn), done: make(chan struct{})}
 	t.relay.Go(t.limitStreams)

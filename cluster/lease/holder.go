@@ -239,7 +239,8 @@ func (h *Holder) renew(l *Lease, asked time.Duration) bool {
 // Synced records the result of the last sync for a forced failover. The kernel's fence must be closed.
 func (h *Holder) Synced(now time.Duration, id int, attempt uint64, ok bool) {
 	if l := h.leases[id]; l != nil && l.NeedsSync() && l.Attempt == attempt {
-		if l.Refused = !ok && !l.Lossy; !l.Refused {
+		l.Refused = !ok && !l.Lossy
+		if !l.Refused {
 			l.YieldedAt = now
 			l.Unsynced = !ok
 		}

@@ -50,7 +50,10 @@ func ensureSpace(path string) bool {
 		return true
 	}
 	err = unix.Fallocate(fd, unix.FALLOC_FL_KEEP_SIZE, 0, st.Size+reserve)
-	return !isDiskFull(err) && (reserved() || hasFreeBlocks(fd)) // some file systems reserve nothing
+	if isDiskFull(err) {
+		return false
+	}
+	return reserved() || hasFreeBlocks(fd) // some file systems reserve nothing
 }
 
 // hasFreeBlocks reports whether a file system has minReserve bytes free, or does not count blocks.

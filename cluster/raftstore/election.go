@@ -128,7 +128,8 @@ func (s *Store) checkHeartbeat() {
 func (s *Store) preVote(req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse, send func() error) error {
 	// Pooled connections to a host that has restarted fail at once, and each failure removes one from the pool.
 	ask := func() error {
-		for i, start := 0, time.Now(); ; i++ {
+		start := time.Now()
+		for i := 0; ; i++ {
 			if err := send(); err == nil || i == maxPool || time.Since(start) > s.cfg.stagger() {
 				return err
 			}

@@ -103,7 +103,8 @@ func (s readOnlySnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, e
 	m, err := s.meta(id)
 	raw, unread := os.ReadFile(filepath.Join(s.dir, id, "state.bin"))
 	sum := binary.BigEndian.AppendUint64(nil, crc64.Checksum(raw, crc64.MakeTable(crc64.ECMA)))
-	if err = cmp.Or(err, unread); err == nil && !bytes.Equal(sum, m.CRC) {
+	err = cmp.Or(err, unread)
+	if err == nil && !bytes.Equal(sum, m.CRC) {
 		err = errors.New("wrong checksum")
 	}
 	return &m.SnapshotMeta, io.NopCloser(bytes.NewReader(raw)), err

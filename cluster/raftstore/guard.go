@@ -2,7 +2,6 @@ package raftstore
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"strconv"
@@ -66,8 +65,15 @@ func newGuard(s *Store, stable raft.StableStore) (*Guard, error) {
 	if term, _ := stable.GetUint64([]byte(keyTerm)); term >= g.mark.Term { // a missing term is 0
 		return g, nil
 	}
-	return g, errors.Join(stable.Set([]byte(keyVote), []byte("unknown")),
-		stable.SetUint64([]byte(keyVoteTerm), g.mark.Term), stable.SetUint64([]byte(keyTerm), g.mark.Term))
+
+	// The term comes last: once it is stored, the next start no longer records the vote.
+	if err := stable.Set([]byte(keyVote), []byte("unknown")); err != nil {
+		return g, err
+	}
+	if err := stable.SetUint64([]byte(keyVoteTerm), g.mark.Term); err != nil {
+		return g, err
+	}
+	return g, stable.SetUint64([]byte(keyTerm), g.mark.Term)
 }
 
 // start adds the log to the mark and starts to persist the mark.
@@ -145,7 +151,10 @@ func (g *Guard) Contradicts(e Entry) bool {
 		return false
 	}
 	own := g.entry(e.Index)
-	return own.Index != 0 && own != e && (applied.Index > e.Index || own.Appended < e.Appended)
+	if own.Index == 0 || own == e {
+		return false
+	}
+	return applied.Index > e.Index || own.Appended < e.Appended
 }
 
 // FinalState returns the state after all entries of the log, committed or not, and the position of the last one.

@@ -72,7 +72,8 @@ func (h history) record(f *fsm, stop <-chan struct{}) error {
 		select {
 		case <-changed:
 		case <-sync:
-			_, sync = file.Sync(), nil
+			_ = file.Sync()
+			sync = nil
 		case <-stop:
 			stopped = true
 		}
@@ -149,7 +150,8 @@ func (s *Store) Unconfirmed() (states []*state.State, err error) {
 func (s *Store) Committed() (term, index uint64) {
 	at := s.fsm.position()
 	stats := s.raft.Stats()
-	if index, _ = strconv.ParseUint(stats["last_snapshot_index"], 10, 64); index <= at.index {
+	index, _ = strconv.ParseUint(stats["last_snapshot_index"], 10, 64)
+	if index <= at.index {
 		return at.term, at.index
 	}
 	term, _ = strconv.ParseUint(stats["last_snapshot_term"], 10, 64)

@@ -58,13 +58,15 @@ func (g *Guard) persist(file *os.File) {
 	defer file.Close()
 	var written Mark
 	var sync <-chan time.Time
-	for stopped, applied := false, g.store.Changed(); !stopped; {
+	applied := g.store.Changed()
+	for stopped := false; !stopped; {
 		select {
 		case <-g.raised:
 		case <-applied:
 			applied = g.store.Changed()
 		case <-sync:
-			_, sync = file.Sync(), nil
+			_ = file.Sync()
+			sync = nil
 		case <-g.store.stop:
 			stopped = true
 		}

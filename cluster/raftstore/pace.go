@@ -93,7 +93,8 @@ func lacksVote(r *raft.Raft, id raft.ServerID) bool {
 // record notes the result of a heartbeat that was sent at the given time.
 func (p *pacer) record(id raft.ServerID, sent time.Time, err error) {
 	p.with(id, func(f *follower) {
-		if f.beat = sent; err != nil {
+		f.beat = sent
+		if err != nil {
 			f.beat = time.Time{}
 			f.failures++
 			f.wake() // the follower may have restarted, and heartbeats do not tell it what is committed
@@ -172,7 +173,11 @@ func (p *pacedPipeline) AppendEntries(
 // repeats reports whether the follower has confirmed all that req says. It waits for the last response, as the
 // transport would before it accepts another request.
 func (p *pacedPipeline) repeats(req *raft.AppendEntriesRequest) bool {
-	return len(req.Entries) == 0 && req.LeaderCommitIndex == req.PrevLogEntry && p.last != nil &&
-		p.last.Request().LeaderCommitIndex == req.LeaderCommitIndex &&
-		p.last.Error() == nil && p.last.Response().Success
+	if len(req.Entries) > 0 || req.LeaderCommitIndex != req.PrevLogEntry {
+		return false
+	}
+	if p.last == nil || p.last.Request().LeaderCommitIndex != req.LeaderCommitIndex {
+		return false
+	}
+	return p.last.Error() == nil && p.last.Response().Success
 }

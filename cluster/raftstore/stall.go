@@ -140,8 +140,9 @@ func (c guardedTransport) AppendEntries(
 ) error {
 	heartbeat := req.PrevLogEntry == 0 && req.LeaderCommitIndex == 0 && len(req.Entries) == 0
 	if r := c.store.started.Load(); r != nil && heartbeat {
+		c.store.pacer.awaitBeat(r, id)
 		// A heartbeat of a former leader would delay the election.
-		if c.store.pacer.awaitBeat(r, id); r.State() != raft.Leader || r.CurrentTerm() != req.Term {
+		if r.State() != raft.Leader || r.CurrentTerm() != req.Term {
 			return ErrNotLeader
 		}
 	}

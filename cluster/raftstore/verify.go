@@ -39,9 +39,12 @@ func Verify(dir string) error {
 		return err
 	}
 	path := Config{Dir: dir}.logPath()
-	if info, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) || err == nil && info.Size() == 0 {
+	info, err := os.Stat(path)
+	empty := err == nil && info.Size() == 0
+	if empty || errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+
 	err = withoutPanic(func() error { return verifyPages(path, readOnly()) })
 	if err == nil {
 		err = withoutPanic(func() error { return verifyEntries(path, snapshot) })
@@ -51,10 +54,15 @@ func Verify(dir string) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, bolterrors.ErrTimeout),
-		errors.As(err, &errno) && errno != unix.EIO && errno != unix.EUCLEAN && errno != unix.EBADMSG:
+		errors.As(err, &errno) && !indicatesDamage(errno):
 		return fmt.Errorf("failed to open the raft log %s (is another agent using it?): %w", path, err)
 	}
 	return &DamageError{path, err}
+}
+
+// indicatesDamage reports whether a system call has failed because the disk or the file system is damaged.
+func indicatesDamage(errno unix.Errno) bool {
+	return errno == unix.EIO || errno == unix.EUCLEAN || errno == unix.EBADMSG
 }
 
 // withoutPanic turns a panic, or a fault in mapped memory, into an error.
@@ -203,7 +211,8 @@ func (w pageWalk) node(p, low, high []byte) error {
 	order := binary.NativeEndian
 	kind := order.Uint16(p[8:])
 	count := int(order.Uint16(p[10:]))
-	if kind != leafPage && (kind != branchPage || count == 0) {
+	validBranch := kind == branchPage && count > 0
+	if kind != leafPage && !validBranch {
 		return errors.New("a page has an invalid type")
 	}
 	for i := count - 1; i >= 0; i-- { // backwards, because each key limits its predecessor
@@ -213,9 +222,12 @@ func (w pageWalk) node(p, low, high []byte) error {
 		if kind == branchPage {
 			key = e[field(0):][:field(1)]
 		} else {
-			key, value = e[field(1):][:field(2)], e[field(1)+field(2):][:field(3)]
+			key = e[field(1):][:field(2)]
+			value = e[field(1)+field(2):][:field(3)]
 		}
-		if len(key) == 0 || bytes.Compare(key, low) < 0 || high != nil && bytes.Compare(key, high) >= 0 {
+		tooLow := len(key) == 0 || bytes.Compare(key, low) < 0
+		tooHigh := high != nil && bytes.Compare(key, high) >= 0
+		if tooLow || tooHigh {
 			return errors.New("its keys are out of order")
 		}
 		var err error

@@ -47,7 +47,8 @@ func ParseSizeChange(s string) (value *int64, delta int64, err error) {
 		n, err := cluster.ParseSize(s)
 		return &n, 0, err
 	}
-	if delta, err = cluster.ParseSize(s[1:]); s[0] == '-' {
+	delta, err = cluster.ParseSize(s[1:])
+	if s[0] == '-' {
 		delta = -delta
 	}
 	return nil, delta, err

@@ -105,7 +105,8 @@ func pairs(verbatim bool) Kind {
 // size returns a kind for bytes. add applies a delta, and `show` prints the suffix after the unit.
 func size(add func(string, **int64, int64, int64) error, suffix string) Kind {
 	k := scalar("size", cluster.ParseSize, ExactSize)
-	k.add, k.show = add, func(v any) string { return cluster.Bytes(v.(int64)) + suffix }
+	k.add = add
+	k.show = func(v any) string { return cluster.Bytes(v.(int64)) + suffix }
 	return k
 }
 
@@ -172,10 +173,9 @@ func (k Kind) Decode(raw json.RawMessage) (any, error) {
 	d := json.NewDecoder(bytes.NewReader(raw))
 	d.DisallowUnknownFields()
 	err := d.Decode(to.Interface())
+
 	words, isText := wordsOf(raw)
-	isText = isText && (raw[0] == '[' || !k.Verbatim) // a command line in one string would become a single word
-	isString := k.Type.Kind() == reflect.String
-	if isText && (err != nil && (isString || k.List || raw[0] == '"') || isString && string(raw) != `""`) {
+	if isText && k.prefersText(raw, err == nil) {
 		return k.parse(words)
 	}
 	if mounts, ok := to.Elem().Interface().([]cluster.Mount); ok && err == nil {
@@ -184,6 +184,20 @@ func (k Kind) Decode(raw json.RawMessage) (any, error) {
 		}
 	}
 	return to.Elem().Interface(), err
+}
+
+// prefersText reports whether a JSON value that can be read as words is parsed as the text form. Decoded says whether
+// it is also a valid value of Type.
+func (k Kind) prefersText(raw json.RawMessage, decoded bool) bool {
+	switch {
+	case k.Verbatim && raw[0] != '[': // a command line in one string would become a single word
+		return false
+	case k.Type.Kind() == reflect.String:
+		return !decoded || string(raw) != `""`
+	case decoded:
+		return false
+	}
+	return k.List || raw[0] == '"'
 }
 
 // wordsOf returns the text of a string or a number, or of a list of them.

@@ -43,7 +43,8 @@ func MergeDefaults(old cluster.Values, changes map[string]string) (cluster.Value
 			return nil, cluster.Refuse(cluster.ErrInvalid, "%q is not a limit of a container; use one of %s", name,
 				strings.Join(mapped(limits, (*Setting).Name), ", "))
 		}
-		if delete(values, s.Key); changes[name] == "" {
+		delete(values, s.Key)
+		if changes[name] == "" {
 			continue
 		}
 		var err error

@@ -78,7 +78,11 @@ func (p Patch) Apply(spec cluster.Spec) (cluster.Spec, error) {
 func (p Patch) Values(old *cluster.Spec) (cluster.Values, error) {
 	values := cluster.Values{}
 	for key, v := range p {
-		if s := Find(key); s != nil && s.add == nil && s.get == nil && !s.Edit {
+		s := Find(key)
+		if s == nil || s.Edit {
+			continue
+		}
+		if s.add == nil && s.get == nil {
 			values[key] = v
 		}
 	}
@@ -102,7 +106,8 @@ func (p Patch) Values(old *cluster.Spec) (cluster.Values, error) {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "%v", err)
 	}
 	next, err := old.With(values)
-	if err != nil || p["ha"] == nil && p["rpo"] == nil && p["max_lag"] == nil {
+	changesHA := p["ha"] != nil || p["rpo"] != nil || p["max_lag"] != nil
+	if err != nil || !changesHA {
 		return values, err
 	}
 	return values, p.resolveHA(old, &next, values)
@@ -110,7 +115,8 @@ func (p Patch) Values(old *cluster.Spec) (cluster.Values, error) {
 
 // resolveHA sets the RPO and the maximum lag in values, because the RPO also says whether high availability is on.
 func (p Patch) resolveHA(old, next *cluster.Spec, values cluster.Values) error {
-	on := Get[bool](p, "ha") || p["ha"] == nil && old.HighlyAvailable()
+	staysOn := p["ha"] == nil && old.HighlyAvailable()
+	on := Get[bool](p, "ha") || staysOn
 	rpo := next.RPOMS
 	lag := next.MaxLagMS
 	if p["rpo"] == nil {
@@ -136,7 +142,9 @@ func (p Patch) resolveHA(old, next *cluster.Spec, values cluster.Values) error {
 			"the maximum lag of %s is below the RPO of %s; raise --max-lag, or use --max-lag 0 for six times the RPO",
 			lag.Duration(), rpo.Duration())
 	}
-	values["rpo"], values["max_lag"] = rpo, lag
+
+	values["rpo"] = rpo
+	values["max_lag"] = lag
 	for _, key := range []string{"rpo", "max_lag"} {
 		if values[key] == old.Value(key) { // writing it back could undo a concurrent change
 			delete(values, key)

@@ -81,7 +81,9 @@ func ParseVolumes(words []string) (out []cluster.Mount, err error) {
 	for _, w := range words {
 		name, rest, _ := strings.Cut(w, ":")
 		inside, option, more := strings.Cut(rest, ":")
-		if name == "" || strings.Contains(name, "/") || inside == "" || more && option != "ro" && option != "rw" {
+		validName := name != "" && !strings.Contains(name, "/")
+		validOption := !more || option == "ro" || option == "rw"
+		if !validName || inside == "" || !validOption {
 			return nil, fmt.Errorf("invalid volume mount %q; use NAME:PATH[:ro], for example data:/srv", w)
 		}
 		out = append(out, cluster.Mount{Volume: name, Path: CleanPath(inside), ReadOnly: option == "ro"})
@@ -94,7 +96,8 @@ func ParseFeatures(words []string) (map[string]bool, error) {
 	var out map[string]bool
 	for _, word := range words {
 		name, state, said := strings.Cut(word, "=")
-		if said && state != "on" && state != "off" || name == "" {
+		validState := !said || state == "on" || state == "off"
+		if name == "" || !validState {
 			return nil, fmt.Errorf("invalid feature %q; use NAME, NAME=on or NAME=off", word)
 		}
 		if out == nil {
@@ -144,7 +147,8 @@ func ParseFirewall(rules []string) (*cluster.Firewall, error) {
 		if out {
 			words = slices.Delete(words, 1, 2)
 		}
-		if len(words) < 2 || len(words) > 3 || words[0] != cluster.Allow && words[0] != cluster.Deny {
+		validLength := len(words) == 2 || len(words) == 3
+		if !validLength || !slices.Contains([]string{cluster.Allow, cluster.Deny}, words[0]) {
 			return nil, fmt.Errorf(
 				"invalid rule %q; use for example \"allow tcp/80\" or \"deny out tcp/25 10.77.0.0/16\"", text,
 			)
@@ -241,10 +245,13 @@ func parseRanges(word string) (string, error) {
 
 func parseRPO(word string) (time.Duration, error) {
 	rpo, err := cluster.ParseDuration(word)
-	if err == nil && (rpo < cluster.MinRPO || rpo > cluster.MaxRPO) {
-		err = fmt.Errorf("invalid RPO %s; use a value from 1s to 24h", rpo)
+	if err != nil {
+		return rpo, err
 	}
-	return rpo, err
+	if rpo < cluster.MinRPO || rpo > cluster.MaxRPO {
+		return rpo, fmt.Errorf("invalid RPO %s; use a value from 1s to 24h", rpo)
+	}
+	return rpo, nil
 }
 
 func parseMaxDowntime(word string) (time.Duration, error) {

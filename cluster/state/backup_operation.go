@@ -124,7 +124,8 @@ func (b Backups) record(op *cluster.Operation) {
 func (b Backups) setItem(parent *cluster.Operation, index int, at time.Time, item cluster.BackupItem) {
 	op := editOperation(parent)
 	op.Backup.Items[index] = item
-	if put(b.s, &b.s.operations, op.ID, op); !op.Final() {
+	put(b.s, &b.s.operations, op.ID, op)
+	if !op.Final() {
 		b.settle(editOperation(op), at)
 	}
 }

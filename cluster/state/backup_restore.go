@@ -556,7 +556,8 @@ func (c *BeginRestore) addManagedVolume(
 	now := s.volumes[v.Key()]
 	switch {
 	case c.IsCopy() && original == nil && now != nil:
-		if v.Name = c.Name() + "-" + old.Name; cluster.CheckName("volume", v.Name) != nil || s.volumes[v.Key()] != nil {
+		v.Name = c.Name() + "-" + old.Name
+		if cluster.CheckName("volume", v.Name) != nil || s.volumes[v.Key()] != nil {
 			v.Name = r.derive(old.Name, "restore")
 		}
 	case now != nil && now.LostWith != "" && original == nil:
@@ -624,7 +625,7 @@ func (b Backups) discardRestored(op *cluster.Operation) {
 		ct.MAC = s.assignMAC(ct, 0)
 		ct.DHCP = false
 		ct.Desired = cluster.WantDestroyed
-		ct.Epoch = ct.Epoch + 1
+		ct.Epoch++
 	})
 	for _, name := range slices.Sorted(maps.Values(op.Backup.Volumes)) {
 		// It stays if another container has mounted it.
@@ -717,7 +718,7 @@ func (r restorer) release(ct *cluster.Container, plan cluster.RestorePlan) {
 		r.note("it was not started, because it is disabled")
 	} else if plan.Start {
 		ct.Desired = cluster.WantRunning
-		ct.Epoch = ct.Epoch + 1
+		ct.Epoch++
 	}
 	ct.RPOMS = cluster.Millis(plan.RPOMS)
 	ct.MaxLagMS = cluster.Millis(plan.MaxLagMS)

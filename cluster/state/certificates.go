@@ -69,8 +69,8 @@ func (c BeginRotation) apply(s *State) (any, error) {
 		set.CACert = c.CACert
 		set.CAKey = c.CAKey
 		t.OtherGossipKey = c.GossipKey
-		t.Version = t.Version + 1
-		t.Rotations = t.Rotations + 1
+		t.Version++
+		t.Rotations++
 		t.Rotated = c.At
 		t.Phase = cluster.RotationDistribute
 		t.Due = false

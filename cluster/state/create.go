@@ -240,7 +240,8 @@ func (c PlaceContainer) apply(s *State) (any, error) {
 	}
 	ct := *old
 	if c.Host == "" {
-		if ct.Detail = c.Why; ct.Detail == old.Detail {
+		ct.Detail = c.Why
+		if ct.Detail == old.Detail {
 			return old, nil
 		}
 		s.putContainer(&ct)

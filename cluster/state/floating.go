@@ -54,7 +54,8 @@ func (c SetFloating) apply(s *State) (any, error) {
 	var all []netip.Addr
 	for _, text := range c.Addresses {
 		a, err := netip.ParseAddr(text)
-		if a = a.Unmap(); err != nil || !a.IsGlobalUnicast() || a.Zone() != "" {
+		a = a.Unmap()
+		if err != nil || !a.IsGlobalUnicast() || a.Zone() != "" {
 			return nil, cluster.Refuse(cluster.ErrInvalid,
 				"invalid floating address %q; use a free address of the hosts' LAN, without a prefix length", text)
 		}

@@ -472,7 +472,7 @@ func (c RemoveHost) apply(s *State) (any, error) {
 	s.containers.free.forgetAddresses()
 	// The host knows the secrets.
 	s.changeSettings(func(set *cluster.Settings) {
-		set.Trust.Version = set.Trust.Version + 1
+		set.Trust.Version++
 		set.Trust.Due = true
 	})
 	s.removeTemplateCopies(c.Name)

@@ -87,7 +87,8 @@ func (s *State) DescribeUpgrade() string {
 	hosts := map[build][]*cluster.Host{}
 	for _, h := range s.hostList() {
 		b := build{h.Level.OrFirst(), cmp.Or(h.Version, "an unknown version")}
-		if hosts[b] = append(hosts[b], h); len(hosts[b]) == 1 {
+		hosts[b] = append(hosts[b], h)
+		if len(hosts[b]) == 1 {
 			builds = append(builds, b)
 		}
 	}

@@ -63,7 +63,8 @@ type SetOIDC struct {
 func (c SetOIDC) apply(s *State) (any, error) {
 	var p cluster.OIDCProvider
 	if s.oidc != nil {
-		if p = *s.oidc; p.Issuer != c.Client.Issuer { // the groups and subjects of another issuer are other people
+		p = *s.oidc
+		if p.Issuer != c.Client.Issuer { // the groups and subjects of another issuer are other people
 			return nil, cluster.Refuse(cluster.ErrConflict,
 				"the cluster already has the identity provider %s; remove it first with 'vzcluster oidc rm'", p.Issuer)
 		}

@@ -150,7 +150,8 @@ func (b Backups) admitCopy(op *cluster.Operation, c *cluster.Container) error {
 			others += o.Task.Bytes
 		}
 	}
-	if op.Task.Bytes = c.BackupSpace(); others > 0 && others+op.Task.Bytes > b.s.Project(c.Project).Quota.Disk {
+	op.Task.Bytes = c.BackupSpace()
+	if others > 0 && others+op.Task.Bytes > b.s.Project(c.Project).Quota.Disk {
 		return cluster.Refuse(cluster.ErrLocked,
 			"the running backups of project %s already hold copies of %s of disks, and its disk quota "+
 				"allows no more; try again when they have finished", cluster.ProjectName(c.Project),

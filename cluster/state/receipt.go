@@ -32,11 +32,13 @@ func (s *State) addReceipt(r *cluster.Receipt) {
 	own := weight(r)
 	for _, old := range slices.Backward(s.receipts) {
 		if old.User == r.User {
-			if own += weight(old); own > cluster.MaxReceiptsPerUser {
+			own += weight(old)
+			if own > cluster.MaxReceiptsPerUser {
 				continue
 			}
 		}
-		if all += weight(old); all <= cluster.MaxReceipts && r.At.Sub(old.At) < cluster.ReceiptLifetime {
+		all += weight(old)
+		if all <= cluster.MaxReceipts && r.At.Sub(old.At) < cluster.ReceiptLifetime {
 			kept = append(kept, old)
 		}
 	}

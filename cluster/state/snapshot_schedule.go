@@ -133,7 +133,8 @@ func leaveRun(p *cluster.SnapshotSchedule, id int, at time.Time) {
 	if !slices.Contains(p.Waiting, id) {
 		return
 	}
-	if p.Waiting = without(p.Waiting, id); len(p.Waiting) == 0 && p.Failures == 0 {
+	p.Waiting = without(p.Waiting, id)
+	if len(p.Waiting) == 0 && p.Failures == 0 {
 		p.Status.Succeeded = at
 		p.Status.Error = ""
 	}

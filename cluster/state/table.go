@@ -35,7 +35,8 @@ func adjust(counts []limitCount, limit, by int) []limitCount {
 	if !found {
 		out = slices.Insert(out, i, limitCount{limit: limit})
 	}
-	if out[i].containers += by; out[i].containers == 0 {
+	out[i].containers += by
+	if out[i].containers == 0 {
 		out = slices.Delete(out, i, i+1)
 	}
 	if len(out) == 0 {
@@ -334,7 +335,8 @@ func (t *table) release(k claim) {
 
 func (t *table) count(in *tree[int], key []byte, by int) {
 	n, _ := in.get(key)
-	if n += by; n == 0 {
+	n += by
+	if n == 0 {
 		in.drop(key)
 		return
 	}

@@ -114,7 +114,8 @@ func (s *State) keepBooks(old *State, c Command, now int64) {
 		}
 	}
 	if month := billing.MonthOf(now); len(b.months) == 0 || month > b.months[len(b.months)-1] {
-		if b.months = append(slices.Clip(b.months), month); len(b.months) > billing.KeptMonths+1 {
+		b.months = append(slices.Clip(b.months), month)
+		if len(b.months) > billing.KeptMonths+1 {
 			b.months = b.months[1:]
 			s.expireRecords()
 		}
@@ -123,7 +124,8 @@ func (s *State) keepBooks(old *State, c Command, now int64) {
 
 // settled returns a copy of an account that covers the time until now. Ct is its container, or nil if that is gone.
 func (b *books) settled(a *billing.Account, ct *cluster.Container, now int64) *billing.Account {
-	if a = a.Clone(); ct != nil && !a.Destroyed {
+	a = a.Clone()
+	if ct != nil && !a.Destroyed {
 		a.Settle(billing.RateOf(ct), b.host(ct.Host).Known, now)
 	}
 	return a

@@ -98,7 +98,8 @@ func (r Roster) judge(certs []*x509.Certificate, founder string) Standing {
 func checkAdmissions(leaf *x509.Certificate, chain []*x509.Certificate, founder string) error {
 	_, name, ok := hostOf(leaf)
 	_, admitted, _ := hostOf(chain[0])
-	if !ok || name != admitted || keyOf(leaf) != keyOf(chain[0]) || keyOf(chain[len(chain)-1]) != founder {
+	admitsLeaf := ok && name == admitted && keyOf(leaf) == keyOf(chain[0])
+	if !admitsLeaf || keyOf(chain[len(chain)-1]) != founder {
 		return errors.New("the admissions belong to another host or cluster")
 	}
 	// Starting at the founder limits the work that a stranger can cause.

@@ -32,13 +32,15 @@ func (id *Identity) Updated(s *state.State, addrs []string, now time.Time) (*Ide
 	next.CACertPEM = set.CACert
 	next.GossipKey = set.GossipKey
 	next.OtherGossipKey = set.Trust.OtherGossipKey
+
+	sameRoster := next.Roster.Version == id.Roster.Version && maps.Equal(next.Roster.Keys, id.Roster.Keys)
+	sameGossipKeys := bytes.Equal(next.GossipKey, id.GossipKey) && bytes.Equal(next.OtherGossipKey, id.OtherGossipKey)
 	switch {
 	case !bytes.Equal(id.CACertPEM, set.CACert) || k.outdated(addrs, now):
 		if next.CertPEM, err = issue(set.CACert, set.CAKey, k.key.Public(), id.Name, addrs, now); err != nil {
 			return id, err
 		}
-	case next.Roster.Version == id.Roster.Version && maps.Equal(next.Roster.Keys, id.Roster.Keys) &&
-		bytes.Equal(next.GossipKey, id.GossipKey) && bytes.Equal(next.OtherGossipKey, id.OtherGossipKey):
+	case sameRoster && sameGossipKeys:
 		return id, nil
 	}
 	return &next, nil
@@ -50,11 +52,15 @@ func (k *keyring) outdated(addrs []string, now time.Time) bool {
 	if now.Before(k.ca.NotBefore) || now.After(k.ca.NotAfter) {
 		return false
 	}
+	if now.Before(k.cert.NotBefore) || k.cert.NotAfter.Sub(now) < renewBefore {
+		return true
+	}
+
 	want := &x509.Certificate{Subject: k.cert.Subject, DNSNames: []string{k.id.Name}}
 	addNames(want, addrs)
-	return now.Before(k.cert.NotBefore) || k.cert.NotAfter.Sub(now) < renewBefore ||
-		!slices.Equal(want.DNSNames, k.cert.DNSNames) ||
-		!slices.EqualFunc(want.IPAddresses, k.cert.IPAddresses, net.IP.Equal)
+	sameNames := slices.Equal(want.DNSNames, k.cert.DNSNames)
+	sameAddresses := slices.EqualFunc(want.IPAddresses, k.cert.IPAddresses, net.IP.Equal)
+	return !sameNames || !sameAddresses
 }
 
 // InLineage returns the identity for a host whose log continues another history than that of its roster, after a

@@ -117,7 +117,8 @@ func RunGuard(end func() error) error {
 			if !errors.Is(err, io.EOF) {
 				err = fmt.Errorf("failed to read from the agent: %w", err)
 			}
-			if held = closeExited(held); len(held) == 0 {
+			held = closeExited(held)
+			if len(held) == 0 {
 				return err
 			}
 			return errors.Join(end(), err)
@@ -130,7 +131,8 @@ func RunGuard(end func() error) error {
 		if err != nil {
 			continue
 		}
-		if held = append(held, fds...); len(held) > limit {
+		held = append(held, fds...)
+		if len(held) > limit {
 			held = closeExited(held)
 			limit = 2*len(held) + 64
 		}

@@ -237,7 +237,8 @@ func (l *Lazy) sendRequests() {
 			l.mu.Unlock()
 			return
 		}
-		if l.open = append(l.open, w); len(l.open) == 1 {
+		l.open = append(l.open, w)
+		if len(l.open) == 1 {
 			l.timeout.Reset(l.Timeout)
 		}
 		l.mu.Unlock()

@@ -132,7 +132,8 @@ func (s *Sender) runs(
 		page := data[i*PageSize : (i+1)*PageSize]
 		h := s.hash(page)
 		r.kind, r.from = s.classify(t, r, h)
-		if r.parts = parts.changed(s, r, page); r.parts != 0 {
+		r.parts = parts.changed(s, r, page)
+		if r.parts != 0 {
 			r.kind = recPart
 		}
 		note(r.page, h)

@@ -109,7 +109,8 @@ func (s *segment) chunks(f func(e extent) error) error {
 				return err
 			}
 		}
-		if next = int64(end * PageSize); next < 0 {
+		next = int64(end * PageSize)
+		if next < 0 {
 			return nil
 		}
 	}

@@ -5,62 +5,35 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // hold takes a step on the host that f names as the holder.
 func (k *keeper) hold(ctx context.Context, f *cluster.Floating, fit bool) error {
-	if k.claim == nil {
-		if f.Standby != "" && !k.yielded { // this host has rebooted, and only the standby knows the connections
-			return k.handOver(ctx, f, f.Standby)
+	if k.claim != nil {
+		if err := k.maintain(f); err != nil {
+			return err
 		}
-		if fit {
-			return k.commit(ctx, f, "", false)
-		}
-	} else if err := k.tend(f); err != nil {
-		return err
 	}
-	k.mu.Lock()
-	unfit := k.Now()-max(k.fitAt, k.created) > k.Duration.Suspect()
-	lost := k.refused ||
-		k.Now()-k.renewed > k.Duration.Suspect()
-	k.mu.Unlock()
-	if leader, _ := k.Store.Leader(); leader == "" {
-		return nil
-	}
-	// The search for a candidate could outlast the lease.
-	expiring := lost && k.claim != nil && k.claim.Standby != "" && fit
-	if (unfit || k.willing() != nil) && len(f.Addresses) > 0 && k.Now() >= k.retryAt && !expiring {
+
+	v := k.observe(f, fit)
+	next := decideHolder(v)
+	if next == doFindSuccessor {
 		if to, _ := k.candidate(ctx, f); to != "" {
 			return k.handOver(ctx, f, to)
 		}
+		v.hosts = k.Store.State().Hosts() // the search may have taken seconds
+		next = decideClaim(v)
 	}
-	state := k.Store.State()
-	switch c := k.claim; {
-	case c == nil || !fit:
-		return nil
-	case !f.Settled() || !slices.Equal(c.Addresses, f.Addresses) || c.Standby != f.Standby,
-		c.Standby != "" && (lost || !state.Host(c.Standby).TakesFloating() || onlyVoter(state, k.Host)):
-		return k.commit(ctx, f, "", false)
-	case c.Standby == "" && !onlyVoter(state, k.Host):
-		return k.addStandby(ctx, f)
-	}
-	return nil
+	return k.perform(ctx, f, next)
 }
 
-// onlyVoter reports whether no other host could commit a takeover while host is down.
-func onlyVoter(s *state.State, host string) bool {
-	return !slices.ContainsFunc(s.Hosts(), func(h *cluster.Host) bool { return h.Voter && h.Name != host })
-}
-
-// tend does what a holder can do without other hosts.
-func (k *keeper) tend(f *cluster.Floating) error {
+// maintain does what a holder can do without other hosts.
+func (k *keeper) maintain(f *cluster.Floating) error {
 	c := *k.claim
 	if removed := without(c.Addresses, f.Addresses); len(removed) > 0 {
 		if err := k.Network.Reset(removed); err != nil {
@@ -101,7 +74,8 @@ func (k *keeper) tend(f *cluster.Floating) error {
 // raise announces the addresses in the first steps, because a frame may be lost. It repeats that now and then, which
 // also restores an address that a network manager has removed.
 func (k *keeper) raise() error {
-	if k.raises++; k.raises > 4 && k.raises%10 != 0 {
+	k.raises++
+	if k.raises > 4 && k.raises%10 != 0 {
 		return nil
 	}
 	return k.Network.Raise(k.claim.Addresses)
@@ -215,11 +189,13 @@ func (k *keeper) sync(ctx context.Context) {
 	for took := time.Duration(0); wait.Sleep(ctx, max(4*k.Duration.Renew(), pausePerWork*took)) == nil; {
 		c := cmp.Or(k.current(), &claim{})
 		began := k.Now()
-		if took = 0; c.Standby == "" {
+		took = 0
+		if c.Standby == "" {
 			continue
 		}
 		flows, err := k.Network.Flows(c.Addresses, false)
-		if took = min(k.Now()-began, k.Duration.Renew()); err == nil {
+		took = min(k.Now()-began, k.Duration.Renew())
+		if err == nil {
 			call, cancel := context.WithTimeout(ctx, k.Duration.Grant())
 			err = k.Peers.Call(call, c.Standby, api.RoutePeerFloatingFlows,
 				flowsRequest{Network: k.network, Flows: flows}, nil)

@@ -53,8 +53,8 @@ type keeper struct {
 	unfit   error         // why it was not at the last check
 }
 
-// decide takes a step after each change of the state, and at the interval of renewals.
-func (k *keeper) decide(ctx context.Context) {
+// run takes a step after each change of the state, and at the interval of renewals.
+func (k *keeper) run(ctx context.Context) {
 	var logged string
 	for {
 		changed := k.Store.Changed()
@@ -91,7 +91,10 @@ func (k *keeper) hasRole(ctx context.Context) bool {
 	}
 	defer k.acting.Release(1)
 	f := k.latest()
-	return f != nil && (f.Holder == k.Host || f.Standby == k.Host)
+	if f == nil {
+		return false
+	}
+	return f.Holder == k.Host || f.Standby == k.Host
 }
 
 func (k *keeper) step(ctx context.Context) error {
@@ -110,17 +113,55 @@ func (k *keeper) step(ctx context.Context) error {
 	if f != nil && f.Holder == k.Host && len(f.Reserved()) > 0 {
 		return k.hold(ctx, f, fit)
 	}
-	if err := errors.Join(k.release(), k.forget()); err != nil || !fit {
+
+	if err := errors.Join(k.release(), k.forget()); err != nil {
 		return err
 	}
-	switch leader, leads := k.Store.Leader(); {
-	case leader == "":
-		return nil // a takeover would fail, and end the grants that the holder needs without a quorum
-	case f.Standby == k.Host:
-		return k.takeOver(ctx, f)
-	// The leader goes first: in a cluster of two hosts, only it can keep the address without the other.
-	case f.Holder == "" && k.willing() == nil && (leads || k.Now()-k.created > k.Duration.Suspect()):
+	if f == nil {
+		return nil
+	}
+	return k.perform(ctx, f, decideNonHolder(k.observe(f, fit)))
+}
+
+// observe collects the facts for a decision. It needs acting.
+func (k *keeper) observe(f *cluster.Floating, fit bool) view {
+	leader, leads := k.Store.Leader()
+	hosts := k.Store.State().Hosts()
+	eligible := k.checkEligible() == nil
+
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	now := k.Now()
+	return view{
+		host:            k.Host,
+		duration:        k.Duration,
+		record:          f,
+		claim:           k.claim,
+		hosts:           hosts,
+		hasLeader:       leader != "",
+		leads:           leads,
+		eligible:        eligible,
+		fit:             fit,
+		age:             now - k.created,
+		sinceFit:        now - max(k.fitAt, k.created),
+		sinceRenewal:    now - k.renewed,
+		standbyRefused:  k.refused,
+		yielded:         k.yielded,
+		handOverDelayed: now < k.retryAt,
+	}
+}
+
+// perform carries out any action but doFindSuccessor.
+func (k *keeper) perform(ctx context.Context, f *cluster.Floating, a action) error {
+	switch a {
+	case doClaim:
 		return k.commit(ctx, f, "", false)
+	case doAddStandby:
+		return k.addStandby(ctx, f)
+	case doYieldToStandby:
+		return k.handOver(ctx, f, f.Standby)
+	case doTakeOver:
+		return k.takeOver(ctx, f)
 	}
 	return nil
 }
@@ -130,14 +171,15 @@ func (k *keeper) checkFitness(f *cluster.Floating) bool {
 	err := k.Network.Check(f.Addresses)
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.unfit = err; err == nil {
+	k.unfit = err
+	if err == nil {
 		k.fitAt = k.Now()
 	}
 	return err == nil
 }
 
-// willing returns why this host should not get a new role, or nil.
-func (k *keeper) willing() error {
+// checkEligible returns why this host should not get a new role, or nil.
+func (k *keeper) checkEligible() error {
 	switch {
 	case k.leaving.Load():
 		return errors.New("it is shutting down")
@@ -149,7 +191,7 @@ func (k *keeper) willing() error {
 
 // commit claims the next term. With a standby, the lease must already depend on that host.
 func (k *keeper) commit(ctx context.Context, f *cluster.Floating, standby string, yielded bool) error {
-	ctx, cancel := context.WithTimeout(ctx, k.Duration.Valid()/2) // tend must get its turn before the lease ends
+	ctx, cancel := context.WithTimeout(ctx, k.Duration.Valid()/2) // maintain must run again before the lease ends
 	defer cancel()
 	result, err := k.Store.Commit(ctx, state.ClaimFloating{
 		Network: k.network, Term: f.Term, Addresses: f.Addresses, Host: k.Host, Standby: standby, Yielded: yielded,
@@ -157,7 +199,9 @@ func (k *keeper) commit(ctx context.Context, f *cluster.Floating, standby string
 	if err != nil {
 		return err
 	}
-	if k.known = result.(*cluster.Floating); len(f.Addresses) == 0 {
+
+	k.known = result.(*cluster.Floating)
+	if len(f.Addresses) == 0 {
 		return k.release()
 	}
 	arrived := k.claim == nil || !slices.Equal(k.claim.Addresses, f.Addresses)
@@ -214,7 +258,8 @@ func (k *keeper) release() error {
 // keepFlows schedules the deletion of connections. Until all hosts have learned of the new holder, some still send
 // their packets here, and a packet without its connection could be answered with a reset.
 func (k *keeper) keepFlows(addresses []netip.Addr) {
-	k.former, k.forgetAt = addresses, k.Now()+2*k.Duration.Grant()
+	k.former = addresses
+	k.forgetAt = k.Now() + 2*k.Duration.Grant()
 }
 
 func (k *keeper) forget() error {

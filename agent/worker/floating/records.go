@@ -56,7 +56,8 @@ func (r *records[V]) put(network string, v *V) error {
 	r.writing.Lock()
 	defer r.writing.Unlock()
 	all := maps.Clone(r.all)
-	if delete(all, network); v != nil {
+	delete(all, network)
+	if v != nil {
 		all[network] = *v
 	}
 	text, err := json.Marshal(recordFile[V]{r.scope, all})

@@ -73,14 +73,19 @@ type Service struct {
 
 // Open reads the records of earlier agents, and gives up every address that they do not claim.
 func (s *Service) Open() error {
-	s.started, s.keepers = s.Now(), map[string]*keeper{}
-	err := errors.Join(s.claims.open(s.ClaimFile, s.Epoch+"/"+s.BootID), s.takeovers.open(s.TakeoverFile, s.Epoch))
-	if err != nil {
+	s.started = s.Now()
+	s.keepers = map[string]*keeper{}
+	if err := s.claims.open(s.ClaimFile, s.Epoch+"/"+s.BootID); err != nil {
 		return err
 	}
+	if err := s.takeovers.open(s.TakeoverFile, s.Epoch); err != nil {
+		return err
+	}
+
 	var claimed []netip.Addr
 	for network, c := range s.claims.all {
-		s.keeper(network).claim, claimed = &c, append(claimed, c.Addresses...)
+		s.keeper(network).claim = &c
+		claimed = append(claimed, c.Addresses...)
 	}
 	return Release(s.Network, claimed...)
 }
@@ -126,7 +131,7 @@ func (s *Service) Run(ctx context.Context) error {
 		for _, k := range keepers {
 			if !running[k] {
 				running[k] = true
-				all.Go(func() { k.decide(ctx) })
+				all.Go(func() { k.run(ctx) })
 				all.Go(func() { k.renew(ctx) })
 				all.Go(func() { k.sync(ctx) })
 				all.Go(func() { k.nudge(ctx) })

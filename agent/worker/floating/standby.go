@@ -15,12 +15,13 @@ func (k *keeper) grant(from string, r grantRequest) (reply grantReply, err error
 	f := k.Store.State().Floating(k.network)
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if r.Term <= max(k.trying, k.takeovers.get(k.network)) || f != nil && f.Term > r.Term && f.Holder != from {
+	tried := max(k.trying, k.takeovers.get(k.network))
+	if !mayGrant(f, from, r.Term, tried) {
 		return reply, api.Errorf(api.CodeStale, "", "term %d of the floating address of network %s has ended", r.Term,
 			k.network)
 	}
 	k.granted = k.Now()
-	unfit := cmp.Or(k.willing(), k.unfit)
+	unfit := cmp.Or(k.checkEligible(), k.unfit)
 	if unfit == nil && k.fitAt == 0 {
 		unfit = errors.New("its agent is starting")
 	}
@@ -33,7 +34,7 @@ func (k *keeper) grant(from string, r grantRequest) (reply grantReply, err error
 // takeOver claims the addresses once the last grant has expired.
 func (k *keeper) takeOver(ctx context.Context, f *cluster.Floating) error {
 	k.mu.Lock()
-	due := k.Now()-k.granted >= k.Duration.Grant() || k.trying == f.Term
+	due := takeoverDue(f.Term, k.trying, k.Now()-k.granted, k.Duration)
 	if due {
 		k.trying = max(k.trying, f.Term)
 	}
@@ -69,10 +70,14 @@ func (k *keeper) receive(ctx context.Context, r flowsRequest) error {
 	if r.Yield == nil {
 		return nil
 	}
-	if f := k.latest(); f != nil && f.Term > r.Yield.Term || k.claim != nil && k.claim.Term > r.Yield.Term {
+
+	if termEnded(r.Yield.Term, k.latest(), k.claim) {
 		return api.Errorf(api.CodeStale, "", "term %d of %s has ended", r.Yield.Term, r.Yield)
 	}
-	if err := errors.Join(k.release(), k.Network.Check(r.Yield.Addresses)); err != nil {
+	if err := k.release(); err != nil {
+		return err
+	}
+	if err := k.Network.Check(r.Yield.Addresses); err != nil {
 		return err
 	}
 	if err := k.insertFlows(r.Yield); err != nil {

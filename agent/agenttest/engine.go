@@ -48,7 +48,7 @@ type Engine struct {
 	StartErr    error             // from Start
 	Kills       int               // the number of future starts whose runc is killed
 	IgnoreStop  bool              // containers ignore a graceful stop
-	UpdateErr   error             // from Update, Connect, Suspend and SaveMemory
+	UpdateErr   error             // from Update, Connect, Suspend, Sleep and SaveMemory
 	ResizeErr   error             // from Check; Start reports it for the layer
 	EditErr     error             // from an edit of files
 	UnmountErr  error             // from UnmountOnHost
@@ -66,6 +66,7 @@ type Engine struct {
 
 	agent     atomic.Pointer[migrator.Host] // nil while the agent is down
 	fence     fakeFence
+	sleeper   fakeSleeper
 	mu        sync.Mutex
 	cts       map[int]*fakeContainer
 	files     map[int]map[string]string
@@ -82,6 +83,7 @@ type fakeContainer struct {
 // NewEngine returns an engine without containers that keeps their data in dir.
 func NewEngine(dir string) *Engine {
 	e := &Engine{Dir: dir, cts: map[int]*fakeContainer{}}
+	e.sleeper = fakeSleeper{engine: e, standIns: map[int][][]byte{}, received: map[int][]string{}}
 	e.fence.engine = e
 	e.fence.expiry = map[int]time.Duration{}
 	return e
@@ -92,7 +94,7 @@ func (e *Engine) Runtime() worker.Runtime {
 	return worker.Runtime{
 		Setup: e.Setup, Lifecycle: e, Inspector: e, Updater: e, Suspender: e, Checkpointer: e, RootFS: e, Execer: e,
 		Layers: e, Disks: e, Snapshots: e, Volumes: e, Network: e, Flows: &noFlows{e}, Fencer: &e.fence,
-		Floating: fakeFloating{}, Stats: e, DiskStats: e, DiskHealth: fakeHealth{e}, Data: e, Sleeper: neverSleeps{},
+		Floating: fakeFloating{}, Stats: e, DiskStats: e, DiskHealth: fakeHealth{e}, Data: e, Sleeper: &e.sleeper,
 	}
 }
 
@@ -558,9 +560,13 @@ func (e *Engine) With(do func(*Engine)) {
 	do(e)
 }
 
-// Forget drops all containers and leases, as a loss of power does. The data stays.
+// Forget drops all containers, stand-ins and leases, as a loss of power does. The data stays.
 func (e *Engine) Forget() {
-	e.With(func(e *Engine) { clear(e.fence.expiry); clear(e.cts) })
+	e.With(func(e *Engine) {
+		clear(e.fence.expiry)
+		clear(e.sleeper.standIns)
+		clear(e.cts)
+	})
 }
 
 func (e *Engine) with(id int, see func(*fakeContainer)) {
@@ -576,17 +582,3 @@ func (e *Engine) StartCount() (starts int) {
 	e.With(func(e *Engine) { starts = e.Starts })
 	return starts
 }
-
-// neverSleeps is a worker.Sleeper whose containers are always active. Sleep is tested with real containers.
-type neverSleeps struct{ worker.Sleeper }
-
-// Notify implements worker.Sleeper.
-func (neverSleeps) Notify(runtime.StandInEvents) {}
-
-// Activity implements worker.Sleeper.
-func (neverSleeps) Activity(int, *runtime.Activity) (runtime.Activity, error) {
-	return runtime.Activity{}, errors.ErrUnsupported
-}
-
-// Sleeping implements worker.Sleeper.
-func (neverSleeps) Sleeping(int) (*runtime.Sleep, bool, error) { return nil, false, nil }

@@ -27,6 +27,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/server/auth"
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/agent/timeline"
+	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	backupdata "github.com/vzcluster/vzcluster/agent/worker/backup"
 	"github.com/vzcluster/vzcluster/agent/worker/dhcp"
@@ -235,8 +236,9 @@ func (a *Agent) wireReconciler(n *node) {
 	n.reconciler = &reconcile.Reconciler{
 		Runtime: rt, Host: a.cfg.Name, Store: n.store, Timing: a.deps.Timing, Log: a.log,
 		Locks: n.locks, Applied: n.applied, Guard: n.guard, Spec: n.spec, Templates: n.templates, Scripts: scripts,
-		Leases: n.renewer, Limits: n.limits, Turns: n.pacer.Starts,
-		Go: func(f func(context.Context) error) { a.spawn("reconciler", f) },
+		Leases: n.renewer, Limits: n.limits, Turns: n.pacer.Starts, Admissions: worker.NewAdmissions(),
+		Migrations: func() ([]string, error) { return migrator.Unfinished(a.cfg) },
+		Go:         func(f func(context.Context) error) { a.spawn("reconciler", f) },
 		Takeover: reconcile.Takeover{
 			Inspector: rt.Inspector, Lifecycle: rt.Lifecycle, Promote: n.keeper.Promote, Unsynced: n.syncer.Unsynced,
 		},
@@ -249,7 +251,7 @@ func (a *Agent) wireReconciler(n *node) {
 		},
 	}
 	n.reconciler.Open()
-	n.boot = reconcile.NewLeaderlessBoot(n.reconciler, func() ([]string, error) { return migrator.Unfinished(a.cfg) })
+	n.boot = n.reconciler.LeaderlessBoot()
 }
 
 func (a *Agent) wireMigrator(n *node) {
@@ -273,10 +275,10 @@ func (a *Agent) wireMigrator(n *node) {
 
 func (a *Agent) wireSleep(n *node) {
 	rt := a.deps.Runtime
-	steps := reconcile.NewSleepSteps(n.boot)
 	n.sleep = &sleep.Keeper{
 		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Log: a.log, Applied: n.applied, Spec: n.spec,
-		Sleeper: rt.Sleeper, MemoryDir: rt.Checkpointer.MemoryDir, Steps: steps,
+		Sleeper: rt.Sleeper, MemoryDir: rt.Checkpointer.MemoryDir,
+		Steps: n.reconciler.SleepSteps(), Admissions: n.reconciler.Admissions,
 		Record: n.events.Record, Go: func(f func(context.Context) error) { a.spawn("sleep", f) },
 		Blocker: func(ctx context.Context, id int) (string, error) {
 			found, err := n.migrator.Preflight.Check(ctx, id, runtime.CheckpointKeepsIdentity)
@@ -286,7 +288,6 @@ func (a *Agent) wireSleep(n *node) {
 			return found.Blockers[0].String(), nil
 		},
 	}
-	steps.AdmitStart = n.sleep.AdmitStart
 	n.sleep.Open()
 }
 

@@ -23,20 +23,14 @@ import (
 // LeaderlessBoot starts the containers of a host that has booted and finds no leader. It starts only those that the
 // evidence allows, and leaves all others to the reconciler.
 type LeaderlessBoot struct {
-	rc         *Reconciler
-	migrations func() ([]string, error)
-	begun      context.Context // done once it has begun to start containers
-	begin      context.CancelFunc
-	waiting    sync.Map // CTID -> why it was not started
+	rc      *Reconciler
+	begun   context.Context // done once it has begun to start containers
+	begin   context.CancelFunc
+	waiting sync.Map // CTID -> why it was not started
 }
 
-// NewLeaderlessBoot returns the LeaderlessBoot of an open reconciler. Migrations lists the operations that have left a
-// journal on this host.
-func NewLeaderlessBoot(rc *Reconciler, migrations func() ([]string, error)) *LeaderlessBoot {
-	lb := &LeaderlessBoot{rc: rc, migrations: migrations}
-	lb.begun, lb.begin = context.WithCancel(context.Background())
-	return lb
-}
+// LeaderlessBoot returns the LeaderlessBoot of an open reconciler.
+func (rc *Reconciler) LeaderlessBoot() *LeaderlessBoot { return rc.boot }
 
 // Run tries to start containers whenever there has been no leader for Timing.Quorum. It returns once the reconciler
 // has taken over the boot.
@@ -153,7 +147,7 @@ func (lb *LeaderlessBoot) gather(ctx context.Context, e *evidence) error {
 	for _, cs := range later {
 		e.later = append(e.later, byID(cs))
 	}
-	e.migrations, err = lb.migrations()
+	e.migrations, err = lb.rc.Migrations()
 	return err
 }
 

@@ -7,6 +7,7 @@ package reconcile
 import (
 	"context"
 	"log/slog"
+	goruntime "runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -49,11 +50,16 @@ type Reconciler struct {
 	Spec      worker.SpecFunc
 	Timing    config.Timing
 	Log       *slog.Logger
+	// Admissions finds the memory for a start.
+	Admissions *worker.Admissions
+	// Migrations lists the operations that have left a journal on this host.
+	Migrations func() ([]string, error)
 	// Go runs a function in a goroutine that the agent waits for when it exits.
 	Go func(func(context.Context) error)
 
 	starts  chan struct{} // a semaphore
 	running atomic.Bool   // Run has begun
+	boot    *LeaderlessBoot
 	sleep   *SleepSteps
 	queue   queue
 	exits   exits
@@ -65,6 +71,12 @@ type Reconciler struct {
 func (rc *Reconciler) Open() {
 	rc.starts = make(chan struct{}, maxStarts)
 	rc.kills.byID = map[int]killRequest{}
+
+	rc.boot = &LeaderlessBoot{rc: rc}
+	rc.boot.begun, rc.boot.begin = context.WithCancel(context.Background())
+
+	restores := make(chan struct{}, max(maxStarts, goruntime.NumCPU()))
+	rc.sleep = &SleepSteps{rc: rc, boot: rc.boot, restores: restores}
 }
 
 // Handlers returns the handlers of the routes that rc serves.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	goruntime "runtime"
 	"sync"
 	"time"
 
@@ -37,21 +36,14 @@ func whileAsleep(c *cluster.Container, l observedState) action {
 // SleepSteps puts containers to sleep and wakes them. Each transition is a step of the reconciler, but needs no leader:
 // a container that sleeps remains this host's, and should still run.
 type SleepSteps struct {
-	// AdmitStart finds the memory for the start of a container; see sleep.Keeper.
-	AdmitStart func(context.Context, *cluster.Container) (done func(), err error)
-
 	rc       *Reconciler
 	boot     *LeaderlessBoot
 	restores chan struct{} // a semaphore; wakes do not wait behind boots
 	tasks    sync.Map      // CTID -> the context.CancelFunc of a task that gives way to a wake
 }
 
-// NewSleepSteps returns the SleepSteps of a reconciler, which needs them before it runs.
-func NewSleepSteps(boot *LeaderlessBoot) *SleepSteps {
-	restores := make(chan struct{}, max(maxStarts, goruntime.NumCPU()))
-	boot.rc.sleep = &SleepSteps{rc: boot.rc, boot: boot, restores: restores}
-	return boot.rc.sleep
-}
+// SleepSteps returns the SleepSteps of an open reconciler.
+func (rc *Reconciler) SleepSteps() *SleepSteps { return rc.sleep }
 
 // step calls do with the record and the observed state of a container of this host, while no other step runs. It
 // returns worker.ErrBusy during a migration.

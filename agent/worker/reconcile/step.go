@@ -305,7 +305,7 @@ func (rc *Reconciler) start(
 	resuming := l.Memory == runtime.Suspended || l.Running
 	if !l.Running {
 		var admitted func()
-		admitted, err = rc.sleep.AdmitStart(ctx, now)
+		admitted, err = rc.Admissions.Request(ctx, now)
 		defer admitted()
 	}
 	if err == nil {

@@ -46,7 +46,7 @@ func (k *Keeper) Waking(cause string, next http.HandlerFunc) http.HandlerFunc {
 func (k *Keeper) use(ctx context.Context, id int, cause string) (done func(), err error) {
 	var falling bool
 	k.with(id, func(e *entry) {
-		e.sessions = e.sessions + 1
+		e.sessions++
 		falling = e.falling
 		e.rest = time.Time{}
 	})
@@ -54,7 +54,11 @@ func (k *Keeper) use(ctx context.Context, id int, cause string) (done func(), er
 		k.with(id, func(e *entry) { e.sessions--; e.touch(time.Now(), "had a session") })
 	}
 	c := k.Store.State().Container(id)
-	if c == nil || !falling && c.State != cluster.Sleeping && k.Applied.Get(id).Asleep == nil {
+	if c == nil {
+		return done, nil
+	}
+	awake := !falling && c.State != cluster.Sleeping && k.Applied.Get(id).Asleep == nil
+	if awake {
 		return done, nil
 	}
 	call := k.wake(id, cause, false)
@@ -70,7 +74,7 @@ func (k *Keeper) use(ctx context.Context, id int, cause string) (done func(), er
 	}
 	switch {
 	case call.err == nil && call.initStack != "":
-		ctx, cancel := context.WithTimeout(ctx, initPatience)
+		ctx, cancel := context.WithTimeout(ctx, initTimeout)
 		defer cancel()
 		k.Sleeper.WaitForInit(ctx, id, call.initStack)
 	case errors.Is(call.err, errGone):
@@ -108,12 +112,12 @@ func (k *Keeper) handleWake(r *http.Request, req peer.WakeRequest) (any, error) 
 }
 
 const (
-	// requestPatience is how long a request to sleep waits for a session, a connection or another step to end.
-	requestPatience = 2 * time.Second
-	// bootPatience is how long it waits for a boot, before whose end the services would not wake the container.
-	bootPatience = 20 * time.Second
-	// initPatience is how long a session waits for the init of a container that it has woken.
-	initPatience = 3 * time.Second
+	// requestTimeout is how long a request to sleep waits for a session, a connection or another step to end.
+	requestTimeout = 2 * time.Second
+	// bootTimeout is how long it waits for a boot, before whose end the services would not wake the container.
+	bootTimeout = 20 * time.Second
+	// initTimeout is how long a session waits for the init of a container that it has woken.
+	initTimeout = 3 * time.Second
 	// holdTime is how long the leader has to begin a migration after handleHold.
 	holdTime = 2 * time.Second
 )
@@ -125,19 +129,20 @@ func (k *Keeper) handleSleep(r *http.Request) (any, error) {
 	}
 	if a := k.Applied.Get(c.ID); a.Asleep == nil && a.Woke == nil {
 		spec, _ := k.Spec(c) // the checkpoint reports the error
-		booting, cancel := context.WithTimeout(r.Context(), bootPatience)
+		booting, cancel := context.WithTimeout(r.Context(), bootTimeout)
 		k.Sleeper.WaitBooted(booting, spec)
 		cancel()
 	}
 	ctx := context.WithoutCancel(r.Context()) // a checkpoint that has begun must end
-	for end := time.Now().Add(requestPatience); ; {
+	for end := time.Now().Add(requestTimeout); ; {
 		var sessions int
 		var asleep bool
 		k.with(c.ID, func(e *entry) { asleep = e.waking == nil && k.Applied.Get(c.ID).Asleep != nil })
 		claimed := k.claim(c.ID, func(e *entry) bool {
 			sessions = e.sessions
 			now := k.Store.State().Container(c.ID) // its last wake must be reported first, or it would not be counted
-			return sessions == 0 && k.Applied.Get(c.ID).Asleep == nil && now != nil && now.State != cluster.Sleeping
+			reportedAwake := now != nil && now.State != cluster.Sleeping
+			return sessions == 0 && k.Applied.Get(c.ID).Asleep == nil && reportedAwake
 		})
 		switch {
 		case claimed:
@@ -171,8 +176,9 @@ func (k *Keeper) handleHold(r *http.Request) (any, error) {
 		k.with(c.ID, func(e *entry) {
 			now := k.Store.State().Container(c.ID)
 			e.held = time.Now().Add(holdTime)
-			settled = !e.falling && !e.admitted &&
-				(now == nil || (now.State == cluster.Sleeping) == (k.Applied.Get(c.ID).Asleep != nil))
+			asleep := k.Applied.Get(c.ID).Asleep != nil
+			reported := now == nil || (now.State == cluster.Sleeping) == asleep
+			settled = !e.falling && !e.admitted && reported
 		})
 		if !settled {
 			err = wait.Sleep(r.Context(), 20*time.Millisecond)

@@ -72,13 +72,16 @@ func activeBetween(was, now runtime.Activity, elapsed time.Duration) string {
 // usedNetwork reports whether a container has probably exchanged data with the outside. Pings, address resolution and
 // broadcasts do not count.
 func usedNetwork(was, now runtime.Activity) bool {
-	return now.Opened > was.Opened && now.Sent > was.Sent || now.Unread > was.Unread ||
-		now.Datagrams-was.Datagrams > now.Incidental-was.Incidental
+	connected := now.Opened > was.Opened && now.Sent > was.Sent
+	queuedDatagrams := now.Unread > was.Unread
+	exchangedDatagrams := now.Datagrams-was.Datagrams > now.Incidental-was.Incidental
+	return connected || queuedDatagrams || exchangedDatagrams
 }
 
 // woke records the end of a sleep. Planned wakes do not lengthen the idle time.
 func (w *watch) woke(slept time.Duration, planned bool) {
-	if w.sampled = (time.Time{}); slept >= shortSleep {
+	w.sampled = time.Time{}
+	if slept >= shortSleep {
 		w.shortSleeps = 0
 	} else if !planned {
 		w.shortSleeps = min(w.shortSleeps+1, maxDoublings)
@@ -87,7 +90,9 @@ func (w *watch) woke(slept time.Duration, planned bool) {
 
 // failed records why the container could not sleep, or with "" that it could.
 func (w *watch) failed(now time.Time, why string) {
-	if w.failure, w.delay = why, min(max(2*w.delay, firstRetry), lastRetry); why == "" {
+	w.failure = why
+	w.delay = min(max(2*w.delay, firstRetry), lastRetry)
+	if why == "" {
 		w.delay = 0
 	}
 	w.retry = now.Add(w.delay)

@@ -39,6 +39,8 @@ type Keeper struct {
 	Steps   Steps
 	Spec    worker.SpecFunc
 	Log     *slog.Logger
+	// Admissions has the starts for which the keeper must find memory.
+	Admissions *worker.Admissions
 	// Blocker returns what prevents a checkpoint of a running container, or "".
 	Blocker func(ctx context.Context, id int) (string, error)
 	// MemoryDir is that of worker.Checkpointer.
@@ -52,19 +54,6 @@ type Keeper struct {
 
 	mu      sync.Mutex
 	entries map[int]*entry
-}
-
-// entry is what the keeper knows of one container. Keeper.mu guards it.
-type entry struct {
-	watch
-	sessions  int
-	falling   bool // it is falling asleep
-	waking    *wakeCall
-	admitted  bool      // the host's memory is set aside for its wake or start
-	wantedBy  string    // as in cluster.SleepStatus
-	rest      time.Time // until which no wake is tried, because one has failed
-	held      time.Time // until which no transition begins, because a migration is about to
-	reporting bool
 }
 
 // Open prepares the keeper, and has the stand-ins report to it.
@@ -87,6 +76,10 @@ func (k *Keeper) with(id int, do func(*entry)) {
 
 // Run watches the containers until ctx ends. It polls only while one of them may sleep.
 func (k *Keeper) Run(ctx context.Context) error {
+	k.Go(func(ctx context.Context) error {
+		k.Admissions.Serve(ctx, k.admitStart)
+		return nil
+	})
 	for id := range k.Applied.Runs() {
 		if k.Applied.Get(id).Asleep != nil {
 			k.Go(func(ctx context.Context) error { return k.reattach(ctx, id) })
@@ -129,28 +122,25 @@ func (k *Keeper) reattach(ctx context.Context, id int) error {
 func (k *Keeper) pass(now time.Time) (poll bool) {
 	s := k.Store.State()
 	for _, c := range s.On(k.Host) {
-		a := k.Applied.Get(c.ID).State
-		if c.Desired != cluster.WantRunning || !a.Current(c) ||
-			c.SleepAfter == 0 && a.Asleep == nil && c.State != cluster.Sleeping {
+		next := decide(now, c, k.Applied.Get(c.ID).State)
+		switch next.do {
+		case doIgnore:
 			continue
-		}
-		poll = true
-		switch {
-		case a.Asleep == nil:
+		case doSleepIfIdle:
 			k.sleepIfIdle(now, c)
-		case c.Sleep.WantedBy != "": // it may have been moved here for that
-			k.wake(c.ID, c.Sleep.WantedBy, false)
-		default:
-			if cause := alarm(now, a.Asleep.Timer, c.SleepSettings); cause != "" {
-				k.wake(c.ID, cause, true)
-			}
+		case doWake:
+			k.wake(c.ID, next.cause, next.planned)
 		}
 		k.report(c)
+		poll = true
 	}
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for id, e := range k.entries {
-		if c := s.Container(id); (c == nil || c.Host != k.Host) && e.sessions == 0 && e.waking == nil && !e.falling {
+		c := s.Container(id)
+		gone := c == nil || c.Host != k.Host
+		if gone && e.sessions == 0 && !e.inTransition() {
 			delete(k.entries, id)
 		}
 	}
@@ -162,7 +152,8 @@ func (k *Keeper) sample(id int, age time.Duration) (err error) {
 	var due bool
 	var last *runtime.Activity
 	k.with(id, func(e *entry) {
-		if due = time.Since(e.sampled) >= age && !e.falling && e.waking == nil; due && !e.sampled.IsZero() {
+		due = time.Since(e.sampled) >= age && !e.inTransition()
+		if due && !e.sampled.IsZero() {
 			last = new(e.last)
 		}
 	})
@@ -175,20 +166,9 @@ func (k *Keeper) sample(id int, age time.Duration) (err error) {
 	return err
 }
 
-// Reasons for which a container is awake.
-const openSession, cannotCheckpoint = "a session or a copy of files is open", "it cannot be checkpointed: "
-
-// awake returns why a container must stay awake, or "". It needs mu.
-func (e *entry) awake(now time.Time, s cluster.SleepSettings, idle time.Duration) string {
-	if e.sessions > 0 {
-		return openSession
-	}
-	return e.watch.awake(now, s, idle)
-}
-
 func (k *Keeper) sleepIfIdle(now time.Time, c *cluster.Container) {
 	const jitter = 100 * time.Millisecond
-	if c.SleepAfter == 0 || c.Operation != "" || k.sample(c.ID, interval(c.SleepSettings)-jitter) != nil {
+	if k.sample(c.ID, interval(c.SleepSettings)-jitter) != nil {
 		return
 	}
 	idle := func(e *entry) bool { return e.awake(now, c.SleepSettings, e.idleTime(c.SleepSettings)) == "" }
@@ -211,7 +191,8 @@ func (k *Keeper) sleepIfIdle(now time.Time, c *cluster.Container) {
 // claim marks a container as falling asleep, if it is not in a transition and may allows it.
 func (k *Keeper) claim(id int, may func(*entry) bool) (ok bool) {
 	k.with(id, func(e *entry) {
-		if ok = !e.falling && e.waking == nil && time.Now().After(e.held) && may(e); ok {
+		ok = e.mayBeginSleep(time.Now()) && may(e)
+		if ok {
 			e.falling = true
 		}
 	})
@@ -228,18 +209,7 @@ func (e activeError) Error() string { return string(e) }
 func (k *Keeper) sleep(ctx context.Context, c *cluster.Container, requested bool) error {
 	// idle compares with the last sample, and so it is called twice: the freeze would disturb an active container.
 	idle := func(a runtime.Activity) (err error) {
-		k.with(c.ID, func(e *entry) {
-			was := e.last
-			active := e.active
-			switch e.observe(time.Now(), a); {
-			case a.Peer.IsValid():
-				err = activeError(openConnection(a))
-			case e.sessions > 0 || e.waking != nil:
-				err = activeError("a session or a packet arrived for it")
-			case requested && usedNetwork(was, a), !requested && e.active != active:
-				err = activeError("it " + e.what + " while it was falling asleep")
-			}
-		})
+		k.with(c.ID, func(e *entry) { err = e.confirmIdle(time.Now(), a, requested) })
 		return err
 	}
 	err := k.checkpoint(ctx, c.ID, requested, idle)
@@ -247,7 +217,8 @@ func (k *Keeper) sleep(ctx context.Context, c *cluster.Container, requested bool
 		err = activeError(runtime.ErrWanted.Error() + " while it was falling asleep")
 	}
 	k.with(c.ID, func(e *entry) {
-		switch e.falling = false; {
+		e.falling = false
+		switch {
 		case err == nil:
 			e.failed(time.Now(), "")
 		case errors.As(err, new(activeError)):
@@ -284,18 +255,11 @@ func (k *Keeper) checkpoint(ctx context.Context, id int, requested bool, idle fu
 // report commits whether a container sleeps, if the replica differs. It does not wait, because there may be no leader.
 func (k *Keeper) report(c *cluster.Container) {
 	a := k.Applied.Get(c.ID).State
-	due := false
-	r := state.ReportSleep{ID: c.ID, Host: k.Host, Generation: c.Generation, Epoch: c.Epoch}
+	var r state.ReportSleep
+	var due bool
 	k.with(c.ID, func(e *entry) {
-		switch asleep := c.State == cluster.Sleeping; {
-		case e.reporting || k.Store.State().ActiveMigration(c.ID) != nil || c.DiskFailed():
-		case a.Asleep != nil:
-			r.Since = a.Asleep.Since
-			r.WantedBy = e.wantedBy
-			due = !asleep || c.Sleep.WantedBy != e.wantedBy && (e.wantedBy != "" || e.waking == nil)
-		default:
-			r.Woke, due = a.Woke, asleep && a.Woke != nil
-		}
+		migrating := k.Store.State().ActiveMigration(c.ID) != nil
+		r, due = decideReport(c, a, e, migrating)
 		e.reporting = e.reporting || due
 	})
 	if !due {

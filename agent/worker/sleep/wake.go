@@ -3,7 +3,6 @@ package sleep
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -19,8 +18,8 @@ import (
 const (
 	// wakeTimeout is how long a wake waits for memory or for other work. A migration may take longer.
 	wakeTimeout = time.Minute
-	// patience is how long a wake waits for its neighbours to become idle before it asks for another host.
-	patience = 2 * time.Second
+	// neighbourTimeout is how long a wake waits for its neighbours to become idle before it asks for another host.
+	neighbourTimeout = 2 * time.Second
 	// restTime separates a wake that has failed from the next one.
 	restTime = 5 * time.Second
 	// earlyIdle is how long a neighbour must have been idle to sleep early.
@@ -58,7 +57,8 @@ func (k *Keeper) wake(id int, cause string, planned bool) (call *wakeCall) {
 	since := time.Now()
 	first := false
 	k.with(id, func(e *entry) {
-		if first = e.waking == nil && !since.Before(e.rest); first {
+		first = e.mayBeginWake(since)
+		if first {
 			e.waking = &wakeCall{done: make(chan struct{})}
 		}
 		call = e.waking
@@ -72,15 +72,20 @@ func (k *Keeper) wake(id int, cause string, planned bool) (call *wakeCall) {
 		asleep := k.Applied.Get(id).Asleep
 		call.err = k.tryToWake(ctx, id, cause, since)
 		k.with(id, func(e *entry) {
-			if e.waking, e.admitted, e.wantedBy, e.rest = nil, false, "", (time.Time{}); call.err != nil {
+			e.waking = nil
+			e.admitted = false
+			e.wantedBy = ""
+			e.rest = time.Time{}
+			if call.err != nil {
 				e.rest = time.Now().Add(restTime)
 			} else if asleep != nil {
 				call.initStack = asleep.InitStack
 				e.woke(since.Sub(asleep.Since), planned)
 			}
 		})
-		if c := k.Store.State().Container(id); call.err != nil && !errors.Is(call.err, errGone) && c != nil &&
-			ctx.Err() == nil {
+
+		failed := call.err != nil && !errors.Is(call.err, errGone) && ctx.Err() == nil
+		if c := k.Store.State().Container(id); c != nil && failed {
 			k.Log.Warn("failed to wake a container", "container", id, "error", call.err)
 			k.Record(c.NewEvent(cluster.TypeWakeFailed, "could not wake for "+cause, runtime.Explain(call.err, k.Host)))
 		}
@@ -103,7 +108,8 @@ func (k *Keeper) tryToWake(ctx context.Context, id int, cause string, since time
 		var err error
 		var held bool
 		k.with(id, func(e *entry) {
-			if held = time.Now().Before(e.held); held {
+			held = time.Now().Before(e.held)
+			if held {
 				e.admitted = false
 			}
 		})
@@ -116,7 +122,7 @@ func (k *Keeper) tryToWake(ctx context.Context, id int, cause string, since time
 			}
 		} else if k.sleepNeighbour(ctx, s) {
 			continue
-		} else if time.Since(since) >= patience {
+		} else if time.Since(since) >= neighbourTimeout {
 			k.with(id, func(e *entry) { e.wantedBy = cause }) // the leader looks for another host
 		}
 		if time.Now().After(deadline) || wait.Sleep(ctx, 50*time.Millisecond) != nil {
@@ -125,10 +131,10 @@ func (k *Keeper) tryToWake(ctx context.Context, id int, cause string, since time
 	}
 }
 
-// AdmitStart sets the host's memory aside for the start of c until done is called, which is also due after an error.
+// admitStart sets the host's memory aside for the start of c until done is called, which is also due after an error.
 // Containers that have woken may be using what c has reserved.
-func (k *Keeper) AdmitStart(ctx context.Context, c *cluster.Container) (done func(), err error) {
-	if p := k.Store.State().Policy().SleepPercent; p == 0 || p == 100 {
+func (k *Keeper) admitStart(ctx context.Context, c *cluster.Container) (done func(), err error) {
+	if !overcommits(k.Store.State().Policy()) {
 		return func() {}, nil
 	}
 	k.with(c.ID, func(*entry) {})
@@ -138,8 +144,7 @@ func (k *Keeper) AdmitStart(ctx context.Context, c *cluster.Container) (done fun
 	return func() { k.with(c.ID, func(e *entry) { e.admitted = false }) }, err
 }
 
-// admit sets the host's memory aside for c, or says why it cannot. The containers that run may use their whole limits,
-// so those must fit. What the others reserve serves whichever container wakes.
+// admit sets the host's memory aside for c, or says why it cannot.
 func (k *Keeper) admit(s *state.State, c *cluster.Container) error {
 	available, err := k.Sleeper.FreeMemory()
 	if err != nil {
@@ -147,40 +152,18 @@ func (k *Keeper) admit(s *state.State, c *cluster.Container) error {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	free := s.Free(k.Host).RAM
-	for _, o := range s.On(k.Host) {
-		a := k.Applied.Get(o.ID)
+	m := hostMemory{host: k.Host, policy: s.Policy(), unreserved: s.Free(k.Host).RAM, available: available}
+	here := s.On(k.Host)
+	m.containers = make([]localContainer, len(here))
+	for i, o := range here {
 		e := k.entries[o.ID]
-		admitted := e != nil && e.admitted && o.ID != c.ID
-		runs := o.State == cluster.Running || o.State == cluster.Stopping // according to its former host
-		if a.Generation == o.Generation {
-			runs = a.Asleep == nil && a.Failed == "" &&
-				(o.Desired == cluster.WantRunning && a.Current(o) || runs)
-		}
-		if o.InTrash() || o.HighlyAvailable() && o.ID != c.ID {
-			continue
-		}
-		if free += o.Need().RAM; runs || admitted || o.ID == c.ID {
-			free -= o.Limits.RAM
-		} else {
-			free -= o.Rules.Guarantee
-		}
-		if admitted && a.Asleep != nil {
-			available -= a.Asleep.Memory
-		}
+		admitted := e != nil && e.admitted
+		m.containers[i] = localContainer{Container: o, applied: k.Applied.Get(o.ID).State, admitted: admitted}
 	}
-	// It has reserved its memory, so a host that has shrunk a little must not hold it up.
-	p := s.Policy().SleepPercent
-	reserved := p == 0 || p == 100 || c.HighlyAvailable()
-	switch own := k.Applied.Get(c.ID); {
-	case own.Asleep == nil && own.Current(c) && own.Failed == "": // it runs
-	case free < 0 && !reserved:
-		return fmt.Errorf("%s lacks %s of memory, and has no idle container that could sleep", k.Host,
-			cluster.Bytes(-free))
-	case own.Asleep != nil && available < own.Asleep.Memory:
-		return fmt.Errorf("%s has %s of free memory, and the container needs %s", k.Host,
-			cluster.Bytes(max(available, 0)), cluster.Bytes(own.Asleep.Memory))
+	if err := m.check(c, k.Applied.Get(c.ID).State); err != nil {
+		return err
 	}
+
 	if e := k.entries[c.ID]; e != nil {
 		e.admitted = true
 		e.wantedBy = ""
@@ -193,9 +176,7 @@ func (k *Keeper) admit(s *state.State, c *cluster.Container) error {
 func (k *Keeper) sleepNeighbour(ctx context.Context, s *state.State) bool {
 	active := map[int]time.Time{}
 	awake := slices.DeleteFunc(s.On(k.Host), func(c *cluster.Container) bool {
-		a := k.Applied.Get(c.ID)
-		if c.SleepAfter == 0 || c.Desired != cluster.WantRunning || c.Operation != "" || !a.Current(c) ||
-			a.Asleep != nil {
+		if decide(time.Now(), c, k.Applied.Get(c.ID).State).do != doSleepIfIdle {
 			return true
 		}
 		k.with(c.ID, func(e *entry) { active[c.ID] = e.active })
@@ -204,7 +185,13 @@ func (k *Keeper) sleepNeighbour(ctx context.Context, s *state.State) bool {
 	slices.SortFunc(awake, func(a, b *cluster.Container) int { return active[a.ID].Compare(active[b.ID]) })
 	for _, c := range awake {
 		idle := func(e *entry) bool { return e.awake(time.Now(), c.SleepSettings, earlyIdle) == "" }
-		if k.sample(c.ID, earlyIdle) == nil && k.claim(c.ID, idle) && k.sleep(ctx, c, false) == nil {
+		if k.sample(c.ID, earlyIdle) != nil {
+			continue
+		}
+		if !k.claim(c.ID, idle) {
+			continue
+		}
+		if k.sleep(ctx, c, false) == nil {
 			return true
 		}
 	}

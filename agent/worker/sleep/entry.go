@@ -1,0 +1,64 @@
+package sleep
+
+import (
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// entry is what the keeper knows of one container. Keeper.mu guards it.
+type entry struct {
+	watch
+	sessions  int
+	falling   bool // it is falling asleep
+	waking    *wakeCall
+	admitted  bool      // the host's memory is set aside for its wake or start
+	wantedBy  string    // as in cluster.SleepStatus
+	rest      time.Time // until which no wake is tried, because one has failed
+	held      time.Time // until which no transition begins, because a migration is about to
+	reporting bool
+}
+
+// Reasons for which a container is awake.
+const openSession, cannotCheckpoint = "a session or a copy of files is open", "it cannot be checkpointed: "
+
+// awake returns why a container must stay awake, or "". It needs mu.
+func (e *entry) awake(now time.Time, s cluster.SleepSettings, idle time.Duration) string {
+	if e.sessions > 0 {
+		return openSession
+	}
+	return e.watch.awake(now, s, idle)
+}
+
+// inTransition reports whether the container is falling asleep or waking.
+func (e *entry) inTransition() bool { return e.falling || e.waking != nil }
+
+// mayBeginSleep reports whether neither a transition nor a migration comes before a sleep.
+func (e *entry) mayBeginSleep(now time.Time) bool { return !e.inTransition() && now.After(e.held) }
+
+// mayBeginWake reports whether no wake is in progress, and none has failed just now.
+func (e *entry) mayBeginWake(now time.Time) bool { return e.waking == nil && !now.Before(e.rest) }
+
+// confirmIdle adds a sample of a container that is falling asleep, and returns an activeError if it must stay awake.
+// If a user has requested the sleep, the use of the CPU and the disk does not count.
+func (e *entry) confirmIdle(now time.Time, a runtime.Activity, requested bool) error {
+	before := e.watch
+	e.observe(now, a)
+
+	if a.Peer.IsValid() {
+		return activeError(openConnection(a))
+	}
+	if e.sessions > 0 || e.waking != nil {
+		return activeError("a session or a packet arrived for it")
+	}
+
+	active := !e.active.Equal(before.active)
+	if requested {
+		active = usedNetwork(before.last, a)
+	}
+	if active {
+		return activeError("it " + e.what + " while it was falling asleep")
+	}
+	return nil
+}

@@ -13,7 +13,7 @@ const MaxManifest = 1 << 20
 // Manifest is stored with each backup. It holds all settings that are needed to restore the backup in any cluster.
 // A manifest that was read from a repository or a file is untrusted.
 type Manifest struct {
-	Version int    `json:"version"` // of format.Backup; it must stay the first key
+	Version int    `json:"version"` // of formatversion.Backup; it must stay the first key
 	Backup  Backup `json:"backup"`
 
 	Projects []Project `json:"projects,omitempty"` // of the container, or all

@@ -154,7 +154,8 @@ type Checkpointer interface {
 	// CheckOpenFiles returns a runtime.ChangedFilesError if saved processes have files open in volumes or host
 	// directories that have changed since. It may leave the root mounted.
 	CheckOpenFiles(ctx context.Context, spec runtime.Spec, images string) error
-	// CheckRestore returns format.ErrNewer or a runtime.CPUClassError for saved processes that cannot continue here.
+	// CheckRestore returns formatversion.ErrNewer or a runtime.CPUClassError for saved processes that cannot continue
+	// here.
 	CheckRestore(images string) error
 	// ClearImages deletes a directory of saved memory once it is no longer in use. It is idempotent.
 	ClearImages(ctx context.Context, images string) error

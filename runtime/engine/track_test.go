@@ -16,7 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-// tracerArg makes the test program act as the helper of a tracer.Tracer.
+// tracerArg makes the test program act as the helper of a waits.Tracer.
 const tracerArg = "tracer"
 
 // watchedConn is the page server's connection to CRIU.

@@ -244,7 +244,7 @@ func (w *limitedWriter) Write(p []byte) (int, error) {
 }
 
 // Prune deletes those of the backups that exist, and then all data that no backup needs. That includes templates.
-// If one of them has a newer format, it deletes nothing and returns format.ErrNewer.
+// If one of them has a newer format, it deletes nothing and returns formatversion.ErrNewer.
 func (rs *Repositories) Prune(ctx context.Context, t *cluster.BackupTarget, ids []string) error {
 	all, err := rs.snapshots(ctx, t)
 	if err != nil {

@@ -175,9 +175,9 @@ func (l *Lease) observeFailover(v View) {
 		l.Attempt = f.Attempt
 		l.Lossy = f.AcceptLoss || f.DiskFailed
 		l.DiskFailed = f.DiskFailed && !f.Forced
-		mustYield := f.Forced || f.DiskFailed
+		askedToYield := f.Forced || f.DiskFailed
 		// With a writable shared mount, giving way would get this host switched off.
-		l.Yielding = mustYield && !v.Shared
+		l.Yielding = askedToYield && !v.Shared
 		if l.Yielding {
 			l.Expiry = 0
 		}

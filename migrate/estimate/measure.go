@@ -19,7 +19,7 @@ func Measure(pids []int) Container {
 		if threads := entries(pid, "task"); threads > 0 {
 			c.Processes++
 			c.Threads += threads
-			c.Files = c.Files + entries(pid, "fd")
+			c.Files += entries(pid, "fd")
 		}
 	}
 	return c

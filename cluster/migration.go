@@ -1,5 +1,10 @@
 package cluster
 
+import (
+	"slices"
+	"strings"
+)
+
 // Migration modes. Near-live and offline stop the processes and start the container on the target from disk. Near-live
 // copies most of the layer before it stops them; offline stops them first.
 const (
@@ -64,6 +69,21 @@ func (r MoveResult) DowntimeIsPartial() bool { return r.Restart != nil && !r.Res
 type Phase struct {
 	Name string  `json:"name"`
 	MS   float64 `json:"ms"`
+}
+
+// StepSeparator is in the name of a Phase that is one step of the dump or the restore, as in "dump: save cgroups". Such
+// steps overlap with each other and with the other phases.
+const StepSeparator = ": "
+
+// WithoutSteps returns a copy of r without the steps of the dump and the restore, or nil if r is nil.
+func (r *MoveResult) WithoutSteps() *MoveResult {
+	if r == nil {
+		return nil
+	}
+	isStep := func(p Phase) bool { return strings.Contains(p.Name, StepSeparator) }
+	brief := *r
+	brief.Phases = slices.DeleteFunc(slices.Clone(r.Phases), isStep)
+	return &brief
 }
 
 // Progress lists the stages that a migration has started; the last one is current. The source keeps it outside the

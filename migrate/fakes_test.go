@@ -289,7 +289,13 @@ func (a *agent) sendPages(take func(io.ReadWriter) error) error {
 	return <-taken
 }
 
-func (a *agent) Checkpoint(_ runtime.Spec, _, images string, pages *runtime.Pages, ready func()) error {
+func (a *agent) Checkpoint(
+	_ runtime.Spec, _, images string, pages *runtime.Pages, ready func(),
+) ([]runtime.StepTime, error) {
+	return nil, a.dump(images, pages, ready)
+}
+
+func (a *agent) dump(images string, pages *runtime.Pages, ready func()) error {
 	if pages != nil && !a.w.dumpFails {
 		if err := a.sendPages(pages.Serve); err != nil {
 			return err
@@ -405,8 +411,8 @@ func (a *agent) PrepareRestore(context.Context, runtime.Spec, string) error {
 
 func (a *agent) Stage(runtime.Spec, string) (runtime.Stage, error) { return nil, nil }
 
-func (a *agent) Restore(_ context.Context, _ runtime.Spec, images string) error {
-	return a.restore(images)
+func (a *agent) Restore(_ context.Context, _ runtime.Spec, images string) ([]runtime.StepTime, error) {
+	return nil, a.restore(images)
 }
 
 func (a *agent) restore(images string) error {
@@ -424,12 +430,12 @@ func (a *agent) restore(images string) error {
 	return nil
 }
 
-func (a *agent) CheckpointLazily(s runtime.Spec, root, images string, ready func()) error {
+func (a *agent) CheckpointLazily(s runtime.Spec, root, images string, ready func()) ([]runtime.StepTime, error) {
 	return a.Checkpoint(s, root, images, nil, ready)
 }
 
-func (a *agent) RestoreLazily(_ context.Context, _ runtime.Spec, images string) error {
-	return a.restore(images)
+func (a *agent) RestoreLazily(_ context.Context, _ runtime.Spec, images string) ([]runtime.StepTime, error) {
+	return nil, a.restore(images)
 }
 
 func (a *agent) Resume(_ context.Context, _ runtime.Spec, opened func()) error {

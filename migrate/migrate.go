@@ -59,9 +59,9 @@ type SourceHost interface {
 	PrepareCheckpoint(id int, images string) error
 	// BeginCheckpoint does the part of Checkpoint or CheckpointLazily that needs no freeze.
 	BeginCheckpoint(s runtime.Spec, root, images string, pages *runtime.Pages, lazy bool) error
-	Checkpoint(s runtime.Spec, root, images string, pages *runtime.Pages, ready func()) error
+	Checkpoint(s runtime.Spec, root, images string, pages *runtime.Pages, ready func()) ([]runtime.StepTime, error)
 	// CheckpointLazily omits most of the memory, which stays readable in the frozen processes.
-	CheckpointLazily(s runtime.Spec, root, images string, ready func()) error
+	CheckpointLazily(s runtime.Spec, root, images string, ready func()) ([]runtime.StepTime, error)
 	WaitForCRIU(ctx context.Context, images string) error
 	Root(ctx context.Context, s runtime.Spec) (string, error)
 	Start(ctx context.Context, s runtime.Spec) error
@@ -80,10 +80,10 @@ type TargetHost interface {
 	// Stage returns the stage of the restore that PrepareRestore has prepared, or nil if there is none.
 	Stage(s runtime.Spec, images string) (runtime.Stage, error)
 	// Restore restores a copy and holds it: the copy is frozen and disconnected.
-	Restore(ctx context.Context, s runtime.Spec, images string) error
+	Restore(ctx context.Context, s runtime.Spec, images string) ([]runtime.StepTime, error)
 	// RestoreLazily restores the images of CheckpointLazily. A listener in the images directory supplies the remaining
 	// memory.
-	RestoreLazily(ctx context.Context, s runtime.Spec, images string) error
+	RestoreLazily(ctx context.Context, s runtime.Spec, images string) ([]runtime.StepTime, error)
 	Resume(ctx context.Context, s runtime.Spec, opened func()) error
 	WaitForCRIU(ctx context.Context, images string) error
 	Start(ctx context.Context, s runtime.Spec) error

@@ -113,7 +113,8 @@ func (a *incoming) restoreLazily(ctx context.Context) (err error) {
 	a.source.Store(a.s)
 	a.s.Divert(msgPages, a.lazy.Deliver, a.disconnected)
 	a.acceptReconnects()
-	return a.Host.RestoreLazily(ctx, a.spec, a.images)
+	a.restoreTimes, err = a.Host.RestoreLazily(ctx, a.spec, a.images)
+	return err
 }
 
 // finishPostCopy fetches the remaining pages and tells the source that the memory is complete.

@@ -20,14 +20,17 @@ type killCounter struct {
 	kills int
 }
 
-func (e *killCounter) Kill(context.Context, int) error                           { e.kills++; return nil }
-func (e *killCounter) RestoreLazily(context.Context, runtime.Spec, string) error { return nil }
+func (e *killCounter) Kill(context.Context, int) error { e.kills++; return nil }
+
+func (e *killCounter) RestoreLazily(context.Context, runtime.Spec, string) ([]runtime.StepTime, error) {
+	return nil, nil
+}
 
 // failingHost is a host whose restore fails and leaves a log.
 type failingHost struct{ TargetHost }
 
-func (failingHost) RestoreLazily(_ context.Context, _ runtime.Spec, images string) error {
-	return errors.Join(errors.New("criu failed"), os.MkdirAll(images, 0o700),
+func (failingHost) RestoreLazily(_ context.Context, _ runtime.Spec, images string) ([]runtime.StepTime, error) {
+	return nil, errors.Join(errors.New("criu failed"), os.MkdirAll(images, 0o700),
 		os.WriteFile(filepath.Join(images, restoreLog), []byte("why"), 0o600))
 }
 

@@ -63,7 +63,8 @@ func (a *incoming) restoreOnce(ctx context.Context) (err error) {
 	if a.postCopy() {
 		return a.restoreLazily(ctx)
 	}
-	return a.Host.Restore(ctx, a.spec, a.images)
+	a.restoreTimes, err = a.Host.Restore(ctx, a.spec, a.images)
+	return err
 }
 
 // memoryComplete reports whether a held copy has all of its memory. An agent may have died during post-copy.

@@ -233,20 +233,22 @@ func (k simKernel) Complete(images string) (whole bool, err error) {
 	return whole, err
 }
 
-func (k simKernel) Checkpoint(_ runtime.Spec, _, images string, _ *runtime.Pages, ready func()) error {
-	return k.wait(k.criu("dump", images), func() error { ready(); return nil })
+func (k simKernel) Checkpoint(
+	_ runtime.Spec, _, images string, _ *runtime.Pages, ready func(),
+) ([]runtime.StepTime, error) {
+	return nil, k.wait(k.criu("dump", images), func() error { ready(); return nil })
 }
 
-func (k simKernel) CheckpointLazily(s runtime.Spec, root, images string, ready func()) error {
+func (k simKernel) CheckpointLazily(s runtime.Spec, root, images string, ready func()) ([]runtime.StepTime, error) {
 	return k.Checkpoint(s, root, images, nil, ready)
 }
 
-func (k simKernel) Restore(_ context.Context, _ runtime.Spec, images string) error {
-	return k.restore(images, false)
+func (k simKernel) Restore(_ context.Context, _ runtime.Spec, images string) ([]runtime.StepTime, error) {
+	return nil, k.restore(images, false)
 }
 
-func (k simKernel) RestoreLazily(_ context.Context, _ runtime.Spec, images string) error {
-	return k.restore(images, true)
+func (k simKernel) RestoreLazily(_ context.Context, _ runtime.Spec, images string) ([]runtime.StepTime, error) {
+	return nil, k.restore(images, true)
 }
 
 func (k simKernel) restore(images string, lazy bool) error {

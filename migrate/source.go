@@ -75,6 +75,7 @@ type outgoing struct {
 	images     string
 	root       string // path of the container's root
 	clock      *stopwatch
+	dumpTimes  []runtime.StepTime
 	frozen     time.Time               // start of the freeze; zero before it
 	shutdown   time.Duration           // in a restart
 	answered   time.Time               // when the target reported that the container runs
@@ -429,7 +430,7 @@ func (m *outgoing) lastStage() string {
 }
 
 // dump writes the checkpoint of a live container. It closes complete when the images are written.
-func (m *outgoing) dump(complete chan struct{}) error {
+func (m *outgoing) dump(complete chan struct{}) (err error) {
 	if err := m.Hook.at(FailpointSourceDump, m.op.ID); err != nil {
 		return err
 	}
@@ -438,9 +439,11 @@ func (m *outgoing) dump(complete chan struct{}) error {
 		return nil
 	}
 	if m.postCopy {
-		return m.Host.CheckpointLazily(m.spec, m.root, m.images, func() { close(complete) })
+		m.dumpTimes, err = m.Host.CheckpointLazily(m.spec, m.root, m.images, func() { close(complete) })
+		return err
 	}
-	return m.Host.Checkpoint(m.spec, m.root, m.images, m.pages(), func() { close(complete) })
+	m.dumpTimes, err = m.Host.Checkpoint(m.spec, m.root, m.images, m.pages(), func() { close(complete) })
+	return err
 }
 
 // assertFrozen checks that the container has stayed frozen. A killed CRIU may thaw it, which makes the checkpoint
@@ -527,6 +530,7 @@ func (m *outgoing) result(resumed resumedMsg) cluster.MoveResult {
 		}
 	}
 	m.addPrediction(&r)
+	r.Phases = withSteps(r.Phases, "dump", m.dumpTimes)
 	for _, p := range resumed.Phases {
 		r.Phases = append(r.Phases, cluster.Phase{Name: "target " + p.Name, MS: p.MS})
 	}

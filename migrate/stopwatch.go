@@ -1,9 +1,11 @@
 package migrate
 
 import (
+	"slices"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // stopwatch times consecutive phases.
@@ -29,6 +31,15 @@ func (s *stopwatch) lap(name string) {
 
 func (s *stopwatch) total() time.Duration    { return time.Since(s.start) }
 func (s *stopwatch) phases() []cluster.Phase { return s.laps }
+
+// withSteps returns phases followed by the steps of part, which is "dump" or "restore".
+func withSteps(phases []cluster.Phase, part string, steps []runtime.StepTime) []cluster.Phase {
+	phases = slices.Clone(phases)
+	for _, s := range steps {
+		phases = append(phases, cluster.Phase{Name: part + cluster.StepSeparator + s.Name, MS: milliseconds(s.Took)})
+	}
+	return phases
+}
 
 func milliseconds(d time.Duration) float64 {
 	return float64(d.Round(10*time.Microsecond)) / float64(time.Millisecond)

@@ -72,6 +72,7 @@ type incoming struct {
 	killLock        chan struct{} // serializes kill and guards dead; waiting on a mutex would stall synctest
 	journal         journal
 	clock           *stopwatch
+	restoreTimes    []runtime.StepTime
 	boot            boot
 	commitRequested bool // the commit was requested
 	committed       bool // the commit was confirmed
@@ -444,7 +445,8 @@ func (a *incoming) recordResuming() error {
 
 // finish tells the source that the copy has resumed, and later that the source's copy is no longer needed.
 func (a *incoming) finish(ctx context.Context, resumed time.Time) error {
-	sendErr := a.s.Send(msgResumed, resumedMsg{Clock: resumed.UnixNano(), Phases: a.clock.phases(), Boot: a.boot})
+	phases := withSteps(a.clock.phases(), "restore", a.restoreTimes)
+	sendErr := a.s.Send(msgResumed, resumedMsg{Clock: resumed.UnixNano(), Phases: phases, Boot: a.boot})
 	if sendErr == nil && a.journal.Stage == stageResuming {
 		a.replay()
 	}
@@ -460,7 +462,7 @@ func (a *incoming) finish(ctx context.Context, resumed time.Time) error {
 	if sendErr != nil || !a.finishedBySource(ctx) {
 		result := cluster.MoveResult{
 			From: a.op.From, To: a.op.To, Mode: a.op.Mode, TotalMS: milliseconds(a.clock.total()),
-			Phases: a.clock.phases(),
+			Phases: withSteps(a.clock.phases(), "restore", a.restoreTimes),
 		}
 		if err := a.Coordinator.Finish(ctx, a.op.ID, result); err != nil {
 			return err

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"strings"
+	"time"
 )
 
 // Checkpoint describes a container to a Checkpointer.
@@ -63,6 +64,12 @@ type RestoreHooks struct {
 	Restored func(pid int) error
 }
 
+// StepTime says how long one step of a dump or a restore took. Steps overlap with each other and with CRIU.
+type StepTime struct {
+	Name string
+	Took time.Duration
+}
+
 // Checkpointer writes and restores the memory and kernel state of containers.
 type Checkpointer interface {
 	ProcessScanner
@@ -70,13 +77,13 @@ type Checkpointer interface {
 	// Dump writes a checkpoint of the frozen process tree under pid to the images directory and leaves the processes
 	// unchanged. It calls ready once the images are complete, some time before it returns. The caller must check
 	// afterwards that the container is still frozen. ErrBroken means that the container cannot resume.
-	Dump(ct Checkpoint, pid int, images string, ready func()) error
+	Dump(ct Checkpoint, pid int, images string, ready func()) ([]StepTime, error)
 	// Begin does the part of a Dump with the same arguments that is possible while the processes still run. WaitForCRIU
 	// cancels it if no Dump follows.
 	Begin(ct Checkpoint, pid int, images string) error
 	// Restore recreates the processes of a checkpoint and returns the pid of their init. They enter the container's
 	// cgroup and do not run if it is frozen by then.
-	Restore(ct Checkpoint, images string, h RestoreHooks) (int, error)
+	Restore(ct Checkpoint, images string, h RestoreHooks) (int, []StepTime, error)
 	// Ready starts CRIU in advance for the next Dump of the processes under pid or, if pid is 0, for the next Restore.
 	// WaitForCRIU stops it if neither follows.
 	Ready(images string, pid int) error

@@ -3,6 +3,7 @@ package e2e
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -47,6 +48,15 @@ func TestMigrateReports(t *testing.T) {
 	for _, f := range []string{"from", "to", "mode", "downtime_ms", "total_ms", "bytes", "phases"} {
 		if fields[f] == nil {
 			t.Errorf("%s is missing in %v", f, fields)
+		}
+	}
+	var phases []cluster.Phase
+	if err := json.Unmarshal(fields["phases"], &phases); err != nil {
+		t.Fatal(err)
+	}
+	for _, step := range []string{"dump: save processes", "target restore: apply processes"} {
+		if !slices.ContainsFunc(phases, func(p cluster.Phase) bool { return p.Name == step && p.MS > 0 }) {
+			t.Errorf("the time of %q is missing in %v", step, phases)
 		}
 	}
 	r := k.show("report").LastMove

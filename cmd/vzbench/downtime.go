@@ -93,16 +93,16 @@ func (b *bench) observeOurs(ctx context.Context, key []byte) (*subject, error) {
 			return nil, err
 		}
 		here, there = there, here
-		b.logf("the agent reports: downtime %.0f ms, total %.0f ms;%s", r.DowntimeMS, r.TotalMS, formatPhases(r.Phases))
+		b.logf("the agent reports: downtime %.0f ms, total %.0f ms;%s", r.DowntimeMS, r.TotalMS, formatPhases(r))
 		return r, nil
 	}
 	m := subject{caseName: "downtime-systemd", name: "ours", run: b.runner(c.ID), migrate: migrate}
 	return b.observe(ctx, m, key, addressOf(c), ourPort)
 }
 
-func formatPhases(ps []cluster.Phase) string {
+func formatPhases(r *cluster.MoveResult) string {
 	var b strings.Builder
-	for _, p := range ps {
+	for _, p := range r.WithoutSteps().Phases {
 		fmt.Fprintf(&b, " %s %.0f", p.Name, p.MS)
 	}
 	return b.String()

@@ -151,7 +151,7 @@ func (l *loadContainer) migrate(ctx context.Context, b *bench) (*cluster.MoveRes
 	l.source, l.target = l.target, l.source
 	l.results = append(l.results, r)
 	b.logf("the agent reports: downtime %.0f ms, total %.0f ms, %.1f MiB;%s", r.DowntimeMS, r.TotalMS,
-		float64(r.Bytes)/(1<<20), formatPhases(r.Phases))
+		float64(r.Bytes)/(1<<20), formatPhases(r))
 	return r, nil
 }
 

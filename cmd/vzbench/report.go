@@ -130,7 +130,7 @@ func summarizePhases(container string, moves []*cluster.MoveResult) phaseSummary
 	times := map[string][]float64{}
 	for _, m := range moves {
 		downtimes = append(downtimes, m.DowntimeMS)
-		for _, p := range m.Phases {
+		for _, p := range m.WithoutSteps().Phases {
 			if times[p.Name] == nil {
 				a.Phases = append(a.Phases, cluster.Phase{Name: p.Name})
 			}

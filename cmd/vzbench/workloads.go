@@ -269,7 +269,7 @@ func (t *trial) measure(ctx context.Context, b *bench) error {
 		"%.0f MiB%s;%s",
 		t.name, t.build.name, ms(gap), move.DowntimeMS, move.PredictedMS, move.TotalMS, move.Bytes>>20, before/(1<<20),
 		after/(1<<20),
-		throughput, formatPhases(move.Phases))
+		throughput, formatPhases(&move))
 	return t.ask(ctx, "dirty", "0")
 }
 

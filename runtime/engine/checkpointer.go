@@ -84,7 +84,7 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 	if err := errors.Join(c.identities.reserve(s.ID, images), c.writeOpenFiles(s, root, images)); err != nil {
 		return err
 	}
-	if err := c.dump(s, root, images, nil, false, nil); err != nil {
+	if _, err := c.dump(s, root, images, nil, false, nil); err != nil {
 		return err
 	}
 	if thawed, err := c.AssertFrozen(ctx, s.ID); err != nil || thawed {
@@ -244,19 +244,24 @@ func (c *Checkpointer) BeginCheckpoint(s runtime.Spec, root, images string, page
 	return c.criu.Begin(ct, pid, images)
 }
 
-func (c *Checkpointer) dump(s runtime.Spec, root, images string, pages *runtime.Pages, lazy bool, ready func()) error {
+func (c *Checkpointer) dump(
+	s runtime.Spec, root, images string, pages *runtime.Pages, lazy bool, ready func(),
+) ([]runtime.StepTime, error) {
 	ct, pid, err := c.describeRunning(s, root, pages, lazy)
 	if err != nil {
-		return err
+		return nil, err
 	}
+
 	saved := wait.Async(func() error { return c.saveEnvironment(s, pid, images) })
 	var edited error
-	err = c.criu.Dump(ct, pid, images, func() {
-		if edited = c.waitsOf(s.ID).Save(images); edited == nil && saved() == nil && ready != nil {
+	times, err := c.criu.Dump(ct, pid, images, func() {
+		edited = c.waitsOf(s.ID).Save(images)
+		complete := edited == nil && saved() == nil
+		if complete && ready != nil {
 			ready()
 		}
 	})
-	return errors.Join(err, edited, saved())
+	return times, errors.Join(err, edited, saved())
 }
 
 // saveEnvironment adds to a checkpoint what the engine checks or sets up for a restore, outside of CRIU.

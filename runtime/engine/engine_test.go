@@ -157,6 +157,8 @@ func newEngine(t *testing.T, dir string) (*host, runtime.Spec) {
 	}
 }
 
+func errorOf(_ []runtime.StepTime, err error) error { return err }
+
 func must(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
@@ -292,7 +294,7 @@ func TestCheckpoint(t *testing.T) {
 		must(t, h.Checkpointer.Freeze(ctx, 101))
 		frozenAt := count()
 		ready := false
-		must(t, h.Migration.Checkpoint(s, root, images, nil, func() { ready = true }))
+		must(t, errorOf(h.Migration.Checkpoint(s, root, images, nil, func() { ready = true })))
 		if thawed, err := h.Checkpointer.AssertFrozen(ctx, 101); err != nil || thawed || !ready {
 			t.Fatalf("after the checkpoint: thawed %v, ready %v, %v", thawed, ready, err)
 		}
@@ -301,7 +303,7 @@ func TestCheckpoint(t *testing.T) {
 		}
 		must(t, h.Lifecycle.Kill(ctx, 101))
 		must(t, h.Migration.PrepareRestore(ctx, s, images))
-		must(t, h.Migration.Restore(ctx, s, images))
+		must(t, errorOf(h.Migration.Restore(ctx, s, images)))
 		if st, err := h.Inspector.Status(101); err != nil || !st.Running || !st.Frozen {
 			t.Fatalf("the copy is %+v, %v", st, err)
 		}
@@ -360,12 +362,12 @@ func TestHeldCopyDiesWithCRIU(t *testing.T) {
 	root, err := h.Lifecycle.Root(ctx, s)
 	must(t, err)
 	must(t, h.Checkpointer.Freeze(ctx, s.ID))
-	must(t, h.Migration.Checkpoint(s, root, images, nil, nil))
+	must(t, errorOf(h.Migration.Checkpoint(s, root, images, nil, nil)))
 	restore := func(at func(point string) error) error {
 		h.cfg.Checkpoints.(*criu.Criu).At = at
 		must(t, h.Lifecycle.Kill(ctx, s.ID))
 		must(t, h.Migration.PrepareRestore(ctx, s, images))
-		return h.Migration.Restore(ctx, s, images)
+		return errorOf(h.Migration.Restore(ctx, s, images))
 	}
 	frozenAt := written()
 	err = restore(func(point string) error {

@@ -92,8 +92,8 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 	must(t, h.Migration.PrepareCheckpoint(s.ID, images))
 	must(t, h.Checkpointer.Freeze(ctx, 101))
 	began := time.Now()
-	must(t, h.Migration.CheckpointLazily(s, root, images,
-		func() { t.Logf("images complete after %v", time.Since(began)) }))
+	must(t, errorOf(h.Migration.CheckpointLazily(s, root, images,
+		func() { t.Logf("images complete after %v", time.Since(began)) })))
 	t.Logf("dumped in %v", time.Since(began))
 	src := &source{send: send, pages: map[memory.Space]map[uint64][]byte{}}
 	if pids, err = h.Migration.PIDs(101); err != nil {
@@ -138,7 +138,7 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 		}
 	}()
 	began = time.Now()
-	must(t, h.Migration.RestoreLazily(ctx, s, images))
+	must(t, errorOf(h.Migration.RestoreLazily(ctx, s, images)))
 	t.Logf("restored in %v, %d questions", time.Since(began), answered)
 	if whole, err := memory.Complete(images); err != nil || whole {
 		t.Errorf("nothing of it is missing: %v", err)

@@ -159,8 +159,8 @@ func (h *host) moveMemory(s runtime.Spec, afterRounds func()) (began time.Time, 
 	must(t, h.Migration.PrepareCheckpoint(s.ID, images))
 	must(t, h.Checkpointer.Freeze(ctx, 101))
 	send.Begin(&passes[2], true)
-	err = h.Migration.Checkpoint(s, root, images,
-		&runtime.Pages{Serve: func(conn io.ReadWriter) error { return read.Serve(conn, send) }}, func() {})
+	err = errorOf(h.Migration.Checkpoint(s, root, images,
+		&runtime.Pages{Serve: func(conn io.ReadWriter) error { return read.Serve(conn, send) }}, func() {}))
 	must(t, err)
 	if purge := send.Stats().Bytes; first < 16e6 || purge > first/8 {
 		t.Errorf("%d bytes in the first round, %d in the dump", first, purge)
@@ -184,7 +184,7 @@ func (h *host) moveMemory(s runtime.Spec, afterRounds func()) (began time.Time, 
 		t.Errorf("%d bytes are staged: %v", staged, err)
 	}
 	began = time.Now()
-	must(t, h.Migration.Restore(ctx, s, images))
+	must(t, errorOf(h.Migration.Restore(ctx, s, images)))
 	t.Logf("restored in %v", time.Since(began))
 	must(t, h.Migration.Resume(ctx, s, func() {}))
 	return began, stage.Size() > 0

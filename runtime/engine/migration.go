@@ -42,12 +42,16 @@ func (m *Migration) Replay(s runtime.Spec, frames [][]byte) error {
 
 // Checkpoint writes the memory and kernel state of a frozen container to the images directory. The container stays
 // frozen. It calls ready when the images are complete. If pages is not nil, it receives the memory.
-func (m *Migration) Checkpoint(s runtime.Spec, root, images string, pages *runtime.Pages, ready func()) error {
+func (m *Migration) Checkpoint(
+	s runtime.Spec, root, images string, pages *runtime.Pages, ready func(),
+) ([]runtime.StepTime, error) {
 	return m.checkpointer.dump(s, root, images, pages, false, ready)
 }
 
 // CheckpointLazily is like Checkpoint but omits most memory, for RestoreLazily.
-func (m *Migration) CheckpointLazily(s runtime.Spec, root, images string, ready func()) error {
+func (m *Migration) CheckpointLazily(
+	s runtime.Spec, root, images string, ready func(),
+) ([]runtime.StepTime, error) {
 	return m.checkpointer.dump(s, root, images, nil, true, ready)
 }
 
@@ -80,7 +84,7 @@ func (m *Migration) PrepareRestore(ctx context.Context, s runtime.Spec, images s
 
 // Restore recreates a checkpointed container with its processes frozen and its ports closed. Nothing runs before
 // Resume, even if the agent dies.
-func (m *Migration) Restore(ctx context.Context, s runtime.Spec, images string) error {
+func (m *Migration) Restore(ctx context.Context, s runtime.Spec, images string) ([]runtime.StepTime, error) {
 	return m.restorer.restore(ctx, s, images, restoreOptions{})
 }
 
@@ -94,7 +98,7 @@ func (m *Migration) Stage(s runtime.Spec, images string) (runtime.Stage, error) 
 }
 
 // RestoreLazily is like Restore, but the listener in the images directory supplies the memory on demand.
-func (m *Migration) RestoreLazily(ctx context.Context, s runtime.Spec, images string) error {
+func (m *Migration) RestoreLazily(ctx context.Context, s runtime.Spec, images string) ([]runtime.StepTime, error) {
 	return m.restorer.restore(ctx, s, images, restoreOptions{lazy: true})
 }
 

@@ -59,7 +59,7 @@ func TestThreadsKeepTheirCPUsCgroupsAndLimits(t *testing.T) {
 		must(t, os.Mkdir(images, 0o755))
 		must(t, h.Checkpointer.Freeze(ctx, s.ID))
 		before := h.threads()
-		must(t, h.Migration.Checkpoint(s, root, images, nil, nil))
+		must(t, errorOf(h.Migration.Checkpoint(s, root, images, nil, nil)))
 		must(t, h.Migration.WaitForCRIU(ctx, images))
 		if diff := cmp.Diff(before, h.threads()); diff != "" {
 			t.Errorf("the dump has changed threads (-before +after):\n%s", diff)
@@ -83,7 +83,7 @@ func TestThreadsKeepTheirCPUsCgroupsAndLimits(t *testing.T) {
 	before := h.threads()
 	must(t, h.Lifecycle.Kill(ctx, s.ID))
 	must(t, h.Migration.PrepareRestore(ctx, s, many))
-	must(t, h.Migration.Restore(ctx, s, many))
+	must(t, errorOf(h.Migration.Restore(ctx, s, many)))
 	if diff := cmp.Diff(before, h.threads()); diff != "" {
 		t.Errorf("the restore has changed threads (-before +after):\n%s", diff)
 	}

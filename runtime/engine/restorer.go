@@ -23,9 +23,11 @@ type restorer struct {
 	cpu       runtime.CPUClass
 }
 
-func (r *restorer) restore(ctx context.Context, s runtime.Spec, images string, opts restoreOptions) (err error) {
+func (r *restorer) restore(
+	ctx context.Context, s runtime.Spec, images string, opts restoreOptions,
+) (_ []runtime.StepTime, err error) {
 	if err := checkRestore(r.cpu, images); err != nil { // callers check earlier, but every restore passes here
-		return err
+		return nil, err
 	}
 	var plug errgroup.Group
 	kills := r.oomKills(s.ID)
@@ -35,14 +37,14 @@ func (r *restorer) restore(ctx context.Context, s runtime.Spec, images string, o
 		}
 	}()
 	if s.Identity, err = readIdentity(images); err != nil {
-		return err
+		return nil, err
 	}
 	if !opts.resumed {
 		s.Identity = s.Identity.ForMigration(kernel.BootID())
 	}
 	root, err := r.rootFS.mount(ctx, s)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	ct := r.resources.describe(s, root)
 	ct.Lazy = opts.lazy
@@ -56,7 +58,7 @@ func (r *restorer) restore(ctx context.Context, s runtime.Spec, images string, o
 		}
 		return r.cgroups.CPUs(s.ID)
 	}
-	pid, err := r.criu.Restore(ct, images, runtime.RestoreHooks{
+	pid, times, err := r.criu.Restore(ct, images, runtime.RestoreHooks{
 		Namespaces: func(pid int) error {
 			plug.Go(func() error { return r.restoreNetwork(s, pid, images, !opts.resumed) })
 			return nil
@@ -66,8 +68,13 @@ func (r *restorer) restore(ctx context.Context, s runtime.Spec, images string, o
 		Restored:  func(int) error { return r.cgroups.Hold(s.ID) },
 	})
 	if err := errors.Join(err, plug.Wait()); err != nil {
-		return err
+		return nil, err
 	}
+	return times, r.adopt(ctx, s, pid)
+}
+
+// adopt makes restored processes the container, or kills them if they are not frozen.
+func (r *restorer) adopt(ctx context.Context, s runtime.Spec, pid int) error {
 	frozen, err := r.cgroups.Frozen(s.ID)
 	if err != nil {
 		return err

@@ -111,14 +111,14 @@ func TestSuspendInterrupted(t *testing.T) {
 	}
 	// Crash while the restored copy is held: it has not run, and is restored again.
 	must(t, h.Migration.PrepareRestore(ctx, s, memory))
-	must(t, h.Migration.Restore(ctx, s, memory))
+	must(t, errorOf(h.Migration.Restore(ctx, s, memory)))
 	must(t, h.Lifecycle.Start(ctx, s))
 	h.eventually("it resumes", func() bool { return count() > frozenAt })
 	// Crash after the memory is marked as used: the held copy resumes.
 	must(t, h.Suspender.Suspend(ctx, s))
 	frozenAt = count()
 	must(t, h.Migration.PrepareRestore(ctx, s, memory))
-	must(t, h.Migration.Restore(ctx, s, memory))
+	must(t, errorOf(h.Migration.Restore(ctx, s, memory)))
 	must(t, h.cfg.Checkpoints.WaitForCRIU(ctx, memory))
 	must(t, os.Rename(memory, filepath.Join(saved, "memory.old")))
 	must(t, h.Lifecycle.Start(ctx, s))
@@ -184,8 +184,8 @@ func TestSuspendRefused(t *testing.T) {
 // failing is a checkpointer on a full disk.
 type failing struct{ runtime.Checkpointer }
 
-func (failing) Dump(runtime.Checkpoint, int, string, func()) error {
-	return errors.New("no space left on device")
+func (failing) Dump(runtime.Checkpoint, int, string, func()) ([]runtime.StepTime, error) {
+	return nil, errors.New("no space left on device")
 }
 
 func TestResumeNoticesChangedFiles(t *testing.T) {
@@ -227,7 +227,7 @@ func TestResumeOfUnusableMemory(t *testing.T) {
 	h.cfg.CPU.XSaveSize++
 	h.rewire()
 	for _, err := range []error{
-		h.Lifecycle.Start(ctx, s), h.Migration.Restore(ctx, s, h.Checkpointer.MemoryDir(s.ID)),
+		h.Lifecycle.Start(ctx, s), errorOf(h.Migration.Restore(ctx, s, h.Checkpointer.MemoryDir(s.ID))),
 	} {
 		if !errors.As(err, new(runtime.CPUClassError)) || h.running() || h.suspension() != runtime.Suspended {
 			t.Errorf("the restore returns %v; it runs: %v, is kept: %q", err, h.running(), h.suspension())
@@ -241,7 +241,7 @@ func TestResumeOfUnusableMemory(t *testing.T) {
 	own, err := os.ReadFile(marker)
 	must(t, errors.Join(err, formatversion.Checkpoint.Raise(images, formatversion.Checkpoint.Newest()+1)))
 	before := formattest.Tree(t, images)
-	for _, err := range []error{h.Lifecycle.Start(ctx, s), h.Migration.Restore(ctx, s, images)} {
+	for _, err := range []error{h.Lifecycle.Start(ctx, s), errorOf(h.Migration.Restore(ctx, s, images))} {
 		if !errors.Is(err, formatversion.ErrNewer) || h.running() || !maps.Equal(before, formattest.Tree(t, images)) {
 			t.Errorf("the restore returns %v; it runs: %v, or its memory has changed", err, h.running())
 		}

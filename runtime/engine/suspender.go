@@ -174,7 +174,8 @@ func (su *Suspender) restoreFrozen(ctx context.Context, s runtime.Spec, images s
 	if err := su.resources.prepareRestore(ctx, s, root); err != nil {
 		return err
 	}
-	return su.restorer.restore(ctx, s, images, restoreOptions{resumed: true})
+	_, err = su.restorer.restore(ctx, s, images, restoreOptions{resumed: true})
+	return err
 }
 
 // finishResume thaws a restored container and deletes its saved memory.

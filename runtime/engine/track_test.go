@@ -121,7 +121,7 @@ func compareDumps(t *testing.T, h *host, s runtime.Spec, root string) {
 		serve := func(criu io.ReadWriter) error { conn.ReadWriter = criu; return read.Serve(conn, send) }
 		images := t.TempDir()
 		send.Begin(io.Discard, true)
-		must(t, h.Migration.Checkpoint(s, root, images, &runtime.Pages{Serve: serve}, func() {}))
+		must(t, errorOf(h.Migration.Checkpoint(s, root, images, &runtime.Pages{Serve: serve}, func() {})))
 		must(t, h.Migration.WaitForCRIU(ctx, images))
 		return pages, conn.received
 	}

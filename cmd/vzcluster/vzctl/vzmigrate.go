@@ -163,7 +163,7 @@ func (t *tool) migrate(ctx context.Context, c api.Container, r api.MigrateReques
 	}
 	wantsTimes := m.times || m.verbose
 	if op.Result != nil && wantsTimes {
-		for _, p := range op.Result.Phases {
+		for _, p := range op.Result.WithoutSteps().Phases {
 			t.printf("%25s %7.2f", p.Name+" time:", p.MS/1000)
 		}
 		t.printf("%25s %7.2f", "Total suspended time:", op.Result.DowntimeMS/1000)

@@ -1,108 +1,111 @@
 package criu
 
 import (
-	"cmp"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync"
 
 	"github.com/checkpoint-restore/go-criu/v8/rpc"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/repair"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
-	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
+
+// dump holds what the steps of one dump share.
+type dump struct {
+	session    *session
+	steps      *runner[*dump]
+	ct         runtime.Checkpoint
+	init       int
+	pids       []int // all processes, before CRIU has touched them
+	images     string
+	namespaces *nsSettings // nil if CRIU saves them
+	ready      func()      // may be nil
+
+	capture     process.Capture
+	inspectOnce sync.Once
+	inspectErr  error
+}
 
 // Dump implements runtime.Checkpointer. An error includes the first error line of CRIU. The full log is dump.log in the
 // images directory.
-func (c *Criu) Dump(ct runtime.Checkpoint, pid int, images string, ready func()) (err error) {
-	defer func() { err = cleanUpOnError(err, images) }()
-	defer unbind(images)
-	s, own, err := c.startDump(images, pid)
+func (c *Criu) Dump(ct runtime.Checkpoint, pid int, images string, ready func()) (_ []runtime.StepTime, err error) {
+	defer func() {
+		unbind(images)
+		err = cleanUpOnError(err, images)
+	}()
+
+	s, namespaces, err := c.startDump(images, pid)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if ct.Pages != nil {
 		s.pages.serve(ct.Pages.Serve)
 	}
-	var hookErr error // of our own part of the dump
-	defer func() {
-		if err = s.pages.end(err); (s.failed || hookErr != nil) && !s.pages.broken {
-			err = markFailure(runtime.ErrDumpFailed, err)
-		}
-	}()
-	defer func() { s.end(err) }()
-	before, err := ct.PIDs()
-	if err != nil {
+
+	d := &dump{session: s, ct: ct, init: pid, images: images, namespaces: namespaces, ready: ready}
+	d.steps = newRunner(d, dumpSteps())
+	err = d.run()
+	err = d.end(err)
+	return d.steps.times(), err
+}
+
+// run lets CRIU dump, and executes the steps at its notifications.
+func (d *dump) run() (err error) {
+	if d.pids, err = d.ct.PIDs(); err != nil {
 		return err
 	}
-	recorded := wait.Async(func() error { return repair.Record(ct, before, images) })
-	defer func() { _ = recorded() }() // it writes to the images directory
-	capture := process.StartCapture(process.Container{PIDs: before, UIDBase: ct.UID, CPUs: ct.CPUs}, images)
-	defer func() { _ = capture.Wait() }() // so does this
-	inFlight := wait.Async(func() error { return tcp.Save(pid, images) })
-	defer func() { _ = inFlight() }() // and this
-	inspected := wait.Async(func() error { return s.files.Inspect(ct, pid, before, true) })
-	saved := wait.Async(func() error {
-		if err := inspected(); err != nil {
-			return err
-		}
-		return s.files.SaveDeleted(images)
-	})
-	defer func() { _ = saved(); s.files.Release() }()
-	answer := func(script string, _ int) (err error) {
-		defer func() { hookErr = cmp.Or(hookErr, err) }()
-		switch script {
-		case "query-ext-files": // CRIU dumps open files next
-			if err := inspected(); err != nil {
-				return err
-			}
-			s.external = s.files.External()
-			return errors.Join(recorded(), capture.Ready(), inFlight())
-		case "post-dump":
-			if err := errors.Join(recorded(), capture.Wait(), saved()); err != nil {
-				return err
-			}
-			if err := errors.Join(s.files.EditImages(images), dropConntrackImages(images)); err != nil {
-				return err
-			}
-			if own != nil {
-				if err := own.write(images); err != nil {
-					return err
-				}
-			}
-			if ct.Lazy { // nothing will request the omitted pages from CRIU
-				s.pages.ours.Close()
-			}
-			if ready != nil {
-				ready()
-			}
-		}
-		return nil
-	}
-	if s.pending == nil {
-		err = s.requestDump(ct, pid, images)
-	}
-	if err == nil {
-		_, err = s.follow(rpc.CriuReqType_DUMP, s.pending.first, answer)
-	}
-	if err != nil {
-		// Check immediately: code that CRIU left in a process can kill it at any moment.
-		damaged := c.damaged(before, ct.PIDs)
-		err = withLogCause(err, filepath.Join(images, "dump.log"))
-		_ = inspected() // close releases the pins that it makes
-		if s.close(); s.killed() && (damaged || c.damagedSoon(before, ct.PIDs)) {
-			return fmt.Errorf("%w: %w", runtime.ErrBroken, err)
-		}
-		if s.killed() {
-			return fmt.Errorf("%w: %w", runtime.ErrCutOff, err)
-		}
+	if err := d.steps.reach(dumpStart); err != nil {
 		return err
+	}
+
+	s := d.session
+	if s.pending == nil { // Begin was not called
+		if err := s.requestDump(d.ct, d.init, d.images); err != nil {
+			return d.diagnose(err)
+		}
+	}
+	if _, err := s.follow(rpc.CriuReqType_DUMP, s.pending.first, d.notified); err != nil {
+		return d.diagnose(err)
 	}
 	return nil
+}
+
+// diagnose waits for a failed CRIU to exit. It adds the cause to err, and what has become of the processes.
+func (d *dump) diagnose(err error) error {
+	s := d.session
+	// Check immediately: code that CRIU left in a process can kill it at any moment.
+	damaged := s.criu.damaged(d.pids, d.ct.PIDs)
+	err = withLogCause(err, filepath.Join(d.images, "dump.log"))
+
+	_ = d.inspectFiles() // close releases the pins that it makes
+	s.close()
+	if !s.killed() {
+		return err
+	}
+	if damaged || s.criu.damagedSoon(d.pids, d.ct.PIDs) {
+		return fmt.Errorf("%w: %w", runtime.ErrBroken, err)
+	}
+	return fmt.Errorf("%w: %w", runtime.ErrCutOff, err)
+}
+
+// end releases what the dump holds. It takes the result of run, and returns that of the dump.
+func (d *dump) end(err error) error {
+	s := d.session
+	_ = d.steps.wait() // after a failure of CRIU, steps may still write to the images directory
+	d.capture.Close()
+	s.files.Release()
+	s.end(err)
+
+	err = s.pages.end(err)
+	if s.pages.broken { // the container's state is not the cause
+		return err
+	}
+	if s.failed || d.steps.failed != nil {
+		return markFailure(runtime.ErrDumpFailed, err)
+	}
+	return err
 }
 
 // Begin implements runtime.Checkpointer. It lets CRIU do its host checks, which come before it touches any process.

@@ -12,111 +12,110 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/files"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/repair"
-	"github.com/vzcluster/vzcluster/runtime/sys/wait"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
 )
 
+// restore holds what the steps of one restore share.
+type restore struct {
+	session *session
+	steps   *runner[*restore]
+	ct      runtime.Checkpoint
+	images  string
+	hooks   runtime.RestoreHooks
+	pids    []int // all processes, from postRestore on
+
+	dir          *os.File // the images directory
+	options      *rpc.CriuOpts
+	limitsMemory bool         // a cgroup inside the container limits memory
+	setLimits    func() error // of the cgroups inside the container
+	deleted      *files.Deleted
+	processes    process.Saved
+	connections  *tcp.Restore
+	tcpLocked    bool // the container must not send until all its sockets and then its firewall exist
+}
+
 // Restore implements runtime.Checkpointer. The full log is restore.log in the images directory.
-func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHooks) (pid int, err error) {
-	defer func() { err = cleanUpOnError(err, images) }()
+func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHooks) (int, []runtime.StepTime, error) {
 	s, err := c.startFor(images, job{restore: true})
 	if err != nil {
+		return 0, nil, cleanUpOnError(err, images)
+	}
+
+	r := &restore{session: s, ct: ct, images: images, hooks: h}
+	r.steps = newRunner(r, restoreSteps())
+	pid, err := r.run()
+	err = r.end(err)
+	return pid, r.steps.times(), err
+}
+
+// run lets CRIU restore, and executes the steps at its notifications. It returns the pid of the restored init.
+func (r *restore) run() (int, error) {
+	if err := r.steps.reach(restoreStart); err != nil {
 		return 0, err
 	}
-	defer func() { s.end(err) }()
-	if err := s.checkReadable(images); err != nil {
-		return 0, err
-	}
-	if !c.HasExtension(streamsExtension) {
-		if err := splitStreams(images); err != nil {
-			return 0, err
+
+	resp, err := r.session.do(rpc.CriuReqType_RESTORE, r.options, r.notified)
+	if err != nil {
+		err = withLogCause(err, filepath.Join(r.images, "restore.log"))
+		if r.session.failed {
+			return 0, markFailure(runtime.ErrRestoreFailed, err)
 		}
+		return 0, fmt.Errorf("restore: %w", err)
 	}
-	dir, err := os.Open(images)
-	if err != nil {
-		return 0, fmt.Errorf("failed to open the checkpoint directory: %w", err)
+
+	// An error in preResume that CRIU has ignored is left out, so that the caller checks whether the copy has run.
+	return int(resp.GetRestore().GetPid()), r.steps.wait()
+}
+
+// end releases what the restore holds. It takes the result of run, and returns that of the restore.
+func (r *restore) end(err error) error {
+	_ = r.steps.wait() // after a failure of CRIU, steps may still run
+	r.connections.Close()
+	if r.deleted != nil {
+		err = errors.Join(err, r.deleted.Finish(err == nil))
 	}
-	defer dir.Close()
-	defer unbind(images)
-	root, err := bindRoot(ct.Root, images)
-	if err != nil {
-		return 0, err
+	if r.dir != nil {
+		unbind(r.images)
+		r.dir.Close()
 	}
-	o, err := commonOptions(ct, dir, "restore.log")
+	r.session.end(err)
+	return cleanUpOnError(err, r.images)
+}
+
+// restoreOptions returns the options of a restore. It creates the mounts that they name, which unbind removes.
+func restoreOptions(ct runtime.Checkpoint, images *os.File) (*rpc.CriuOpts, error) {
+	root, err := bindRoot(ct.Root, images.Name())
 	if err != nil {
-		return 0, err
+		return nil, err
+	}
+	o, err := commonOptions(ct, images, "restore.log")
+	if err != nil {
+		return nil, err
 	}
 	o.Root = new(root)
 	o.EvasiveDevices = new(true)
 	o.LazyPages = new(ct.Lazy)
+
 	// Masked files are covered with the container's own /dev/null, as at a normal start. Its user namespace may not
 	// change the mount flags of the host's /dev, which systemd mounts with strictatime.
 	dev := runtime.DevMountPoint(ct.Root)
 	null := runtime.Bind{Path: os.DevNull, Source: filepath.Join(dev, "null")}
 	for _, b := range append(slices.Clone(ct.Binds), null) {
-		if err := errors.Join(checkNoSymlinks(ct.Root, b.Source), checkNoSymlinks(dev, b.Source)); err != nil {
-			return 0, err
+		if err := checkNoSymlinks(ct.Root, b.Source); err != nil {
+			return nil, err
+		}
+		if err := checkNoSymlinks(dev, b.Source); err != nil {
+			return nil, err
 		}
 		o.ExtMnt = append(o.ExtMnt, &rpc.ExtMountMap{Key: new(b.Path), Val: new(b.Source)})
 	}
+
 	if o.CgRoot, err = cgroupRoots(ct.Cgroup); err != nil {
-		return 0, err
+		return nil, err
 	}
-	limitsMemory, limit, err := repair.RestoreCgroups(ct, images)
-	if err := errors.Join(err, freezeAfterRestore(ct, images), repair.FixTimers(images), s.setOwner(ct.UID),
-		s.useStaged(limitsMemory)); err != nil {
-		return 0, err
-	}
-	deletedFiles, err := repair.CreateDeleted(ct, images)
-	if err != nil {
-		return 0, markFailure(runtime.ErrRestoreFailed, err)
-	}
-	defer func() { err = errors.Join(err, deletedFiles.Finish(err == nil)) }()
-	var saved process.Saved
-	loaded := wait.Async(func() (err error) { saved, err = process.Load(images); return err })
-	var tcp connections
-	defer tcp.close()
-	fixed := make(chan error, 1)
-	resp, err := s.do(rpc.CriuReqType_RESTORE, o, func(script string, pid int) error {
-		switch script {
-		case "pre-restore":
-			return errors.Join(tcp.load(images), loaded())
-		case "setup-namespaces":
-			s.init.Store(int32(pid))
-			if err := checkOwner(pid, ct.UID); err != nil {
-				return err
-			}
-			return h.Namespaces(pid)
-		case "post-setup-namespaces": // init is in its cgroup; the other processes and the sockets come next
-			return errors.Join(limit(), tcp.begin(int(s.init.Load()), saved.NeedsLock()), h.Connected())
-		case "post-restore":
-			pids, err := ct.PIDs()
-			if err != nil {
-				return err
-			}
-			counted := wait.Async(func() error { return repair.RestoreLastPID(pids) })
-			apply := func() error {
-				return saved.Apply(process.Container{PIDs: pids, UIDBase: ct.UID, CPUs: ct.CPUs})
-			}
-			if err := tcp.finish(apply, func() error { return h.Firewall(int(s.init.Load())) }); err != nil {
-				return errors.Join(err, counted())
-			}
-			go func() { fixed <- errors.Join(repair.RestoreDescriptors(pids, images), counted()) }()
-		case "pre-resume": // not earlier: CRIU must still stop the processes once more
-			pids, err := ct.PIDs()
-			repair.ReexecSystemd(pids)
-			return errors.Join(err, h.Restored(pid))
-		}
-		return nil
-	})
-	if err != nil {
-		if err = withLogCause(err, filepath.Join(images, "restore.log")); s.failed {
-			return 0, markFailure(runtime.ErrRestoreFailed, err)
-		}
-		return 0, fmt.Errorf("restore: %w", err)
-	}
-	return int(resp.GetRestore().GetPid()), <-fixed
+	return o, nil
 }
 
 // checkNoSymlinks rejects a path below root that goes through a symlink. The container controls those files, and CRIU

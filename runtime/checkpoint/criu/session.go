@@ -15,7 +15,7 @@ import (
 	"github.com/checkpoint-restore/go-criu/v8/rpc"
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/repair"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/files"
 	"github.com/vzcluster/vzcluster/runtime/sys/socketpair"
 )
 
@@ -40,9 +40,9 @@ type session struct {
 	init    atomic.Int32    // PID of the restored init, once CRIU has reported it
 	stalled atomic.Bool     // the watchdog has killed it
 
-	failed   bool         // CRIU reported a failure that we did not cause
-	files    repair.Files // of a dump
-	external []string     // keys of external files, sent with the reply to the next notification
+	failed   bool       // CRIU reported a failure that we did not cause
+	files    files.Dump // of a dump
+	external []string   // keys of external files, sent with the reply to the next notification
 }
 
 // niceValue is the priority of CRIU.
@@ -207,7 +207,10 @@ func (s *session) follow(t rpc.CriuReqType, resp *rpc.CriuResp, notify notifyFun
 		}
 		n := resp.GetNotify()
 		step := "criu." + strings.ToLower(t.String()) + "." + n.GetScript()
-		if err := errors.Join(s.criu.failpoint(step), notify(n.GetScript(), int(n.GetPid()))); err != nil {
+		// A failpoint must not skip notify: CRIU ignores some refusals, and the copy must be frozen even then.
+		injected := s.criu.failpoint(step)
+		handled := notify(n.GetScript(), int(n.GetPid()))
+		if err := errors.Join(injected, handled); err != nil {
 			refused = err
 		}
 		answer := &rpc.CriuReq{Type: new(rpc.CriuReqType_NOTIFY), NotifySuccess: new(refused == nil)}

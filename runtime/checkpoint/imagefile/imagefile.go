@@ -31,6 +31,9 @@ const (
 	UTS       Magic = 0x54473203
 )
 
+// FilesName is the name of the image of open files.
+const FilesName = "files.img"
+
 // Encode returns an image with these entries.
 func (m Magic) Encode(entries ...Message) (b []byte) {
 	if m != Inventory { // the only image without the common magic number

@@ -3,7 +3,6 @@ package process
 import (
 	"fmt"
 	"slices"
-	"sync"
 
 	"golang.org/x/sys/unix"
 
@@ -12,68 +11,60 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
-// Capture reads the state of frozen processes, concurrently with CRIU's dump, and writes it into the checkpoint.
+// Capture reads the state of frozen processes, concurrently with CRIU's dump, and writes it into the checkpoint. Call
+// Begin, Attached, Save and CheckAIO in this order until one fails, and Close in any case.
 type Capture struct {
-	seized      func()
-	ready, done func() error
+	container Container
+	reader    *reader
+	open      bool // the reader holds descriptors
+	beginErr  error
 }
 
-// StartCapture starts reading the state of a container for the checkpoint in the directory images.
-func StartCapture(c Container, images string) *Capture {
-	seized := make(chan struct{})
-	ready := make(chan error, 1)
-	done := make(chan error, 1)
-	r := &reader{}
-	go func() {
-		err := r.begin(c)
-		<-seized
-		// A process that was killed just before the freeze exits when CRIU attaches to it, and is not restored.
-		if slices.ContainsFunc(c.PIDs, proc.HasExited) {
-			r.close()
-			r = &reader{}
-			c.PIDs = slices.DeleteFunc(slices.Clone(c.PIDs), proc.HasExited)
-			err = r.begin(c)
-		}
-		if err == nil {
-			err = r.eachProcess(r.readAffinities)
-		}
-		ready <- err
-		if err == nil {
-			err = r.finish(images)
-		}
-		r.close()
-		done <- err
-	}()
-	wait := func(result chan error, then func() error) func() error {
-		return sync.OnceValue(func() error {
-			err := <-result
-			if err == nil && then != nil {
-				err = then()
-			}
-			if err != nil {
-				return fmt.Errorf("failed to save the state of the processes: %w", err)
-			}
-			return nil
-		})
-	}
-	unchanged := func() error { return r.aioUnchanged() }
-	return &Capture{
-		seized: sync.OnceFunc(func() { close(seized) }), ready: wait(ready, nil), done: wait(done, unchanged),
-	}
+// Begin reads what CRIU changes while it dumps. Attached reports its error, because an exit may have caused it.
+func (c *Capture) Begin(container Container) {
+	c.container = container
+	c.reader = &reader{}
+	c.open = true
+	c.beginErr = c.reader.begin(container)
 }
 
-// Ready must be called when CRIU has attached to all processes. It waits until CRIU may run its own code in them and
+// Attached must be called when CRIU has attached to all processes. Afterwards CRIU may run its own code in them and
 // read their sockets.
-func (c *Capture) Ready() error {
-	c.seized()
-	return c.ready()
+func (c *Capture) Attached() error {
+	// A process that was killed just before the freeze exits when CRIU attaches to it, and is not restored.
+	if slices.ContainsFunc(c.container.PIDs, proc.HasExited) {
+		c.Close()
+		c.container.PIDs = slices.DeleteFunc(slices.Clone(c.container.PIDs), proc.HasExited)
+		c.Begin(c.container)
+	}
+	if c.beginErr != nil {
+		return captureError(c.beginErr)
+	}
+	return captureError(c.reader.eachProcess(c.reader.readAffinities))
 }
 
-// Wait waits until the state is in the checkpoint. It must be called when CRIU has saved all processes, and after
-// a failed dump too.
-func (c *Capture) Wait() error {
-	c.seized()
-	return c.done()
+// Save reads the rest of the state while CRIU dumps, and writes it to the checkpoint in the directory images.
+func (c *Capture) Save(images string) error {
+	defer c.Close()
+	return captureError(c.reader.finish(images))
+}
+
+// CheckAIO fails if an AIO request has completed during the dump. Call it when CRIU has saved all processes.
+func (c *Capture) CheckAIO() error { return captureError(c.reader.aioUnchanged()) }
+
+// Close releases the descriptors of the processes (idempotent).
+func (c *Capture) Close() {
+	if c.open {
+		c.reader.close()
+		c.open = false
+	}
+}
+
+func captureError(err error) error {
+	if err != nil {
+		return fmt.Errorf("failed to save the state of the processes: %w", err)
+	}
+	return nil
 }
 
 type reader struct {

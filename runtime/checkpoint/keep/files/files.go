@@ -1,9 +1,8 @@
-// Package repair corrects what CRIU would dump or restore wrongly: deleted and watched files, timers, pressure
-// triggers, the cgroups inside a container, its next PID, and what systemd remembers of them. It edits CRIU's images
-// and adds its own. The state that must be set from inside a process belongs to package process.
+// Package files keeps the open files that CRIU would dump or restore wrongly: deleted files, watched files, and
+// executables that are also open with O_PATH. It edits CRIU's image of open files, and saves deleted files itself.
 //
 // The one rule for callers: the processes must not run during a call, unless its comment allows that.
-package repair
+package files
 
 import (
 	"errors"
@@ -20,20 +19,15 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
-// Record saves the state of descriptors and cgroups that CRIU's images omit.
-func Record(ct runtime.Checkpoint, pids []int, images string) error {
-	return errors.Join(saveFDState(pids, images), dumpSubCgroups(ct, images))
-}
-
-// Files is the part of a dump that handles deleted and watched files. The zero value is ready to use.
-type Files struct {
+// Dump is the part of a dump that handles deleted and watched files. The zero value is ready to use.
+type Dump struct {
 	watchPins
 	deletedDump
 }
 
 // Inspect examines the files of the processes. It is called when they are frozen, and may be called once before that:
 // the second call then need not repeat the searches of the first.
-func (d *Files) Inspect(ct runtime.Checkpoint, init int, pids []int, frozen bool) error {
+func (d *Dump) Inspect(ct runtime.Checkpoint, init int, pids []int, frozen bool) error {
 	var refs fileRefs
 	for _, pid := range pids {
 		refs.add(pid)
@@ -53,8 +47,8 @@ func (d *Files) Inspect(ct runtime.Checkpoint, init int, pids []int, frozen bool
 }
 
 // EditImages corrects what CRIU has written about open files. Its images are complete.
-func (d *Files) EditImages(images string) error {
-	files, err := readEntryImage(filepath.Join(images, filesImage), imagefile.Files)
+func (d *Dump) EditImages(images string) error {
+	files, err := readEntryImage(filepath.Join(images, imagefile.FilesName), imagefile.Files)
 	if err != nil {
 		return err
 	}

@@ -1,4 +1,8 @@
-package repair
+// Package descriptors keeps state of open descriptors that CRIU's images omit: wall-clock timers, pressure triggers,
+// and the names of journald's streams. They share one pass over all descriptors and one file.
+//
+// The one rule for callers: the processes must not run during Save or Restore.
+package descriptors
 
 import (
 	"fmt"
@@ -8,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/timers"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -24,16 +29,16 @@ const maxFDStates = 1 << 16
 
 // fdState is the state of open files that CRIU's images omit or get wrong.
 type fdState struct {
-	Timers   []absoluteTimer
+	Timers   []timers.Absolute
 	Triggers []psiTrigger
 	Streams  []journalStream
 }
 
 func (o *fdState) empty() bool { return len(o.Timers)+len(o.Triggers)+len(o.Streams) == 0 }
 
-// saveFDState writes fdStateImage. It also makes the kernel update expired timers, so that CRIU sees their tick count
+// Save writes fdStateImage. It also makes the kernel update expired timers, so that CRIU sees their tick count
 // and next expiry. The processes must be frozen.
-func saveFDState(pids []int, images string) error {
+func Save(pids []int, images string) error {
 	var all fdState
 	for _, pid := range pids {
 		all.add(pid)
@@ -61,10 +66,10 @@ func (o *fdState) add(pid int) {
 		if journal && strings.HasPrefix(target, "socket:") {
 			o.Streams = append(o.Streams, journalStream{proc.Status(pid).InnerPID(), fd, streamName(pid, fd)})
 		}
-		if target != timerLink && !isPressure(target) {
+		if target != timers.Link && !isPressure(target) {
 			continue
 		}
-		if target != timerLink {
+		if target != timers.Link {
 			o.Triggers = append(o.Triggers, psiTrigger{PID: proc.Status(pid).InnerPID(), FD: fd})
 			continue
 		}
@@ -75,16 +80,16 @@ func (o *fdState) add(pid int) {
 			}
 			defer unix.Close(process)
 		}
-		if m, ok := refreshTimer(process, fd); ok {
+		if m, ok := timers.Refresh(process, fd); ok {
 			m.PID = proc.Status(pid).InnerPID()
 			o.Timers = append(o.Timers, m)
 		}
 	}
 }
 
-// RestoreDescriptors applies fdStateImage to restored processes that do not run yet. It skips descriptors that are not
+// Restore applies fdStateImage to restored processes that do not run yet. It skips descriptors that are not
 // of the recorded kind.
-func RestoreDescriptors(pids []int, images string) error {
+func Restore(pids []int, images string) error {
 	all, err := fdStateImage.Read(images)
 	if err != nil {
 		return fmt.Errorf("failed to read the container's timers: %w", err)
@@ -94,7 +99,7 @@ func RestoreDescriptors(pids []int, images string) error {
 	}
 	of := map[int][]func(process int){}
 	for _, m := range all.Timers {
-		of[m.PID] = append(of[m.PID], m.set)
+		of[m.PID] = append(of[m.PID], m.Set)
 	}
 	for _, t := range all.Triggers {
 		of[t.PID] = append(of[t.PID], t.set)

@@ -1,4 +1,4 @@
-package repair
+package timers
 
 import (
 	"bytes"
@@ -14,13 +14,10 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
 )
 
-// filesImage is CRIU's image of open files.
-const (
-	filesImage  = "files.img"
-	maxFilesImg = 256 << 20
-)
+// maxFilesImg limits CRIU's image of open files, in bytes.
+const maxFilesImg = 256 << 20
 
-// originalFilesImage keeps the unmodified filesImage, because a restore may be retried.
+// originalFilesImage keeps the unmodified image, because a restore may be retried.
 var originalFilesImage = checkpoint.File[[]byte]{
 	Name:     "vz-files.img",
 	Limit:    maxFilesImg,
@@ -28,9 +25,9 @@ var originalFilesImage = checkpoint.File[[]byte]{
 	Encoding: checkpoint.Bytes(),
 }
 
-// FixTimers corrects the timers in the images before a restore. It is idempotent.
-func FixTimers(images string) error {
-	file := filepath.Join(images, filesImage)
+// FixImage corrects the timers in the images before a restore. It is idempotent.
+func FixImage(images string) error {
+	file := filepath.Join(images, imagefile.FilesName)
 	b, err := originalFilesImage.Read(images)
 	unedited := errors.Is(err, fs.ErrNotExist)
 	if unedited {
@@ -72,7 +69,7 @@ func fixTimers(image []byte) (out []byte, changed bool, err error) {
 		})
 	}
 	if !ok {
-		return nil, false, imagefile.Invalid(filesImage)
+		return nil, false, imagefile.Invalid(imagefile.FilesName)
 	}
 	out = imagefile.Files.Encode(entries...)
 	return out, !bytes.Equal(out, image), nil
@@ -81,7 +78,7 @@ func fixTimers(image []byte) (out []byte, changed bool, err error) {
 // fixTimer changes a timerfd_entry so that CRIU restores it correctly.
 func fixTimer(t imagefile.Message) imagefile.Message {
 	const ticks, flags, vsec, vnsec, isec, insec = 5, 6, 7, 8, 9, 10
-	if t.Varint(vsec) == 0 && t.Varint(vnsec) == 0 && t.Varint(ticks) > 0 { // it fired after refreshTimer
+	if t.Varint(vsec) == 0 && t.Varint(vnsec) == 0 && t.Varint(ticks) > 0 { // it fired after Refresh
 		t = t.WithVarint(vsec, t.Varint(isec)).WithVarint(vnsec, t.Varint(insec))
 	}
 	return t.WithVarint(flags, t.Varint(flags)&^unix.TFD_TIMER_ABSTIME) // the value is the remaining time

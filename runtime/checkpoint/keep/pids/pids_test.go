@@ -1,4 +1,4 @@
-package repair
+package pids
 
 import (
 	"bufio"
@@ -46,7 +46,7 @@ func TestRestoreLastPID(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := RestoreLastPID([]int{pid, child}); err != nil {
+	if err := RestoreLast([]int{pid, child}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := io.WriteString(in, "\n"); err != nil {

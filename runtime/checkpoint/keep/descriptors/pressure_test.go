@@ -1,4 +1,4 @@
-package repair
+package descriptors
 
 import (
 	"os"
@@ -41,10 +41,10 @@ func TestPressureIsWatchedAgain(t *testing.T) {
 	defer own.Close()
 	images := t.TempDir()
 	pids := []int{os.Getpid()}
-	if err := saveFDState(pids, images); err != nil {
+	if err := Save(pids, images); err != nil {
 		t.Fatal(err)
 	}
-	if err := RestoreDescriptors(pids, images); err != nil {
+	if err := Restore(pids, images); err != nil {
 		t.Fatal(err)
 	}
 	if woken() != 0 {

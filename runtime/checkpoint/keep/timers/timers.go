@@ -1,4 +1,8 @@
-package repair
+// Package timers keeps the expiry of timerfds, which CRIU restores wrongly. Package descriptors finds the timers and
+// stores what Refresh returns.
+//
+// The one rule for callers: call Refresh before CRIU dumps open files, FixImage before it restores, and Set afterwards.
+package timers
 
 import (
 	"os"
@@ -17,20 +21,20 @@ import (
 // The source therefore records the timers before the dump. The target corrects the image before the restore, and sets
 // the absolute wall-clock timers again after it.
 
-// absoluteTimer is a timerfd that is set to a wall-clock time.
-type absoluteTimer struct {
+// Absolute is a timerfd that is set to a wall-clock time.
+type Absolute struct {
 	PID, FD    int // PID in the container's namespace
 	Flags      int
 	Due, Every int64 // nanoseconds; Due is Unix time
 	Ticks      uint64
 }
 
-// timerLink is the target of the link to a timerfd in /proc.
-const timerLink = "anon_inode:[timerfd]"
+// Link is the target of the link to a timerfd in /proc.
+const Link = "anon_inode:[timerfd]"
 
-// refreshTimer reads a timerfd, which makes the kernel rearm it if it is periodic and has expired. It reports whether
-// the timer is a pending absolute wall-clock timer.
-func refreshTimer(process, n int) (m absoluteTimer, ok bool) {
+// Refresh reads a timerfd, which makes the kernel rearm it if it is periodic and has expired. It reports whether
+// the timer is a pending absolute wall-clock timer. Process is a pidfd, and n is the descriptor in that process.
+func Refresh(process, n int) (m Absolute, ok bool) {
 	fd, err := unix.PidfdGetfd(process, n, 0)
 	if err != nil {
 		return m, false
@@ -45,7 +49,7 @@ func refreshTimer(process, n int) (m absoluteTimer, ok bool) {
 		}
 		now := time.Now().UnixNano()
 		info = proc.FDInfo(os.Getpid(), fd)
-		m = absoluteTimer{
+		m = Absolute{
 			FD: n, Flags: info.Int("settime flags"), Due: now + t.Value.Nano(), Every: t.Interval.Nano(),
 			Ticks: uint64(info.Int("ticks")),
 		}
@@ -61,14 +65,15 @@ func isWallClock(clock int) bool {
 	return clock == unix.CLOCK_REALTIME || clock == unix.CLOCK_REALTIME_ALARM
 }
 
-// set arms the restored timer. It verifies the descriptor first, because m comes from another host.
-func (m absoluteTimer) set(process int) {
+// Set arms the restored timer through the pidfd process. It verifies the descriptor first, because m comes from
+// another host.
+func (m Absolute) Set(process int) {
 	fd, err := unix.PidfdGetfd(process, m.FD, 0)
 	if err != nil {
 		return
 	}
 	defer unix.Close(fd)
-	if proc.OwnLink(fd) != timerLink || !isWallClock(proc.FDInfo(os.Getpid(), fd).Int("clockid")) {
+	if proc.OwnLink(fd) != Link || !isWallClock(proc.FDInfo(os.Getpid(), fd).Int("clockid")) {
 		return
 	}
 	if late := time.Now().UnixNano() - m.Due; late >= 0 && m.Every > 0 { // count the missed periods

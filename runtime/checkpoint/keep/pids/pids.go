@@ -1,4 +1,8 @@
-package repair
+// Package pids repairs what depends on process IDs after a restore: the next PID of the namespace, and the kernel IDs
+// by which systemd knows its processes. It stores nothing in the checkpoint.
+//
+// The one rule for callers: all processes must be restored, and must not run yet.
+package pids
 
 import (
 	"fmt"
@@ -12,10 +16,10 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
-// RestoreLastPID makes the restored PID namespace allocate new PIDs above the existing ones. CRIU requests each PID
+// RestoreLast makes the restored PID namespace allocate new PIDs above the existing ones. CRIU requests each PID
 // explicitly, so the kernel would otherwise start again at 1. CRIU cannot restore a socket pair, as Postfix uses, if a
 // process shares one end with a child that has a lower PID. Such a container could be migrated only once.
-func RestoreLastPID(pids []int) error {
+func RestoreLast(pids []int) error {
 	last := 0
 	of := 0
 	for _, pid := range pids {

@@ -1,11 +1,9 @@
-package repair
+package timers
 
 import (
 	"encoding/binary"
-	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -18,7 +16,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
-	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 const filesHead = 8 // bytes of the two magic numbers
@@ -58,7 +55,7 @@ func filesWith(t *testing.T, images string, timers ...*timerfd.TimerfdEntry) {
 		}
 		b = append(binary.LittleEndian.AppendUint32(b, uint32(len(m))), m...)
 	}
-	if err := os.WriteFile(filepath.Join(images, filesImage), b, 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(images, imagefile.FilesName), b, 0o644); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -66,7 +63,7 @@ func filesWith(t *testing.T, images string, timers ...*timerfd.TimerfdEntry) {
 // timersOf reads an image as CRIU would.
 func timersOf(t *testing.T, images string) (out []*timerfd.TimerfdEntry) {
 	t.Helper()
-	f, err := os.Open(filepath.Join(images, filesImage))
+	f, err := os.Open(filepath.Join(images, imagefile.FilesName))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -116,7 +113,7 @@ func TestTimersAreFixed(t *testing.T) {
 			images := t.TempDir()
 			filesWith(t, images, tt.in)
 			for range 2 { // a restore may be tried twice
-				if err := FixTimers(images); err != nil {
+				if err := FixImage(images); err != nil {
 					t.Fatal(err)
 				}
 				if got := timersOf(t, images)[0]; !proto.Equal(got, tt.want) {
@@ -130,7 +127,7 @@ func TestTimersAreFixed(t *testing.T) {
 func TestForeignFilesAreRefused(t *testing.T) {
 	images := t.TempDir()
 	filesWith(t, images, entry(0, 0, 1, 0, 1))
-	good, err := os.ReadFile(filepath.Join(images, filesImage))
+	good, err := os.ReadFile(filepath.Join(images, imagefile.FilesName))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -151,67 +148,4 @@ func boundary(image []byte, n int) bool {
 		at += 4 + int(binary.LittleEndian.Uint32(image[at:]))
 	}
 	return at == n
-}
-
-// An expired periodic timer is rearmed, and only wall-clock timers are recorded.
-func TestTimersAreRecorded(t *testing.T) {
-	make := func(clock, flags int, in time.Duration, every time.Duration) int {
-		fd, err := unix.TimerfdCreate(clock, unix.TFD_CLOEXEC)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { unix.Close(fd) })
-		at := unix.NsecToTimespec(int64(in))
-		if flags&absolute != 0 {
-			at = unix.NsecToTimespec(time.Now().Add(in).UnixNano())
-		}
-		if err := unix.TimerfdSettime(fd, flags,
-			&unix.ItimerSpec{Value: at, Interval: unix.NsecToTimespec(int64(every))}, nil); err != nil {
-			t.Fatal(err)
-		}
-		return fd
-	}
-	fired := make(unix.CLOCK_MONOTONIC, 0, 1, time.Hour)
-	hour := make(unix.CLOCK_REALTIME, absolute, time.Hour, 0)
-	minute := make(unix.CLOCK_REALTIME, 0, time.Minute, 0)
-	p := []unix.PollFd{{Fd: int32(fired), Events: unix.POLLIN}}
-	if n, err := unix.Poll(p, 5000); n != 1 || err != nil {
-		t.Fatalf("the timer did not fire: %v", err)
-	}
-	images := t.TempDir()
-	if err := saveFDState([]int{os.Getpid()}, images); err != nil {
-		t.Fatal(err)
-	}
-	b, err := os.ReadFile(fdStateImage.Path(images))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !strings.Contains(string(b), fmt.Sprintf(`"FD":%d,`, hour)) || strings.Count(string(b), `"FD":`) != 1 {
-		t.Errorf("recorded: %s", b)
-	}
-	file := fmt.Sprintf("/proc/self/fdinfo/%d", fired)
-	if info, _ := os.ReadFile(file); proc.Fields(info).Int("ticks") != 1 ||
-		strings.Contains(string(info), "it_value: (0, 0)") {
-		t.Errorf("the timer that fired is now %s", info)
-	}
-	// CRIU may restore it with too little or too much time left.
-	due := time.Now().Add(time.Hour)
-	if err := unix.TimerfdSettime(hour, 0, &unix.ItimerSpec{Value: unix.NsecToTimespec(int64(time.Minute))},
-		nil); err != nil {
-		t.Fatal(err)
-	}
-	if err := RestoreDescriptors([]int{os.Getpid()}, images); err != nil {
-		t.Fatal(err)
-	}
-	var got unix.ItimerSpec
-	if err := unix.TimerfdGettime(hour, &got); err != nil {
-		t.Fatal(err)
-	}
-	if off := time.Until(due) - time.Duration(got.Value.Nano()); off.Abs() > 10*time.Second ||
-		proc.FDInfo(os.Getpid(), hour).Int("settime flags") != absolute {
-		t.Errorf("it is off by %s", off)
-	}
-	if err := unix.TimerfdGettime(minute, &got); err != nil || got.Value.Nano() > int64(time.Minute) {
-		t.Errorf("another timer was changed: %v, %v", got, err)
-	}
 }

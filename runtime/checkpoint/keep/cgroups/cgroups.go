@@ -1,4 +1,8 @@
-package repair
+// Package cgroups keeps the cgroups that a container has created below its own, with their owners and limits. The
+// container's own cgroup belongs to package runtime/cgroup.
+//
+// The one rule for callers: the processes must be frozen during Save, and must not exist yet during Restore.
+package cgroups
 
 import (
 	"errors"
@@ -63,8 +67,8 @@ func managedCgroups(ct runtime.Checkpoint) map[string]string {
 	return dirs
 }
 
-// dumpSubCgroups writes subCgroupsImage.
-func dumpSubCgroups(ct runtime.Checkpoint, images string) error {
+// Save writes subCgroupsImage.
+func Save(ct runtime.Checkpoint, images string) error {
 	var cgroups []subCgroup
 	for hierarchy, top := range managedCgroups(ct) {
 		err := filepath.WalkDir(top, func(path string, d fs.DirEntry, err error) error {
@@ -129,12 +133,12 @@ func readSetting(path, file string) (string, error) {
 	return strings.TrimSpace(string(b)), err
 }
 
-// RestoreCgroups creates the cgroups that Record has saved, parents first, and reports whether one of them limits
+// Restore creates the cgroups that Save has saved, parents first, and reports whether one of them limits
 // memory. The list comes from another host.
 //
 // The returned function sets their limits. Call it only after init has reached its cgroup: init passes through the
 // container's own cgroup, which accepts no process once it enables controllers for its children.
-func RestoreCgroups(ct runtime.Checkpoint, images string) (limitsMemory bool, limit func() error, err error) {
+func Restore(ct runtime.Checkpoint, images string) (limitsMemory bool, limit func() error, err error) {
 	cgroups, err := subCgroupsImage.Read(images)
 	if err != nil {
 		return false, nil, fmt.Errorf("failed to read the container's cgroups: %w", err)

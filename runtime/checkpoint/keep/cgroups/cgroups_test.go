@@ -1,4 +1,4 @@
-package repair
+package cgroups
 
 import (
 	"encoding/json"
@@ -12,6 +12,13 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
 
 // host creates a directory that imitates a cgroup v2 hierarchy with one container.
 func host(t *testing.T) runtime.Checkpoint {
@@ -29,7 +36,7 @@ func host(t *testing.T) runtime.Checkpoint {
 
 // restored creates the cgroups and sets their limits, in the same two steps as a restore.
 func restored(ct runtime.Checkpoint, images string) error {
-	_, limit, err := RestoreCgroups(ct, images)
+	_, limit, err := Restore(ct, images)
 	if err != nil {
 		return err
 	}
@@ -43,10 +50,10 @@ func TestLimitsAreSetAfterInitHasMoved(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(from.Freezer, controllersFile), []byte("pids"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if err := dumpSubCgroups(from, images); err != nil {
+	if err := Save(from, images); err != nil {
 		t.Fatal(err)
 	}
-	_, limit, err := RestoreCgroups(to, images)
+	_, limit, err := Restore(to, images)
 	if got, _ := readSetting(to.Freezer, controllersFile); err != nil || got != "" {
 		t.Errorf("it hands %q down at once, %v", got, err)
 	}
@@ -75,7 +82,7 @@ func TestEmptyCgroupsAreRestored(t *testing.T) {
 		t.Fatal(err)
 	}
 	to.UID = 1 << 20
-	if err := dumpSubCgroups(from, images); err != nil {
+	if err := Save(from, images); err != nil {
 		t.Fatal(err)
 	}
 	if err := restored(to, images); err != nil {
@@ -107,7 +114,7 @@ func TestSubCgroupLimitsAreRestored(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := dumpSubCgroups(from, images); err != nil {
+	if err := Save(from, images); err != nil {
 		t.Fatal(err)
 	}
 	if err := restored(to, images); err != nil {
@@ -186,7 +193,7 @@ func TestDelegatedCgroupsKeepTheirOwners(t *testing.T) {
 		}
 		must(t, os.Chmod(source, 0o750))
 		hasXattrs := unix.Setxattr(source, "user.delegate", []byte("1"), 0) == nil
-		must(t, dumpSubCgroups(from, images))
+		must(t, Save(from, images))
 		must(t, restored(to, images))
 		before["foreign"] = base
 		for name, id := range before {
@@ -211,7 +218,7 @@ func TestInnerMemoryLimitsAreReported(t *testing.T) {
 		images := t.TempDir()
 		list := []subCgroup{{Name: "."}, {Name: "db.service", Limits: map[string]string{file: "4096"}}}
 		must(t, subCgroupsImage.Write(images, list))
-		if got, _, err := RestoreCgroups(host(t), images); err != nil || got != want {
+		if got, _, err := Restore(host(t), images); err != nil || got != want {
 			t.Errorf("%s: %v, %v", file, got, err)
 		}
 	}

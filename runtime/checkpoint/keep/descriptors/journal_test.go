@@ -1,4 +1,4 @@
-package repair
+package descriptors
 
 import (
 	"net"
@@ -55,7 +55,7 @@ func TestJournalStreamsAreRenamed(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(directory, name), []byte("of a service"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := saveFDState([]int{old}, images); err != nil {
+	if err := Save([]int{old}, images); err != nil {
 		t.Fatal(err)
 	}
 	end()

@@ -1,4 +1,4 @@
-package repair
+package pids
 
 import (
 	"golang.org/x/sys/unix"

@@ -1,0 +1,104 @@
+package criu
+
+import (
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/cgroups"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/descriptors"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
+)
+
+// The phases of a dump, in order.
+const (
+	dumpStart     phase = iota // the container is frozen, and CRIU has not touched it
+	queryExtFiles              // CRIU has attached to all processes, and dumps them and their open files next
+	postDump                   // CRIU has written its images
+)
+
+// dumpSteps returns our part of a dump; see runner for the order. The container is down meanwhile, so each step starts
+// as early and ends as late as it can.
+func dumpSteps() []step[*dump] {
+	return []step[*dump]{
+		{"inspect files", dumpStart, queryExtFiles, (*dump).inspectFiles},
+		{"declare external files", queryExtFiles, queryExtFiles, (*dump).declareExternalFiles},
+		{"save descriptors", dumpStart, queryExtFiles, (*dump).saveDescriptors},
+		{"save cgroups", dumpStart, queryExtFiles, (*dump).saveCgroups},
+		{"inspect processes", dumpStart, queryExtFiles, (*dump).inspectProcesses},
+		{"read threads", queryExtFiles, queryExtFiles, (*dump).readThreads},
+		{"save processes", queryExtFiles, postDump, (*dump).saveProcesses},
+		{"save connections", dumpStart, queryExtFiles, (*dump).saveConnections},
+		{"check AIO", postDump, postDump, (*dump).checkAIO},
+		{"save deleted files", dumpStart, postDump, (*dump).saveDeletedFiles},
+		{"edit images", postDump, postDump, (*dump).editImages},
+		{"release images", postDump, postDump, (*dump).releaseImages}, // last: a migration then sends the images
+	}
+}
+
+// notified implements notifyFunc.
+func (d *dump) notified(script string, _ int) error {
+	switch script {
+	case "query-ext-files":
+		return d.steps.reach(queryExtFiles)
+	case "post-dump":
+		return d.steps.reach(postDump)
+	}
+	return nil
+}
+
+// inspectFiles does its work once. A further call waits for the result.
+func (d *dump) inspectFiles() error {
+	d.inspectOnce.Do(func() { d.inspectErr = d.session.files.Inspect(d.ct, d.init, d.pids, true) })
+	return d.inspectErr
+}
+
+func (d *dump) declareExternalFiles() error {
+	d.session.external = d.session.files.External()
+	return nil
+}
+
+func (d *dump) saveDescriptors() error { return descriptors.Save(d.pids, d.images) }
+
+func (d *dump) saveCgroups() error { return cgroups.Save(d.ct, d.images) }
+
+func (d *dump) inspectProcesses() error {
+	d.capture.Begin(process.Container{PIDs: d.pids, UIDBase: d.ct.UID, CPUs: d.ct.CPUs})
+	return nil
+}
+
+func (d *dump) readThreads() error { return d.capture.Attached() }
+
+func (d *dump) saveProcesses() error { return d.capture.Save(d.images) }
+
+func (d *dump) saveConnections() error { return tcp.Save(d.init, d.images) }
+
+func (d *dump) checkAIO() error { return d.capture.CheckAIO() }
+
+// saveDeletedFiles follows the inspection without waiting for a phase, because the files may be large.
+func (d *dump) saveDeletedFiles() error {
+	if err := d.inspectFiles(); err != nil {
+		return err
+	}
+	return d.session.files.SaveDeleted(d.images)
+}
+
+func (d *dump) editImages() error {
+	if err := d.session.files.EditImages(d.images); err != nil {
+		return err
+	}
+	if err := dropConntrackImages(d.images); err != nil {
+		return err
+	}
+	if d.namespaces == nil {
+		return nil
+	}
+	return d.namespaces.write(d.images)
+}
+
+func (d *dump) releaseImages() error {
+	if d.ct.Lazy { // nothing will request the omitted pages from CRIU
+		d.session.pages.ours.Close()
+	}
+	if d.ready != nil {
+		d.ready()
+	}
+	return nil
+}

@@ -1,0 +1,190 @@
+package criu
+
+import (
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/cgroups"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/descriptors"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/files"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/pids"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/timers"
+)
+
+// The phases of a restore, in order.
+const (
+	restoreStart        phase = iota // CRIU has no request yet
+	preRestore                       // CRIU has created no process yet
+	setupNamespaces                  // init and its namespaces exist
+	postSetupNamespaces              // init is in its cgroup; the other processes and the sockets come next
+	postRestore                      // all processes and sockets exist, and the processes wait in CRIU's code
+	postRestoreReply                 // the end of the same notification, so that steps can overlap within it
+	preResume                        // CRIU has stopped the processes for the last time; it may ignore an error
+	restoreEnd                       // CRIU has answered the request; no step can start here
+)
+
+// restoreSteps returns our part of a restore; see runner for the order.
+func restoreSteps() []step[*restore] {
+	return []step[*restore]{
+		{"adapt images", restoreStart, restoreStart, (*restore).adaptImages},
+		{"bind root", restoreStart, restoreStart, (*restore).bindRoot},
+		{"create cgroups", restoreStart, restoreStart, (*restore).createCgroups},
+		{"edit images", restoreStart, restoreStart, (*restore).editImages},
+		{"configure CRIU", restoreStart, restoreStart, (*restore).configureCRIU},
+		{"create deleted files", restoreStart, restoreStart, (*restore).createDeletedFiles},
+		{"load connections", preRestore, preRestore, (*restore).loadConnections},
+		{"load processes", restoreStart, preRestore, (*restore).loadProcesses},
+		{"start network", setupNamespaces, setupNamespaces, (*restore).startNetwork},
+		{"limit cgroups", postSetupNamespaces, postSetupNamespaces, (*restore).limitCgroups},
+		{"lock TCP", postSetupNamespaces, postSetupNamespaces, (*restore).lockTCP},
+		{"wait for network", postSetupNamespaces, postSetupNamespaces, (*restore).waitForNetwork},
+		{"list processes", postRestore, postRestore, (*restore).listProcesses},
+		{"set last PID", postRestore, restoreEnd, (*restore).setLastPID},
+		{"apply firewall", postRestore, postRestoreReply, (*restore).applyFirewall},
+		{"apply processes", postRestore, postRestore, (*restore).applyProcesses},
+		{"apply connections", postRestore, postRestore, (*restore).applyConnections},
+		{"apply descriptors", postRestoreReply, restoreEnd, (*restore).applyDescriptors},
+		{"freeze", preResume, preResume, (*restore).freeze},
+	}
+}
+
+// notified implements notifyFunc.
+func (r *restore) notified(script string, pid int) error {
+	switch script {
+	case "pre-restore":
+		return r.steps.reach(preRestore)
+	case "setup-namespaces":
+		r.session.init.Store(int32(pid))
+		return r.steps.reach(setupNamespaces)
+	case "post-setup-namespaces":
+		return r.steps.reach(postSetupNamespaces)
+	case "post-restore":
+		return r.steps.reach(postRestoreReply)
+	case "pre-resume":
+		return r.steps.reach(preResume)
+	}
+	return nil
+}
+
+// initPID is valid from setupNamespaces on.
+func (r *restore) initPID() int { return int(r.session.init.Load()) }
+
+// adaptImages converts or refuses the images that need an extension which this CRIU lacks.
+func (r *restore) adaptImages() error {
+	if err := r.session.checkReadable(r.images); err != nil {
+		return err
+	}
+	if r.session.criu.HasExtension(streamsExtension) {
+		return nil
+	}
+	return splitStreams(r.images)
+}
+
+func (r *restore) bindRoot() (err error) {
+	if r.dir, err = os.Open(r.images); err != nil {
+		return fmt.Errorf("failed to open the checkpoint directory: %w", err)
+	}
+	r.options, err = restoreOptions(r.ct, r.dir)
+	return err
+}
+
+func (r *restore) createCgroups() (err error) {
+	r.limitsMemory, r.setLimits, err = cgroups.Restore(r.ct, r.images)
+	return err
+}
+
+func (r *restore) editImages() error {
+	if err := freezeAfterRestore(r.ct, r.images); err != nil {
+		return err
+	}
+	return timers.FixImage(r.images)
+}
+
+// configureCRIU passes what a request cannot express.
+func (r *restore) configureCRIU() error {
+	if err := r.session.setOwner(r.ct.UID); err != nil {
+		return err
+	}
+	return r.session.useStaged(r.limitsMemory)
+}
+
+func (r *restore) createDeletedFiles() (err error) {
+	r.deleted, err = files.CreateDeleted(r.ct, r.images)
+	return markFailure(runtime.ErrRestoreFailed, err)
+}
+
+func (r *restore) loadConnections() (err error) {
+	r.connections, err = tcp.Load(r.images)
+	return err
+}
+
+func (r *restore) loadProcesses() (err error) {
+	r.processes, err = process.Load(r.images)
+	return err
+}
+
+func (r *restore) startNetwork() error {
+	if err := checkOwner(r.initPID(), r.ct.UID); err != nil {
+		return err
+	}
+	return r.hooks.Namespaces(r.initPID())
+}
+
+func (r *restore) limitCgroups() error { return r.setLimits() }
+
+// lockTCP locks only if something is in flight.
+func (r *restore) lockTCP() error {
+	r.tcpLocked = r.processes.NeedsLock() || !r.connections.Idle()
+	if !r.tcpLocked {
+		return nil
+	}
+	return r.connections.Lock(r.initPID())
+}
+
+func (r *restore) waitForNetwork() error { return r.hooks.Connected() }
+
+func (r *restore) listProcesses() (err error) {
+	r.pids, err = r.ct.PIDs()
+	return err
+}
+
+func (r *restore) setLastPID() error { return pids.RestoreLast(r.pids) }
+
+// applyFirewall leaves the firewall to applyConnections if something is in flight.
+func (r *restore) applyFirewall() error {
+	if r.tcpLocked {
+		return nil
+	}
+	return r.hooks.Firewall(r.initPID())
+}
+
+func (r *restore) applyProcesses() error {
+	return r.processes.Apply(process.Container{PIDs: r.pids, UIDBase: r.ct.UID, CPUs: r.ct.CPUs})
+}
+
+// applyConnections recreates the connections before the firewall exists, and lets them send once it does.
+func (r *restore) applyConnections() error {
+	if !r.tcpLocked {
+		return nil
+	}
+	if err := r.connections.Recreate(); err != nil {
+		return err
+	}
+	if err := r.hooks.Firewall(r.initPID()); err != nil {
+		return err
+	}
+	return r.connections.Unlock()
+}
+
+func (r *restore) applyDescriptors() error { return descriptors.Restore(r.pids, r.images) }
+
+// freeze includes the signal to systemd, because no failure of an earlier step in this phase may skip the freeze.
+func (r *restore) freeze() error {
+	restored, err := r.ct.PIDs()
+	pids.ReexecSystemd(restored)
+	return errors.Join(err, r.hooks.Restored(r.initPID()))
+}

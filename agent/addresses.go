@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
@@ -39,6 +40,14 @@ func (a *Agent) handleReconnect(r *http.Request, req api.ReconnectRequest) (any,
 	return api.ReconnectReply{Host: name, Address: address}, err
 }
 
+// changesHost reports whether the properties that an agent finds at its start differ from its host's record.
+func changesHost(want state.UpdateHost, h *cluster.Host) bool {
+	rebooted := want.Boot != "" && h.Boot != want.Boot
+	hardwareChanged := h.Capacity != want.Capacity || h.CPUClass != want.CPUClass
+	settingsChanged := h.WireGuard != want.WireGuard || !maps.Equal(h.Labels, h.LabelsWith(want.Labels))
+	return rebooted || hardwareChanged || settingsChanged
+}
+
 // updateHostRecord commits this host's capacity, labels, CPU class, WireGuard key and boot if its record differs. It
 // then keeps the addresses in the record current until ctx is done, because the replica may have been behind at first.
 func (a *Agent) updateHostRecord(ctx context.Context) error {
@@ -48,23 +57,25 @@ func (a *Agent) updateHostRecord(ctx context.Context) error {
 		Labels: map[string]string{}, // nil would mean unchanged
 	}
 	if !n.witness {
-		want.Capacity, want.Boot, want.CPUClass = a.cfg.Capacity.Resources(), n.applied.BootToken(), a.deps.CPUClass
+		want.Capacity = a.cfg.Capacity.Resources()
+		want.Boot = n.applied.BootToken()
+		want.CPUClass = a.deps.CPUClass
 		want.WireGuard = a.wireGuard()
 	}
 	maps.Copy(want.Labels, a.cfg.Labels)
 	// A separate command: containers must start even if the addresses are refused.
 	moved := state.UpdateHost{Name: a.cfg.Name, Address: a.cfg.Advertise, Gossip: a.cfg.Gossip.Advertise}
-	h := n.store.State().Host(want.Name)
-	if h != nil && (h.Capacity != want.Capacity ||
-		want.Boot != "" && h.Boot != want.Boot || h.WireGuard != want.WireGuard ||
-		h.CPUClass != want.CPUClass || !maps.Equal(h.Labels, h.LabelsWith(want.Labels))) {
+	if h := n.store.State().Host(want.Name); h != nil && changesHost(want, h) {
 		if _, err := n.store.Commit(ctx, want); err != nil && ctx.Err() == nil {
 			a.log.Error("failed to update this host's record", "error", err)
 		}
 	}
 	differs := func(s *state.State) bool {
 		h := s.Host(moved.Name)
-		return h != nil && (h.Address != moved.Address || h.Gossip != moved.Gossip)
+		if h == nil {
+			return false
+		}
+		return h.Address != moved.Address || h.Gossip != moved.Gossip
 	}
 	for n.store.WaitFor(ctx, differs) == nil {
 		if _, err := n.store.Commit(ctx, moved); err != nil && ctx.Err() == nil {

@@ -104,8 +104,9 @@ func New(cfg config.Config, deps Deps) (*Agent, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	if deps.NoRuntime == nil &&
-		(deps.Runtime.Setup == nil || deps.Connector == nil || deps.Images == nil || deps.Migrator == nil) {
+	canRun := deps.Runtime.Setup != nil && deps.Connector != nil && deps.Images != nil
+	complete := canRun && deps.Migrator != nil
+	if deps.NoRuntime == nil && !complete {
 		return nil, errors.New("an agent needs a runtime, a connector, a template store and a migrator")
 	}
 	if deps.Log == nil {

@@ -42,7 +42,10 @@ func Connection(cfg config.Config) (at runtime.Attachment, lan bool) {
 	var saved connection
 	raw, _ := os.ReadFile(connectionPath(cfg))
 	known := IsMember(cfg) && json.Unmarshal(raw, &saved) == nil
-	lan = known && !saved.NAT || !known && cfg.Network.Pool != ""
+	lan = cfg.Network.Pool != ""
+	if known {
+		lan = !saved.NAT
+	}
 	if known && !cfg.Network.Attached() {
 		return saved.Attachment, lan
 	}

@@ -24,7 +24,8 @@ func CheckFormats(cfg config.Config) error {
 	standbys := filepath.Join(cfg.ContainersDir(), runtime.Standbys)
 	copies, _ := os.ReadDir(standbys) // the keeper of the copies handles damage
 	for _, c := range copies {
-		if err := formatversion.Standby.CheckDir(filepath.Join(standbys, c.Name())); errors.Is(err, formatversion.ErrNewer) {
+		err := formatversion.Standby.CheckDir(filepath.Join(standbys, c.Name()))
+		if errors.Is(err, formatversion.ErrNewer) {
 			return err
 		}
 	}

@@ -54,7 +54,8 @@ func TestFixtureHost(t *testing.T) {
 		disk := ownership.Store{Dir: h.Config.ContainersDir()}
 		record, err := disk.Record(cluster.FirstCTID)
 		agenttest.Must(t, err)
-		_, err = h.Images.Import(t.Context(), strings.NewReader("a tiny root"), template.ImportOptions{}) // only in memory
+		// The template is only in memory.
+		_, err = h.Images.Import(t.Context(), strings.NewReader("a tiny root"), template.ImportOptions{})
 		agenttest.Must(t, err)
 		h.Start()
 

@@ -15,7 +15,7 @@ import (
 
 // impatientCluster returns a cluster of n hosts that notices faults within seconds.
 func impatientCluster(t *testing.T, n int, failpoint func(host, point string)) *agenttest.Cluster {
-	l := &agenttest.Cluster{T: t, Patience: 2 * time.Second, Failpoint: failpoint}
+	l := &agenttest.Cluster{T: t, Unhealthy: 2 * time.Second, Failpoint: failpoint}
 	l.Grow(n)
 	l.Hosts[0].WaitForThreeVoters()
 	return l

@@ -170,7 +170,8 @@ func (a *Agent) enrollAt(ctx context.Context, req api.JoinRequest) (*trust.Ident
 		Level: a.deps.Level,
 	}
 	if !req.Witness {
-		enroll.CPUClass, enroll.WireGuard = a.deps.CPUClass, a.wireGuard()
+		enroll.CPUClass = a.deps.CPUClass
+		enroll.WireGuard = a.wireGuard()
 	}
 	reply, err := callEnroll(ctx, req.Address, enroll)
 	if err != nil {

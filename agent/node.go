@@ -125,8 +125,11 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 	n.listener = peer.NewListener(ln, n.peers, a.log)
 	n.listener.Epoch = n.peers.Epoch
 	conf := a.deps.Raft
-	conf.Level, n.peers.Level = a.deps.Level, a.deps.Level
-	conf.MarkFile, conf.Start, conf.HoldVotes = host.Disk.Mark(), host.Disk.Epoch().Start, true
+	conf.Level = a.deps.Level
+	n.peers.Level = a.deps.Level
+	conf.MarkFile = host.Disk.Mark()
+	conf.Start = host.Disk.Epoch().Start
+	conf.HoldVotes = true
 	conf.Dir = host.Disk.Raft
 	conf.Name = a.cfg.Name
 	conf.Address = a.cfg.Advertise

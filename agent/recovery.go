@@ -60,11 +60,15 @@ func (a *Agent) recoveryHost(id *trust.Identity) (recovery.Host, error) {
 func (a *Agent) runFenced(h recovery.Host) {
 	fenced := &recovery.Fenced{Host: h}
 	handlers := a.withUpgrade(fenced.Handlers())
-	handlers[api.RouteDoctor], handlers[api.RouteShutdown] = rpc.JSON(a.handleDoctor), rpc.WithBody(a.handleShutdown)
+	handlers[api.RouteDoctor] = rpc.JSON(a.handleDoctor)
+	handlers[api.RouteShutdown] = rpc.WithBody(a.handleShutdown)
 	handlers[api.RouteHealth] = a.handleHealth
 	handlers[api.RouteStatus] = rpc.JSON(func(*http.Request) (any, error) {
 		st := a.emptyStatus()
-		st.Joined, st.Fenced, st.Epoch, st.Problem = true, true, h.Disk.Epoch().Number, fenced.Problem()
+		st.Joined = true
+		st.Fenced = true
+		st.Epoch = h.Disk.Epoch().Number
+		st.Problem = fenced.Problem()
 		return st, nil
 	})
 	a.server.Restrict(handlers, api.Errorf(api.CodeNoQuorum, "", "%s", fenced.Problem()))

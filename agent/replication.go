@@ -22,7 +22,7 @@ func (a *Agent) wireReplication(n *node) {
 	}
 	n.disks = &monitor.DiskWatcher{
 		Host: a.cfg.Name, Store: n.store, Log: a.log, Disks: rt.Disks, Health: rt.DiskHealth,
-		Interval: 10 * a.deps.Timing.Retry, Patience: 2 * a.deps.Timing.DeadHost, Unsynced: n.syncer.Unsynced,
+		Interval: 10 * a.deps.Timing.Retry, StallTimeout: 2 * a.deps.Timing.DeadHost, Unsynced: n.syncer.Unsynced,
 		Follows: n.peers.Follows,
 	}
 }

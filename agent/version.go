@@ -16,7 +16,11 @@ func (a *Agent) reportVersion(ctx context.Context) error {
 	report := state.UpdateHost{Name: a.cfg.Name, Version: a.deps.Version, Level: a.deps.Level}
 	differs := func(s *state.State) bool {
 		h := s.Host(report.Name)
-		return h != nil && (h.Level != report.Level || report.Version != "" && h.Version != report.Version)
+		if h == nil {
+			return false
+		}
+		otherVersion := report.Version != "" && h.Version != report.Version
+		return h.Level != report.Level || otherVersion
 	}
 	for st.WaitFor(ctx, differs) == nil {
 		if _, err := st.Commit(ctx, report); err != nil && ctx.Err() == nil {

@@ -54,7 +54,8 @@ func (a *Agent) prepareRuntime() error {
 	if err != nil && IsMember(a.cfg) && !markedAsWitness(a.cfg) {
 		return fmt.Errorf("failed to prepare this host for containers: %w", err)
 	}
-	if a.deps.NoRuntime = err; err != nil {
+	a.deps.NoRuntime = err
+	if err != nil {
 		a.log.Error("failed to prepare this host for containers; it can only join a cluster as a witness", "error", err)
 	}
 	return nil
@@ -111,7 +112,8 @@ func (wa *witnessAPI) Handlers() rpc.Handlers {
 			handlers[info.Route] = refuse
 		}
 	}
-	handlers[api.RoutePeerTemplateGC], handlers[api.RouteTemplatePut] = none, wa.forwardUpload
+	handlers[api.RoutePeerTemplateGC] = none
+	handlers[api.RouteTemplatePut] = wa.forwardUpload
 	return handlers
 }
 
@@ -123,7 +125,9 @@ func (wa *witnessAPI) forwardUpload(w http.ResponseWriter, r *http.Request) {
 		}
 		proxy := &httputil.ReverseProxy{
 			Rewrite: func(p *httputil.ProxyRequest) {
-				p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "https", h.Name, h.Name
+				p.Out.URL.Scheme = "https"
+				p.Out.URL.Host = h.Name
+				p.Out.Host = h.Name
 			},
 			Transport: wa.Peers.Transport,
 			ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {

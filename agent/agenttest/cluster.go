@@ -47,7 +47,7 @@ type Cluster struct {
 	RealTiming        bool          // use production timing, so that a slow machine causes no elections
 	RestartDelay      time.Duration // zero means so long that no container is restarted by policy
 	PreflightInterval time.Duration // zero means many times a second
-	Patience          time.Duration // Timing.Unhealthy and the timeout of a stalled disk; zero means the defaults
+	Unhealthy         time.Duration // Timing.Unhealthy and the timeout of a stalled disk; zero means the defaults
 	Lease             time.Duration // zero means the default
 	DeadHost          time.Duration // zero means a second
 	Notify            time.Duration // zero means the default
@@ -130,7 +130,8 @@ func (l *Cluster) AddHost(name string) *Host {
 	cfg.RunDir = socketDir
 	cfg.Listen = UniqueAddress()
 	cfg.Gossip.Bind = UniqueAddress()
-	cfg.Advertise, cfg.Gossip.Advertise = cfg.Listen, cfg.Gossip.Bind
+	cfg.Advertise = cfg.Listen
+	cfg.Gossip.Advertise = cfg.Gossip.Bind
 	cfg.Network.Pool = "10.77.0.0/16"
 	cfg.Capacity = config.Capacity{CPUs: 4, RAM: config.Size(cmp.Or(l.RAM, 1<<30)), Disk: 10 << 30}
 	cfg.HooksDir = cmp.Or(l.HooksDir, cfg.HooksDir)

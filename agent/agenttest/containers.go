@@ -111,8 +111,11 @@ func (h *Host) WaitForState(name string, state cluster.ContainerState, restarted
 	var c api.Container
 	Eventually(h.T, name, func() (err error) {
 		c, err = h.Container(h.T.Context(), name)
-		if err == nil && (c.State != state || c.Restarted != restarted ||
-			h.Engine.Runs(c.ID) != (state == cluster.Running)) {
+		if err != nil {
+			return err
+		}
+		engineAgrees := h.Engine.Runs(c.ID) == (state == cluster.Running)
+		if c.State != state || c.Restarted != restarted || !engineAgrees {
 			err = fmt.Errorf("it is %s (%s), was restarted %d times", c.State, c.Detail, c.Restarted)
 		}
 		return err

@@ -252,7 +252,10 @@ func (e *Engine) Suspend(_ context.Context, spec runtime.Spec) error {
 	}
 	e.Exit(spec.ID)
 	dir := e.MemoryDir(spec.ID)
-	return errors.Join(os.Mkdir(dir, 0o755), os.WriteFile(filepath.Join(dir, "pages.img"), nil, 0o600))
+	if err := os.Mkdir(dir, 0o755); err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(dir, "pages.img"), nil, 0o600)
 }
 
 func (e *Engine) Suspension(id int) (runtime.Suspension, error) {
@@ -461,7 +464,8 @@ func (e *Engine) Exec(ctx context.Context, id int, o runtime.ExecOptions) (int, 
 				e.Hanging++
 				return
 			}
-			if known = slices.Contains(e.abandoned, o.Session); known {
+			known = slices.Contains(e.abandoned, o.Session)
+			if known {
 				e.Reattached++
 				e.abandoned = slices.DeleteFunc(e.abandoned, func(s string) bool { return s == o.Session })
 			}

@@ -73,7 +73,8 @@ func (e *Engine) Lease(id int) (expiry time.Duration, leased bool) {
 // Sends reports whether a container runs, and its fence lets its packets out.
 func (e *Engine) Sends(id int) bool {
 	expiry, leased := e.Lease(id)
-	return e.Runs(id) && (!leased || kernel.BootTime() < expiry)
+	fenced := leased && kernel.BootTime() >= expiry
+	return e.Runs(id) && !fenced
 }
 
 // IfWritable calls write if a container can write to its disks: it runs, is not fenced, and its disks work. The engine
@@ -81,7 +82,9 @@ func (e *Engine) Sends(id int) bool {
 func (e *Engine) IfWritable(id int, write func()) {
 	e.with(id, func(c *fakeContainer) {
 		expiry, leased := e.fence.expiry[id]
-		if c.running() && !c.paused && !e.DiskFault.ReadOnly && (!leased || kernel.BootTime() < expiry) {
+		fenced := leased && kernel.BootTime() >= expiry
+		executes := c.running() && !c.paused
+		if executes && !fenced && !e.DiskFault.ReadOnly {
 			write()
 		}
 	})

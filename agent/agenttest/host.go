@@ -81,8 +81,8 @@ func (h *Host) deps() agent.Deps {
 	deps.Timing.Lease = l.Lease
 	deps.Timing.FirstSync = l.FirstSync
 	deps.Timing.Notify = l.Notify
-	deps.Timing.Unhealthy = l.Patience
-	deps.Raft.StallTimeout = l.Patience
+	deps.Timing.Unhealthy = l.Unhealthy
+	deps.Raft.StallTimeout = l.Unhealthy
 	deps.Raft.HasSpace = func() bool { return !h.DiskFull.Load() }
 	deps.Raft.BeforeWrite = func() error {
 		h.StateDisk.RLock()
@@ -179,7 +179,8 @@ func (h *Host) startAfter(want error) {
 	h.T.Helper()
 	select {
 	case err := <-h.exited:
-		if h.Agent = nil; !errors.Is(err, want) {
+		h.Agent = nil
+		if !errors.Is(err, want) {
 			h.T.Fatalf("the agent of %s ended with %v, want %q", h.Config.Name, err, want)
 		}
 	case <-time.After(WaitTimeout):

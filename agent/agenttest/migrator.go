@@ -51,8 +51,10 @@ func (f *fakeMigrator) Run(ctx context.Context) error {
 		changed := f.a.Changed()
 		s := f.a.State()
 		for _, op := range s.Operations() {
-			if op.Kind == cluster.OpMigrate && (op.Status == cluster.OpRunning || f.mover != nil && !op.Final()) &&
-				op.From == f.a.Config.Name && !begun[op.ID] {
+			outgoing := op.Kind == cluster.OpMigrate && op.From == f.a.Config.Name
+			resumable := f.mover != nil && !op.Final()
+			due := op.Status == cluster.OpRunning || resumable
+			if outgoing && due && !begun[op.ID] {
 				begun[op.ID] = true
 				all.Go(func() { f.migrate(ctx, op) })
 			}

@@ -143,7 +143,8 @@ func (s *fakeSleeper) Deliver(spec runtime.Spec, frames [][]byte) error {
 	return nil
 }
 
-func (s *fakeSleeper) Release(ctx context.Context, id int) error     { return s.engine.Kill(ctx, id) }
+func (s *fakeSleeper) Release(ctx context.Context, id int) error { return s.engine.Kill(ctx, id) }
+
 func (s *fakeSleeper) KeepSuspended(id int) error                    { return os.RemoveAll(s.recordPath(id)) }
 func (s *fakeSleeper) FreeMemory() (int64, error)                    { return math.MaxInt64, nil }
 func (s *fakeSleeper) WaitBooted(context.Context, runtime.Spec) bool { return true }

@@ -35,14 +35,17 @@ func (e *Engine) SaveMemory(_ context.Context, spec runtime.Spec, images string)
 	if err != nil {
 		return err
 	}
-	return errors.Join(os.Mkdir(images, 0o755),
-		os.WriteFile(filepath.Join(images, "pages.img"), []byte(spec.Name), 0o600))
+	if err := os.Mkdir(images, 0o755); err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(images, "pages.img"), []byte(spec.Name), 0o600)
 }
 
 // at passes a step at which a test may inject a fault.
 func (e *Engine) at(ctx context.Context, step string) error {
 	var fault func(context.Context, string) error
-	if e.With(func(e *Engine) { fault = e.Fault }); fault == nil {
+	e.With(func(e *Engine) { fault = e.Fault })
+	if fault == nil {
 		return nil
 	}
 	return fault(ctx, step)
@@ -62,7 +65,18 @@ func (e *Engine) ReplaceMemory(ctx context.Context, id int, images string) error
 	if _, err := os.Stat(images); err != nil {
 		return nil
 	}
-	return errors.Join(os.RemoveAll(e.MemoryDir(id)), os.Rename(images, e.MemoryDir(id)), e.at(ctx, "replaced"))
+	if err := replaceDir(images, e.MemoryDir(id)); err != nil {
+		return err
+	}
+	return e.at(ctx, "replaced")
+}
+
+// replaceDir renames a directory, and deletes the one that is in its way.
+func replaceDir(from, to string) error {
+	if err := os.RemoveAll(to); err != nil {
+		return err
+	}
+	return os.Rename(from, to)
 }
 
 func (e *Engine) HasNextLayer(id int) (bool, error) {
@@ -145,7 +159,10 @@ func (e *Engine) ExchangeVolumes(spec runtime.Spec) error {
 		next := e.NextVolumeImage(spec.ID, f.Source)
 		files := e.VolumeFiles(f.Source)
 		if missing, _ := absent(next); err == nil && missing == "" {
-			err = errors.Join(os.MkdirAll(files, 0o755), os.RemoveAll(files), os.Rename(next, files))
+			if err := os.MkdirAll(files, 0o755); err != nil {
+				return err
+			}
+			err = replaceDir(next, files)
 		}
 	}
 	return err
@@ -157,7 +174,10 @@ func (e *Engine) ExchangeLayer(spec runtime.Spec) error {
 	if err := errors.Join(err, e.at(context.Background(), "exchange")); err != nil {
 		return err
 	}
-	return errors.Join(os.RemoveAll(layer), os.Rename(e.next(id), layer), e.at(context.Background(), "exchanged"))
+	if err := replaceDir(e.next(id), layer); err != nil {
+		return err
+	}
+	return e.at(context.Background(), "exchanged")
 }
 
 func (e *Engine) VolumeSize(string) (int64, error) { return 1 << 20, nil }

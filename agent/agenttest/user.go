@@ -44,7 +44,8 @@ func (u *User) Open(route api.Route, body string) *http.Response {
 	u.T.Helper()
 	req, err := http.NewRequestWithContext(u.T.Context(), route.Method(), u.URL+route.Path(), strings.NewReader(body))
 	Must(u.T, err)
-	if req.Header = u.Header.Clone(); u.Token != "" {
+	req.Header = u.Header.Clone()
+	if u.Token != "" {
 		req.Header.Set("Authorization", "Bearer "+u.Token)
 	}
 	res, err := u.HTTP.Do(req)
@@ -66,7 +67,8 @@ func (u *User) Call(route api.Route, body string) (status int, response string) 
 func (u *User) Want(status int, route api.Route, body string) string {
 	u.T.Helper()
 	got, text := u.Call(route, body)
-	if got != status && (status != http.StatusOK || got/100 != 2) {
+	wantedSuccess := status == http.StatusOK && got/100 == 2
+	if got != status && !wantedSuccess {
 		u.T.Errorf("%s %s: status %d, want %d: %s", route, body, got, status, text)
 	}
 	return text

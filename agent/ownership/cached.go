@@ -60,7 +60,10 @@ func (g *Guard) Cache(id int, stash func() error) error {
 		err = g.replaceCached(r.Stamp)
 	}
 	if err == nil {
-		err = errors.Join(makeDir(filepath.Dir(g.Store.cachedRecord(id))), writeJSON(g.Store.cachedRecord(id), r))
+		err = makeDir(filepath.Dir(g.Store.cachedRecord(id)))
+	}
+	if err == nil {
+		err = writeJSON(g.Store.cachedRecord(id), r)
 	}
 	if err != nil {
 		return fmt.Errorf("failed to record the cached layer of container %d: %w", id, err)

@@ -98,7 +98,8 @@ func (g *Guard) DisposeVolumes(ctx context.Context, sources []string, ifIdle fun
 		g.volumes.Lock()
 		idle := ifIdle(func() { failed = g.disposeVolume(r, rulings[i], &rest) })
 		g.volumes.Unlock()
-		if err = errors.Join(err, failed, rest()); !idle {
+		err = errors.Join(err, failed, rest())
+		if !idle {
 			break
 		}
 	}
@@ -107,9 +108,13 @@ func (g *Guard) DisposeVolumes(ctx context.Context, sources []string, ifIdle fun
 
 // disposeVolume applies a ruling. It sets rest to the slow part of a deletion.
 func (g *Guard) disposeVolume(r cluster.OwnerRecord, ruling cluster.Ruling, rest *func() error) error {
-	if now, err := g.Store.read(r.Stamp); err != nil || !now.Same(r.Stamp) || now.Generation != r.Generation ||
-		now.Version != r.Version || !exists(g.Store.volumeDir(r.Volume)) {
-		return err // an adoption or a takeover replaced it after the leader was asked
+	now, err := g.Store.read(r.Stamp)
+	if err != nil {
+		return err
+	}
+	unchanged := now.Same(r.Stamp) && now.Generation == r.Generation && now.Version == r.Version
+	if !unchanged || !exists(g.Store.volumeDir(r.Volume)) {
+		return nil // an adoption or a takeover replaced it after the leader was asked
 	}
 	switch ruling.Disposition {
 	case cluster.KeepData:
@@ -209,7 +214,10 @@ func (g *Guard) finishVolumeAdoption(s *state.State, v *cluster.Volume) error {
 		err = g.orphanVolume(old, cluster.Ruling{Reason: "another copy of the volume was adopted"})
 	}
 	if err == nil {
-		err = errors.Join(makeDir(filepath.Dir(to)), g.Store.Write(record))
+		err = makeDir(filepath.Dir(to))
+	}
+	if err == nil {
+		err = g.Store.Write(record)
 	}
 	if err != nil {
 		return fmt.Errorf("failed to adopt orphan %s: %w", v.AdoptedFrom, err)

@@ -128,8 +128,9 @@ func (g *Guard) check(c *cluster.Container, need Need) error {
 		}
 	}
 	for _, v := range volumesOf(s, c) {
-		if !v.HasData || need != Everything &&
-			(need != Migrating || !slices.Contains(s.MigratingVolumes(c), v.Source)) {
+		migrates := need == Migrating && slices.Contains(s.MigratingVolumes(c), v.Source)
+		needed := need == Everything || migrates
+		if !v.HasData || !needed {
 			continue
 		}
 		path, err := g.Engine.MissingVolume(v.Source)
@@ -150,8 +151,11 @@ func (g *Guard) require(what string, want cluster.Stamp, missing string, err err
 		return &MissingError{What: what, Host: g.Host, Path: missing}
 	}
 	r, err := g.Store.read(want)
-	if _, abandoned := g.Cluster.State().Abandoned(g.Host, r.Stamp); err != nil || r.Same(want) && !abandoned {
+	if err != nil {
 		return err
+	}
+	if _, abandoned := g.Cluster.State().Abandoned(g.Host, r.Stamp); r.Same(want) && !abandoned {
+		return nil
 	}
 	path := g.Store.recordPath(want)
 	if exists(path) {
@@ -195,13 +199,15 @@ func (g *Guard) Prepare(ctx context.Context, c *cluster.Container, need Need) er
 	if err == nil {
 		err = g.Check(c, need)
 	}
-	if err == nil && (need == Everything || need == Migrating) {
+	needsVolumes := need == Everything || need == Migrating
+	if err == nil && needsVolumes {
 		err = g.recordNewVolumes(s, c)
 	}
 	if err != nil {
 		return err
 	}
-	switch r, present, err = g.readContainer(c.ID); {
+	r, present, err = g.readContainer(c.ID)
+	switch {
 	case err != nil || r.Same(want):
 	case present:
 		err = fmt.Errorf("%s holds the data of another container; try again", g.Store.containerDir(c.ID))
@@ -233,7 +239,13 @@ func (g *Guard) Confirm(ctx context.Context, c *cluster.Container) error {
 		}
 		missing, err := g.Engine.MissingVolume(v.Source)
 		if dir := g.Store.volumeDir(v.Source); err == nil && missing == "" {
-			err = errors.Join(atomicfile.Sync(dir), atomicfile.Sync(filepath.Dir(dir)), g.recordNewVolumes(s, c))
+			err = atomicfile.Sync(dir)
+			if err == nil {
+				err = atomicfile.Sync(filepath.Dir(dir))
+			}
+			if err == nil {
+				err = g.recordNewVolumes(s, c)
+			}
 			report.Volumes = append(report.Volumes, v.Source)
 		}
 		if err != nil {
@@ -288,8 +300,12 @@ func (g *Guard) Refresh(s *state.State, c *cluster.Container) error {
 
 func (g *Guard) refresh(now cluster.OwnerRecord) error {
 	old, err := g.Store.read(now.Stamp)
-	if err != nil || !old.Same(now.Stamp) || old.Incoming && old.Generation >= now.Generation {
+	if err != nil {
 		return err
+	}
+	uncommitted := old.Incoming && old.Generation >= now.Generation
+	if !old.Same(now.Stamp) || uncommitted {
+		return nil
 	}
 	if _, abandoned := g.Cluster.State().Abandoned(g.Host, old.Stamp); abandoned {
 		return nil // a new record would make the old copy look current
@@ -325,8 +341,11 @@ func (g *Guard) sourceCopy(ctx context.Context, c *cluster.Container, volumes []
 
 // replaces reports whether a migration of the copy with the stamp source may overwrite the stored copy old.
 func replaces(source, old cluster.Stamp) bool {
+	if !old.SupersededBy(source) {
+		return false
+	}
 	aborted := old.Incoming && old.Generation == source.Generation
-	return old.SupersededBy(source) && (aborted || source.Covers(old))
+	return aborted || source.Covers(old)
 }
 
 var reasonMigration = cluster.Ruling{
@@ -344,11 +363,16 @@ func (g *Guard) PrepareTarget(ctx context.Context, c *cluster.Container) error {
 	s := g.Cluster.State()
 	source := s.ContainerStamp(c)
 	r, present, err := g.readContainer(c.ID)
-	present = present && !(r.Incoming && r.SupersededBy(source)) &&
-		s.Judge(g.Host, r.Stamp).Disposition != cluster.DeleteData
-	if err != nil || !present && !exists(g.Store.cachedImage(c.ID)) {
+	if err != nil {
 		return err
 	}
+
+	leftByMigration := r.Incoming && r.SupersededBy(source)
+	present = present && !leftByMigration && s.Judge(g.Host, r.Stamp).Disposition != cluster.DeleteData
+	if !present && !exists(g.Store.cachedImage(c.ID)) {
+		return nil
+	}
+
 	if held, down := g.sourceCopy(ctx, c, nil); down == nil {
 		source = held[0]
 		err = g.replaceCached(held[0])

@@ -89,7 +89,8 @@ func (e *OutdatedError) Error() string {
 func (g *Guard) open(ctx context.Context, c *cluster.Container) error {
 	var unknown []cluster.Stamp
 	for _, disk := range disksOf(g.Cluster.State(), c) {
-		if disk.Version = g.Store.version(disk); !g.branches.isOpen(g.Store, disk) {
+		disk.Version = g.Store.version(disk)
+		if !g.branches.isOpen(g.Store, disk) {
 			unknown = append(unknown, disk)
 		}
 	}

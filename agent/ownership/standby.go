@@ -2,7 +2,6 @@ package ownership
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -24,7 +23,8 @@ func (g *Guard) InstallLayer(
 	want.Version = version
 	r, present, err := g.readContainer(c.ID)
 	switch {
-	case err != nil || !present || r.Same(want.Stamp) && !exists(to):
+	case err != nil || !present:
+	case r.Same(want.Stamp) && !exists(to): // only the record is here
 	case r.Incoming && r.SupersededBy(want.Stamp):
 		if err = g.Engine.Destroy(ctx, c.ID); err == nil {
 			err = g.Removed(c.ID)
@@ -55,12 +55,13 @@ func (g *Guard) InstallVolume(c *cluster.Container, source string, version clust
 	want.Version = version
 	r, err := g.Store.read(want.Stamp)
 	shares := func(o *cluster.Container) bool { return o.ID != c.ID && slices.Contains(o.ReplicatedVolumes(), source) }
+	current := r.Same(want.Stamp) && !r.Incoming && r.Generation+1 >= v.Generation
+	noOwnWrites := r.Incoming || want.Covers(r.Stamp)
 	switch {
 	case err != nil || !exists(to):
-	case r.Same(want.Stamp) && !r.Incoming && r.Generation+1 >= v.Generation &&
-		slices.ContainsFunc(s.On(g.Host), shares):
+	case current && slices.ContainsFunc(s.On(g.Host), shares):
 		return nil
-	case r.SupersededBy(want.Stamp) && (r.Incoming || want.Covers(r.Stamp)):
+	case r.SupersededBy(want.Stamp) && noOwnWrites:
 		err = os.Remove(to) // cached for a migration, or left by one
 	default:
 		err = g.orphanVolume(r, reasonTakeover)
@@ -97,5 +98,8 @@ func moveImage(from, to string) error {
 	if err != nil {
 		return fmt.Errorf("failed to move a copy: %w", err)
 	}
-	return errors.Join(atomicfile.Sync(filepath.Dir(to)), atomicfile.Sync(filepath.Dir(from)))
+	if err := atomicfile.Sync(filepath.Dir(to)); err != nil {
+		return err
+	}
+	return atomicfile.Sync(filepath.Dir(from))
 }

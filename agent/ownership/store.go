@@ -66,7 +66,11 @@ func (s Store) read(of cluster.Stamp) (cluster.OwnerRecord, error) {
 		return none, fmt.Errorf("failed to read an ownership record: %w", err)
 	}
 	var r cluster.OwnerRecord
-	if json.Unmarshal(raw, &r) != nil || r.Volume != of.Volume || r.Volume == "" && r.Settings == nil {
+	if json.Unmarshal(raw, &r) != nil {
+		return none, nil
+	}
+	lacksSettings := r.Volume == "" && r.Settings == nil
+	if r.Volume != of.Volume || lacksSettings {
 		return none, nil
 	}
 	if r.Container != of.Container { // somebody renamed the directory: the settings are still its own
@@ -91,12 +95,17 @@ func (s Store) Write(r cluster.OwnerRecord) error {
 
 // install is Write for a copy that arrives from another host. It also stores the record's version.
 func (s Store) install(r cluster.OwnerRecord) error {
-	err := s.Write(r)
-	if err == nil && r.Volume != "" {
-		err = errors.Join(makeDir(filepath.Dir(s.volumeDir(r.Volume))), makeDir(s.volumeDir(r.Volume)))
-	}
-	if err != nil {
+	if err := s.Write(r); err != nil {
 		return err
+	}
+	if r.Volume != "" {
+		dir := s.volumeDir(r.Volume)
+		if err := makeDir(filepath.Dir(dir)); err != nil {
+			return err
+		}
+		if err := makeDir(dir); err != nil {
+			return err
+		}
 	}
 	return s.setVersion(r.Stamp)
 }
@@ -183,7 +192,8 @@ func (s Store) addOrphan(o cluster.Orphan, move func(to string) error) (string, 
 	_, _ = rand.Read(suffix) // never fails
 	o.Name = nameOf(o.Record)
 	o.Record.Role = ""
-	o.ID, o.Since = o.Name+"-"+hex.EncodeToString(suffix), time.Now().UTC()
+	o.ID = o.Name + "-" + hex.EncodeToString(suffix)
+	o.Since = time.Now().UTC()
 	err := makeDir(filepath.Join(s.Dir, orphansDir))
 	if err == nil {
 		err = makeDir(s.orphanPath(o.ID))

@@ -128,7 +128,8 @@ func (g *Guard) Advance(c *cluster.Container, hasData bool) []cluster.Stamp {
 	count := func() bool {
 		s := g.Cluster.State()
 		now := s.Container(c.ID)
-		return hasData && now != nil && now.Host == g.Host && s.ActiveMigration(c.ID) == nil
+		owned := now != nil && now.Host == g.Host
+		return hasData && owned && s.ActiveMigration(c.ID) == nil
 	}
 	disks := disksOf(g.Cluster.State(), c)
 	for i, disk := range disks {

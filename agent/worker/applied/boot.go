@@ -40,7 +40,8 @@ func (r *Records) readBoot() {
 		r.found = found
 		return
 	}
-	r.bootLeftover, r.bootToken = found, store.NewID() // their state is known only once the replica has caught up
+	r.bootLeftover = found
+	r.bootToken = store.NewID() // the state of the leftovers is known only once the replica has caught up
 }
 
 func (r *Records) writeBoot(found map[int]bool) {
@@ -87,7 +88,8 @@ func (r *Records) BootHandled(id int) {
 // handled is BootHandled for a caller that holds mu. It also closes the channel of Changed.
 func (r *Records) handled(id int) {
 	if r.found[id] {
-		if delete(r.found, id); len(r.found) == 0 {
+		delete(r.found, id)
+		if len(r.found) == 0 {
 			r.writeBoot(nil)
 		}
 	}

@@ -50,7 +50,10 @@ func (a State) Current(c *cluster.Container) bool {
 
 // Newer reports whether a has a later generation or epoch than c.
 func (a State) Newer(c *cluster.Container) bool {
-	return a.Generation > c.Generation || a.Generation == c.Generation && a.Epoch > c.Epoch
+	if a.Generation != c.Generation {
+		return a.Generation > c.Generation
+	}
+	return a.Epoch > c.Epoch
 }
 
 // Restarting reports whether the restart policy is at work on a container, or a start awaits its report. The reconciler
@@ -123,7 +126,8 @@ func (d *Disks) Add(c *cluster.Container, e runtime.DiskError) {
 
 // Completed returns the report that the container runs, with the result added.
 func (d Disks) Completed(report state.ReportContainer) state.ReportContainer {
-	if report.LayerSpace = d.LayerSpace; d.Problems != "" {
+	report.LayerSpace = d.LayerSpace
+	if d.Problems != "" {
 		report.Detail = joinDetails(report.Detail, cluster.StartedBut+d.Problems)
 	}
 	return report

@@ -141,7 +141,8 @@ func (rs *Repositories) complete(ctx context.Context, c *captured) (err error) {
 		return fmt.Errorf("failed to list the files: %w", err)
 	}
 	for i, d := range m.Disks {
-		m.Disks[i].Bytes, m.Disks[i].Files = c.inventory.Needs[d.Dir].Bytes, c.inventory.Needs[d.Dir].Files
+		m.Disks[i].Bytes = c.inventory.Needs[d.Dir].Bytes
+		m.Disks[i].Files = c.inventory.Needs[d.Dir].Files
 	}
 	if size, err := m.write(c.dir); err != nil {
 		return err
@@ -192,7 +193,8 @@ func (rs *Repositories) upload(
 		restic.Source{
 			Dir: c.dir, Paths: in.Paths, Emptied: in.Emptied, Omitted: in.Omitted, Files: in.Files, Parent: c.parent,
 		}, progress)
-	if err != nil && c.parent != "" && ctx.Err() == nil && !errors.Is(err, restic.ErrUnreachable) {
+	rejected := err != nil && ctx.Err() == nil && !errors.Is(err, restic.ErrUnreachable)
+	if rejected && c.parent != "" {
 		all, failed := rs.List(ctx, t)
 		if failed == nil && !slices.ContainsFunc(all, func(b cluster.Backup) bool { return b.ID == c.parent }) {
 			return "", 0, fmt.Errorf("the previous backup %s was deleted from backup target %s while this one relied "+

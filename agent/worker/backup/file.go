@@ -48,7 +48,8 @@ func (c *captured) export(ctx context.Context, w io.Writer, progress restic.Prog
 	if err == nil {
 		err = errors.Join(p.To.Close(), buffered.Flush())
 	}
-	if out.closed = err != nil; out.closed {
+	out.closed = err != nil
+	if out.closed {
 		_ = packed.Close()
 		return err
 	}
@@ -142,12 +143,13 @@ func (f *file) manifest(context.Context) (*manifest, error) {
 
 func (f *file) template(ctx context.Context, m *manifest) (prepared []string, err error) {
 	h, err := f.entries.Next()
-	if err == nil && (h.Name != templateFile || h.Typeflag != tar.TypeReg) {
-		err = errors.New("it has no template")
-	}
 	if err != nil {
 		return nil, damaged(err)
 	}
+	if h.Name != templateFile || h.Typeflag != tar.TypeReg {
+		return nil, damaged(errors.New("it has no template"))
+	}
+
 	dir, err := f.repositories.newWorkDir()
 	if err != nil {
 		return nil, err
@@ -198,7 +200,8 @@ func (f *file) extract(ctx context.Context, to tree.Tree, progress restic.Progre
 	var done, total int64
 	var skipped []string
 	for _, d := range f.disks {
-		if total += d.Bytes; !slices.Contains(to.Disks, d.Dir) {
+		total += d.Bytes
+		if !slices.Contains(to.Disks, d.Dir) {
 			skipped = append(skipped, d.Dir+"/")
 		}
 	}

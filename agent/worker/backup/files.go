@@ -214,7 +214,10 @@ func (x *excerpt) restore(ctx context.Context, files tree.Tree) error {
 // mount assembles the container's view on root, and returns where the path and the mount points lead in it.
 func (x *excerpt) mount(files tree.Tree, root, name string) (places []string, err error) {
 	work := filepath.Join(files.Dir, tree.Layer, "work")
-	if err := errors.Join(os.Mkdir(root, 0o700), os.Mkdir(work, 0o700)); err != nil {
+	if err := os.Mkdir(root, 0o700); err != nil {
+		return nil, err
+	}
+	if err := os.Mkdir(work, 0o700); err != nil {
 		return nil, err
 	}
 	escape := strings.NewReplacer(`\`, `\\`, `:`, `\:`, `,`, `\,`).Replace
@@ -256,7 +259,8 @@ func (x *excerpt) mount(files tree.Tree, root, name string) (places []string, er
 			return nil, os.NewSyscallError("mount", err)
 		}
 	}
-	if places[0] = view.Resolve(name); !strings.HasSuffix(name, "/") {
+	places[0] = view.Resolve(name)
+	if !strings.HasSuffix(name, "/") {
 		places[0] = path.Join(view.Resolve(path.Dir(name)), path.Base(name))
 	}
 	return places, nil

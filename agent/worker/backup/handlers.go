@@ -50,7 +50,8 @@ type transfer struct {
 func (t *transfer) setDeadline(at time.Time) {
 	control := http.NewResponseController(t.w)
 	// Without deadlines, only the client can end a stall.
-	_, _ = control.SetReadDeadline(at), control.SetWriteDeadline(at)
+	_ = control.SetReadDeadline(at)
+	_ = control.SetWriteDeadline(at)
 }
 
 func (t *transfer) Read(p []byte) (int, error) {
@@ -121,10 +122,13 @@ func (s *Service) handleTransfer(w http.ResponseWriter, r *http.Request, kind cl
 
 // offer waits until the job of an operation takes a transfer, or the operation ends.
 func (s *Service) offer(ctx context.Context, operation string, kind cluster.OperationKind, t *transfer) error {
+	transfersFile := func(op *cluster.Operation) bool {
+		return op.Kind == kind && op.Backup.Target == "" && op.From == s.Repositories.Host
+	}
 	for asked := time.Now(); ctx.Err() == nil; {
 		switch op := s.Store.State().Operation(operation); {
 		case op == nil && time.Since(asked) < transferWait: // the replica may be behind
-		case op == nil || op.Kind != kind || op.Backup.Target != "" || op.From != s.Repositories.Host:
+		case op == nil || !transfersFile(op):
 			return api.Errorf(api.CodeNotFound, "", "operation %s transfers no backup file on %s", operation,
 				s.Repositories.Host)
 		case op.Error != "":

@@ -37,7 +37,8 @@ var errDamagedManifest = cluster.Refuse(cluster.ErrInvalid, "the manifest of the
 func parseManifest(raw []byte) (*manifest, error) {
 	m := &manifest{}
 	err := json.Unmarshal(raw, m)
-	if newer := formatversion.Backup.Check("the backup", m.Version); newer != nil { // its other keys may have other types
+	// The other keys of a newer manifest may have other types.
+	if newer := formatversion.Backup.Check("the backup", m.Version); newer != nil {
 		return nil, newer
 	}
 	if err != nil {
@@ -51,17 +52,21 @@ func (m *manifest) check() error {
 	if err := m.Check(cluster.BackupOfContainer); err != nil {
 		return err
 	}
-	if len(m.Disks) == 0 || len(m.Disks) > 1+cluster.MaxMounts || m.Disks[0].Dir != tree.Layer ||
-		m.Disks[0].Volume != "" {
+	if len(m.Disks) == 0 || len(m.Disks) > 1+cluster.MaxMounts {
+		return errDamagedManifest
+	}
+	if m.Disks[0].Dir != tree.Layer || m.Disks[0].Volume != "" {
 		return errDamagedManifest
 	}
 	dirs := map[string]bool{}
 	volumes := map[string]bool{}
 	for i, d := range m.Disks {
 		const largest = 1 << 50
-		misplaced := i > 0 && (d.Dir != path.Clean(d.Dir) || path.Dir(d.Dir) != tree.Volumes)
-		if misplaced || dirs[d.Dir] || volumes[d.Volume] || min(d.Bytes, d.Files) < 0 ||
-			max(d.Bytes, d.Files) > largest {
+		inVolumes := d.Dir == path.Clean(d.Dir) && path.Dir(d.Dir) == tree.Volumes
+		misplaced := i > 0 && !inVolumes
+		duplicate := dirs[d.Dir] || volumes[d.Volume]
+		invalidSize := min(d.Bytes, d.Files) < 0 || max(d.Bytes, d.Files) > largest
+		if misplaced || duplicate || invalidSize {
 			return errDamagedManifest
 		}
 		dirs[d.Dir] = true

@@ -30,7 +30,8 @@ func (p *progress) begin(name string) restic.Progress {
 	return func(done, total int64) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.stages[i].Bytes, p.stages[i].Of = done, total
+		p.stages[i].Bytes = done
+		p.stages[i].Of = total
 	}
 }
 

@@ -125,7 +125,8 @@ func (rs *Repositories) restore(
 	}
 	for i, d := range disks {
 		if !from.inflates() && d.limit.Bytes > 0 { // the manifest must not raise the limit for an uploaded file
-			disks[i].Bytes, disks[i].Files = min(d.Bytes, d.limit.Bytes), min(d.Files, d.limit.Bytes/bytesPerInode)
+			disks[i].Bytes = min(d.Bytes, d.limit.Bytes)
+			disks[i].Files = min(d.Files, d.limit.Bytes/bytesPerInode)
 		}
 	}
 	defer func() {
@@ -144,7 +145,10 @@ func (rs *Repositories) restore(
 	}
 	for _, d := range disks[1:] {
 		if err == nil {
-			err = errors.Join(os.Rename(d.image, d.final), atomicfile.Sync(filepath.Dir(d.final)))
+			err = os.Rename(d.image, d.final)
+		}
+		if err == nil {
+			err = atomicfile.Sync(filepath.Dir(d.final))
 		}
 	}
 	if err != nil {
@@ -220,7 +224,13 @@ func (rs *Repositories) fill(ctx context.Context, from source, m *manifest, disk
 // none.
 func (rs *Repositories) mountNew(image, at string, size runtime.Space, limit int64) error {
 	images := rs.Runtime.Images
-	err := errors.Join(os.MkdirAll(filepath.Dir(image), 0o700), os.MkdirAll(at, 0o700), images.Remove(image))
+	err := os.MkdirAll(filepath.Dir(image), 0o700)
+	if err == nil {
+		err = os.MkdirAll(at, 0o700)
+	}
+	if err == nil {
+		err = images.Remove(image)
+	}
 	if err == nil {
 		err = images.Create(image, size)
 	}
@@ -244,8 +254,10 @@ func (d newDisk) check(mountPoint string, failed error) error {
 		failed = os.NewSyscallError("syncfs", unix.Syncfs(int(root.Fd())))
 	}
 	var inside, host unix.Statfs_t
-	if err := errors.Join(unix.Fstatfs(int(root.Fd()), &inside),
-		unix.Statfs(filepath.Dir(d.image), &host)); err != nil {
+	if err := unix.Fstatfs(int(root.Fd()), &inside); err != nil {
+		return errors.Join(failed, err)
+	}
+	if err := unix.Statfs(filepath.Dir(d.image), &host); err != nil {
 		return errors.Join(failed, err)
 	}
 	const little = 4 << 20
@@ -254,11 +266,12 @@ func (d newDisk) check(mountPoint string, failed error) error {
 	if d.Volume != "" {
 		name = "volume " + d.Volume
 	}
+	overLimit := d.limit.Bytes > 0 && used > d.limit.Bytes+d.limit.Bytes/32+little
+	imageFull := int64(inside.Bavail)*inside.Bsize < little || inside.Ffree == 0
 	switch {
 	case failed != nil && int64(host.Bavail)*host.Bsize < little: // the image then reports an I/O error
 		return fmt.Errorf("failed to write %s: %w", name, unix.ENOSPC)
-	case failed == nil && d.limit.Bytes > 0 && used > d.limit.Bytes+d.limit.Bytes/32+little,
-		runtime.IsDiskFull(failed) && (int64(inside.Bavail)*inside.Bsize < little || inside.Ffree == 0):
+	case failed == nil && overLimit, runtime.IsDiskFull(failed) && imageFull:
 		return fmt.Errorf("the files in the backup exceed the limit of %s", name)
 	}
 	return failed

@@ -267,7 +267,8 @@ func (s *Service) Run(ctx context.Context) error {
 // findLost returns a backup of this host that neither the reconciler nor a job will finish, or nil.
 func (s *Service) findLost(state *state.State) *cluster.Operation {
 	for _, op := range state.Backups().Active() {
-		if op.Kind != cluster.OpBackup || op.Container == 0 || op.From != s.Repositories.Host || s.job(op.ID) != nil {
+		backsUpContainer := op.Kind == cluster.OpBackup && op.Container != 0
+		if !backsUpContainer || op.From != s.Repositories.Host || s.job(op.ID) != nil {
 			continue
 		}
 		if task := state.ActiveTask(op.Container); task == nil || task.ID != op.ID {

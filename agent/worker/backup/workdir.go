@@ -25,7 +25,11 @@ func (rs *Repositories) removeLeftovers() (err error) {
 // newWorkDir creates a directory that only root can enter. Its path has no symbolic links.
 func (rs *Repositories) newWorkDir() (dir string, err error) {
 	parent := filepath.Join(rs.Dir, workDirs)
-	if err = errors.Join(rs.removeLeftovers(), os.MkdirAll(parent, 0o700)); err == nil {
+	err = rs.removeLeftovers()
+	if err == nil {
+		err = os.MkdirAll(parent, 0o700)
+	}
+	if err == nil {
 		parent, err = filepath.EvalSymlinks(parent)
 	}
 	if err == nil {

@@ -45,7 +45,8 @@ func (d *disk) Changes() (runtime.Changes, error) {
 	case !d.started:
 		// The files are examined after the report, so that a later report has every write to the blocks that are left
 		// out.
-		d.started, d.omitted = true, d.knownBlocks()
+		d.started = true
+		d.omitted = d.knownBlocks()
 		c.Extents = c.Extents.Without(d.omitted)
 		err = checkSpace(filepath.Dir(d.image), c.Extents)
 	case c.All && len(d.omitted) > 0: // the trace has lost writes, so everything is copied

@@ -81,7 +81,8 @@ const maxPath = 4096
 // walk calls visit for the regular files below the directory name of parent, whose path is at. With live set, it
 // ignores errors, because the files may change.
 func walk(parent *os.File, name, at string, live bool, visit func(file) error) error {
-	if at = path.Join(at, name); len(at) > maxPath {
+	at = path.Join(at, name)
+	if len(at) > maxPath {
 		return &os.PathError{Op: "open", Path: at[:200] + "...", Err: unix.ENAMETOOLONG}
 	}
 	dir, err := openAt(parent, name, unix.O_DIRECTORY)

@@ -14,8 +14,8 @@ const (
 	maxPause = 150 * time.Millisecond
 	// flushAttempts is the number of pauses in which the page cache may be flushed and copied.
 	flushAttempts = 3
-	// patience is the time after which a copy that does not end may pause its container for seconds.
-	patience = 5 * time.Minute
+	// convergeTimeout is the time after which a copy that does not end may pause its container for seconds.
+	convergeTimeout = 5 * time.Minute
 
 	// tickMargin covers the kernel's timer tick, with which ctimes advance.
 	tickMargin = 20 * time.Millisecond
@@ -35,7 +35,7 @@ type instant struct {
 // that fits into one pause also contains the page cache of that instant.
 func copyInstant(ctx context.Context, local blockcopy.Local, p *pauser) (result instant, err error) {
 	follow := func(ctx context.Context) error {
-		pass, err := local.Follow(ctx, p.brake, patience)
+		pass, err := local.Follow(ctx, p.brake, convergeTimeout)
 		result.bytes = result.bytes + pass.Bytes
 		result.settled = pass.Flushed
 		return err

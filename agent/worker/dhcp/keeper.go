@@ -41,11 +41,12 @@ type Keeper struct {
 const (
 	// A server may probe an address for some seconds before it offers it. Both times together are less than
 	// cluster.DHCPWait.
-	obtainTimeout, renewTimeout = 12 * time.Second, 4 * time.Second
-	commitTimeout               = 10 * time.Second
-	firstRetry, lastRetry       = 2 * time.Second, time.Minute
-	minRenew                    = 2 * time.Second // keeps a server from filling the log
-	maxRequests                 = 64              // at the same time
+	obtainTimeout         = 12 * time.Second
+	renewTimeout          = 4 * time.Second
+	commitTimeout         = 10 * time.Second
+	firstRetry, lastRetry = 2 * time.Second, time.Minute
+	minRenew              = 2 * time.Second // keeps a server from filling the log
+	maxRequests           = 64              // at the same time
 )
 
 // job is one interface as of one state.
@@ -65,8 +66,10 @@ type progress struct {
 
 // follow takes a newer job. A change that calls for another request ends the back-off.
 func (p *progress) follow(j job) {
-	if p.container == nil || j.container.Host != p.container.Host || j.container.Epoch != p.container.Epoch ||
-		!j.lease.Expires.Equal(p.lease.Expires) || j.lease.Epoch == 0 && p.lease.Epoch != 0 {
+	newRun := p.container == nil || j.container.Host != p.container.Host || j.container.Epoch != p.container.Epoch
+	newLease := !j.lease.Expires.Equal(p.lease.Expires)
+	leaseReset := j.lease.Epoch == 0 && p.lease.Epoch != 0
+	if newRun || newLease || leaseReset {
 		p.retry = time.Time{}
 		p.backoff = wait.Backoff{First: firstRetry, Max: lastRetry}
 	}
@@ -79,7 +82,8 @@ func (p *progress) finish(now time.Time) {
 	if left := p.lease.Expires.Sub(now); left > 0 { // the last request ends when the lease does
 		delay = min(delay, max(left-renewTimeout, 100*time.Millisecond))
 	}
-	p.running, p.retry = false, now.Add(delay)
+	p.running = false
+	p.retry = now.Add(delay)
 }
 
 // Run keeps the leases until ctx is done.
@@ -93,7 +97,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 		changed := k.Store.Changed()
 		s := k.Store.State()
 		now := time.Now()
-		jobs, next := jobsOf(s), now.Add(lastRetry) // the wall clock may jump
+		jobs := jobsOf(s)
+		next := now.Add(lastRetry) // the wall clock may jump
 		for mac, p := range all {
 			if _, wanted := jobs[mac]; !wanted && !p.running {
 				delete(all, mac)
@@ -220,7 +225,8 @@ func withGrant(j job, got runtime.DHCPLease, sent time.Time) cluster.DHCPLease {
 	l := j.lease.Cleared()
 	l.Address = got.Address.String()
 	l.Epoch = j.container.Epoch
-	l.Renew, l.Expires = sent.Add(max(got.Renew, minRenew)).UTC(), sent.Add(max(got.Duration, 2*minRenew)).UTC()
+	l.Renew = sent.Add(max(got.Renew, minRenew)).UTC()
+	l.Expires = sent.Add(max(got.Duration, 2*minRenew)).UTC()
 	if got.Gateway.IsValid() {
 		l.Gateway = got.Gateway.String()
 	}
@@ -242,7 +248,8 @@ func withFailure(j job, err error, now time.Time) cluster.DHCPLease {
 		l = l.Cleared()
 		l.Error = fmt.Sprintf("the lease of %s has expired: %v", j.lease.Address, err)
 	default:
-		l.Epoch, l.Error = j.container.Epoch, cluster.Shorten(err.Error())
+		l.Epoch = j.container.Epoch
+		l.Error = cluster.Shorten(err.Error())
 	}
 	return l
 }

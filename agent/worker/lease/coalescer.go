@@ -17,7 +17,8 @@ func (c *coalescer) do(key string, f func()) {
 		c.again = map[string]bool{}
 	}
 	_, running := c.again[key]
-	if c.again[key] = true; running {
+	c.again[key] = true
+	if running {
 		return
 	}
 	for c.again[key] {

@@ -16,7 +16,11 @@ func (r *Enforcer) Run(ctx context.Context) error {
 	r.tasks.Go(func() { r.claimMissing(ctx) })
 	tick := time.NewTicker(r.Duration.Renew())
 	defer tick.Stop()
-	for due, woken, ticks := true, false, tick.C; ; {
+
+	due := true
+	woken := false
+	ticks := tick.C
+	for {
 		replicated := r.Store.Changed()
 		r.apply(func(h *protocol.Holder, now time.Duration) {
 			s := r.Store.State()
@@ -40,7 +44,8 @@ func (r *Enforcer) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case at := <-ticks:
-			if due = true; time.Since(at) > r.Duration.Renew()/5 && r.needed() {
+			due = true
+			if time.Since(at) > r.Duration.Renew()/5 && r.needed() {
 				r.late(time.Since(at))
 			}
 		case <-r.wake:

@@ -108,7 +108,8 @@ func (r *Renewer) update(change func(h *protocol.Holder, now time.Duration) erro
 	for id, at := range unarmed {
 		failed := r.Fencer.Lease(map[int]time.Duration{id: at})
 		_, later := r.updateArmed(func(*protocol.Holder, time.Duration) error { // the expiry may have changed meanwhile
-			if delete(r.changing, id); failed == nil {
+			delete(r.changing, id)
+			if failed == nil {
 				r.installed[id] = at
 				r.notify()
 			}
@@ -139,7 +140,8 @@ func (r *Renewer) updateArmed(
 		switch {
 		case l.Released || r.changing[l.ID]:
 		case !known && arm:
-			unarmed[l.ID], r.changing[l.ID] = l.Expiry, true
+			unarmed[l.ID] = l.Expiry
+			r.changing[l.ID] = true
 		case known && was != l.Expiry:
 			expiry[l.ID] = l.Expiry
 		}
@@ -148,7 +150,11 @@ func (r *Renewer) updateArmed(
 		return unarmed, err
 	}
 	defer r.notify()
-	return unarmed, errors.Join(err, r.save(leases), r.install(expiry))
+
+	// The kernel gets the leases even if the file cannot be written.
+	saveErr := r.save(leases)
+	installErr := r.install(expiry)
+	return unarmed, errors.Join(err, saveErr, installErr)
 }
 
 // notify needs mu.

@@ -126,7 +126,8 @@ func (sb *Standby) step(ctx context.Context) (pause time.Duration) {
 		sb.mu.Lock()
 		over, synced := sb.grantor.Waited(kernel.BootTime(), view)
 		sb.mu.Unlock()
-		if over && (!f.Expired || f.PoweredOff) { // otherwise the leader is switching the owner off
+		awaitsPowerOff := f.Expired && !f.PoweredOff // the leader is switching the owner off
+		if over && !awaitsPowerOff {
 			sb.tasks.start("decide", c.ID, func() { sb.commit(ctx, c.ID, sb.decide(c, view, synced)) })
 		}
 	}

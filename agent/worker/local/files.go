@@ -123,7 +123,10 @@ func (ca *ContainerAPI) withPath(
 		if err := ca.checkMounts(c, root, name); err != nil {
 			return err
 		}
-		past := func() { _, _ = out.SetReadDeadline(time.Unix(1, 0)), out.SetWriteDeadline(time.Unix(1, 0)) }
+		past := func() {
+			_ = out.SetReadDeadline(time.Unix(1, 0))
+			_ = out.SetWriteDeadline(time.Unix(1, 0))
+		}
 		defer context.AfterFunc(ctx, past)()
 		err := do(root, name)
 		if ctx.Err() != nil && r.Context().Err() == nil {

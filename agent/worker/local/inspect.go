@@ -141,7 +141,8 @@ func copyLog(w io.Writer, f *os.File) error {
 	}
 	buf := make([]byte, 32<<10)
 	for end := st.Size(); err == nil; {
-		if from = max(from, st.Size()-runtime.MaxBootLog); from >= end {
+		from = max(from, st.Size()-runtime.MaxBootLog)
+		if from >= end {
 			_, err = f.Seek(from, io.SeekStart)
 			break
 		}
@@ -240,7 +241,8 @@ func (ca *ContainerAPI) measureDisk(c *cluster.Container) (api.Disk, error) {
 
 func (ca *ContainerAPI) handleRestorable(r *http.Request, req peer.RestorableRequest) (any, error) {
 	id, err := strconv.Atoi(r.PathValue("id"))
-	if err != nil || req.Snapshot != "" && !filepath.IsLocal(req.Snapshot) {
+	invalidSnapshot := req.Snapshot != "" && !filepath.IsLocal(req.Snapshot)
+	if err != nil || invalidSnapshot {
 		return nil, api.Errorf(api.CodeUsage, "", "invalid CTID %q or snapshot %q", r.PathValue("id"), req.Snapshot)
 	}
 	images := ca.Checkpointer.MemoryDir(id)

@@ -99,7 +99,9 @@ func (t *Table) Share(ctx context.Context, c *cluster.Container, mode Mode, why 
 	}
 	defer t.mu.Unlock()
 	now := t.State().Container(c.ID) // under mu, so that a revocation after a change of the record finds this holder
-	if now == nil || now.Host != t.Host || now.Operation != "" || mode == Root && t.ShuttingDown() {
+	available := now != nil && now.Host == t.Host && now.Operation == ""
+	delaysShutdown := available && mode == Root && t.ShuttingDown()
+	if !available || delaysShutdown {
 		return nil, nil, api.Errorf(api.CodeConflict, "try again in a moment",
 			"%s is being migrated or is busy with another operation", c.Ref())
 	}

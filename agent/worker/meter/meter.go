@@ -203,7 +203,8 @@ func (m *Meter) Flush(ctx context.Context) error {
 			return err
 		}
 		m.mu.Lock()
-		m.committed, m.tally.Report = *report, nil // the file keeps it, because a repetition is harmless
+		m.committed = *report
+		m.tally.Report = nil // the file keeps it, because a repetition is harmless
 		m.mu.Unlock()
 	}
 	return nil

@@ -70,7 +70,9 @@ func (t *tally) record(host string, id int, ct *cluster.Container, now counters,
 		last = reading{counters: now}
 	}
 	next := reading{counters: now, Created: last.Created}
-	if ct != nil && (ct.Host == host || last.Created == 0) {
+	owned := ct != nil && ct.Host == host
+	firstSeen := ct != nil && last.Created == 0
+	if owned || firstSeen {
 		// A replica that is behind may show an earlier container.
 		next.Created = max(next.Created, billing.KeyOf(ct).Created)
 	}
@@ -84,7 +86,8 @@ func (t *tally) record(host string, id int, ct *cluster.Container, now counters,
 	} else if !reset {
 		next = last // the increase stays in the kernel until its container is known
 	}
-	if t.Readings[id] = next; next.counters == (counters{}) {
+	t.Readings[id] = next
+	if next.counters == (counters{}) {
 		delete(t.Readings, id)
 	}
 	return reset
@@ -103,7 +106,8 @@ func (t *tally) add(key billing.Key, rest counters, at int64) {
 			}
 		}
 		rest, _ = rest.since(part)
-		if left -= ms; part == (counters{}) {
+		left -= ms
+		if part == (counters{}) {
 			continue
 		}
 		uses := t.Waiting[key.ID]
@@ -112,7 +116,8 @@ func (t *tally) add(key billing.Key, rest counters, at int64) {
 			i = len(uses)
 			uses = append(uses, billing.Use{Key: key, Month: month})
 		}
-		uses[i].CPUTime, uses[i].Traffic = uses[i].CPUTime+part.CPUTime, uses[i].Traffic.Plus(part.Traffic)
+		uses[i].CPUTime += part.CPUTime
+		uses[i].Traffic = uses[i].Traffic.Plus(part.Traffic)
 		if t.Waiting == nil {
 			t.Waiting = map[int][]billing.Use{}
 		}

@@ -75,7 +75,8 @@ func (pc *PreflightChecker) checkDue(ctx context.Context) time.Duration {
 		}
 		l := pc.states[c.ID]
 		if l == nil {
-			if l = (&checkState{}); c.Sleep.Wakes > 0 { // it was checked before it slept, and a client is waiting
+			l = &checkState{}
+			if c.Sleep.Wakes > 0 { // it was checked before it slept, and a client is waiting
 				l.due = next
 			}
 		}
@@ -102,7 +103,8 @@ func (pc *PreflightChecker) check(ctx context.Context, c *cluster.Container, l *
 		pc.Log.Warn("failed to stop abandoned exec sessions", "container", c.ID, "error", err)
 	}
 	cpu, err := pc.Stats.CPUTime(c.ID)
-	if err == nil && cpu == l.cpu && l.unconfirmed == nil && time.Since(l.last) < idleChecks*pc.Timing.Survey {
+	idle := err == nil && cpu == l.cpu
+	if idle && l.unconfirmed == nil && time.Since(l.last) < idleChecks*pc.Timing.Survey {
 		return delay
 	}
 	l.cpu = cpu
@@ -122,7 +124,8 @@ func (pc *PreflightChecker) check(ctx context.Context, c *cluster.Container, l *
 			return delay
 		}
 	}
-	if !now.SubsetOf(known) && (l.unconfirmed == nil || !now.SubsetOf(*l.unconfirmed)) {
+	confirmed := l.unconfirmed != nil && now.SubsetOf(*l.unconfirmed)
+	if !now.SubsetOf(known) && !confirmed {
 		l.unconfirmed = &now
 		return pc.confirmDelay()
 	}

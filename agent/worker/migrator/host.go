@@ -78,7 +78,8 @@ type Preflight interface {
 // rateLimit returns this host's migration bandwidth: the lower of the per-host and cluster limits, or 0 for no limit.
 func (mh *Host) rateLimit() cluster.BitRate {
 	p := mh.State().Policy()
-	if p.HostMoveRate == 0 || p.MoveRate > 0 && p.MoveRate < p.HostMoveRate {
+	clusterIsLower := p.MoveRate > 0 && p.MoveRate < p.HostMoveRate
+	if p.HostMoveRate == 0 || clusterIsLower {
 		return p.MoveRate
 	}
 	return p.HostMoveRate
@@ -106,8 +107,8 @@ func (mh *Host) beforeMigration(ctx context.Context, op *cluster.Operation) erro
 // confirms it before it uses the checkpoint.
 func (mh *Host) keepsIdentity(target string) runtime.KeepsIdentity {
 	for _, h := range mh.Store.State().Workers() {
-		if h.Name != mh.Config.Name && (target == "" || target == h.Name) &&
-			mh.Peers.Gossip.MetaOf(h.Name).Kernel == kernel.BootID() {
+		isTarget := target == "" || target == h.Name
+		if h.Name != mh.Config.Name && isTarget && mh.Peers.Gossip.MetaOf(h.Name).Kernel == kernel.BootID() {
 			return nil
 		}
 	}
@@ -129,14 +130,18 @@ func (mh *Host) Quiesce(ctx context.Context, id int) error { return mh.Locks.Qui
 // RestartDue implements migrate.Agent.
 func (mh *Host) RestartDue(id int) bool {
 	c := mh.Store.State().Container(id)
+	if c == nil {
+		return false
+	}
+
 	a := mh.Reconciler.Applied.Get(id)
-	if c != nil && a.Unreported.Pending { // the leader chose the mode without knowing that the container runs
+	if a.Unreported.Pending { // the leader chose the mode without knowing that the container runs
 		return c.State != cluster.Running
 	}
-	if c != nil && a.Current(c) && (a.Asleep != nil) != (c.State == cluster.Sleeping) {
+	if a.Current(c) && (a.Asleep != nil) != (c.State == cluster.Sleeping) {
 		return true
 	}
-	return c != nil && a.Generation == c.Generation && a.Epoch != c.Epoch && c.Desired == cluster.WantRunning
+	return a.Generation == c.Generation && a.Epoch != c.Epoch && c.Desired == cluster.WantRunning
 }
 
 // Enqueue implements migrate.Agent.

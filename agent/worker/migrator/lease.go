@@ -27,7 +27,10 @@ func (mh *Host) receive(c *cluster.Container) error {
 
 // admit returns when a migration may start a container from disk. It asks the leader, because a reboot erases leases.
 func (mh *Host) admit(ctx context.Context, c *cluster.Container) error {
-	if c == nil || !c.HighlyAvailable() && c.HA == (cluster.HA{}) {
+	if c == nil {
+		return nil
+	}
+	if !c.HighlyAvailable() && c.HA == (cluster.HA{}) {
 		return nil
 	}
 	read, cancel := context.WithTimeout(ctx, store.ReadTimeout)

@@ -108,7 +108,10 @@ func (mv *manager) targetInfo(
 // dataDiskInfo reports whether containers are on a separate file system, and the free bytes in the data directory.
 func dataDiskInfo(data string) (bool, int64, error) {
 	var here, containers unix.Statfs_t
-	err := errors.Join(unix.Statfs(data, &here), unix.Statfs(filepath.Join(data, "containers"), &containers))
+	err := unix.Statfs(data, &here)
+	if err == nil {
+		err = unix.Statfs(filepath.Join(data, "containers"), &containers)
+	}
 	if err != nil {
 		return false, 0, fmt.Errorf("failed to read free disk space: %w", err)
 	}

@@ -24,8 +24,8 @@ type DiskWatcher struct {
 	Disks  worker.Disks
 	Health worker.DiskHealth
 	Log    *slog.Logger
-	// Interval is the usual time between two checks, and Patience how long a disk may complete no request.
-	Interval, Patience time.Duration
+	// Interval is the usual time between two checks, and StallTimeout how long a disk may complete no request.
+	Interval, StallTimeout time.Duration
 	// Unsynced returns the time whose writes the standby of a container lacks.
 	Unsynced func(*cluster.Container) time.Duration
 	// Follows reports whether a host is up and follows the log.
@@ -48,13 +48,15 @@ func (dw *DiskWatcher) Run(ctx context.Context) error {
 				continue
 			}
 			for _, image := range dw.Disks.ImagePaths(c.ID, c.ReplicatedVolumes()) {
-				if users[image] = append(users[image], c); len(users[image]) == 1 {
+				users[image] = append(users[image], c)
+				if len(users[image]) == 1 {
 					images = append(images, image)
 				}
 			}
 		}
 		faults := dw.Health.Check(images)
-		if took = time.Since(start); len(faults) > 0 {
+		took = time.Since(start)
+		if len(faults) > 0 {
 			took = 0
 		}
 		var reports sync.WaitGroup
@@ -69,7 +71,7 @@ func (dw *DiskWatcher) Run(ctx context.Context) error {
 
 func (dw *DiskWatcher) report(ctx context.Context, c *cluster.Container, fault runtime.DiskFault) {
 	lag := max(0, dw.Unsynced(c)-fault.Stalled)
-	if !ends(c, fault, dw.Patience, lag <= c.MaxLag() && dw.Follows(c.HA.Standby)) {
+	if !ends(c, fault, dw.StallTimeout, lag <= c.MaxLag() && dw.Follows(c.HA.Standby)) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, store.ReadTimeout)
@@ -91,15 +93,17 @@ func (dw *DiskWatcher) report(ctx context.Context, c *cluster.Container, fault r
 
 // ends reports whether a fault ends the run of a container. A read-only file system always does. A disk that may
 // recover does so only if the standby can take over.
-func ends(c *cluster.Container, fault runtime.DiskFault, patience time.Duration, standbyCurrent bool) bool {
+func ends(c *cluster.Container, fault runtime.DiskFault, stallTimeout time.Duration, standbyCurrent bool) bool {
 	l := c.Limits
-	// One request can then take long.
-	throttled := l.ReadRate != 0 || l.WriteRate != 0 || l.ReadIOPS != 0 || l.WriteIOPS != 0
+	limitsRate := l.ReadRate != 0 || l.WriteRate != 0
+	limitsIOPS := l.ReadIOPS != 0 || l.WriteIOPS != 0
+	throttled := limitsRate || limitsIOPS // one request can then take long
 	switch {
 	case fault.ReadOnly:
 		return true
 	case !c.HA.Ready || c.WritesShared() || !standbyCurrent:
 		return false
 	}
-	return fault.Stalled == 0 || fault.Stalled >= patience && !throttled
+	hangs := fault.Stalled >= stallTimeout && !throttled
+	return fault.Stalled == 0 || hangs
 }

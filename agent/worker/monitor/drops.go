@@ -66,7 +66,9 @@ func allowWith(s *state.State, c *cluster.Container, nic string, d runtime.Drop)
 	err := error(nil)
 	if _, invalid := cluster.ParseAllowedSource(word); invalid == nil {
 		err = s.CheckAllowedSource(c, source)
-	} else if word = "ADDR"; nic != "eth0" {
+	} else if nic == "eth0" {
+		word = "ADDR"
+	} else {
 		word = nic + "=ADDR"
 	}
 	return cluster.FilterExceptions{AllowedSources: append(slices.Clone(c.AllowedSources), word)}.ExceptionFlags(), err

@@ -91,8 +91,9 @@ func (lw *LimitWatcher) poll(now time.Time) {
 			continue // it just exited
 		}
 		here[c.ID] = true
-		if old, known := lw.seen[c.ID]; known && old.cpu == cpu && old.epoch == c.Epoch &&
-			old.generation == c.Generation {
+		old, known := lw.seen[c.ID]
+		sameRun := known && old.epoch == c.Epoch && old.generation == c.Generation
+		if sameRun && old.cpu == cpu {
 			continue // an idle container hits no limit
 		}
 		if c.Operation == "" { // an operation may be copying the layer
@@ -179,10 +180,11 @@ func describeDiskFull(why error) string {
 // routine, so it counts only if most periods were throttled.
 func describeHit(b runtime.Bean, held, failures int64) string {
 	const minThrottled = 10
+	rare := failures < minThrottled || 2*failures < held
 	switch {
 	case failures <= 0:
 		return ""
-	case b.Name == runtime.BeanCPU && (failures < minThrottled || 2*failures < held):
+	case b.Name == runtime.BeanCPU && rare:
 		return ""
 	case b.Name == runtime.BeanCPU:
 		return "it was throttled by its CPU limit most of the time; raise --cpus"
@@ -205,7 +207,8 @@ func describeHit(b runtime.Bean, held, failures int64) string {
 // every start briefly hits some limit.
 func (lw *LimitWatcher) compare(c *cluster.Container, beans []runtime.Bean, now time.Time) (changed bool) {
 	old, known := lw.seen[c.ID]
-	if known = known && old.generation == c.Generation && old.epoch == c.Epoch; !known {
+	known = known && old.generation == c.Generation && old.epoch == c.Epoch
+	if !known {
 		old = counterSample{}
 	}
 	if !lw.Applied.Current(c) { // about to restart: the counters belong to the previous run
@@ -220,14 +223,19 @@ func (lw *LimitWatcher) compare(c *cluster.Container, beans []runtime.Bean, now 
 		lw.record(c, resource, what, times)
 		changed = true
 	}
-	if (known || fresh) && next.diskFull != "" && next.diskFull != old.diskFull {
+	hasBaseline := known || fresh
+	if hasBaseline && next.diskFull != "" && next.diskFull != old.diskFull {
 		addEvent("disk", next.diskFull, 1)
 	}
 	for _, b := range beans {
 		next.beans[b.Name] = b
 		was := old.beans[b.Name]
 		refused := b.Name == runtime.BeanOOM || b.Name == beanProcesses
-		if text := describeHit(b, b.Held-was.Held, b.Failures-was.Failures); (known || fresh && refused) && text != "" {
+		refusedSinceStart := fresh && refused
+		if !known && !refusedSinceStart {
+			continue
+		}
+		if text := describeHit(b, b.Held-was.Held, b.Failures-was.Failures); text != "" {
 			addEvent(b.Name, text, b.Failures-was.Failures)
 		}
 	}

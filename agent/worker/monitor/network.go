@@ -65,7 +65,8 @@ func (nw *NetworkWatcher) check(
 ) networkCheck {
 	cpu, err := nw.Stats.CPUTime(c.ID)
 	idle := c == last.record && cpu == last.cpu && time.Since(last.at) < 2*nw.Timing.Survey
-	if err != nil || idle && last.fault == "" && c.NetworkFault == "" {
+	stillIntact := idle && last.fault == "" && c.NetworkFault == ""
+	if err != nil || stillIntact {
 		return last // it has exited, or it has not run since it was found intact
 	}
 	nics, err := spec.NICs(s, c)

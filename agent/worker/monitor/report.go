@@ -64,8 +64,9 @@ func (ut *UsageTracker) Report(ctx context.Context, now time.Time) {
 func differs(reported map[int]scheduler.Use, id int, now scheduler.Use) bool {
 	was, known := reported[id]
 	changed := func(a, b, threshold int64) bool { return max(a-b, b-a) > max(threshold, max(a, b)/10) }
-	return !known || changed(was.Mean, now.Mean, 20) || changed(was.Steady, now.Steady, 20) ||
-		changed(was.Peak, now.Peak, 20) || changed(was.PeakRAM, now.PeakRAM, 16<<20)
+	cpuChanged := changed(was.Mean, now.Mean, 20) || changed(was.Steady, now.Steady, 20) ||
+		changed(was.Peak, now.Peak, 20)
+	return !known || cpuChanged || changed(was.PeakRAM, now.PeakRAM, 16<<20)
 }
 
 // pressure returns the share of time that tasks on this host were stalled since the previous call.

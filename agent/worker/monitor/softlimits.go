@@ -65,7 +65,8 @@ func (sw *SoftLimitWatcher) Run(ctx context.Context) error {
 // check counts the resources that have a soft limit and, for a user request, also those that are cheap to count.
 func (sw *SoftLimitWatcher) check(c *cluster.Container, user bool) (beans []runtime.Bean) {
 	for _, r := range sw.resources(c) {
-		if r.barrier == 0 && (!user || !r.cheap) {
+		shown := user && r.cheap
+		if r.barrier == 0 && !shown {
 			continue
 		}
 		if held, err := r.count(); err == nil { // otherwise it just exited

@@ -241,7 +241,8 @@ func (ut *UsageTracker) handleStats(r *http.Request) (any, error) {
 		return nil, err
 	}
 	for _, c := range s.On(ut.Host) {
-		if c.State != cluster.Running || only != "" && only != strconv.Itoa(c.ID) {
+		selected := only == "" || only == strconv.Itoa(c.ID)
+		if c.State != cluster.Running || !selected {
 			continue
 		}
 		u, err := ut.Stats.Usage(c.ID)

@@ -79,7 +79,8 @@ func (an *Anchors) check(ctx context.Context) error {
 			h := hosts[i]
 			gone, failed := an.ask(ctx, h.Name, ends)
 			if failed != nil && isOff(ctx, h) {
-				if silent[h.Name] = an.silent[h.Name]; silent[h.Name].IsZero() {
+				silent[h.Name] = an.silent[h.Name]
+				if silent[h.Name].IsZero() {
 					silent[h.Name] = time.Now()
 				}
 				if time.Since(silent[h.Name]) >= an.Timing.DeadHost { // connections survive a short partition
@@ -103,7 +104,8 @@ func (an *Anchors) ask(ctx context.Context, host string, ends []runtime.FlowEnd)
 		var gone []runtime.FlowEnd
 		ctx, cancel := context.WithTimeout(ctx, peer.DialTimeout)
 		err := an.Peers.Call(ctx, host, api.RoutePeerLostFlows, batch, &gone)
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			return nil, err
 		}
 		all = append(all, gone...)

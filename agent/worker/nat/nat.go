@@ -81,7 +81,8 @@ func (tr *Translator) Release(ctx context.Context, off bool) (ended int, err err
 	if err != nil || len(left) == 0 {
 		return 0, err
 	}
-	if ended = len(open(left)); ended > 0 {
+	ended = len(open(left))
+	if ended > 0 {
 		tr.Log.Warn("ending connections through NAT that depend on this host", "connections", ended)
 	}
 	if err := tr.Flows.Reset(ctx, open(left)); err != nil {
@@ -102,8 +103,14 @@ func (tr *Translator) dependent(off bool) ([]runtime.Flow, error) {
 			}
 		}
 		cs := containersOf(s, f)
+		if len(cs) == 0 {
+			return true
+		}
+		if off {
+			return false
+		}
 		local := slices.ContainsFunc(cs, func(c *cluster.Container) bool { return c.Host == tr.Host })
-		return len(cs) == 0 || !off && (local || openedBy(s.Host(tr.Host), f))
+		return local || openedBy(s.Host(tr.Host), f)
 	}), err
 }
 
@@ -129,7 +136,9 @@ func containerAt(s *state.State, a netip.Addr) *cluster.Container {
 	for _, nic := range c.AllNICs() {
 		has := slices.ContainsFunc(nic.Addresses,
 			func(cidr string) bool { return strings.HasPrefix(cidr, a.String()+"/") })
-		if n := s.Network(nic.Network); has && n != nil && n.Kind == cluster.NetworkOverlay && !n.NAT {
+		n := s.Network(nic.Network)
+		overlayWithoutNAT := n != nil && n.Kind == cluster.NetworkOverlay && !n.NAT
+		if has && overlayWithoutNAT {
 			return nil
 		}
 	}
@@ -182,7 +191,8 @@ func (tr *Translator) unanchor(ctx context.Context, all []runtime.Flow) {
 		for batch := range slices.Chunk(ends, maxBatch) {
 			ctx, cancel := context.WithTimeout(ctx, peer.DialTimeout)
 			err := tr.Peers.Call(ctx, host, api.RoutePeerUnanchor, unanchorRequest{tr.Host, batch}, nil)
-			if cancel(); err != nil {
+			cancel()
+			if err != nil {
 				tr.Log.Warn("failed to tell a host that its connections through NAT have ended", "host", host,
 					"error", err)
 				break
@@ -234,11 +244,15 @@ const (
 // outcomeOf compares two records of a container. now is nil if it was destroyed.
 func outcomeOf(was, now *cluster.Container) outcome {
 	switch {
-	case !was.HasLayer || now != nil && now.State == was.State && now.Epoch == was.Epoch &&
-		now.Restarted == was.Restarted:
+	case !was.HasLayer:
 		return kept
-	case now == nil || now.State == cluster.Failed ||
-		now.State == cluster.Stopped && now.Desired != cluster.WantRunning:
+	case now == nil:
+		return lost
+	case now.State == was.State && now.Epoch == was.Epoch && now.Restarted == was.Restarted:
+		return kept
+	case now.State == cluster.Failed:
+		return lost
+	case now.State == cluster.Stopped && now.Desired != cluster.WantRunning:
 		return lost
 	case now.State == cluster.Running:
 		return doubted
@@ -254,11 +268,19 @@ type firstBoots map[int]bool
 // A record is nil if the container does not exist.
 func (f firstBoots) affects(id int, was, now *cluster.Container) bool {
 	first := was == nil || !was.HasLayer || f[id]
-	first = first && now != nil && now.Restarted == 0 && (was == nil || now.Epoch == was.Epoch)
-	if delete(f, id); first && now.State == cluster.Starting {
+	if now == nil || now.Restarted != 0 {
+		first = false
+	} else if was != nil && now.Epoch != was.Epoch {
+		first = false
+	}
+
+	delete(f, id)
+	if first && now.State == cluster.Starting {
 		f[id] = true
 	}
-	return was != nil && outcomeOf(was, now) != kept && !(first && now.State == cluster.Running)
+
+	firstBootEnded := first && now.State == cluster.Running
+	return was != nil && outcomeOf(was, now) != kept && !firstBootEnded
 }
 
 func (tr *Translator) endLost(ctx context.Context, was *state.State) error {

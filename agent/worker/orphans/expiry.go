@@ -64,7 +64,8 @@ func (e *Expiry) remove(ctx context.Context, o *cluster.Orphan) error {
 	ctx, cancel := context.WithTimeout(ctx, ageTick)
 	defer cancel()
 	old := o.Record.Stamp
-	old.Role, old.Version = cluster.CachedCopy, "" // the writes that only it has are the accepted loss
+	old.Role = cluster.CachedCopy
+	old.Version = "" // the writes that only it has are the accepted loss
 	if rulings, err := e.Guard.Rule(ctx, old); err != nil || rulings[0].Disposition != cluster.DeleteData {
 		return err
 	}

@@ -150,5 +150,7 @@ func (sw *Sweeper) settled() bool {
 	}
 	stray, _ := sw.strayVolumes()
 	orphans, _ := sw.Guard.Store.OrphanIDs()
-	return len(stray) == 0 && (s.Host(sw.Host) == nil || s.Host(sw.Host).Orphans == len(orphans))
+	h := s.Host(sw.Host)
+	reported := h == nil || h.Orphans == len(orphans)
+	return len(stray) == 0 && reported
 }

@@ -28,7 +28,9 @@ type Pacer struct {
 func New() *Pacer {
 	p := &Pacer{}
 	queue := func(longest time.Duration) *Queue { return &Queue{p, longest, make(chan struct{}, 1)} }
-	p.Starts, p.Copies, p.Transfers = queue(2*time.Second), queue(250*time.Millisecond), queue(250*time.Millisecond)
+	p.Starts = queue(2 * time.Second)
+	p.Copies = queue(250 * time.Millisecond)
+	p.Transfers = queue(250 * time.Millisecond)
 	return p
 }
 

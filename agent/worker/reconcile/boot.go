@@ -46,6 +46,7 @@ func (rc *Reconciler) waitForBootOrder(ctx context.Context, c *cluster.Container
 func (rc *Reconciler) mustWait(c *cluster.Container) bool {
 	pending := func(c *cluster.Container) bool { return rc.Applied.Get(c.ID).BootPending }
 	return pending(c) && slices.ContainsFunc(rc.Store.State().On(rc.Host), func(o *cluster.Container) bool {
-		return o.BootOrder > c.BootOrder && o.Operation == "" && o.Desired == cluster.WantRunning && pending(o)
+		willStart := o.Operation == "" && o.Desired == cluster.WantRunning
+		return o.BootOrder > c.BootOrder && willStart && pending(o)
 	})
 }

@@ -126,7 +126,8 @@ func decide(host string, c *cluster.Container, l observedState) action {
 	if l.Leftover {
 		return action{Do: doCleanUp}
 	}
-	if l.BootPending && c.OnBoot == cluster.BootYes && !l.Running && c.Startable() {
+	wantedAtBoot := l.BootPending && c.OnBoot == cluster.BootYes
+	if wantedAtBoot && !l.Running && c.Startable() {
 		return action{Do: doStartOnBoot}
 	}
 	if c.Desired == cluster.WantSuspended {

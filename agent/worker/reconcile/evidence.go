@@ -24,8 +24,9 @@ type evidence struct {
 // Without --ha, a container leaves its host only by a migration, which the source starts after it has stored the log
 // entry. Its own log and disk therefore show every container that may have moved.
 func (e evidence) objection(c *cluster.Container, stored cluster.OwnerRecord) string {
+	wasHighlyAvailable := stored.Settings != nil && stored.Settings.HighlyAvailable()
 	switch {
-	case c.HighlyAvailable() || stored.Settings != nil && stored.Settings.HighlyAvailable():
+	case c.HighlyAvailable() || wasHighlyAvailable:
 		return "it may have failed over"
 	case c.Operation != "" || slices.ContainsFunc(e.migrations, func(id string) bool {
 		op := e.known.Operation(id)
@@ -52,7 +53,10 @@ func (e evidence) objection(c *cluster.Container, stored cluster.OwnerRecord) st
 
 // sameIntent reports whether two records of a container differ only in what its host has reported. Later may be nil.
 func sameIntent(s *state.State, c, later *cluster.Container) bool {
-	if later == nil || later.Operation != "" || later.Desired != c.Desired || later.Epoch != c.Epoch {
+	if later == nil || later.Operation != "" {
+		return false
+	}
+	if later.Desired != c.Desired || later.Epoch != c.Epoch {
 		return false
 	}
 	was, _ := json.Marshal(s.ContainerRecord(c)) // records always marshal

@@ -108,8 +108,8 @@ func (lb *LeaderlessBoot) startAll(ctx context.Context) error {
 	e := evidence{known: rc.Store.State()}
 	var due []*cluster.Container
 	for _, c := range e.known.On(rc.Host) {
-		if !rc.Applied.Get(c.ID).Unreported.Pending &&
-			(c.Desired == cluster.WantRunning || c.OnBoot == cluster.BootYes) {
+		wanted := c.Desired == cluster.WantRunning || c.OnBoot == cluster.BootYes
+		if wanted && !rc.Applied.Get(c.ID).Unreported.Pending {
 			due = append(due, c)
 		}
 	}
@@ -163,7 +163,12 @@ func (lb *LeaderlessBoot) note(c *cluster.Container, err error) {
 // start starts a container if the reconciler would, and the evidence allows it. The error says why it did not.
 func (lb *LeaderlessBoot) start(ctx context.Context, e evidence, c *cluster.Container) error {
 	rc := lb.rc
-	if rc.Locks.ShuttingDown() || !lb.rc.Applied.BootUnknown() || !lb.leaderless() || rc.Store.State() != e.known {
+	if rc.Locks.ShuttingDown() {
+		return nil
+	}
+	reconcilerDecides := !rc.Applied.BootUnknown() || !lb.leaderless()
+	evidenceOutdated := rc.Store.State() != e.known
+	if reconcilerDecides || evidenceOutdated {
 		return nil
 	}
 	l, err := rc.observe(e.known, c.ID)

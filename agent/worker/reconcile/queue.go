@@ -50,7 +50,9 @@ func (q *queue) next(id int, more bool) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	j := q.jobs[id]
-	if more, j.again = more || j.again, false; !more {
+	more = more || j.again
+	j.again = false
+	if !more {
 		delete(q.jobs, id)
 		j.unlock()
 	}

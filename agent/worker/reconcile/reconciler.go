@@ -152,7 +152,11 @@ func (rc *Reconciler) enqueueChanged(old, now *state.State) {
 	for _, id := range ids {
 		was := old.Container(id)
 		is := now.Container(id)
-		if was != is && (mine(was) || mine(is) || rc.Locks.Held(id, lock.Queued) || rc.Applied.Has(id)) {
+		if was == is {
+			continue
+		}
+		owned := mine(was) || mine(is)
+		if owned || rc.Locks.Held(id, lock.Queued) || rc.Applied.Has(id) {
 			rc.Enqueue(id)
 		}
 	}

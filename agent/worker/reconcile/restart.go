@@ -18,7 +18,8 @@ func backoffAfterStart(before, done applied.State, now, first time.Duration) app
 	if before.Backoff.Due == 0 || before.Generation != done.Generation || before.Epoch != done.Epoch {
 		return b
 	}
-	if b.Delay = before.Backoff.Delay; done.Failed != "" && done.Fault == "" {
+	b.Delay = before.Backoff.Delay
+	if done.Failed != "" && done.Fault == "" {
 		return b.Ended(now, first, false)
 	}
 	return b

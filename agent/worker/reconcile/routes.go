@@ -52,7 +52,9 @@ func (rs *RouteSyncer) Run(ctx context.Context) error {
 			rs.Log.Warn("failed to update the isolation of containers", "error", failed)
 		}
 		s := rs.Store.State()
-		if s.Settings() != nil && (applied == "" || !spec.SameNetwork(routed, s, rs.Config)) {
+		hasSettings := s.Settings() != nil
+		current := hasSettings && applied != "" && spec.SameNetwork(routed, s, rs.Config)
+		if hasSettings && !current {
 			r := spec.Routes(s, rs.Config)
 			raw, _ := json.Marshal(r) // plain values always marshal
 			if string(raw) != applied {
@@ -99,7 +101,9 @@ func (rs *Isolator) isolate() error {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	s := rs.Store.State()
-	if s.Settings() == nil || rs.isolated != nil && spec.SameNetwork(rs.checked, s, rs.Config) {
+	hasSettings := s.Settings() != nil
+	current := hasSettings && rs.isolated != nil && spec.SameNetwork(rs.checked, s, rs.Config)
+	if !hasSettings || current {
 		rs.checked = s
 		return nil
 	}

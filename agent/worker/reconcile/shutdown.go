@@ -35,7 +35,8 @@ func (rc *Reconciler) Shutdown(ctx context.Context, how string) (n int, err erro
 	for i, c := range here {
 		if rc.Applied.Get(c.ID).Unreported.OnBoot {
 			started := *c
-			started.Desired, here[i] = cluster.WantRunning, &started
+			started.Desired = cluster.WantRunning
+			here[i] = &started
 		}
 	}
 	for _, group := range shutdownOrder(here, rc.Host) {
@@ -73,9 +74,13 @@ func (rc *Reconciler) suspendOrStop(ctx context.Context, c *cluster.Container, h
 		return err
 	}
 	st, err := rc.Inspector.Status(c.ID)
-	if err != nil || !st.Running || st.Frozen && !replayed {
+	if err != nil || !st.Running {
 		return err
 	}
+	if st.Frozen && !replayed {
+		return nil
+	}
+
 	state := cluster.Stopped
 	if how == config.ShutdownSuspend {
 		spec, err := rc.Spec(c)

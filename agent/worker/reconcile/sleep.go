@@ -26,8 +26,9 @@ func whileAsleep(c *cluster.Container, l observedState) action {
 		return action{Do: doWakeToStop}
 	case l.BootPending && c.OnBoot == cluster.BootNo:
 		return stayOff(l)
-	case l.Running || !l.Applied.Current(c) || l.Applied.Asleep == nil || l.Applied.Network != l.Network ||
-		l.NeedsRules:
+	case l.Running || !l.Applied.Current(c) || l.Applied.Asleep == nil:
+		return action{Do: doStandIn}
+	case l.Applied.Network != l.Network || l.NeedsRules:
 		return action{Do: doStandIn}
 	}
 	return action{Do: doNothing}
@@ -60,7 +61,9 @@ func (ss *SleepSteps) step(ctx context.Context, id int, do func(*cluster.Contain
 	switch {
 	case err != nil:
 		return err
-	case c == nil || c.Host != rc.Host || l.Unclaimed || l.Migrating || rc.Locks.ShuttingDown():
+	case c == nil || c.Host != rc.Host || l.Unclaimed:
+		return worker.ErrBusy
+	case l.Migrating || rc.Locks.ShuttingDown():
 		return worker.ErrBusy
 	}
 	if rc.running.Load() {
@@ -77,13 +80,14 @@ func (ss *SleepSteps) Sleep(ctx context.Context, id int, idle func(runtime.Activ
 		if l.Sleep != nil {
 			return nil
 		}
-		if !rc.Store.Replayed() || !l.Running || l.RootLocked || c.Operation != "" ||
-			c.Desired != cluster.WantRunning ||
-			decide(rc.Host, c, l).Do != doNothing {
+		if !rc.Store.Replayed() || !maySleep(rc.Host, c, l) {
 			return worker.ErrBusy
 		}
 		want, err := rc.Spec(c)
-		if err := errors.Join(err, rc.Guard.Check(c, ownership.Everything)); err != nil {
+		if err != nil {
+			return err
+		}
+		if err := rc.Guard.Check(c, ownership.Everything); err != nil {
 			return err
 		}
 		// The saved memory does not count in the disk quota, so it gets no more than the memory quota has granted.
@@ -104,6 +108,17 @@ func (ss *SleepSteps) Sleep(ctx context.Context, id int, idle func(runtime.Activ
 	})
 }
 
+// maySleep reports whether a container runs as desired, and no other work comes before a sleep.
+func maySleep(host string, c *cluster.Container, l observedState) bool {
+	if !l.Running || c.Desired != cluster.WantRunning {
+		return false
+	}
+	if l.RootLocked || c.Operation != "" {
+		return false
+	}
+	return decide(host, c, l).Do == doNothing
+}
+
 func asleep(record *runtime.Sleep) *applied.Asleep {
 	return &applied.Asleep{
 		Since: time.Now().UTC(), Timer: record.Timer, Memory: record.Memory, InitStack: record.InitStack,
@@ -114,22 +129,28 @@ func asleep(record *runtime.Sleep) *applied.Asleep {
 func (ss *SleepSteps) standIn(ctx context.Context, c *cluster.Container, l observedState) error {
 	rc := ss.rc
 	want, err := rc.Spec(c)
-	if unfinished := l.Applied.Current(c) && l.Applied.Asleep == nil; err == nil && (l.Running || unfinished) {
-		// An agent died before it had released the resources of the saved processes.
-		err = rc.Sleeper.Release(ctx, c.ID)
-	}
-	if err == nil {
-		err = rc.Leases.Admit(ctx, c)
-	}
 	if err != nil {
 		return err
 	}
+
+	unfinished := l.Applied.Current(c) && l.Applied.Asleep == nil
+	if l.Running || unfinished {
+		// An agent died before it had released the resources of the saved processes.
+		if err := rc.Sleeper.Release(ctx, c.ID); err != nil {
+			return err
+		}
+	}
+	if err := rc.Leases.Admit(ctx, c); err != nil {
+		return err
+	}
+
 	rc.Applied.RestoreRules(c.ID)
 	a := l.Applied
 	if !a.Current(c) {
 		a = applied.State{Generation: c.Generation, Epoch: c.Epoch, DNS: unknownDNS}
 	}
-	if a.Network = spec.Fingerprint(want.NICs); a.Asleep == nil {
+	a.Network = spec.Fingerprint(want.NICs)
+	if a.Asleep == nil {
 		a.Asleep = asleep(l.Sleep)
 	}
 	if err := rc.Sleeper.StandIn(want, l.Sleep.Ports); err != nil {
@@ -185,9 +206,11 @@ func (ss *SleepSteps) Wake(ctx context.Context, id int, cause string, since time
 		if l.Sleep == nil {
 			return nil
 		}
-		if c.Desired != cluster.WantRunning || l.Sleep.Epoch != c.Epoch || !l.Applied.Current(c) ||
-			l.Applied.Fault != "" ||
-			c.Operation != "" && !givesWay(rc.Store.State().ActiveTask(id)) {
+		sameRun := l.Sleep.Epoch == c.Epoch && l.Applied.Current(c)
+		if c.Desired != cluster.WantRunning || !sameRun || l.Applied.Fault != "" {
+			return worker.ErrBusy
+		}
+		if c.Operation != "" && !givesWay(rc.Store.State().ActiveTask(id)) {
 			return worker.ErrBusy
 		}
 		if err := ss.checkOwner(ctx, c, l); err != nil {
@@ -199,7 +222,10 @@ func (ss *SleepSteps) Wake(ctx context.Context, id int, cause string, since time
 
 // givesWay reports whether a task, which may be nil, can be interrupted and run again after a wake.
 func givesWay(task *cluster.Operation) bool {
-	return task != nil && (task.Kind == cluster.OpBackup || task.Kind == cluster.OpSnapshot)
+	if task == nil {
+		return false
+	}
+	return task.Kind == cluster.OpBackup || task.Kind == cluster.OpSnapshot
 }
 
 // runTask runs the task of a container. If the container sleeps, a wake interrupts the copy of its disks, which may
@@ -224,7 +250,10 @@ func (ss *SleepSteps) wake(
 	ctx context.Context, c *cluster.Container, l observedState, cause string, since time.Time,
 ) error {
 	rc := ss.rc
-	if err := errors.Join(rc.Leases.Admit(ctx, c), rc.Locks.Revoke(ctx, c.ID, lock.Root|lock.Disks)); err != nil {
+	if err := rc.Leases.Admit(ctx, c); err != nil {
+		return err
+	}
+	if err := rc.Locks.Revoke(ctx, c.ID, lock.Root|lock.Disks); err != nil {
 		return err
 	}
 	done := applied.State{
@@ -263,7 +292,9 @@ func (ss *SleepSteps) wake(
 	if !toStop {
 		done.Woke = &cluster.Wake{Cause: cause, MS: float64(time.Since(since).Milliseconds())}
 	}
-	return errors.Join(ss.endStandIn(ctx, c.ID, c), rc.Applied.Record(c.ID, done))
+
+	err = ss.endStandIn(ctx, c.ID, c)
+	return errors.Join(err, rc.Applied.Record(c.ID, done)) // the container runs, even if its stand-in is left
 }
 
 // listenTimeout is how long the held packets wait for the services of a container that had to boot.

@@ -58,8 +58,8 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 		rc.watchExit(id)
 	}
 	a := decide(rc.Host, c, l)
-	if leader, _ := rc.Store.Leader(); leader == "" && l.Applied.Restarting() &&
-		(a.Do == doStart || a.Do == doReport || a.Do == doReportStart) {
+	needsLeader := a.Do == doStart || a.Do == doReport || a.Do == doReportStart
+	if leader, _ := rc.Store.Leader(); leader == "" && needsLeader && l.Applied.Restarting() {
 		a = action{Do: doNothing, Wake: l.Uptime + 5*rc.Timing.Retry}
 	}
 	if a.Wake != 0 {
@@ -68,11 +68,12 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 	if a.Do != doNothing {
 		rc.Log.Debug("container", "id", id, "do", a.Do, "state", a.State)
 	}
-	if mine && l.BootPending && a.Do != doStart && a.Do != doStartOnBoot && a.Do != doHalt {
+
+	handlesBoot := a.Do == doStart || a.Do == doStartOnBoot || a.Do == doHalt
+	if mine && l.BootPending && !handlesBoot {
 		rc.Applied.BootHandled(id)
 	}
-	if a.Do != doNothing && a.Do != doReport && a.Do != doReportStart && a.Do != doAdopt && a.Do != doUpdate &&
-		a.Do != doConnect && a.Do != doResolve && a.Do != doStandIn && a.Do != doEndStandIn {
+	if !keepsRoot(a.Do) {
 		modes := lock.Root
 		if !keepsDisks(a.Do, s.ActiveTask(id)) {
 			modes |= lock.Disks
@@ -150,14 +151,27 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 	return false, nil
 }
 
+// keepsRoot reports whether a transition lets others go on using the container's root.
+func keepsRoot(do verb) bool {
+	switch do {
+	case doNothing, doReport, doReportStart, doAdopt, doUpdate, doConnect, doResolve, doStandIn, doEndStandIn:
+		return true
+	}
+	return false
+}
+
 // keepsDisks reports whether a transition leaves the disk images where they are. task is the container's, or nil.
 func keepsDisks(do verb, task *cluster.Operation) bool {
-	if do == doTask {
-		return task != nil && (task.Kind == cluster.OpSnapshot || task.Kind == cluster.OpDropSnapshot ||
-			task.Kind == cluster.OpBackup)
+	switch do {
+	case doStop, doFail, doReportFault, doHandleExit, doHalt, doSuspend, doCleanUp, doDropMemory:
+		return true
+	case doTask:
+		if task == nil {
+			return false
+		}
+		return task.Kind == cluster.OpSnapshot || task.Kind == cluster.OpDropSnapshot || task.Kind == cluster.OpBackup
 	}
-	return do == doStop || do == doFail || do == doReportFault || do == doHandleExit || do == doHalt ||
-		do == doSuspend || do == doCleanUp || do == doDropMemory
+	return false
 }
 
 // observe returns the observed state of a container, including its status from the kernel.
@@ -181,7 +195,8 @@ func (rc *Reconciler) observe(s *state.State, id int) (observedState, error) {
 	l.Leftover = status.Left && !l.RootLocked
 	l.Memory = memory
 	c := s.Container(id)
-	if err != nil || c == nil || c.Host != rc.Host || l.Migrating {
+	mine := c != nil && c.Host == rc.Host
+	if err != nil || !mine || l.Migrating {
 		return l, err
 	}
 	if err := rc.Guard.Check(c, ownership.Everything); err != nil {
@@ -200,14 +215,16 @@ func (rc *Reconciler) observeCached(s *state.State, id int) (observedState, erro
 			return observedState{}, err
 		}
 	}
-	op := s.ActiveMigration(id)
 	migrating := rc.Locks.Held(id, lock.Migration)
+	if op := s.ActiveMigration(id); op != nil {
+		migrating = migrating || op.From == rc.Host || op.To == rc.Host
+	}
 	e := rc.Applied.Get(id)
 	return observedState{
 		Uptime: uptime(), Network: network, Task: s.ActiveTask(id) != nil, Watched: rc.exits.watched(id),
 		Applied: e.State, Present: e.Present, NeedsRules: e.NeedsRules,
 		BootPending: e.BootPending, BootUnknown: e.BootUnknown, RootLocked: rc.Locks.Held(id, lock.Root),
-		Migrating: migrating || op != nil && (op.From == rc.Host || op.To == rc.Host),
+		Migrating: migrating,
 	}, nil
 }
 
@@ -327,7 +344,8 @@ func (rc *Reconciler) start(
 		done.Disks = applied.Disks{}
 	}
 	done.Backoff = backoffAfterStart(l.Applied, done, uptime(), rc.Timing.Restart)
-	if resuming && done.Failed != "" && done.Fault == "" && done.Backoff.Due == 0 {
+	resumeFailed := resuming && done.Failed != ""
+	if resumeFailed && done.Fault == "" && done.Backoff.Due == 0 {
 		done.Backoff = done.Backoff.Ended(uptime(), rc.Timing.Restart, false)
 	}
 	free()

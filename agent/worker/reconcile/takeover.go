@@ -31,7 +31,11 @@ func takenOver(c *cluster.Container, a applied.State) bool {
 // is locked, such as for 'vzcluster cp', its mount is not a leftover.
 func (t Takeover) prepare(ctx context.Context, c *cluster.Container, rootLocked bool) error {
 	status, err := t.Inspector.Status(c.ID)
-	if err == nil && (status.Left && !rootLocked || status.Running && (status.Frozen || status.Paused)) {
+	leftover := status.Left && !rootLocked
+	frozen := status.Frozen || status.Paused
+	frozenCopy := status.Running && frozen
+	mustKill := leftover || frozenCopy
+	if err == nil && mustKill {
 		err = t.Lifecycle.Kill(ctx, c.ID)
 	}
 	if err == nil {

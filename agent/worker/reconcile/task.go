@@ -71,8 +71,11 @@ func (rc *Reconciler) RecoverAfterTask(ctx context.Context, kind cluster.Operati
 	}
 	last := rc.Applied.Get(c.ID)
 	failed := last.Failed != "" && last.Current(c)
-	if err != nil || st.Running || kind == cluster.OpBackup || failed {
+	if err != nil {
 		return err
+	}
+	if st.Running || kind == cluster.OpBackup || failed {
+		return nil
 	}
 	return rc.Applied.Record(c.ID, applied.State{Generation: c.Generation, Epoch: c.Epoch - 1})
 }

@@ -28,8 +28,11 @@ func (rc *Reconciler) handleSync(r *http.Request, req peer.SyncRequest) (any, er
 	for {
 		changed := rc.Applied.Changed()
 		a := rc.Applied.Get(id).State
-		if a.Epoch >= req.Epoch && (req.Limits == nil || a.Limits == *req.Limits) &&
-			(req.Network == "" || a.Network == req.Network) && (req.DNS == nil || a.DNS == *req.DNS) {
+		hasLimits := req.Limits == nil || a.Limits == *req.Limits
+		hasNetwork := req.Network == "" || a.Network == req.Network
+		hasDNS := req.DNS == nil || a.DNS == *req.DNS
+		hasSettings := hasLimits && hasNetwork && hasDNS
+		if a.Epoch >= req.Epoch && hasSettings {
 			if a.LimitsError != "" && req.Limits != nil {
 				return nil, api.Errorf(api.CodeRefused, "nothing was changed", "%s", a.LimitsError)
 			}

@@ -108,7 +108,8 @@ func (l *link) run() {
 			if l.fail(err) && !errors.Is(err, errEnded) {
 				l.Log.Warn("failed to sync a container", "container", l.id, "standby", l.standby, "error", err)
 			}
-			if retry.Max = maxRetry; errors.Is(err, peer.ErrDial) {
+			retry.Max = maxRetry
+			if errors.Is(err, peer.ErrDial) {
 				retry.Max = maxDialRetry
 			}
 			_ = l.wakeSender.Sleep(l.ctx, retry.Next())
@@ -135,17 +136,24 @@ func unusable(err error) bool {
 		errors.As(err, new(faultedError))
 }
 
+// serves reports whether the link has the assignment of c.
+func (l *link) serves(c *cluster.Container) bool {
+	return l.container.Load() == c || l.assignment == assignmentOf(c)
+}
+
 // attempt runs a session unless the standby is known to be current. It returns nil only if the standby is.
 func (l *link) attempt() error {
 	c := l.container.Load()
 	now := time.Now()
 	fingerprint := l.fingerprint()
-	if !l.urgent.Swap(false) && !c.HA.CopyLost && l.final != "" && l.final == fingerprint &&
-		now.Sub(l.probed) < probeInterval {
+	urgent := l.urgent.Swap(false)
+	unchanged := l.final != "" && l.final == fingerprint
+	mustAsk := urgent || c.HA.CopyLost || now.Sub(l.probed) >= probeInterval
+	if unchanged && !mustAsk {
 		l.synced(now, nil)
 		return nil
 	}
-	if l.final != "" && l.final == fingerprint { // nothing was written, even if the standby does not answer now
+	if unchanged { // nothing was written, even if the standby does not answer now
 		l.progress.update(func(p *progress) { p.idleAt = now })
 	}
 	if c.Operation != "" || c.Waiting() {
@@ -181,7 +189,8 @@ func (l *link) fingerprint() string {
 // synced records that the standby has the disks as they were at an instant. stat is nil if no data was sent.
 func (l *link) synced(at time.Time, stat *api.SyncStat) {
 	l.progress.update(func(p *progress) {
-		if p.syncs++; stat != nil {
+		p.syncs++
+		if stat != nil {
 			p.sent++
 			stat.Number = p.sent
 			stat.At = time.Now()
@@ -207,7 +216,8 @@ func (l *link) fail(err error) (news bool) {
 		news = p.problem != err.Error()
 		p.problem = err.Error()
 		p.failures++
-		if p.unusable = nil; unusable(err) {
+		p.unusable = nil
+		if unusable(err) {
 			p.unusable = err
 		}
 		if errors.Is(err, errBusy) || errors.As(err, new(ownFault)) {

@@ -66,7 +66,10 @@ func (k *Keeper) serve(w http.ResponseWriter, r *http.Request) {
 }
 
 func (in *incoming) run(ctx context.Context, conn net.Conn) error {
-	if err := errors.Join(in.receive(&in.hello), conn.SetDeadline(time.Time{})); err != nil {
+	if err := in.receive(&in.hello); err != nil {
+		return err
+	}
+	if err := conn.SetDeadline(time.Time{}); err != nil {
 		return err
 	}
 	if err := cluster.CheckPeer(in.Host, in.owner, in.hello.Level); err != nil {
@@ -99,7 +102,8 @@ func (in *incoming) run(ctx context.Context, conn net.Conn) error {
 // container returns the container if a state agrees with the hello.
 func (in *incoming) container(s *state.State) (*cluster.Container, error) {
 	c := s.Container(in.id)
-	if c == nil || c.Host != in.owner || c.HA.Standby != in.Host || assignmentOf(c) != in.hello.assignment {
+	sameHosts := c != nil && c.Host == in.owner && c.HA.Standby == in.Host
+	if !sameHosts || assignmentOf(c) != in.hello.assignment {
 		return nil,
 			fmt.Errorf("%s does not know %s as the owner and itself as the standby of container %d in generation %d",
 				in.Host, in.owner, in.id, in.hello.Generation)
@@ -177,7 +181,8 @@ func (in *incoming) makeWay(
 	cp := in.copyOf(in.id)
 	now := in.labelOf(in.Store.State(), c, old.stamps())
 	err := in.orphan(in.id, old, keep, "it has writes that the disks on "+in.owner+" lack")
-	if err == nil && (len(keep) > 0 || !old.sameCopy(now.assignment)) {
+	startsOver := len(keep) > 0 || !old.sameCopy(now.assignment)
+	if err == nil && startsOver {
 		now = in.labelOf(in.Store.State(), c, nil)
 		err = cp.Invalidate()
 	}
@@ -203,7 +208,8 @@ func disksOf(c *cluster.Container, sizes []int64) ([]standby.Disk, error) {
 		return nil, fmt.Errorf("%s has %d disks, not %d", c.Ref(), len(disks), len(sizes))
 	}
 	for i, size := range sizes {
-		if disks[i].Size = size; size <= 0 || size > maxImage || size%(1<<20) != 0 {
+		disks[i].Size = size
+		if size <= 0 || size > maxImage || size%(1<<20) != 0 {
 			return nil, fmt.Errorf("%d bytes is not a valid size for a disk of %s", size, c.Ref())
 		}
 	}
@@ -215,7 +221,10 @@ func (in *incoming) receiveSyncs(
 ) error {
 	ctx = paced(ctx, in.Turns, in.Store, in.id)
 	replied := time.Now()
-	if err := errors.Join(in.send(reply{}), w.Checksums(ctx, in)); err != nil {
+	if err := in.send(reply{}); err != nil {
+		return err
+	}
+	if err := w.Checksums(ctx, in); err != nil {
 		return err
 	}
 	for {
@@ -229,7 +238,8 @@ func (in *incoming) receiveSyncs(
 		s := in.Store.State()
 		c, err := in.container(s)
 		// The label goes first. After a crash, a version that is too high only protects the copy more.
-		if err == nil && (c != labeled || !slices.Equal(versions, end.Disks)) {
+		labelOutdated := c != labeled || !slices.Equal(versions, end.Disks)
+		if err == nil && labelOutdated {
 			labeled = c
 			versions = end.Disks
 			err = in.copyOf(in.id).SetLabel(in.labelOf(s, c, end.Disks))
@@ -242,7 +252,9 @@ func (in *incoming) receiveSyncs(
 		}
 		in.errors.Delete(in.id)
 		replied = time.Now()
-		if err := errors.Join(in.send(reply{}), w.Apply()); err != nil || end.Final != "" {
+		sendErr := in.send(reply{})
+		applyErr := w.Apply() // the sync is committed, even if the owner has not learned that
+		if err := errors.Join(sendErr, applyErr); err != nil || end.Final != "" {
 			return err
 		}
 	}

@@ -36,8 +36,13 @@ func (l *link) report() {
 			lastLate = time.Now()
 			wait = max(rpo, calmTime)
 		}
-		lagging := why != "" || c.HA.Lagging && (!p.usable || time.Since(lastLate) < max(calmTime, 2*rpo))
-		if c.HA.Ready && lagging != c.HA.Lagging || !c.HA.Leased() && p.usable && p.syncs > 0 {
+
+		caughtUp := p.usable && time.Since(lastLate) >= max(calmTime, 2*rpo)
+		stillLagging := c.HA.Lagging && !caughtUp
+		lagging := why != "" || stillLagging
+		lagChanged := c.HA.Ready && lagging != c.HA.Lagging
+		becameReady := !c.HA.Leased() && p.usable && p.syncs > 0
+		if lagChanged || becameReady {
 			if err := l.commitReport(c, c.HA.Ready && lagging,
 				why); err != nil && l.ctx.Err() == nil && !errors.Is(err, cluster.ErrStale) {
 				l.Log.Warn("failed to report the state of a standby", "container", l.id, "standby", l.standby,
@@ -66,7 +71,8 @@ func (r *lagReporter) report(c *cluster.Container, p progress) time.Duration {
 	case p.unusable != nil && c.State != cluster.Running: // nothing is written here
 		stale = c.HA.Stale && !errors.As(p.unusable, new(*ownership.OutdatedError))
 	case !p.answered && p.failures == 0: // the standby is about to tell its lag
-		stale = c.HA.Stale || stale && time.Since(p.syncedAt) > peer.DialTimeout
+		overdue := stale && time.Since(p.syncedAt) > peer.DialTimeout
+		stale = c.HA.Stale || overdue
 		left = min(max(left, reportRetry),
 			c.RPO())
 	}
@@ -85,7 +91,9 @@ func (r *lagReporter) report(c *cluster.Container, p progress) time.Duration {
 			command.Synced = p.confirmed
 		}
 	}
-	if command.Synced == "" && (stale == c.HA.Stale || stale && c.DiskFault != nil) {
+	staleAfterFault := stale && c.DiskFault != nil
+	reportsStaleness := stale != c.HA.Stale && !staleAfterFault
+	if command.Synced == "" && !reportsStaleness {
 		return wait
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, reportTimeout)

@@ -102,7 +102,8 @@ func (out *outgoing) greet(at time.Time, fingerprint string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	if out.final = ""; r.Current {
+	out.final = ""
+	if r.Current {
 		out.final = fingerprint
 		out.probed = at
 		out.synced(at, nil)
@@ -183,7 +184,8 @@ func (out *outgoing) sendSyncs(ctx context.Context, f *blockcopy.Follower, repli
 			}
 		}
 		out.progress.update(func(p *progress) { p.confirmed = cluster.TipsOf(disks) })
-		if out.synced(pass.Flushed, stat); final != "" {
+		out.synced(pass.Flushed, stat)
+		if final != "" {
 			out.final = final
 			out.probed = start
 			return nil
@@ -195,9 +197,11 @@ func (out *outgoing) sendSyncs(ctx context.Context, f *blockcopy.Follower, repli
 		if stat == nil { // idle containers sync at the same instants, so that both agents wake up less often
 			wait -= start.Sub(start.Truncate(wait))
 		}
-		// A change of the record may be a stop, whose final sync should not wait.
-		for final == "" && !out.urgent.Load() && out.container.Load() == c && ctx.Err() == nil &&
-			time.Since(start) < wait {
+		for final == "" && ctx.Err() == nil && time.Since(start) < wait {
+			// A change of the record may be a stop, whose final sync should not wait.
+			if out.urgent.Load() || out.container.Load() != c {
+				break
+			}
 			_ = out.wakeSender.Sleep(ctx, wait-time.Since(start))
 		}
 		if ctx.Err() != nil {

@@ -72,7 +72,8 @@ func (l *link) status(withRecent bool) api.Replication {
 		Container: l.id, Host: l.Host, Standby: l.standby, Serial: l.Serial, Usable: p.usable, Error: p.problem,
 	}
 	if p.usable {
-		r.SyncedAt, r.LagMS = p.syncedAt.UTC(), time.Since(p.syncedAt).Milliseconds()
+		r.SyncedAt = p.syncedAt.UTC()
+		r.LagMS = time.Since(p.syncedAt).Milliseconds()
 	}
 	if !p.failingSince.IsZero() {
 		r.FailingMS = time.Since(p.failingSince).Milliseconds()

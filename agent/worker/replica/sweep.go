@@ -30,10 +30,12 @@ func (k *Keeper) Run(ctx context.Context) error {
 		for _, e := range entries {
 			id, err := strconv.Atoi(e.Name())
 			c := s.Container(id)
-			if err != nil || s.Settings() == nil || c != nil && kept[id] == c {
+			unchanged := c != nil && kept[id] == c
+			if err != nil || s.Settings() == nil || unchanged {
 				continue
 			}
-			if kept[id] = c; k.sweep(ctx, s, id) {
+			kept[id] = c
+			if k.sweep(ctx, s, id) {
 				delete(kept, id)
 				retry = time.After(ownership.ProofRetry)
 			}
@@ -74,8 +76,8 @@ func needed(host string, c *cluster.Container, l label) bool {
 	case c.Created.UnixNano() != l.Created || c.Generation < l.Generation || c.HA.Serial < l.Serial:
 		return false
 	}
-	// The last copy if the owner is lost now.
-	return c.HA.Standby == host || takenOver(host, c) || c.AwaitsStandby() && c.Host != host
+	lastCopy := c.AwaitsStandby() && c.Host != host // if the owner is lost now
+	return c.HA.Standby == host || takenOver(host, c) || lastCopy
 }
 
 // dispose deletes a copy that the leader's state does not need. Its disks become orphans unless their owner has newer

@@ -63,13 +63,14 @@ func (s *Syncer) update(ctx context.Context) (added []*link) {
 			continue
 		}
 		l := old[c.ID]
-		if l != nil && (l.container.Load() == c || l.assignment == assignmentOf(c)) {
+		if l != nil && l.serves(c) {
 			delete(old, c.ID)
 		} else {
 			l = newLink(ctx, s, c)
 			added = append(added, l)
 		}
-		if s.links[c.ID] = l; l.container.Swap(c) != c {
+		s.links[c.ID] = l
+		if l.container.Swap(c) != c {
 			l.wakeSender.Ring()
 			l.wakeReporter.Ring()
 		}
@@ -110,7 +111,8 @@ func (s *Syncer) SyncAll(ctx context.Context) error {
 		})
 	}
 	all.Wait()
-	if failed = slices.DeleteFunc(failed, func(text string) bool { return text == "" }); len(failed) > 0 {
+	failed = slices.DeleteFunc(failed, func(text string) bool { return text == "" })
+	if len(failed) > 0 {
 		return fmt.Errorf("the last sync failed for %s", strings.Join(failed, ", "))
 	}
 	return nil

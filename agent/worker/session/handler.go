@@ -102,8 +102,9 @@ func (sh *Handler) endAbandoned(r *http.Request, id int, s *session) {
 	for _, by := range s.forwarders {
 		var now peer.PingReply
 		host, run, _ := strings.Cut(by, "/")
-		if err := sh.Peers.Call(ctx, host, api.RoutePeerPing, nil,
-			&now); (err != nil || now.Agent != run) && !revoked(r) {
+		err := sh.Peers.Call(ctx, host, api.RoutePeerPing, nil, &now)
+		forwarderLost := err != nil || now.Agent != run
+		if forwarderLost && !revoked(r) {
 			sh.Log.Info("exec session lost a forwarding agent; waiting for the client to reconnect", "container", id,
 				"through", host)
 			return

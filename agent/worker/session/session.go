@@ -106,7 +106,8 @@ func (s *session) run(ctx context.Context, e worker.Execer, id int) (int, error)
 	code, err := e.Exec(ctx, id, o)
 	// A reconnected client is the only client, so ErrInUse then means that the command is being hung up.
 	inUse := errors.Is(err, runtime.ErrInUse)
-	if !inUse || req.Attach && !req.TTY {
+	reconnected := req.Attach && !req.TTY
+	if !inUse || reconnected {
 		s.offsets.end(req.Session, inUse || errors.Is(err, runtime.ErrDetached))
 	}
 	return code, err

@@ -34,7 +34,8 @@ func lookup(top, name string) (parents []string, found bool, err error) {
 			return parents, false, nil
 		case err != nil:
 			return nil, false, err
-		case at == name && (st.IsDir() || st.Mode().IsRegular()):
+		case at == name && st.IsDir():
+		case at == name && st.Mode().IsRegular():
 		case st.IsDir():
 			parents = append(parents, at)
 		default:
@@ -65,7 +66,13 @@ func copyAttributes(from, to string) error {
 		return err
 	}
 	st := like.Sys().(*syscall.Stat_t)
-	err = errors.Join(os.Lchown(to, int(st.Uid), int(st.Gid)), os.Chmod(to, like.Mode()))
+	if err := os.Lchown(to, int(st.Uid), int(st.Gid)); err != nil {
+		return err
+	}
+	if err := os.Chmod(to, like.Mode()); err != nil {
+		return err
+	}
+
 	acl := make([]byte, 64<<10) // the largest value of an attribute
 	for _, name := range []string{"system.posix_acl_access", "system.posix_acl_default"} {
 		if n, missing := unix.Lgetxattr(from, name, acl); missing == nil {

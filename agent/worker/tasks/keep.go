@@ -40,7 +40,10 @@ var errNoSuchPath = errors.New("the container's root has no such path; correct o
 func (k *keeper) keep(ctx context.Context, name string) error {
 	for _, d := range nested.Shown(nestedIn(k.old), k.old) {
 		if rest, inside := strings.CutPrefix("/"+name, d.Path()+"/"); inside {
-			return errors.Join(k.keepNested(ctx, path.Join(string(d), rest)), k.keepInOverlay(ctx, d.Path()[1:]))
+			if err := k.keepNested(ctx, path.Join(string(d), rest)); err != nil {
+				return err
+			}
+			return k.keepInOverlay(ctx, d.Path()[1:])
 		}
 		if strings.HasPrefix(d.Path()+"/", "/"+name+"/") {
 			if err := k.keepNested(ctx, string(d)); err != nil {
@@ -154,8 +157,10 @@ func (k *keeper) copyFromRoot(ctx context.Context, name string) error {
 	if err := copyFiles(ctx, filepath.Join(root, name), filepath.Join(temp, "copy")); err != nil {
 		return err
 	}
-	if err := errors.Join(os.Rename(filepath.Join(temp, "copy"), filepath.Join(mapped, name)),
-		os.Remove(temp)); err != nil {
+	if err := os.Rename(filepath.Join(temp, "copy"), filepath.Join(mapped, name)); err != nil {
+		return err
+	}
+	if err := os.Remove(temp); err != nil {
 		return err
 	}
 	if copied, err := os.Lstat(to); err != nil {

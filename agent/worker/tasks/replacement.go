@@ -154,7 +154,8 @@ func (r replacement) suspend(ctx context.Context, spec runtime.Spec) error {
 	}
 	if st.Running {
 		err := r.runner.Suspender.Suspend(ctx, spec)
-		if ctx.Err() != nil || runtime.IsDiskFull(err) && !errors.Is(err, runtime.ErrBroken) {
+		onlyLacksSpace := runtime.IsDiskFull(err) && !errors.Is(err, runtime.ErrBroken)
+		if ctx.Err() != nil || onlyLacksSpace {
 			return errors.Join(err, ctx.Err())
 		}
 		if err != nil {

@@ -58,7 +58,8 @@ func (tr *Runner) runGuarded(ctx context.Context, op *cluster.Operation, c *clus
 	}
 	written := c
 	if op.Kind == cluster.OpClone {
-		if written = tr.Store.State().Container(op.Task.Clone); written == nil {
+		written = tr.Store.State().Container(op.Task.Clone)
+		if written == nil {
 			return 0, fmt.Errorf("clone %d no longer exists", op.Task.Clone)
 		}
 		need := ownership.Nothing

@@ -251,7 +251,8 @@ func (t *task) clone(ctx context.Context, to runtime.Spec) (err error) {
 	if snap := t.c.Snapshot(t.params.Snapshot); snap != nil {
 		dir := t.snapshotDir(snap.Name)
 		for _, v := range imagesIn(dir, snap.Volumes) {
-			if v.Source = t.params.Copies[v.Source]; v.Source != "" {
+			v.Source = t.params.Copies[v.Source]
+			if v.Source != "" {
 				volumes = append(volumes, v)
 			}
 		}
@@ -278,7 +279,10 @@ func (t *task) clone(ctx context.Context, to runtime.Spec) (err error) {
 	// The files are removed through the overlay, which keeps its index consistent.
 	root, err := t.runner.RootFS.MountOnHost(to, "", "")
 	if err == nil {
-		err = errors.Join(removeMachineIdentity(root), atomicfile.SyncFS(root))
+		err = removeMachineIdentity(root)
+	}
+	if err == nil {
+		err = atomicfile.SyncFS(root)
 	}
 	return errors.Join(err, t.runner.RootFS.Unmount(to.ID))
 }

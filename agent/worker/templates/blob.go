@@ -46,7 +46,8 @@ func (b *blob) Read(p []byte) (int, error) {
 	for {
 		n, err := b.body.Read(p)
 		b.n += int64(n)
-		ended := err == io.EOF && (b.size < 0 || b.n >= b.size)
+		complete := b.size < 0 || b.n >= b.size
+		ended := err == io.EOF && complete
 		if n > 0 || err == nil || ended {
 			if !ended {
 				err = nil // the next call gets the error again

@@ -138,8 +138,12 @@ func (tc *Cache) importAs(r *http.Request, t *cluster.Template) error {
 	case err != nil:
 		return api.Errorf(api.CodeUsage, "", "cannot import template %q: %v", t.Name, err)
 	}
-	t.Digest, t.Size, t.Init, t.Systemd, t.Prepared, t.Created =
-		info.Digest, info.Size, info.Init, info.Systemd, info.Prepared, time.Now().UTC()
+	t.Digest = info.Digest
+	t.Size = info.Size
+	t.Init = info.Init
+	t.Systemd = info.Systemd
+	t.Prepared = info.Prepared
+	t.Created = time.Now().UTC()
 	t.CloudInit = info.CloudInit
 	t.Unpacked = info.Unpacked
 	t.Bundle = info.Bundle
@@ -263,7 +267,8 @@ func (tc *Cache) sources(t *cluster.Template) []source {
 		case !tc.Peers.Alive(host):
 			down = append(down, source{host: host})
 		default:
-			if archives = append(archives, source{host: host}); t.Bundle != "" {
+			archives = append(archives, source{host: host})
+			if t.Bundle != "" {
 				bundles = append(bundles, source{host, t.Bundle})
 			}
 		}

@@ -77,7 +77,9 @@ func (tc *Cache) leftovers() (string, error) {
 	}
 	s := tc.Store.State()
 	for _, id := range ids {
-		if c := s.Container(id); c == nil || c.Host != tc.Host && s.ActiveMigration(id) == nil {
+		c := s.Container(id)
+		movedAway := c != nil && c.Host != tc.Host && s.ActiveMigration(id) == nil
+		if c == nil || movedAway {
 			return fmt.Sprintf("%s is still cleaning up container %d", tc.Host, id), nil
 		}
 	}

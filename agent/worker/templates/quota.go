@@ -61,7 +61,8 @@ func (tc *Cache) admitUpload(ctx context.Context, t *cluster.Template) (done fun
 	leftovers := 0
 	u.digests = slices.DeleteFunc(u.digests, func(digest string) bool {
 		if tc.Images.Has(digest) && tc.Store.State().TemplateByDigest(digest) == nil {
-			if tc.discard(ctx, digest); tc.Images.Has(digest) {
+			tc.discard(ctx, digest)
+			if tc.Images.Has(digest) {
 				leftovers++
 			}
 		}

@@ -35,8 +35,11 @@ func (f Flow) Translated() bool {
 // Uses reports whether the host translates the flow to or from one of the addresses. A flow that it only passes on to
 // such an address does not count.
 func (f Flow) Uses(addresses ...netip.Addr) bool {
-	return slices.Contains(addresses, f.Ends[0].To.Addr()) && f.Ends[0].To != f.Ends[1].From ||
-		slices.Contains(addresses, f.Ends[1].To.Addr())
+	destinationTranslated := f.Ends[0].To != f.Ends[1].From
+	if destinationTranslated && slices.Contains(addresses, f.Ends[0].To.Addr()) {
+		return true
+	}
+	return slices.Contains(addresses, f.Ends[1].To.Addr())
 }
 
 // Anchor sends a container's packets of one flow to the host that tracks the flow, wherever the container runs.

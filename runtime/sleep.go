@@ -40,9 +40,13 @@ type Listener struct {
 // Listens reports whether a packet of a protocol for an address may reach a listener.
 func (p OpenPorts) Listens(proto byte, to netip.AddrPort) bool {
 	for _, l := range p.Listeners {
+		if l.Proto != proto || l.Address.Port() != to.Port() {
+			continue
+		}
 		a := l.Address.Addr()
-		if l.Proto == proto && l.Address.Port() == to.Port() &&
-			(a == to.Addr() || a.IsUnspecified() && (a.Is6() || to.Addr().Is4())) {
+		coversFamily := a.Is6() || to.Addr().Is4()
+		wildcard := a.IsUnspecified() && coversFamily
+		if wildcard || a == to.Addr() {
 			return true
 		}
 	}

@@ -38,8 +38,9 @@ func (m *Manager) hardware(id int, l runtime.Limits) (on hardware, err error) {
 			return on, err
 		}
 	}
-	limited := l.ReadRate > 0 || l.WriteRate > 0 || l.ReadIOPS > 0 || l.WriteIOPS > 0
-	if !limited {
+	limitsRate := l.ReadRate > 0 || l.WriteRate > 0
+	limitsIOPS := l.ReadIOPS > 0 || l.WriteIOPS > 0
+	if !limitsRate && !limitsIOPS {
 		on.disks = m.limitedDisks(id)
 		return on, nil
 	}
@@ -90,7 +91,8 @@ func (m *Manager) place(id int, l runtime.Limits) (on hardware, err error) {
 	cpus := all
 	on.explicit = l.CPUMask != "" || l.NUMANodes != ""
 	if l.NUMANodes != "" {
-		if on.nodes = l.NUMANodes; !within(l.NUMANodes, nodes) {
+		on.nodes = l.NUMANodes
+		if !within(l.NUMANodes, nodes) {
 			return on, runtime.UnsupportedError(fmt.Sprintf("this host has memory nodes %s, not %s", formatList(nodes),
 				l.NUMANodes))
 		}
@@ -99,7 +101,8 @@ func (m *Manager) place(id int, l runtime.Limits) (on hardware, err error) {
 	}
 	switch {
 	case l.CPUMask != "":
-		if on.cpus = l.CPUMask; !within(l.CPUMask, all) {
+		on.cpus = l.CPUMask
+		if !within(l.CPUMask, all) {
 			return on, runtime.UnsupportedError(fmt.Sprintf("this host has CPUs %s, not %s", formatList(all),
 				l.CPUMask))
 		}
@@ -190,7 +193,8 @@ func parseList(text string) (ns []int, err error) {
 		}
 		a, err := strconv.Atoi(from)
 		b, err2 := strconv.Atoi(to)
-		if errors.Join(err, err2) != nil || a < 0 || b < a || b >= maxList {
+		inOrder := 0 <= a && a <= b && b < maxList
+		if err != nil || err2 != nil || !inOrder {
 			return nil, fmt.Errorf("%q is not a list of numbers", text)
 		}
 		for n := a; n <= b; n++ {

@@ -44,7 +44,8 @@ func readNumber(name string) (int64, error) {
 }
 
 func numberIn(text string) (int64, error) {
-	if text = strings.TrimSpace(text); text == "max" {
+	text = strings.TrimSpace(text)
+	if text == "max" {
 		return unlimited, nil
 	}
 	return strconv.ParseInt(text, 10, 64)

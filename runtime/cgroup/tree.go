@@ -214,7 +214,8 @@ type backoff struct{ n int }
 
 func (p *backoff) wait(ctx context.Context) error {
 	d := time.Millisecond
-	if p.n++; p.n <= 10 {
+	p.n++
+	if p.n <= 10 {
 		d = 200 * time.Microsecond
 	}
 	select {

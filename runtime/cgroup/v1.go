@@ -116,7 +116,8 @@ func (c v1) io(path string, l runtime.Limits, on hardware) []setting {
 	at := func(file string) string { return filepath.Join(c.root, "blkio", path, file) }
 	ss := []setting{{file: at("blkio.bfq.weight"), value: number(ioWeight(l)), none: "100", resource: "the I/O weight"}}
 	if exists(at("blkio.weight")) {
-		ss[0].file, ss[0].value = at("blkio.weight"), number(max(ioWeight(l), 10))
+		ss[0].file = at("blkio.weight")
+		ss[0].value = number(max(ioWeight(l), 10))
 	}
 	for _, t := range []struct {
 		of string

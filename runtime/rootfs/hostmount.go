@@ -25,14 +25,17 @@ func (r *Roots) MountOnHost(spec runtime.Spec, template, snapshot, image string)
 	id := spec.ID
 	name := hostMountName(snapshot)
 	to := r.path(id, hostMountsDir, name)
-	if err := errors.Join(r.Create(id),
-		makeDirs(r.path(id), dir{hostMountsDir, 0o700}, dir{filepath.Join(hostMountsDir, name), 0o755})); err != nil {
+	err := r.Create(id)
+	if err == nil {
+		err = makeDirs(r.path(id), dir{hostMountsDir, 0o700}, dir{filepath.Join(hostMountsDir, name), 0o755})
+	}
+	if err != nil {
 		return "", fmt.Errorf("failed to mount the root of container %d: %w", id, err)
 	}
 	if mounted, err := mountinfo.Mounted(to); err != nil || mounted {
 		return to, err
 	}
-	var err error
+
 	if snapshot == "" {
 		err = r.mountLayerOnHost(spec, template, to)
 	} else {
@@ -74,7 +77,10 @@ func (r *Roots) mountLayerOnHost(spec runtime.Spec, template, to string) error {
 func (r *Roots) mountSnapshotOnHost(id int, template, image, to string) error {
 	name := "image-" + filepath.Base(to) // the overlay keeps the image mounted without this mount point
 	at := r.path(id, hostMountsDir, name)
-	if err := errors.Join(r.storage.Unmount(at), makeDirs(r.path(id, hostMountsDir), dir{name, 0o700})); err != nil {
+	if err := r.storage.Unmount(at); err != nil {
+		return err
+	}
+	if err := makeDirs(r.path(id, hostMountsDir), dir{name, 0o700}); err != nil {
 		return err
 	}
 	err := r.storage.Mount(image, at, 0, runtime.Space{})

@@ -186,7 +186,10 @@ func (l *Layers) Resize(spec runtime.Spec) error {
 
 // NextImage implements runtime.Layers.
 func (l *Layers) NextImage(id int) (string, error) {
-	return l.roots.path(id, nextImage), errors.Join(l.roots.Create(id), l.DropNextLayer(id))
+	if err := l.roots.Create(id); err != nil {
+		return "", err
+	}
+	return l.roots.path(id, nextImage), l.DropNextLayer(id)
 }
 
 // NextLayer implements runtime.Layers.
@@ -264,15 +267,24 @@ func (l *Layers) exchange(spec runtime.Spec) error {
 	layer := l.roots.path(spec.ID, runtime.LayerImage)
 	next := l.roots.path(spec.ID, nextImage)
 	if spec.OnNextLayer { // its loop device keeps the image open under any name
-		return errors.Join(os.Rename(next, layer), atomicfile.Sync(l.roots.path(spec.ID)))
+		if err := os.Rename(next, layer); err != nil {
+			return err
+		}
+		return atomicfile.Sync(l.roots.path(spec.ID))
 	}
 	if err := l.roots.Unmount(spec.ID); err != nil {
 		return err
 	}
-	if err := errors.Join(l.prepareNext(layer, next, spec.Limits.Disk), l.prepareNextVolumes(spec)); err != nil {
+	if err := l.prepareNext(layer, next, spec.Limits.Disk); err != nil {
 		return err
 	}
-	if err := errors.Join(os.Rename(next, layer), atomicfile.Sync(l.roots.path(spec.ID))); err != nil {
+	if err := l.prepareNextVolumes(spec); err != nil {
+		return err
+	}
+	if err := os.Rename(next, layer); err != nil {
+		return err
+	}
+	if err := atomicfile.Sync(l.roots.path(spec.ID)); err != nil {
 		return err
 	}
 	if err := l.reserve(layer, spec.Limits.Disk); err != nil {

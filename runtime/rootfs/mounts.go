@@ -149,7 +149,10 @@ func (r *Roots) mountVolume(spec runtime.Spec, f runtime.DirMount, to string) er
 	}
 	// The whole image is mounted next to the other mount points for a moment, where unmountDirs finds it after a crash.
 	whole := to + ".image"
-	if err := errors.Join(r.storage.Unmount(whole), os.MkdirAll(whole, 0o700)); err != nil {
+	if err := r.storage.Unmount(whole); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(whole, 0o700); err != nil {
 		return err
 	}
 	defer os.Remove(whole)
@@ -157,7 +160,10 @@ func (r *Roots) mountVolume(spec runtime.Spec, f runtime.DirMount, to string) er
 		return err
 	}
 	f.Source = filepath.Join(whole, volumeData)
-	err := errors.Join(os.Chmod(whole, 0o700), makeDirs(whole, dir{volumeData, 0o755}))
+	err := os.Chmod(whole, 0o700)
+	if err == nil {
+		err = makeDirs(whole, dir{volumeData, 0o755})
+	}
 	if err == nil {
 		err = r.bindDir(spec, f, to)
 	}

@@ -40,8 +40,13 @@ func (r *Roots) MountForBoot(ctx context.Context, spec runtime.Spec, template st
 		return "", err
 	}
 	shown := nested.Shown(m.top, root)
-	m.each(ctx, func(d nested.Dir) bool { return m.isWanted(d) || d.Exists(m.top) && !slices.Contains(shown, d) },
-		m.create)
+	needsCreate := func(d nested.Dir) bool {
+		if m.isWanted(d) {
+			return true
+		}
+		return d.Exists(m.top) && !slices.Contains(shown, d)
+	}
+	m.each(ctx, needsCreate, m.create)
 	return root, r.mountNested(spec)
 }
 
@@ -154,7 +159,10 @@ func (m mover) create(ctx context.Context, d nested.Dir) error {
 		return nil
 	}
 	temp := filepath.Join(m.layer, nestedCopy)
-	if err := errors.Join(os.RemoveAll(temp), os.Mkdir(temp, 0o700)); err != nil {
+	if err := os.RemoveAll(temp); err != nil {
+		return err
+	}
+	if err := os.Mkdir(temp, 0o700); err != nil {
 		return err
 	}
 	if err := m.copy(ctx, at, temp); err != nil {
@@ -182,8 +190,12 @@ func (m mover) openMountPoint(d nested.Dir) (*os.File, error) {
 	}
 	defer root.Close()
 	name := d.Path()[1:]
+	p := personalizer{root, m.spec}
+	if err := p.directory(name); err != nil {
+		return nil, err
+	}
 	// containerd relies on this mode to hide its images from other users, but keeps that of an existing directory.
-	if err := errors.Join(personalizer{root, m.spec}.directory(name), root.Chmod(name, 0o711)); err != nil {
+	if err := root.Chmod(name, 0o711); err != nil {
 		return nil, err
 	}
 	return d.Open(mounted)

@@ -68,10 +68,12 @@ func (p personalizer) podman(host nestingHost) error {
 // ownFile writes or deletes a file, unless it exists and does not start with ownSettings.
 func (p personalizer) ownFile(name, content string, wanted bool) error {
 	old, err := p.read(name)
-	switch ours := err == nil && bytes.HasPrefix(old, []byte(ownSettings)); {
+	ours := err == nil && bytes.HasPrefix(old, []byte(ownSettings))
+	mayWrite := ours || errors.Is(err, os.ErrNotExist)
+	switch {
 	case ours && !wanted:
 		return p.Remove(name)
-	case wanted && (ours || errors.Is(err, os.ErrNotExist)):
+	case wanted && mayWrite:
 		if err := p.directory(path.Dir(path.Dir(name))); err != nil {
 			return err
 		}

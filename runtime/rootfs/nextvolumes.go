@@ -57,8 +57,11 @@ func (r *Roots) exchangeVolumes(id int) ([]string, error) {
 	sources, err := r.nextVolumes(id)
 	for _, source := range sources {
 		image := r.volumes.image(source)
-		err = errors.Join(err, os.Rename(r.nextVolume(id, source), image),
-			atomicfile.Sync(filepath.Dir(image), r.path(id)))
+		failed := os.Rename(r.nextVolume(id, source), image)
+		if failed == nil {
+			failed = atomicfile.Sync(filepath.Dir(image), r.path(id))
+		}
+		err = errors.Join(err, failed) // the other volumes do not depend on this one
 	}
 	if err != nil {
 		return nil, fmt.Errorf("failed to exchange the volumes of container %d: %w", id, err)

@@ -49,8 +49,10 @@ func (r *Roots) Personalize(spec runtime.Spec, root string) error {
 	host := probeNestingHost()
 	spec.Devices = host.devices(spec)
 	p := personalizer{dir, spec}
-	if err := errors.Join(p.network(), p.machineID(), p.hostKeys(), p.devices()); err != nil {
-		return fmt.Errorf("failed to personalize container %d: %w", spec.ID, err)
+	for _, step := range []func() error{p.network, p.machineID, p.hostKeys, p.devices} {
+		if err := step(); err != nil {
+			return fmt.Errorf("failed to personalize container %d: %w", spec.ID, err)
+		}
 	}
 	if err := p.writeAll(guest.CloudInitFiles(dir.FS(), spec)); err != nil {
 		if spec.UserData != "" {
@@ -75,15 +77,20 @@ type personalizer struct {
 
 // network writes the hostname and resolver files.
 func (p personalizer) network() error {
-	var old error // Red Hat 6 and similar
-	if b, err := p.read(runtime.SysconfigNetwork[1:]); err == nil {
-		old = p.write(runtime.SysconfigNetwork[1:], runtime.SetSysconfig(b, "HOSTNAME", p.spec.Hostname), 0o644)
+	if old, err := p.read(runtime.SysconfigNetwork[1:]); err == nil { // Red Hat 6 and similar
+		content := runtime.SetSysconfig(old, "HOSTNAME", p.spec.Hostname)
+		if err := p.write(runtime.SysconfigNetwork[1:], content, 0o644); err != nil {
+			return err
+		}
 	}
-	return errors.Join(
-		old,
-		p.write("etc/hostname", []byte(p.spec.Hostname+"\n"), 0o644),
-		p.write("etc/hosts", []byte(p.spec.Hosts()), 0o644),
-		p.write("etc/resolv.conf", []byte(p.spec.ResolvConf()), 0o644))
+
+	if err := p.write("etc/hostname", []byte(p.spec.Hostname+"\n"), 0o644); err != nil {
+		return err
+	}
+	if err := p.write("etc/hosts", []byte(p.spec.Hosts()), 0o644); err != nil {
+		return err
+	}
+	return p.write("etc/resolv.conf", []byte(p.spec.ResolvConf()), 0o644)
 }
 
 // writeAll writes as many of the files as it can, and returns the first error.
@@ -222,9 +229,10 @@ func (p personalizer) hostKeys() error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(
-		p.hostKey("etc/ssh/ssh_host_ed25519_key", ed, ed.Public()),
-		p.hostKey("etc/ssh/ssh_host_ecdsa_key", ec, ec.Public()))
+	if err := p.hostKey("etc/ssh/ssh_host_ed25519_key", ed, ed.Public()); err != nil {
+		return err
+	}
+	return p.hostKey("etc/ssh/ssh_host_ecdsa_key", ec, ec.Public())
 }
 
 func (p personalizer) hostKey(name string, private, public any) error {
@@ -242,7 +250,10 @@ func (p personalizer) hostKey(name string, private, public any) error {
 	}
 	line := append(bytes.TrimSpace(ssh.MarshalAuthorizedKey(key)), " "+comment+"\n"...)
 	// Write the public key first, because the private key marks the pair as complete.
-	return errors.Join(p.write(name+".pub", line, 0o644), p.write(name, pem.EncodeToMemory(block), 0o600))
+	if err := p.write(name+".pub", line, 0o644); err != nil {
+		return err
+	}
+	return p.write(name, pem.EncodeToMemory(block), 0o600)
 }
 
 // read returns at most maxRead bytes of a regular file.
@@ -295,5 +306,8 @@ func (p personalizer) directory(name string) error {
 		return err
 	}
 	// The agent's umask must not hide the directory from services that do not run as root.
-	return errors.Join(p.Chown(name, int(p.spec.UIDBase), int(p.spec.UIDBase)), p.Chmod(name, 0o755))
+	if err := p.Chown(name, int(p.spec.UIDBase), int(p.spec.UIDBase)); err != nil {
+		return err
+	}
+	return p.Chmod(name, 0o755)
 }

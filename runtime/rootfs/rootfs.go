@@ -377,7 +377,10 @@ func (r *Roots) mountImage(image, at string, limit runtime.Space) error {
 	}
 	if _, missing := os.Lstat(filepath.Join(at, workDir)); err == nil && missing != nil {
 		err = r.storage.WithHeadroom(at, func() error { // a restored layer may be full
-			return errors.Join(os.Chmod(at, 0o700), makeDirs(at, dir{upperDir, 0o755}, dir{workDir, 0o755}))
+			if err := os.Chmod(at, 0o700); err != nil {
+				return err
+			}
+			return makeDirs(at, dir{upperDir, 0o755}, dir{workDir, 0o755})
 		})
 	}
 	return err
@@ -400,7 +403,10 @@ func (r *Roots) DiskMounts(id int) []string {
 // file's origin. The origin of the top directory goes last, so that a crash makes the next mount start over.
 func dropIndex(layer string) error {
 	work := filepath.Join(layer, workDir)
-	if err := errors.Join(os.RemoveAll(work), makeDirs(layer, dir{workDir, 0o755})); err != nil {
+	if err := os.RemoveAll(work); err != nil {
+		return err
+	}
+	if err := makeDirs(layer, dir{workDir, 0o755}); err != nil {
 		return err
 	}
 	return fstree.DropOverlayOrigins(filepath.Join(layer, upperDir))

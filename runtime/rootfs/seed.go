@@ -85,7 +85,10 @@ func (v *Volumes) seed(ctx context.Context, mounts []runtime.DirMount, i int, ro
 		_ = os.WriteFile(used, nil, 0o600) // a full volume must not prevent the start
 		return nil
 	}
-	if err := errors.Join(os.WriteFile(seeding, nil, 0o600), top.Sync()); err != nil {
+	if err := os.WriteFile(seeding, nil, 0o600); err != nil {
+		return err
+	}
+	if err := top.Sync(); err != nil {
 		return err
 	}
 	if err := fill(ctx, data, mounts, i, root); err != nil {
@@ -95,7 +98,10 @@ func (v *Volumes) seed(ctx context.Context, mounts []runtime.DirMount, i int, ro
 		return errors.Join(err, os.Remove(seeding), top.Sync()) // the mark would allow deleting files that come later
 	}
 	if mounts[i].ReadOnly && isEmpty(data) { // the writer may start after its readers
-		return errors.Join(os.Remove(seeding), top.Sync())
+		if err := os.Remove(seeding); err != nil {
+			return err
+		}
+		return top.Sync()
 	}
 	if err := os.Rename(seeding, used); err != nil {
 		return err
@@ -145,7 +151,10 @@ func copyCovered(ctx context.Context, from, data *os.File, mounts []runtime.DirM
 		source, sourceErr := os.Open(d.In(top))
 		target, err := openDir(data, rest)
 		if err = errors.Join(sourceErr, err); err == nil {
-			err = errors.Join(wipe(target), fstree.Copy(ctx, source, target))
+			err = wipe(target)
+		}
+		if err == nil {
+			err = fstree.Copy(ctx, source, target)
 		}
 		source.Close()
 		target.Close()

@@ -2,7 +2,6 @@ package runc
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -35,16 +34,21 @@ func (r *Runc) Prepare(s runtime.Spec, root, cgroup string) error {
 	defer unix.Setrlimit(unix.RLIMIT_MEMLOCK, &r.memlock)
 	m, err := manager.New(config.Cgroups)
 	if err == nil {
-		err = errors.Join(m.Apply(noProcess), m.Set(config.Cgroups.Resources))
+		err = m.Apply(noProcess)
+	}
+	if err == nil {
+		err = m.Set(config.Cgroups.Resources)
 	}
 	if err != nil {
 		return fmt.Errorf("failed to prepare the cgroup of container %d: %w", s.ID, err)
 	}
 	record := fields{}
-	err = errors.Join(
-		record.set("id", strconv.Itoa(s.ID)), record.set("init_process_pid", noProcess),
-		record.set("config", config), record.set("cgroup_paths", m.GetPaths()),
-	)
+	err = record.setAll(map[string]any{
+		"id":               strconv.Itoa(s.ID),
+		"init_process_pid": noProcess,
+		"config":           config,
+		"cgroup_paths":     m.GetPaths(),
+	})
 	if err == nil {
 		err = writeRecord(r.recordFile(s.ID), record)
 	}
@@ -64,6 +68,15 @@ type fields map[string]json.RawMessage
 func (f fields) set(name string, v any) (err error) {
 	f[name], err = json.Marshal(v)
 	return err
+}
+
+func (f fields) setAll(values map[string]any) error {
+	for name, v := range values {
+		if err := f.set(name, v); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // recordName is the name of runc's record in the state directory of a container.
@@ -119,10 +132,12 @@ func (r *Runc) Adopt(id, pid int) error {
 		paths[name] = fmt.Sprintf("/proc/%d/ns/%s", pid, ns)
 	}
 	err := r.change(id, func(record fields) error {
-		return errors.Join(
-			record.set("init_process_pid", pid), record.set("init_process_start", start),
-			record.set("created", time.Now().UTC()), record.set("namespace_paths", paths),
-		)
+		return record.setAll(map[string]any{
+			"init_process_pid":   pid,
+			"init_process_start": start,
+			"created":            time.Now().UTC(),
+			"namespace_paths":    paths,
+		})
 	})
 	if err != nil {
 		return fmt.Errorf("failed to adopt container %d: %w", id, err)

@@ -104,7 +104,12 @@ func (r *Runc) mountCovers() error {
 		emptyDir, sysFS, cgroupTop, cgroupTop + "/systemd",
 		nestingCgroupTop, nestingCgroupTop + "/systemd", nestingCgroupTop + "/devices",
 	} {
-		err = errors.Join(err, os.MkdirAll(r.cover(name), 0o755), os.Chmod(r.cover(name), 0o755))
+		if err == nil {
+			err = os.MkdirAll(r.cover(name), 0o755)
+		}
+		if err == nil {
+			err = os.Chmod(r.cover(name), 0o755)
+		}
 	}
 	if err == nil {
 		err = atomicfile.WriteFileNoSync(r.cover(emptyFile), nil, 0o444)

@@ -49,7 +49,10 @@ func readFilter(ctx context.Context, pid, init int) (filter, error) {
 // traceFilter stops a process and returns its first filter. The process continues when the calling thread exits.
 // PTRACE_DETACH could discard a signal.
 func traceFilter(ctx context.Context, pid int) (filter, error) {
-	if err := errors.Join(unix.PtraceSeize(pid), unix.PtraceInterrupt(pid)); err != nil {
+	if err := unix.PtraceSeize(pid); err != nil {
+		return nil, err
+	}
+	if err := unix.PtraceInterrupt(pid); err != nil {
 		return nil, err
 	}
 	buf := make(filter, unix.BPF_MAXINSNS*instructionSize)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -58,8 +57,10 @@ func (s savedFilter) load(recordFile string, profile *specs.LinuxSeccomp) (filte
 	}
 	delete(s.config, "seccomp")
 	// runc fails if the filter denies it a session keyring. The command then keeps the empty one of filter.start.
-	err = errors.Join(s.config.set("no_new_keyring", !allows(profile, "keyctl")), s.record.set("config", s.config))
-	if err != nil {
+	if err := s.config.set("no_new_keyring", !allows(profile, "keyctl")); err != nil {
+		return nil, err
+	}
+	if err := s.record.set("config", s.config); err != nil {
 		return nil, err
 	}
 	return f, writeRecord(recordFile, s.record)

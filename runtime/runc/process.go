@@ -41,7 +41,8 @@ func setInit(spec *specs.Spec, s runtime.Spec, unified bool) {
 func processFor(spec *specs.Spec, root, name string) (p specs.Process, home string, err error) {
 	own, isApplication := spec.Annotations[applicationUser]
 	u := user{home: "/root"}
-	if name = cmp.Or(name, own); name != "" {
+	name = cmp.Or(name, own)
+	if name != "" {
 		if u, err = lookupUser(root, name, isApplication); err != nil {
 			return p, "", err
 		}
@@ -50,7 +51,8 @@ func processFor(spec *specs.Spec, root, name string) (p specs.Process, home stri
 		return p, "", fmt.Errorf("the user %s has the ID %d:%d, but a container has only IDs up to %d", name, u.uid,
 			u.gid, runtime.UIDs-1)
 	}
-	if !isDir(root, u.home) && (!isApplication || u.home == "") {
+	homeMayBeMissing := isApplication && u.home != ""
+	if !homeMayBeMissing && !isDir(root, u.home) {
 		u.home = "/"
 	}
 	p = *spec.Process

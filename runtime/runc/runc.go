@@ -122,10 +122,15 @@ func (r *Runc) writeBundle(s runtime.Spec, root, cgroup, userNS string) (string,
 	for i, n := range spec.Linux.Namespaces {
 		if n.Type == specs.UserNamespace && userNS != "" {
 			spec.Linux.Namespaces[i].Path = userNS
-			spec.Linux.UIDMappings, spec.Linux.GIDMappings = nil, nil // runc reads them from the namespace
+			// runc reads the mappings from the namespace.
+			spec.Linux.UIDMappings = nil
+			spec.Linux.GIDMappings = nil
 		}
 	}
-	if err := errors.Join(r.mountCovers(), r.mountTerminals(s)); err != nil {
+	if err := r.mountCovers(); err != nil {
+		return "", nil, err
+	}
+	if err := r.mountTerminals(s); err != nil {
 		return "", nil, err
 	}
 	dir := r.bundle(s.ID)
@@ -206,8 +211,8 @@ func (r *Runc) record(id int) (s state, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	old, is := r.cache[id]
-	if is && err == nil && os.SameFile(old.file, file) && old.file.ModTime().Equal(file.ModTime()) &&
-		old.file.Size() == file.Size() {
+	sameFile := is && err == nil && os.SameFile(old.file, file)
+	if sameFile && old.file.ModTime().Equal(file.ModTime()) && old.file.Size() == file.Size() {
 		return old.state, nil
 	}
 	delete(r.cache, id)

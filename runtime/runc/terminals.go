@@ -41,8 +41,13 @@ func (r *Runc) mountTerminals(s runtime.Spec) error {
 		err = unix.Mount("devpts", dir, "devpts", unix.MS_NOSUID|unix.MS_NOEXEC, options)
 	}
 	if err == nil {
-		err = errors.Join(unix.Mount("", dir, "", unix.MS_PRIVATE, ""), os.Chown(dir, owner, owner),
-			os.Chown(dir+"/ptmx", owner, owner))
+		err = unix.Mount("", dir, "", unix.MS_PRIVATE, "")
+	}
+	if err == nil {
+		err = os.Chown(dir, owner, owner)
+	}
+	if err == nil {
+		err = os.Chown(dir+"/ptmx", owner, owner)
 	}
 	if err != nil {
 		return fmt.Errorf("failed to mount /dev/pts of container %d: %w", s.ID, err)

@@ -36,7 +36,8 @@ func lookupUser(root, who string, rootGroup bool) (user, error) {
 	}
 	found := ""
 	err = eachLine(root, "etc/passwd", 7, func(f []string) bool {
-		if f[0] != name && (!numeric || f[2] != name) {
+		matchesID := numeric && f[2] == name
+		if f[0] != name && !matchesID {
 			return true
 		}
 		u.uid = atoi(f[2])
@@ -45,7 +46,9 @@ func lookupUser(root, who string, rootGroup bool) (user, error) {
 		found = f[0]
 		return false
 	})
-	if err != nil && !numeric || found == "" && !numeric || u.uid < 0 || u.gid < 0 {
+	listed := err == nil && found != ""
+	known := listed || numeric
+	if !known || u.uid < 0 || u.gid < 0 {
 		return u, fmt.Errorf("there is no user %q in the container", name)
 	}
 	if grouped {

@@ -43,10 +43,12 @@ func (p *pendingACLs) record(name string, h *tar.Header) error {
 	case h.Typeflag == tar.TypeSymlink, acls.Size() == 0:
 		return nil
 	case p.byName == nil:
-		p.byName, p.distinct = map[string]*tarfile.ACLs{}, map[tarfile.ACLs]*tarfile.ACLs{}
+		p.byName = map[string]*tarfile.ACLs{}
+		p.distinct = map[tarfile.ACLs]*tarfile.ACLs{}
 	}
 	if p.distinct[acls] == nil {
-		if p.bytes += acls.Size(); p.bytes > maxACLBytes {
+		p.bytes += acls.Size()
+		if p.bytes > maxACLBytes {
 			return fmt.Errorf("the archive's ACLs are larger than %d bytes in total", maxACLBytes)
 		}
 		p.distinct[acls] = &acls

@@ -24,7 +24,8 @@ func readHostApt(ctx context.Context) (h hostApt) {
 			"Label: "+label).Output()
 		return usableMirror(string(out))
 	}
-	h.mirror, h.security = mirror("Debian"), mirror("Debian-Security")
+	h.mirror = mirror("Debian")
+	h.security = mirror("Debian-Security")
 	for _, scheme := range []string{"http", "https"} {
 		out, _ := exec.CommandContext(ctx, "apt-config", "dump", "--format", "%f %v%n",
 			"Acquire::"+scheme+"::Proxy").Output()
@@ -46,7 +47,11 @@ func usableMirror(uris string) string {
 			uri = usableMirror(strings.ReplaceAll(string(list), "mirror+file:", ""))
 		}
 		u, err := url.Parse(uri)
-		if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.User != nil || u.Hostname() == "localhost" {
+		if err != nil {
+			continue
+		}
+		isHTTP := u.Scheme == "http" || u.Scheme == "https"
+		if !isHTTP || u.User != nil || u.Hostname() == "localhost" {
 			continue
 		}
 		if a, err := netip.ParseAddr(u.Hostname()); err != nil || !a.IsLoopback() {

@@ -105,7 +105,8 @@ func (s *Store) OpenBundle(digest, bundle string) (io.ReadSeekCloser, error) {
 		return nil, err
 	}
 	data, err := os.ReadFile(filepath.Join(templateDir, manifestFile))
-	if errors.Is(err, fs.ErrNotExist) || err == nil && digestOfBytes(data) != bundle {
+	otherBundle := err == nil && digestOfBytes(data) != bundle
+	if otherBundle || errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("bundle %s of template %s: %w", bundle, digest, runtime.ErrNoTemplate)
 	}
 	var m manifest
@@ -160,8 +161,10 @@ func (s *Store) receiveBundle(digest, bundle string, r io.Reader) (err error) {
 	if err := m.each(tmp, func(path string, d *bundledFile) error { return receiveFile(r, path, d) }); err != nil {
 		return err
 	}
-	if err := errors.Join(os.WriteFile(filepath.Join(tmp, manifestFile), data, 0o600),
-		os.Mkdir(filepath.Join(tmp, mountDir), 0o700)); err != nil {
+	if err := os.WriteFile(filepath.Join(tmp, manifestFile), data, 0o600); err != nil {
+		return err
+	}
+	if err := os.Mkdir(filepath.Join(tmp, mountDir), 0o700); err != nil {
 		return err
 	}
 	m.Info.Bundle = bundle
@@ -193,7 +196,10 @@ func receiveFile(r io.Reader, path string, d *bundledFile) (err error) {
 	if formatDigest(sum) != d.Digest {
 		return fmt.Errorf("%w in %s", ErrDigest, filepath.Base(path))
 	}
-	return errors.Join(f.Truncate(d.Size), f.Sync())
+	if err := f.Truncate(d.Size); err != nil {
+		return err
+	}
+	return f.Sync()
 }
 
 // joined reads parts of several files as one. It owns the files.

@@ -99,7 +99,8 @@ func packBusybox(w io.Writer, binary []byte, applets []string) error {
 	}
 	slices.Sort(applets)
 	for _, a := range slices.Compact(append(applets, "sbin/init")) {
-		if a = path.Clean("/" + a)[1:]; a == "bin/busybox" || a == "linuxrc" {
+		a = path.Clean("/" + a)[1:]
+		if a == "bin/busybox" || a == "linuxrc" {
 			continue
 		}
 		if err := put(tar.Header{Typeflag: tar.TypeSymlink, Name: "./" + a, Linkname: "/bin/busybox", Mode: 0o777},

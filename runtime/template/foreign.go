@@ -62,9 +62,10 @@ func Walk(ctx context.Context, source string, visit Visit) error {
 		defer archive.Close()
 		err = walk(bufio.NewReaderSize(contextReader{ctx, archive}, 256<<10), visit)
 	}
-	if now, gone := os.Stat(source); gone == nil && !st.IsDir() &&
-		(now.Size() != st.Size() || !now.ModTime().Equal(st.ModTime())) {
-		return errChanged(source)
+	if now, gone := os.Stat(source); gone == nil && !st.IsDir() {
+		if now.Size() != st.Size() || !now.ModTime().Equal(st.ModTime()) {
+			return errChanged(source)
+		}
 	}
 	switch {
 	case errors.Is(err, io.ErrUnexpectedEOF):
@@ -319,7 +320,8 @@ func (c *converted) Read(p []byte) (n int, err error) {
 	if c.end != nil {
 		return 0, c.end
 	}
-	if n, c.end = c.out.Read(p); errors.Is(c.end, io.EOF) && c.cmd.Wait() != nil {
+	n, c.end = c.out.Read(p)
+	if errors.Is(c.end, io.EOF) && c.cmd.Wait() != nil {
 		c.end = fmt.Errorf("the file is truncated or damaged; download or copy it again (%s)",
 			strings.Join(strings.Fields(c.stderr.String()), " "))
 	}
@@ -328,7 +330,8 @@ func (c *converted) Read(p []byte) (n int, err error) {
 
 func (c *converted) Close() error {
 	if c.cmd.ProcessState == nil {
-		_, _ = c.cmd.Process.Kill(), c.cmd.Wait() // its output is no longer needed
+		_ = c.cmd.Process.Kill() // its output is no longer needed
+		_ = c.cmd.Wait()
 	}
 	return nil
 }

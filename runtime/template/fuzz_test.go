@@ -112,9 +112,11 @@ func FuzzDockerSave(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, manifest, config, layer string) {
 		name := strings.Repeat("0", 64)
-		openHostile(t, templatetest.Tar(templatetest.File("manifest.json", manifest), templatetest.File(name+".json", config),
+		openHostile(t, templatetest.Tar(templatetest.File("manifest.json", manifest),
+			templatetest.File(name+".json", config),
 			templatetest.File(name+".tar", layer),
-			templatetest.Symlink(name, "manifest.json"), templatetest.File("c.json", config), templatetest.File("l.tar", layer)))
+			templatetest.Symlink(name, "manifest.json"), templatetest.File("c.json", config),
+			templatetest.File("l.tar", layer)))
 	})
 }
 

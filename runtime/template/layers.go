@@ -100,12 +100,16 @@ func (l *layerUnpacker) claim(name string, dir bool) error {
 	if name == "." || l.own[name] {
 		return nil // same layer: the rules for plain archives apply
 	}
-	if err := errors.Join(l.claim(path.Dir(name), true), l.keep(name)); err != nil {
+	if err := l.claim(path.Dir(name), true); err != nil {
+		return err
+	}
+	if err := l.keep(name); err != nil {
 		return err
 	}
 	l.own[name] = true
 	kind, err := l.kind(name)
-	if err != nil || kind == 0 || dir && kind == unix.S_IFDIR {
+	merges := dir && kind == unix.S_IFDIR
+	if err != nil || kind == 0 || merges {
 		return err
 	}
 	return l.remove(name)

@@ -170,7 +170,8 @@ func kindOf(file string) (archiveKind, error) {
 		switch entry := path.Clean(h.Name); {
 		case entry == ".":
 		case !layoutOnly.MatchString(entry):
-			if (h.FileInfo().IsDir() || imagePart.MatchString(entry)) && !foreignDir.MatchString(entry) {
+			mayBeOfImage := h.FileInfo().IsDir() || imagePart.MatchString(entry)
+			if mayBeOfImage && !foreignDir.MatchString(entry) {
 				unusual = true
 			} else if unusual {
 				return rootFS, nil
@@ -294,8 +295,7 @@ func selectImage(index v1.ImageIndex, depth int) (v1.Image, error) {
 			if img, err := selectImage(inner, depth+1); err == nil {
 				return img, nil
 			}
-		case d.MediaType.IsImage() &&
-			(d.Platform == nil || d.Platform.OS == "linux" && d.Platform.Architecture == goruntime.GOARCH):
+		case d.MediaType.IsImage() && runsHere(d.Platform):
 			return index.Image(d.Digest)
 		}
 	}
@@ -354,3 +354,11 @@ func flatten(ctx context.Context, img v1.Image, o OpenOptions) (io.ReadCloser, e
 
 // RegistrySource reports whether a source names an image in a registry.
 func RegistrySource(source string) bool { return strings.HasPrefix(source, registryPrefix) }
+
+// runsHere reports whether this host can run an image for the platform. An image may state none.
+func runsHere(p *v1.Platform) bool {
+	if p == nil {
+		return true
+	}
+	return p.OS == "linux" && p.Architecture == goruntime.GOARCH
+}

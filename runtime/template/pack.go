@@ -71,7 +71,10 @@ func pack(ctx context.Context, templateDir string, large *spool) error {
 	if err := addSpooled(source, image, large); err != nil {
 		return err
 	}
-	return errors.Join(os.RemoveAll(source), os.Mkdir(filepath.Join(templateDir, mountDir), 0o700))
+	if err := os.RemoveAll(source); err != nil {
+		return err
+	}
+	return os.Mkdir(filepath.Join(templateDir, mountDir), 0o700)
 }
 
 // editSuperblock sets the UUID. Large attributes become possible only now, because their checksums depend on it.
@@ -175,7 +178,8 @@ func runUnprivileged(cmd *exec.Cmd, source string, image *os.File) ([]byte, erro
 		UidMappings: ids, GidMappings: ids, GidMappingsEnableSetgroups: true,
 		Credential: &syscall.Credential{Uid: user, Gid: user}, AmbientCaps: []uintptr{unix.CAP_DAC_READ_SEARCH},
 	}
-	cmd.Dir, cmd.ExtraFiles = "/", []*os.File{tree, image}
+	cmd.Dir = "/"
+	cmd.ExtraFiles = []*os.File{tree, image}
 	cmd.Env = []string{"LC_ALL=C"} // the order of names must not depend on the locale
 	out, err := cmd.CombinedOutput()
 	return out, errors.Join(err, image.Chown(os.Geteuid(), os.Getegid()))
@@ -210,12 +214,19 @@ func verify(source, image string) ([]byte, error) {
 		top := int(root.Fd())
 		var want, got unix.Stat_t
 		handle, _, err := unix.NameToHandleAt(top, name, 0)
-		if err := errors.Join(err, unix.Lstat(path, &want),
-			unix.Fstatat(top, name, &got, unix.AT_SYMLINK_NOFOLLOW)); err != nil {
+		if err == nil {
+			err = unix.Lstat(path, &want)
+		}
+		if err == nil {
+			err = unix.Fstatat(top, name, &got, unix.AT_SYMLINK_NOFOLLOW)
+		}
+		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
 		sameSize := got.Size == want.Size || want.Mode&unix.S_IFMT == unix.S_IFDIR
-		if got.Mode != want.Mode || got.Uid != want.Uid || got.Gid != want.Gid || got.Rdev != want.Rdev || !sameSize {
+		sameKind := got.Mode == want.Mode && got.Rdev == want.Rdev
+		sameOwner := got.Uid == want.Uid && got.Gid == want.Gid
+		if !sameKind || !sameOwner || !sameSize {
 			return fmt.Errorf("mkfs.ext4 did not copy %s exactly", name)
 		}
 		fmt.Fprintf(hash, "%q %x\n", name, handle.Bytes())

@@ -134,9 +134,11 @@ func (p preparer) run(init []string) error {
 	if err := p.init(init); err != nil {
 		return err
 	}
-	p.info.CloudInit = p.exists("sbin/init") && p.exists("etc/cloud/cloud.cfg") &&
-		!p.exists("etc/cloud/cloud-init.disabled") &&
-		(p.exists("usr/bin/cloud-init") || p.exists("usr/local/bin/cloud-init"))
+
+	installed := p.exists("usr/bin/cloud-init") || p.exists("usr/local/bin/cloud-init")
+	enabled := p.exists("etc/cloud/cloud.cfg") && !p.exists("etc/cloud/cloud-init.disabled")
+	p.info.CloudInit = installed && enabled && p.exists("sbin/init")
+
 	steps := []func() error{p.mountPoints, p.devices, p.identity, p.gettys}
 	if p.info.Systemd {
 		steps = append(steps, p.services, p.units, p.localtime, p.journal, p.accounting, p.ping)
@@ -168,7 +170,8 @@ func (p preparer) init(given []string) error {
 		p.info.Init = given
 		p.info.Image.Entrypoint = nil
 		p.info.Image.Command = nil
-		p.info.Systemd = p.info.Systemd && given[0] == "/sbin/init" || path.Base(given[0]) == "systemd"
+		linksToSystemd := p.info.Systemd && given[0] == "/sbin/init"
+		p.info.Systemd = linksToSystemd || path.Base(given[0]) == "systemd"
 	case p.exists("sbin/init"):
 		p.info.Init = []string{"/sbin/init"}
 	case len(p.info.Image.Entrypoint)+len(p.info.Image.Command) > 0: // its command may be an init, or only a shell
@@ -375,8 +378,8 @@ func (p preparer) units() error {
 	for _, group := range masked {
 		var done []string
 		for _, unit := range group.units {
-			if !group.always && !p.exists("usr/lib/systemd/system/"+unit) && !p.exists("lib/systemd/system/"+unit) &&
-				!p.exists("etc/systemd/system/"+unit) {
+			hasUnit := func(dir string) bool { return p.exists(dir + "/systemd/system/" + unit) }
+			if !group.always && !slices.ContainsFunc([]string{"usr/lib", "lib", "etc"}, hasUnit) {
 				continue
 			}
 			if err := p.link("/dev/null", "etc/systemd/system/"+unit); err != nil {
@@ -461,7 +464,10 @@ func (p preparer) link(target, name string) error {
 }
 
 func (p preparer) clear(name string) error {
-	if err := errors.Join(p.mkdirAll(path.Dir(name)), p.saveOriginal(name)); err != nil {
+	if err := p.mkdirAll(path.Dir(name)); err != nil {
+		return err
+	}
+	if err := p.saveOriginal(name); err != nil {
 		return err
 	}
 	return p.RemoveAll(name)

@@ -29,7 +29,8 @@ func debianLike() []byte {
 		templatetest.File("./var/lib/dbus/machine-id", "0123456789abcdef0123456789abcdef\n"),
 		templatetest.File("./var/lib/systemd/random-seed", "seed"),
 		templatetest.File("./var/lib/cloud/seed/nocloud-net/user-data", "secret"),
-		templatetest.File("./etc/ssh/sshd_config", "UsePAM yes"), templatetest.File("./etc/ssh/ssh_host_rsa_key", "secret"),
+		templatetest.File("./etc/ssh/sshd_config", "UsePAM yes"),
+		templatetest.File("./etc/ssh/ssh_host_rsa_key", "secret"),
 		templatetest.File("./etc/ssh/ssh_host_rsa_key.pub", "key"),
 		templatetest.Symlink("./etc/systemd/system/tmp.mount", "/usr/share/systemd/tmp.mount"),
 	)
@@ -112,7 +113,8 @@ func TestGivenInit(t *testing.T) {
 func TestPrepareSysvinit(t *testing.T) {
 	needRoot(t)
 	info, tree := mustImport(t, open(t), templatetest.Tar(
-		templatetest.Dir("./"), templatetest.File("./sbin/init", "elf"), templatetest.File("./lib/systemd/systemd", "elf"),
+		templatetest.Dir("./"), templatetest.File("./sbin/init", "elf"),
+		templatetest.File("./lib/systemd/systemd", "elf"),
 		templatetest.File("./etc/inittab",
 			"id:2:initdefault:\n#2:23:respawn:/sbin/getty tty2\n1:2345:respawn:/sbin/mingetty "+
 				"tty1\nsv:2:respawn:/usr/bin/svscanboot\n"),

@@ -34,7 +34,8 @@ func UnpackRoot(ctx context.Context, r io.Reader, dir string) (info Info, err er
 	if err == nil {
 		_, err = io.Copy(io.Discard, all)
 	}
-	if errors.Is(err, io.ErrUnexpectedEOF) || err == nil && !end.zero() {
+	lacksEnd := err == nil && !end.zero()
+	if lacksEnd || errors.Is(err, io.ErrUnexpectedEOF) {
 		return info, errTruncated
 	} else if err != nil {
 		return info, err
@@ -68,8 +69,11 @@ func prepareRoot(tree string, info *Info) error {
 
 // saveOriginal links a file of an imported container into originalsDir, unless that has a version already.
 func (p preparer) saveOriginal(name string) error {
+	if !p.imported {
+		return nil
+	}
 	to := path.Join(originalsDir, name)
-	if st, err := p.Lstat(name); !p.imported || err != nil || st.IsDir() || p.exists(to) {
+	if st, err := p.Lstat(name); err != nil || st.IsDir() || p.exists(to) {
 		return nil
 	}
 	err := p.mkdirAll(path.Dir(to))

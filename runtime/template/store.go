@@ -280,7 +280,10 @@ func (s *Store) publish(tmp string, info Info) error {
 		return nil
 	}
 	// A template that has lost its image is replaced.
-	if err := errors.Join(loop.Unmount(filepath.Join(templateDir, mountDir)), os.RemoveAll(templateDir)); err != nil {
+	if err := loop.Unmount(filepath.Join(templateDir, mountDir)); err != nil {
+		return err
+	}
+	if err := os.RemoveAll(templateDir); err != nil {
 		return err
 	}
 	return os.Rename(tmp, templateDir)

@@ -34,7 +34,8 @@ func tarDir(ctx context.Context, dir string, w io.Writer, large *spool) error {
 	defer top.Close()
 	err = in.Read(ctx, top, func(e *fstree.Entry, h *tar.Header) error {
 		read[e.Name] = stampOf(e)
-		if h.AccessTime = (time.Time{}); e.Name != "." { // that time would make the output differ between runs
+		h.AccessTime = time.Time{} // it would make the output differ between runs
+		if e.Name != "." {
 			h.Name = "./" + e.Name
 		}
 		spooled, err := large.get(filepath.Join(dir, e.Name))

@@ -131,7 +131,8 @@ func TestDev(t *testing.T) {
 	needRoot(t)
 	old := unix.Umask(0o077) // nothing may depend on it
 	defer unix.Umask(old)
-	_, tree := mustImport(t, open(t), templatetest.Tiny(templatetest.Dir("./dev/"), templatetest.File("./dev/junk", "x")))
+	_, tree := mustImport(t, open(t), templatetest.Tiny(templatetest.Dir("./dev/"),
+		templatetest.File("./dev/junk", "x")))
 	want := []string{
 		"fd", "full", "mqueue", "null", "ptmx", "pts", "random", "shm", "stderr", "stdin", "stdout", "tty",
 		"urandom", "zero",

@@ -124,7 +124,8 @@ func (u *unpacker) write(name string, h *tar.Header, r *tarfile.Reader) error {
 			return err
 		}
 	}
-	if h.AccessTime = (time.Time{}); !h.ModTime.After(epoch()) {
+	h.AccessTime = time.Time{}
+	if !h.ModTime.After(epoch()) {
 		h.ModTime = epoch()
 	}
 	var x tarfile.Xattrs
@@ -133,7 +134,8 @@ func (u *unpacker) write(name string, h *tar.Header, r *tarfile.Reader) error {
 		x, err = u.large.take(tarfile.HeaderXattrs(h))
 	}
 	h.PAXRecords = nil // the ACLs wait for finish
-	if x.AddTo(h); err == nil {
+	x.AddTo(h)
+	if err == nil {
 		err = u.out.Write(h, r.Extract)
 	}
 	switch {
@@ -150,11 +152,15 @@ func (u *unpacker) write(name string, h *tar.Header, r *tarfile.Reader) error {
 // madeParent accounts for a directory that the archive has no entry for.
 func (u *unpacker) madeParent(name string, dir *os.File) error {
 	delete(u.acls.byName, name) // of a directory that a whiteout removed
-	return errors.Join(u.count(), dir.Chmod(0o755))
+	if err := u.count(); err != nil {
+		return err
+	}
+	return dir.Chmod(0o755)
 }
 
 func (u *unpacker) count() error {
-	if u.entries++; u.entries > u.limits.MaxEntries {
+	u.entries++
+	if u.entries > u.limits.MaxEntries {
 		return fmt.Errorf("the archive contains more than %d entries", u.limits.MaxEntries)
 	}
 	return nil
@@ -162,7 +168,8 @@ func (u *unpacker) count() error {
 
 // keep accounts for a path that stays in memory.
 func (u *unpacker) keep(name string) error {
-	if u.paths += len(name) + pathOverhead; u.paths > maxPathBytes {
+	u.paths += len(name) + pathOverhead
+	if u.paths > maxPathBytes {
 		return fmt.Errorf("the archive has too many directories, or files with ACLs or in layers: "+
 			"their paths need more than %d MiB "+
 			"of memory; leave some out, and copy them later", maxPathBytes>>20)
@@ -180,7 +187,7 @@ func (u *unpacker) check(h *tar.Header, size int64) (string, error) {
 		return "", fmt.Errorf("%w: its files are larger than %d bytes in total", ErrTooLarge, u.limits.MaxBytes)
 	case strings.ContainsRune(h.Name, 0) || len(h.Name) > 4096:
 		return "", fmt.Errorf("the archive contains an invalid path: %.100q", h.Name)
-	case h.Uid < 0 || h.Uid >= runtime.UIDs || h.Gid < 0 || h.Gid >= runtime.UIDs:
+	case min(h.Uid, h.Gid) < 0 || max(h.Uid, h.Gid) >= runtime.UIDs:
 		return "", fmt.Errorf("%q has the owner %d:%d; IDs in a template must be 0 to %d", h.Name, h.Uid, h.Gid,
 			runtime.UIDs-1)
 	}

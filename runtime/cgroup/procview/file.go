@@ -44,7 +44,9 @@ type file struct {
 }
 
 func (f *file) Getattr(_ context.Context, _ fs.FileHandle, out *fuse.AttrOut) syscall.Errno {
-	out.Mode, out.Size, out.Nlink = 0o444, fileSize, 1 // with no links it would count as deleted
+	out.Mode = 0o444
+	out.Size = fileSize
+	out.Nlink = 1 // with no links it would count as deleted
 	return 0
 }
 
@@ -69,7 +71,8 @@ func (o *handle) Read(ctx context.Context, dest []byte, off int64) (fuse.ReadRes
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	text := o.cached
-	if caller, known := fuse.FromContext(ctx); known && (off == 0 || text == "") {
+	needsText := off == 0 || text == ""
+	if caller, known := fuse.FromContext(ctx); known && needsText {
 		text = o.text(int(caller.Pid))
 		o.cache(text)
 	}

@@ -72,12 +72,17 @@ func (p *Process) Run(ctx context.Context) error {
 	pause := checkInterval
 	retry := wait.Backoff{First: 2 * checkInterval, Max: time.Minute}
 	for round := 1; wait.Sleep(ctx, wait.Aligned(pause)) == nil; round++ {
-		if round%roundsPerRequest != 0 && lastErr == "" && p.runningPID() != 0 || p.Serves() {
+		requestDue := round%roundsPerRequest == 0 || lastErr != ""
+		if !requestDue && p.runningPID() != 0 {
+			continue
+		}
+		if p.Serves() {
 			continue
 		}
 		switch err := p.Ensure(ctx); {
 		case err != nil && ctx.Err() == nil:
-			if pause = retry.Next(); err.Error() != lastErr {
+			pause = retry.Next()
+			if err.Error() != lastErr {
 				p.Log.Warn("failed to start the procfs server; containers see the host's values in /proc", "error", err)
 			}
 			lastErr = err.Error()

@@ -124,7 +124,9 @@ func (s *reader) inspectNamed(f *runtime.File, at string, info proc.Fields) {
 // unrestorablePidfd reports whether a pidfd refers to a thread or to a process outside of the container.
 func (s *reader) unrestorablePidfd(info proc.Fields) bool {
 	pid := info.Int("Pid")
-	return pid >= 0 && !s.has(pid) || info.Flags()&unix.O_EXCL != 0 // O_EXCL is PIDFD_THREAD
+	outside := pid >= 0 && !s.has(pid)
+	ofThread := info.Flags()&unix.O_EXCL != 0 // O_EXCL is PIDFD_THREAD
+	return outside || ofThread
 }
 
 var threadFile = regexp.MustCompile(`/(\d+)/task/(\d+)(/|$| )`)
@@ -185,7 +187,9 @@ func (s *reader) connections(init int) {
 	unread := s.unreadNetlink()
 	for _, p := range s.scan.Processes {
 		for i, f := range p.Files {
-			p.Files[i].Unread = f.Unread || f.Protocol == "NETLINK" && unread[f.Target]
+			if f.Protocol == "NETLINK" && unread[f.Target] {
+				p.Files[i].Unread = true
+			}
 		}
 	}
 }

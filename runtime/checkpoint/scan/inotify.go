@@ -68,7 +68,10 @@ func (q Queue) empty() bool {
 		return true
 	}
 	n, err := unix.IoctlGetUint32(fd, unix.TIOCINQ) // FIONREAD
-	return err != nil || n == 0 || target == proc.Inotify && q.onlyCgroupEvents(fd)
+	if err != nil || n == 0 {
+		return true
+	}
+	return target == proc.Inotify && q.onlyCgroupEvents(fd)
 }
 
 // onlyCgroupEvents reports whether all queued events concern files of cgroup v2. The freeze itself causes such events,

@@ -6,7 +6,6 @@ package scan
 
 import (
 	"bytes"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -116,7 +115,7 @@ func (s *reader) process(pid int) (p runtime.Process, err error) {
 	if p.Files, err = s.files(pid); err != nil {
 		return p, err
 	}
-	maps, err := os.ReadFile(proc.Path(pid, "maps"))
+	maps, err := proc.ReadFile(proc.Path(pid, "maps"))
 	p.Mapped = mapped(maps)
 	p.Sealed = sealed(maps)
 	p.Databases = s.databases.find(pid, maps)
@@ -154,6 +153,16 @@ func partlyStopped(pid int) bool {
 	return stopped > 0 && stopped < len(threads)
 }
 
+func isSpecialMapping(name []byte) bool {
+	begins := func(prefix string) bool { return bytes.HasPrefix(name, []byte(prefix)) }
+	if begins("/dev/") {
+		isMemory := begins("/dev/zero") || begins("/dev/shm/")
+		isExecHelper := begins("/dev/.") // it holds exec sessions
+		return !isMemory && !isExecHelper
+	}
+	return begins("anon_inode:") || begins("/secretmem") || string(name) == "[uprobes]"
+}
+
 // mapped lists the special files that a process has mapped, which a checkpoint may not support.
 func mapped(maps []byte) (out []string) {
 	for line := range bytes.Lines(maps) {
@@ -165,12 +174,7 @@ func mapped(maps []byte) (out []string) {
 			continue
 		}
 		from := line[i : len(line)-1]
-		odd := bytes.HasPrefix(from, []byte("anon_inode:")) || string(from) == "[uprobes]" ||
-			bytes.HasPrefix(from, []byte("/secretmem")) ||
-			bytes.HasPrefix(from, []byte("/dev/")) && !bytes.HasPrefix(from, []byte("/dev/zero")) &&
-				!bytes.HasPrefix(from, []byte("/dev/shm/")) &&
-				!bytes.HasPrefix(from, []byte("/dev/.")) // not a device: the helper that holds exec sessions
-		if odd && !slices.Contains(out, string(from)) {
+		if isSpecialMapping(from) && !slices.Contains(out, string(from)) {
 			out = append(out, string(from))
 		}
 	}
@@ -180,8 +184,8 @@ func mapped(maps []byte) (out []string) {
 // sealed reports whether the first executable mapping of a process is shared and read-only.
 func sealed(maps []byte) bool {
 	for line := range bytes.Lines(maps) {
-		if f := bytes.Fields(line); len(f) > 1 && len(f[1]) == 4 && f[1][2] == 'x' {
-			return f[1][1] != 'w' && f[1][3] == 's'
+		if m, ok := proc.ParseMapping(string(line)); ok && m.Executable() {
+			return !m.Writable() && m.Shared()
 		}
 	}
 	return false
@@ -216,8 +220,10 @@ func (s *reader) waitForTransient() {
 // hasTransient reports whether a transient condition still blocks a checkpoint.
 func (s *reader) hasTransient() bool {
 	return slices.ContainsFunc(s.scan.Processes, func(p runtime.Process) bool {
-		return p.Stuck || p.Headless || p.AtLimit ||
-			slices.ContainsFunc(p.Files, func(f runtime.File) bool { return f.Unread || f.Events })
+		if p.Stuck || p.Headless || p.AtLimit {
+			return true
+		}
+		return slices.ContainsFunc(p.Files, func(f runtime.File) bool { return f.Unread || f.Events })
 	})
 }
 
@@ -225,7 +231,10 @@ func (s *reader) hasTransient() bool {
 func unit(pid int) string {
 	for line := range strings.Lines(proc.Read(pid, "cgroup")) {
 		f := strings.SplitN(strings.TrimSpace(line), ":", 3)
-		if len(f) != 3 || f[1] != "" && f[1] != "name=systemd" {
+		if len(f) != 3 {
+			continue
+		}
+		if hierarchy := f[1]; hierarchy != "" && hierarchy != "name=systemd" {
 			continue
 		}
 		for _, part := range slices.Backward(strings.Split(f[2], "/")) {

@@ -2,7 +2,6 @@ package scan
 
 import (
 	"encoding/binary"
-	"fmt"
 	"math/bits"
 	"os"
 	"slices"
@@ -121,12 +120,13 @@ func sharedMappings(smaps string) map[mapping]bool {
 	var m mapping
 	var private, shared bool
 	for line := range strings.Lines(smaps) {
-		key, value, _ := strings.Cut(line, " ")
+		key, _, _ := strings.Cut(line, " ")
 		if !strings.HasSuffix(key, ":") {
-			f := strings.Fields(value) // permissions, offset, device, inode
-			_, err := fmt.Sscanf(key, "%x-%x", &m.start, &m.end)
-			if private, shared = err == nil && len(f) >= 4 && strings.HasSuffix(f[0], "p"), false; private {
-				m.file = f[2] + " " + f[3]
+			next, ok := proc.ParseMapping(line)
+			private = ok && !next.Shared()
+			shared = false
+			if private {
+				m = mapping{start: next.Start, end: next.End, file: next.Device + " " + next.Inode}
 			}
 			continue
 		}
@@ -134,7 +134,8 @@ func sharedMappings(smaps string) map[mapping]bool {
 			continue
 		}
 		shared = shared || key == "Shared_Clean:" || key == "Shared_Dirty:" // these lines come before "Anonymous:"
-		if shared && key == "Anonymous:" || key == "Swap:" {
+		sharesAnonymous := shared && key == "Anonymous:"
+		if sharesAnonymous || key == "Swap:" {
 			out[m] = true
 		}
 	}
@@ -182,7 +183,8 @@ func (c *pageCount) add(s, parent *addressSpace) {
 		if parent != nil {
 			inherited = parent.inheritedEnd(m, c.overlaps) / size
 		}
-		for page, end := m.start/size, m.end/size; page < end; page += pagemapChunk {
+		end := m.end / size
+		for page := m.start / size; page < end; page += pagemapChunk {
 			n := min(end-page, pagemapChunk)
 			var before []uint64
 			if page < inherited {

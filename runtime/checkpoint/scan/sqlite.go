@@ -189,7 +189,9 @@ func parseDescriptor(fdinfo proc.Fields) (d descriptor) {
 		sqlite := err == nil && start >= sqliteLockStart && end <= sqliteLockEnd
 		d.sqliteLock = d.sqliteLock || sqlite
 		d.otherLock = d.otherLock || !sqlite
-		d.writeLease = d.writeLease || f[1] == "LEASE" && f[3] != "READ"
+		if f[1] == "LEASE" && f[3] != "READ" {
+			d.writeLease = true
+		}
 	}
 	return d
 }
@@ -201,7 +203,8 @@ func (f *databaseFinder) mountPoint(m *mountinfo.Info) string {
 	for _, o := range f.initMounts {
 		contains := o.Major == m.Major && o.Minor == m.Minor &&
 			strings.HasPrefix(m.Root+"/", strings.TrimSuffix(o.Root, "/")+"/")
-		if contains && (widest == nil || len(o.Root) < len(widest.Root)) {
+		wider := widest == nil || len(o.Root) < len(widest.Root)
+		if contains && wider {
 			widest = o.Info
 		}
 	}

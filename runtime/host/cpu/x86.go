@@ -97,7 +97,8 @@ func x86Features() []featureSet {
 func (p x86) class(aux auxv) (c runtime.CPUClass) {
 	const osxsave = 1 << 27
 	if p.read(1, 0)[ecx]&osxsave != 0 {
-		c.XSaveMask, c.XSaveSize = p.xgetbv(), p.read(0xd, 0)[ebx]
+		c.XSaveMask = p.xgetbv()
+		c.XSaveSize = p.read(0xd, 0)[ebx]
 	}
 	for _, set := range x86Features() {
 		value := p.read(set.leaf, set.subleaf)[set.register]

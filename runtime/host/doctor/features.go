@@ -149,7 +149,9 @@ func overlay(dir string) (err error) {
 			return err
 		}
 	}
-	options["index"], options["nfs_export"], options["redirect_dir"] = "on", "on", "on"
+	options["index"] = "on"
+	options["nfs_export"] = "on"
+	options["redirect_dir"] = "on"
 	fs, err := unix.Fsopen("overlay", unix.FSOPEN_CLOEXEC)
 	if err != nil {
 		return err

@@ -55,8 +55,9 @@ func droppingChains(bridge string) ([]string, error) {
 	var found []string
 	for _, ch := range chains {
 		family := families[ch.Table.Family]
-		if family == "" || ch.Hooknum == nil || *ch.Hooknum != *nftables.ChainHookForward || ch.Policy == nil ||
-			*ch.Policy != nftables.ChainPolicyDrop {
+		forwards := ch.Hooknum != nil && *ch.Hooknum == *nftables.ChainHookForward
+		drops := ch.Policy != nil && *ch.Policy == nftables.ChainPolicyDrop
+		if family == "" || !forwards || !drops {
 			continue
 		}
 		known := slices.ContainsFunc(chains, func(other *nftables.Chain) bool {
@@ -79,8 +80,11 @@ func mentionsBridge(c *nftables.Conn, ch *nftables.Chain, bridge string) bool {
 	return slices.ContainsFunc(rules, func(r *nftables.Rule) bool {
 		return slices.ContainsFunc(r.Exprs, func(e expr.Any) bool {
 			cmp, ok := e.(*expr.Cmp)
-			return ok && (bytes.HasPrefix(cmp.Data, []byte(bridgePrefix)) ||
-				string(bytes.TrimRight(cmp.Data, "\x00")) == bridge)
+			if !ok {
+				return false
+			}
+			name := string(bytes.TrimRight(cmp.Data, "\x00"))
+			return strings.HasPrefix(name, bridgePrefix) || name == bridge
 		})
 	})
 }

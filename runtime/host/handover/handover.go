@@ -44,10 +44,18 @@ type Sockets struct {
 // must Close the result.
 func Receive(file string) *Sockets {
 	s := &Sockets{file: file, fds: map[string]int{}}
-	var r record
-	if raw, err := os.ReadFile(file); err != nil || errors.Join(os.Remove(file), json.Unmarshal(raw, &r)) != nil {
+	raw, err := os.ReadFile(file)
+	if err != nil {
 		return s
 	}
+	if err := os.Remove(file); err != nil {
+		return s
+	}
+	var r record
+	if err := json.Unmarshal(raw, &r); err != nil {
+		return s
+	}
+
 	holder, err := unix.PidfdOpen(r.PID, 0)
 	if err != nil {
 		return s // its time is over

@@ -77,12 +77,21 @@ func (r *Root) Edit(e runtime.Edits) error {
 	for _, f := range [][2]string{
 		{"/etc/resolv.conf", e.ResolvConf}, {"/etc/hostname", e.Hostname}, {"/etc/hosts", e.Hosts},
 	} {
-		// The file keeps its inode if possible: a resumed container gets the name servers of its new host this way.
-		if old, _, err := r.read(f[0]); f[1] == "" ||
-			err == nil && (string(old) == f[1] || r.overwrite(f[0], f[1]) == nil) {
+		name := f[0]
+		content := f[1]
+		if content == "" {
 			continue
 		}
-		if err := r.replace(f[0], []byte(f[1]), 0o644, 0, 0); err != nil {
+		old, _, err := r.read(name)
+		if err == nil && string(old) == content {
+			continue
+		}
+
+		// The file keeps its inode if possible: a resumed container gets the name servers of its new host this way.
+		if err == nil && r.overwrite(name, content) == nil {
+			continue
+		}
+		if err := r.replace(name, []byte(content), 0o644, 0, 0); err != nil {
 			return err
 		}
 	}
@@ -90,10 +99,13 @@ func (r *Root) Edit(e runtime.Edits) error {
 		return nil
 	}
 	// Write a copy, not a link: CRIU may fail to restore systemd's watch on the link.
-	return errors.Join(
-		r.replace("/etc/localtime", zone, 0o644, 0, 0),
-		r.replace("/etc/timezone", []byte(e.TimeZone+"\n"), 0o644, 0, 0),
-		r.setSysconfig(runtime.SysconfigClock, "ZONE", e.TimeZone))
+	if err := r.replace("/etc/localtime", zone, 0o644, 0, 0); err != nil {
+		return err
+	}
+	if err := r.replace("/etc/timezone", []byte(e.TimeZone+"\n"), 0o644, 0, 0); err != nil {
+		return err
+	}
+	return r.setSysconfig(runtime.SysconfigClock, "ZONE", e.TimeZone)
 }
 
 // hasOnlyLines reports whether a file can be read, and has no line that known lacks.
@@ -112,10 +124,14 @@ func (r *Root) setRootLogin(l runtime.RootLogin) error {
 	if l.ID == "" {
 		return nil
 	}
-	if old, _, err := r.read(loginRecord); !errors.Is(err, fs.ErrNotExist) &&
-		(err != nil || bytes.Contains(old, []byte(l.ID))) {
+	old, _, err := r.read(loginRecord)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil // a record that the container has damaged must not prevent its start
 	}
+	if err == nil && bytes.Contains(old, []byte(l.ID)) {
+		return nil
+	}
+
 	root, err := r.account("root")
 	if err == nil && l.Hash != "" {
 		err = r.setPassword(root.name, l.Hash, time.Now())
@@ -139,16 +155,22 @@ func (r *Root) overwrite(name, content string) error {
 	}
 	defer e.Close()
 	var root unix.Stat_t
-	if err := unix.Fstat(int(r.files.Dir.Fd()), &root); err != nil || e.Dev != root.Dev || e.Nlink != 1 ||
-		e.Uid != uint32(r.ids) {
+	if err := unix.Fstat(int(r.files.Dir.Fd()), &root); err != nil {
 		return errors.Join(err, fstree.ErrNotRegular)
 	}
+	if e.Dev != root.Dev || e.Nlink != 1 || e.Uid != uint32(r.ids) {
+		return fstree.ErrNotRegular
+	}
+
 	f, err := e.Open(os.O_WRONLY)
 	if err != nil {
 		return err
 	}
 	if _, err = f.WriteString(content); err == nil {
-		err = errors.Join(f.Truncate(int64(len(content))), f.Sync())
+		err = f.Truncate(int64(len(content)))
+	}
+	if err == nil {
+		err = f.Sync()
 	}
 	return errors.Join(err, f.Close())
 }

@@ -130,8 +130,19 @@ func (r *Root) replaceIn(parent *os.File, name string, content []byte, mode os.F
 			return err
 		}
 		_, err = f.Write(content)
-		return errors.Join(err, keepACL(f, parent, name), f.Chown(r.ids.Host(uid), r.ids.Host(gid)), f.Chmod(mode),
-			f.Sync(), f.Close())
+		if err == nil {
+			err = keepACL(f, parent, name)
+		}
+		if err == nil {
+			err = f.Chown(r.ids.Host(uid), r.ids.Host(gid))
+		}
+		if err == nil {
+			err = f.Chmod(mode)
+		}
+		if err == nil {
+			err = f.Sync()
+		}
+		return errors.Join(err, f.Close())
 	})
 	if err != nil {
 		return fmt.Errorf("failed to write %s: %w", name, err)

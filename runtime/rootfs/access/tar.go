@@ -63,7 +63,8 @@ func (r *Root) Unpack(name string, archive io.Reader, o runtime.UnpackOptions) e
 	rename := ""
 	dir, err := r.openDir(top)
 	if err != nil && o.Rename && !strings.HasSuffix(name, "/") {
-		top, rename = path.Dir(top), path.Base(top)
+		rename = path.Base(top)
+		top = path.Dir(top)
 		dir, err = r.openDir(top)
 	}
 	if err != nil {

@@ -33,7 +33,8 @@ func CloudInitFiles(root fs.FS, s runtime.Spec) []File {
 		return []File{{config, header + cloudConfig, 0o644}}
 	}
 	id, _ := read(root, "var/lib/cloud/data/instance-id")
-	if id = strings.TrimSpace(id); !regexp.MustCompile(`^vzcluster-\d{1,20}$`).MatchString(id) {
+	id = strings.TrimSpace(id)
+	if !regexp.MustCompile(`^vzcluster-\d{1,20}$`).MatchString(id) {
 		id = "vzcluster-" + strconv.Itoa(s.ID)
 	}
 	return []File{

@@ -66,7 +66,8 @@ func systemd(nics interfaces, nameServers []string) []File {
 	}
 	var excluded []string
 	for _, p := range append(nics.patterns(), "venet*", "en[opsx]*") {
-		if excluded = append(excluded, p); !strings.HasSuffix(p, "*") {
+		excluded = append(excluded, p)
+		if !strings.HasSuffix(p, "*") {
 			excluded = append(excluded, p+":*")
 		}
 	}
@@ -177,12 +178,12 @@ type interfacesFile struct {
 func editInterfaces(text string, nics interfaces, loopback string) (f interfacesFile) {
 	var out strings.Builder
 	var stanza string
-	start, end := 0, 0 // of the entry, which may have several lines
+	var start, end int // of the entry, which may have several lines
 	for line := range strings.Lines(text) {
 		end += len(line)
 		entry := text[start:end]
-		if strings.HasSuffix(line, "\\\n") &&
-			(len(entry) > len(line) || !strings.HasPrefix(strings.TrimSpace(line), "#")) {
+		isComment := len(entry) == len(line) && strings.HasPrefix(strings.TrimSpace(line), "#")
+		if strings.HasSuffix(line, "\\\n") && !isComment {
 			continue
 		}
 		words := append(strings.Fields(strings.ReplaceAll(entry, "\\\n", " ")), "")
@@ -231,7 +232,8 @@ func ifcfg(root fs.FS, nics interfaces) (files []File) {
 		size := 0
 		for _, name := range glob(root, kind.prefix+"*") {
 			old, ok := read(root, name)
-			if size += len(old); size > maxBytes {
+			size += len(old)
+			if size > maxBytes {
 				break
 			}
 			device := cmp.Or(shellValue(old, "DEVICE"), strings.TrimPrefix(name, kind.prefix))

@@ -81,7 +81,13 @@ func WriteInRootNoSync(root *os.Root, name string, data []byte, mode os.FileMode
 		return err
 	}
 	_, err = f.Write(data)
-	if err := errors.Join(err, f.Chown(uid, gid), f.Chmod(mode), f.Close()); err != nil {
+	if err == nil {
+		err = f.Chown(uid, gid)
+	}
+	if err == nil {
+		err = f.Chmod(mode)
+	}
+	if err := errors.Join(err, f.Close()); err != nil {
 		return errors.Join(err, root.Remove(temp))
 	}
 	return root.Rename(temp, name)

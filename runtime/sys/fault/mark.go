@@ -1,7 +1,6 @@
 package fault
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"sync"
@@ -54,7 +53,10 @@ func (m *mark) put(path string, s runtime.Spec) error {
 		err = root.WriteFile(Mark, fmt.Appendf(nil, "%s %d\n", m.host, s.Generation), 0o644)
 	}
 	if err == nil {
-		err = errors.Join(root.Chmod(Mark, 0o644), root.Lchown(Mark, int(s.UIDBase), int(s.UIDBase)))
+		err = root.Chmod(Mark, 0o644)
+	}
+	if err == nil {
+		err = root.Lchown(Mark, int(s.UIDBase), int(s.UIDBase))
 	}
 	if err != nil {
 		return fmt.Errorf("failed to mark the copy of container %d: %w", s.ID, err)

@@ -1,5 +1,5 @@
-// Package formatversion holds the format versions of everything that vzcluster stores, and refuses data of a newer version.
-// It does not know what the data contains. docs/internals/formats.md lists what each version covers.
+// Package formatversion holds the format versions of everything that vzcluster stores, and refuses data of a newer
+// version. It does not know what the data contains. docs/internals/formats.md lists what each version covers.
 //
 // The one rule for callers: check the version before the data is parsed or changed, and never handle ErrNewer as
 // damage.

@@ -246,8 +246,9 @@ func TestFixtureShapes(t *testing.T) {
 	changes := undecided(strings.Split(released, "\n"), is, string(decisions))
 	if changes != nil {
 		t.Errorf("stored types have changed:\n%s\nIf %s is not released yet, write its fixtures again. Otherwise copy "+
-			"each line to runtime/sys/formatversion/%s, followed by ' # compatible: REASON' or ' # version N: REASON'. "+
-			"docs/internals/formats.md explains the choice.", strings.Join(changes, "\n"), release(latest), file)
+			"each line to runtime/sys/formatversion/%s, followed by ' # compatible: REASON' or "+
+			"' # version N: REASON'. docs/internals/formats.md explains the choice.",
+			strings.Join(changes, "\n"), release(latest), file)
 	}
 }
 

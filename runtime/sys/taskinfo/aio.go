@@ -57,7 +57,8 @@ func (r *Reader) aioContext(v *View, task, context uint64) AIOContext {
 	// that completes in between makes Busy too large and never too small.
 	requests := r.tasks.references(v, context+v.Offset("kioctx.reqs")) - 2
 	polls := v.entries(context+v.Offset("kioctx.active_reqs"), "aio_kiocb.ki_list")
-	if c.Busy = requests - len(polls); len(polls) == 0 {
+	c.Busy = requests - len(polls)
+	if len(polls) == 0 {
 		return c
 	}
 	files := v.filesOf(task)
@@ -75,7 +76,8 @@ func (r *Reader) aioContext(v *View, task, context uint64) AIOContext {
 			FD:     slices.Index(files, request.Get("aio_kiocb.poll.file")),
 		}
 		if counter := request.Get("aio_kiocb.ki_eventfd"); counter != 0 {
-			p.Notify, p.EventFD = true, slices.Index(counters(), counter)
+			p.Notify = true
+			p.EventFD = slices.Index(counters(), counter)
 		}
 		c.Polls = append(c.Polls, p)
 	}
@@ -143,7 +145,8 @@ func (t *tasks) load(k *kernel, v *View) (err error) {
 // find returns the address of the task_struct of a process, or zero if it has exited.
 func (t *tasks) find(v *View, pid int) uint64 {
 	found, err := iterate[uint64](t.address, target{tid: uint32(pid)})
-	if v.Fail(err); len(found) == 0 {
+	v.Fail(err)
+	if len(found) == 0 {
 		return 0
 	}
 	return found[0]
@@ -168,7 +171,8 @@ const maxEntries = 1 << 20
 // entries returns the addresses of the structures on the list at head. Link is their list_head or hlist_node.
 func (v *View) entries(head uint64, link string) (all []uint64) {
 	for next := v.pointer(head); next != head && next != 0 && v.Err == nil; next = v.pointer(next) {
-		if all = append(all, next-v.Offset(link)); len(all) > maxEntries {
+		all = append(all, next-v.Offset(link))
+		if len(all) > maxEntries {
 			v.Fail(ErrChanged)
 		}
 	}

@@ -264,7 +264,8 @@ func (v *View) file(fd int) uint64 {
 			v.m.files.Store(files)
 			return v.Follow(file, "file.private_data")
 		}
-		if v.Fail(ErrChanged); errors.Is(v.Err, ErrChanged) && try < 3 { // the table has grown, or the thread has ended
+		v.Fail(ErrChanged)
+		if errors.Is(v.Err, ErrChanged) && try < 3 { // the table has grown, or the thread has ended
 			v.Err = nil
 		}
 	}
@@ -288,7 +289,8 @@ type pageMap struct{ page, contents uint64 }
 // Contents returns the address of the memory that a struct page describes.
 func (v *View) Contents(page uint64) uint64 {
 	known, err := v.m.pages()
-	if v.Fail(err); v.Err != nil {
+	v.Fail(err)
+	if v.Err != nil {
 		return 0
 	}
 	return known.contents + uint64(int64(page-known.page)/int64(v.span("page").size/8)*int64(os.Getpagesize()))

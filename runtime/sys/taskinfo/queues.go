@@ -56,7 +56,8 @@ func (v *View) terminalQueue(tty Object) (q TerminalQueue) {
 	size := uint64(len(ring))
 	for i := range min(data.Get("n_tty_data.read_head")-from, size) {
 		at := (from + i) % size
-		if q.Ready = append(q.Ready, ring[at]); ends[at/8]>>(at%8)&1 != 0 {
+		q.Ready = append(q.Ready, ring[at])
+		if ends[at/8]>>(at%8)&1 != 0 {
 			q.Ends = append(q.Ends, int(i))
 		}
 	}
@@ -65,7 +66,8 @@ func (v *View) terminalQueue(tty Object) (q TerminalQueue) {
 		buffer := v.Load("tty_buffer", address)
 		unread := make([]byte, min(buffer.Get("tty_buffer.used")-buffer.Get("tty_buffer.read"), maxBuffer))
 		v.Copy(unread, v.behind("tty_buffer", address)+buffer.Get("tty_buffer.read"))
-		q.Waiting, address = append(q.Waiting, unread...), buffer.Get("tty_buffer.next")
+		q.Waiting = append(q.Waiting, unread...)
+		address = buffer.Get("tty_buffer.next")
 	}
 	return q
 }
@@ -97,7 +99,8 @@ func (r *Reader) WriteErrors(pid int) (failed []int) {
 		if v.Follow(file, "file.f_inode", "inode.i_sb", "super_block.s_magic") == unix.OVERLAYFS_SUPER_MAGIC {
 			// Since Linux 6.13 a struct ovl_file points to the real file. That type is in a module, but f_ref is as
 			// new.
-			if file = v.Follow(file, "file.private_data"); v.Has("file.f_ref") {
+			file = v.Follow(file, "file.private_data")
+			if v.Has("file.f_ref") {
 				file = v.pointer(file)
 			}
 		}

@@ -144,7 +144,9 @@ func seesLandlock(program *ebpf.Program) (found bool, err error) {
 			return fmt.Errorf("failed to restrict a thread with Landlock: %w", err)
 		}
 		after, err := iterate[threadRecord](program, self)
-		found = len(before) == 1 && len(after) == 1 && before[0].Landlock == 0 && after[0].Landlock != 0
+		wasFree := len(before) == 1 && before[0].Landlock == 0
+		isRestricted := len(after) == 1 && after[0].Landlock != 0
+		found = wasFree && isRestricted
 		return err
 	})
 	return found, err
@@ -186,7 +188,8 @@ func (r *Reader) Adjustments(pid int, sets map[int]int) (out []Adjustment, err e
 	for err == nil && len(b) > 0 {
 		id := int(int32(binary.NativeEndian.Uint32(b)))
 		count, ok := sets[id]
-		if b = b[4:]; !ok || len(b) < 2*count {
+		b = b[4:]
+		if !ok || len(b) < 2*count {
 			err = fmt.Errorf("it uses more than %d semaphore sets, or one of more than %d semaphores", maxSets,
 				maxSetBytes/2)
 			break

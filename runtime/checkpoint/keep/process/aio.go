@@ -3,7 +3,6 @@ package process
 import (
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -93,7 +92,8 @@ func (c *checker) checkAIO(t *task) error {
 		}
 		isWritable := t.writableMemory()
 		for _, p := range context.Polls {
-			if p.FD < 0 || p.Notify && p.EventFD < 0 {
+			eventFDClosed := p.Notify && p.EventFD < 0
+			if p.FD < 0 || eventFDClosed {
 				c.transient(t, "it has a pending AIO poll for a descriptor that it has closed")
 			} else if !isWritable(p.Block) {
 				c.transient(t, "it has a pending AIO poll whose control block it has unmapped")
@@ -106,11 +106,9 @@ func (c *checker) checkAIO(t *task) error {
 // writableMemory returns a function that reports whether the process can write to an address.
 func (t *task) writableMemory() func(address uint64) bool {
 	var all []taskinfo.Range
-	maps, _ := os.ReadFile(t.path("maps")) // it may have exited
-	for line := range strings.Lines(string(maps)) {
-		var r taskinfo.Range
-		if _, err := fmt.Sscanf(line, "%x-%x rw", &r.Start, &r.End); err == nil {
-			all = append(all, r)
+	for line := range strings.Lines(proc.Read(t.pid, "maps")) {
+		if m, _ := proc.ParseMapping(line); m.Readable() && m.Writable() {
+			all = append(all, taskinfo.Range{Start: m.Start, End: m.End})
 		}
 	}
 	return func(address uint64) bool {

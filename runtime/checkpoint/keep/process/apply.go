@@ -105,7 +105,12 @@ func (w *writer) applyProcess(t *task, p process) error {
 		return err
 	}
 	for _, f := range p.Files {
-		apply := func(fd int) error { return errors.Join(f.Failure.Apply(t.pid, fd), w.applyFile(fd, f)) }
+		apply := func(fd int) error {
+			if err := f.Failure.Apply(t.pid, fd); err != nil {
+				return err
+			}
+			return w.applyFile(fd, f)
+		}
 		if err := t.withFile(f.FD, apply); err != nil {
 			return err
 		}

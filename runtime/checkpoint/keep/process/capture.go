@@ -214,13 +214,16 @@ func (r *reader) readFile(p *process, d proc.Descriptor, fd int) (err error) {
 		}
 		// CRIU gives every unconnected datagram socket root's credentials. Such a socket must not become part of a
 		// pair.
-		if f.Peer != nil && f.Peer.isRoot() && s.datagram() && !r.unix.paired(s) {
+		peerIsRoot := f.Peer != nil && f.Peer.isRoot()
+		if peerIsRoot && s.datagram() && !r.unix.paired(s) {
 			f.Peer = nil
 		}
 		f.Reset = !s.datagram() && s.shutdown == receiveShutdown|sendShutdown && pollNow(fd)&unix.POLLERR != 0
 	}
-	if f.UID != 0 || f.GID != 0 || f.Peer != nil || f.Failure != "" ||
-		len(f.Options)+len(f.Interfaces)+len(f.Groups) > 0 {
+
+	hasCredentials := f.UID != 0 || f.GID != 0 || f.Peer != nil
+	hasOptions := len(f.Options)+len(f.Interfaces)+len(f.Groups) > 0
+	if hasCredentials || hasOptions || f.Failure != "" {
 		p.Files = append(p.Files, f)
 	}
 	return nil

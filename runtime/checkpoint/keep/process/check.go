@@ -136,11 +136,13 @@ func (c *checker) checkProcesses() error {
 	}
 	sets := map[int]int{}
 	for _, o := range objects {
-		if c.checkCreator(o); o.kind == semaphoreSet && o.used {
+		c.checkCreator(o)
+		if o.kind == semaphoreSet && o.used {
 			sets[o.id] = o.semaphores
 		}
 	}
-	c.threads, c.adjustments = map[*task][]taskinfo.Thread{}, map[*task][]taskinfo.Adjustment{}
+	c.threads = map[*task][]taskinfo.Thread{}
+	c.adjustments = map[*task][]taskinfo.Adjustment{}
 	for _, t := range c.tasks {
 		if c.threads[t], err = c.info.Threads(t.pid); err != nil {
 			return err

@@ -76,7 +76,9 @@ func (c *checker) checkCreator(o ipcObject) {
 	gid, _ := c.innerID(o.creatorGID)
 	const permissions = 0o6
 	groupOnly := o.mode >> 3 &^ o.mode & permissions
-	if uid != 0 && o.creatorUID != o.uid || gid != 0 && groupOnly != 0 {
+	userLosesAccess := uid != 0 && o.creatorUID != o.uid
+	groupLosesAccess := gid != 0 && groupOnly != 0
+	if userLosesAccess || groupLosesAccess {
 		c.lasting(c.init(), fmt.Sprintf("a restore would make root the creator of the System V %s %d, "+
 			"which changes who may use it", o.kind, o.id), "remove it, or migrate the container with --offline")
 	}
@@ -99,7 +101,8 @@ func (c *checker) checkKeys() error {
 			return fmt.Errorf("failed to parse /proc/key-users: %w", err)
 		}
 		uid, ours := c.innerID(host)
-		if !ours || keys == 0 || uid == 0 && keys == 1 { // runc creates one session keyring
+		onlySessionKeyring := uid == 0 && keys == 1 // runc creates it
+		if !ours || keys == 0 || onlySessionKeyring {
 			continue
 		}
 		table, err := keysVisibleTo(host)
@@ -132,7 +135,10 @@ func hasKey(table string, uid uint32) bool {
 	for line := range strings.Lines(table) {
 		// serial flags references expiry permissions uid gid type description
 		w := strings.Fields(line)
-		if len(w) < 9 || w[5] != strconv.FormatUint(uint64(uid), 10) || w[7] == "keyring" || w[8] == "invocation_id:" {
+		if len(w) < 9 || w[5] != strconv.FormatUint(uint64(uid), 10) {
+			continue
+		}
+		if w[7] == "keyring" || w[8] == "invocation_id:" {
 			continue
 		}
 		if !strings.ContainsAny(w[1], "RDNi") && w[2] != "0" && w[3] != "expd" {

@@ -16,7 +16,10 @@ import (
 
 // gone reports whether an error only says that a running process has closed the descriptor or has exited.
 func (c *checker) gone(err error) bool {
-	return !c.frozen && (errors.Is(err, unix.EBADF) || errors.Is(err, unix.ESRCH) || errors.Is(err, unix.ENOTSOCK))
+	if c.frozen {
+		return false
+	}
+	return errors.Is(err, unix.EBADF) || errors.Is(err, unix.ESRCH) || errors.Is(err, unix.ENOTSOCK)
 }
 
 // checkUnixSockets finds the unix sockets that a restore would give wrong credentials or a wrong sender.
@@ -27,17 +30,23 @@ func (c *checker) checkUnixSockets() error {
 	}
 	for _, s := range c.unix {
 		holders := c.holders[s.link()]
-		if len(holders) == 0 || s.listens() || !s.unread && !s.unaccepted() && !c.isOddPair(s) {
+		if len(holders) == 0 || s.listens() {
+			continue
+		}
+		if !s.unread && !s.unaccepted() && !c.isOddPair(s) {
 			continue
 		}
 		h := holders[0]
 		err := h.with(func(fd int) error {
-			if s.unaccepted() && (!c.ownedByRoot(fd) || !c.runsAsRoot(h.task)) {
+			connectedByRoot := func() bool { return c.ownedByRoot(fd) && c.runsAsRoot(h.task) }
+			if s.unaccepted() && !connectedByRoot() {
 				c.transient(h.task,
 					"its connection over a unix socket is not accepted yet, and would get other credentials")
 			}
 			if c.isOddPair(s) {
-				if peer, err := c.peerOf(fd); err != nil || peer != nil && !peer.isRoot() {
+				peer, err := c.peerOf(fd)
+				peerIsUser := peer != nil && !peer.isRoot()
+				if err != nil || peerIsUser {
 					c.lasting(h.task, "it has bound or reconnected one end of a datagram socket pair, "+
 						"which would get other peer credentials", offline)
 				}
@@ -80,11 +89,17 @@ func (c *checker) ownedByRoot(fd int) bool {
 // which matters if anyone may send. Files in transit have no descriptor through which their state could be kept.
 func (c *checker) checkQueue(h holder, fd int, anyoneMaySend, namedSender bool) error {
 	info, err := proc.ReadFields("/proc/self/fdinfo/" + strconv.Itoa(fd))
-	if err != nil || !anyoneMaySend && info.Word("scm_fds") == "0" {
+	if err != nil {
 		return err
 	}
+	if !anyoneMaySend && info.Word("scm_fds") == "0" {
+		return nil
+	}
+
 	return c.peek(fd, func(rights []int, sender string) {
-		if anyoneMaySend && (namedSender || sender != "" && sender != "@") {
+		showsAddress := sender != "" && sender != "@"
+		senderHasAddress := namedSender || showsAddress
+		if anyoneMaySend && senderHasAddress {
 			c.transient(h.task, "it has unread datagrams on a unix socket, whose sender address would change")
 		}
 		for _, right := range rights {
@@ -104,9 +119,13 @@ func (c *checker) checkQueue(h holder, fd int, anyoneMaySend, namedSender bool) 
 // changes SO_PEEK_OFF.
 func (c *checker) peek(fd int, visit func(rights []int, sender string)) (err error) {
 	offset, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PEEK_OFF)
-	if err != nil || !c.frozen && offset >= 0 {
+	if err != nil {
 		return err
 	}
+	if !c.frozen && offset >= 0 {
+		return nil
+	}
+
 	if c.frozen {
 		if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PEEK_OFF, 0); err != nil {
 			return err
@@ -202,7 +221,9 @@ func signedSockets(t *task) (links []string, err error) {
 	const infoAttr, md5Attr, header, inode = 2, 18, 72, 68 // see struct inet_diag_msg
 	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
 		request := make([]byte, 56) // struct inet_diag_req_v2
-		request[0], request[1], request[2] = family, unix.IPPROTO_TCP, 1<<(infoAttr-1)
+		request[0] = family
+		request[1] = unix.IPPROTO_TCP
+		request[2] = 1 << (infoAttr - 1)
 		binary.NativeEndian.PutUint32(request[4:], ^uint32(0)) // all states
 		answers, err := dump(t, unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY, request)
 		if err != nil {

@@ -1,7 +1,6 @@
 package process
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -31,7 +30,11 @@ func restoreContinued(in *inventory, rs *remotes, s *state) error {
 		if in.byPID[parent] == nil || slices.ContainsFunc(stops, t.hadPending) {
 			continue // SIGCONT would discard those signals
 		}
-		if err := errors.Join(t.signalUntil(unix.SIGSTOP, "T"), t.signalUntil(unix.SIGCONT, "S")); err != nil {
+		err := t.signalUntil(unix.SIGSTOP, "T")
+		if err == nil {
+			err = t.signalUntil(unix.SIGCONT, "S")
+		}
+		if err != nil {
 			return fmt.Errorf("failed to stop and continue process %d: %w", p.PID, err)
 		}
 		extra = append(extra, signal{t, unix.SIGCONT}, signal{in.byPID[parent], unix.SIGCHLD})
@@ -67,9 +70,14 @@ func (t *task) signalUntil(signal unix.Signal, state string) error {
 	}
 	for end := time.Now().Add(ioTimeout); err == nil && len(tids) > 0; {
 		var status proc.Fields
-		if status, err = proc.ReadStatus(tids[0]); status.Word("State") == state {
+		status, err = proc.ReadStatus(tids[0])
+		if status.Word("State") == state {
 			tids = tids[1:]
-		} else if time.Sleep(100 * time.Microsecond); time.Now().After(end) {
+			continue
+		}
+
+		time.Sleep(100 * time.Microsecond)
+		if time.Now().After(end) {
 			return unix.ETIMEDOUT
 		}
 	}

@@ -23,7 +23,9 @@ type hidden struct {
 
 func (h hidden) validate() error {
 	outOfRange := func(a taskinfo.Adjustment) bool {
-		return a.Semaphore < 0 || a.Semaphore > math.MaxInt16 || a.Value < -math.MaxInt16 || a.Value > math.MaxInt16
+		validSemaphore := 0 <= a.Semaphore && a.Semaphore <= math.MaxInt16
+		validValue := -math.MaxInt16 <= a.Value && a.Value <= math.MaxInt16
+		return !validSemaphore || !validValue
 	}
 	if h.LockFuture&^(unix.MCL_FUTURE|unix.MCL_ONFAULT) != 0 || slices.ContainsFunc(h.Adjustments, outOfRange) {
 		return errors.New("an argument of mlockall or semop is out of range")

@@ -23,7 +23,8 @@ const (
 )
 
 func (id identity) equal(other identity) bool {
-	return id.PID == other.PID && id.UID == other.UID && id.GID == other.GID && slices.Equal(id.Groups, other.Groups)
+	sameGroups := id.GID == other.GID && slices.Equal(id.Groups, other.Groups)
+	return id.PID == other.PID && id.UID == other.UID && sameGroups
 }
 
 func (id identity) isRoot() bool { return id.UID == 0 && id.GID == 0 }

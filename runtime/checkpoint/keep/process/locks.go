@@ -114,16 +114,15 @@ func restoreLocks(rs *remotes, t *task, locks []lock) error {
 func (t *task) mappedFiles(except uint64) map[string]string {
 	out := map[string]string{}
 	skipped := fmt.Sprintf("%02x:%02x", unix.Major(except), unix.Minor(except))
-	maps, _ := os.ReadFile(t.path("maps")) // it has exited
-	for line := range strings.Lines(string(maps)) {
+	for line := range strings.Lines(proc.Read(t.pid, "maps")) {
 		head, path, named := strings.Cut(line, " /")
 		if !named || strings.Contains(head, " "+skipped+" ") {
 			continue
 		}
 		anonymous := slices.ContainsFunc([]string{"dev/zero", "memfd:/dev/zero", "SYSV", "memfd:CRIUMFD"},
 			func(prefix string) bool { return strings.HasPrefix(path, prefix) })
-		if words := strings.Fields(head); len(words) == 5 && !anonymous {
-			out[words[3]+":"+words[4]] = "/" + strings.TrimSpace(path)
+		if m, ok := proc.ParseMapping(line); ok && !anonymous && strings.HasPrefix(m.Name, "/") {
+			out[m.Device+":"+m.Inode] = m.Name
 		}
 	}
 	return out
@@ -181,8 +180,11 @@ func (c *checker) checkMappedLocks() error {
 	var suspects []lockLine
 	for line := range strings.Lines(string(table)) {
 		l, ok := parseLock(strings.Fields(line))
+		if !ok || l.Kind == "POSIX" || mapped[l.file].task == nil {
+			continue
+		}
 		outsider := l.pid > 0 && c.byPID[l.pid] == nil && !proc.HasExited(l.pid)
-		if ok && l.Kind != "POSIX" && mapped[l.file].task != nil && !outsider {
+		if !outsider {
 			suspects = append(suspects, l)
 		}
 	}

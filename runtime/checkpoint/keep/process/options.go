@@ -104,7 +104,10 @@ func (r *optionReader) defaultsOf(k kind) ([]defaultValue, error) {
 		}
 		defer unix.Close(fd)
 		for _, o := range options {
-			if !k.has(o.level) || o.scope == datagrams && k.isTCP() {
+			if !k.has(o.level) {
+				continue
+			}
+			if o.scope == datagrams && k.isTCP() {
 				continue
 			}
 			if value, err := getOption(fd, o.level, o.number, r.buf[:]); err == nil {
@@ -137,7 +140,10 @@ func (r *optionReader) read(fd int, k kind) (map[string][]byte, error) {
 	}
 	out := map[string][]byte{}
 	for _, d := range defaults {
-		if d.scope == unconnected && connected || d.scope == tcpConnection && !connected {
+		if d.scope == unconnected && connected {
+			continue
+		}
+		if d.scope == tcpConnection && !connected {
 			continue
 		}
 		value, err := getOption(fd, d.level, d.number, r.buf[:])
@@ -199,7 +205,8 @@ func readInterfaceOptions(fd int) (map[string]string, error) {
 		if err == nil && index != 0 {
 			name, err = interfaceName(fd, index)
 		}
-		if err == unix.ENODEV || err == nil && index == 0 {
+		unset := err == nil && index == 0
+		if unset || err == unix.ENODEV {
 			continue
 		}
 		if err != nil {

@@ -80,7 +80,8 @@ func (w *peerWriter) restore(s *unixSocket) error {
 	ends := []*unixSocket{s}
 	own := want // the credentials that the other end sees
 	if w.unix.paired(s) {
-		if own, pending = w.want[s.peer]; !pending {
+		own, pending = w.want[s.peer]
+		if !pending {
 			return errors.New("its peer is missing in the checkpoint")
 		}
 		ends = append(ends, w.unix[s.peer])
@@ -96,10 +97,13 @@ var errWrongPeer = errors.New("the kernel reports other credentials")
 
 func (w *peerWriter) verify(fd int, want identity) error {
 	have, err := w.peerOf(fd)
-	if err == nil && (have == nil || !have.equal(want)) {
+	if err != nil {
+		return err
+	}
+	if have == nil || !have.equal(want) {
 		return errWrongPeer
 	}
-	return err
+	return nil
 }
 
 // listenAgain sets the credentials that later clients of a listener see.
@@ -115,7 +119,10 @@ func (w *peerWriter) listenAgain(fd int, id identity, backlog uint32) error {
 	if _, err := r.Call(unix.SYS_LISTEN, n, uintptr(backlog)); err != nil {
 		return fmt.Errorf("listen: %w", err)
 	}
-	return errors.Join(r.close(n), w.verify(fd, id))
+	if err := r.close(n); err != nil {
+		return err
+	}
+	return w.verify(fd, id)
 }
 
 // connect returns two connected sockets. The first reports the peer a, the second the peer b.
@@ -315,8 +322,14 @@ func (w *peerWriter) takeSignals(h holder, old int) (func() error, error) {
 	var owner struct{ kind, pid int32 }
 	var uids [2]uint32
 	flags, err := unix.FcntlInt(uintptr(old), unix.F_GETFL, 0)
-	err = errors.Join(err, fcntl(old, unix.F_GETOWN_EX, &owner), fcntl(old, getOwnerUIDs, &uids))
-	if err != nil || owner.pid == 0 && flags&unix.O_ASYNC == 0 {
+	if err == nil {
+		err = fcntl(old, unix.F_GETOWN_EX, &owner)
+	}
+	if err == nil {
+		err = fcntl(old, getOwnerUIDs, &uids)
+	}
+	sendsSignals := owner.pid != 0 || flags&unix.O_ASYNC != 0
+	if err != nil || !sendsSignals {
 		return func() error { return nil }, err
 	}
 	r, err := w.remotes.of(h.task)

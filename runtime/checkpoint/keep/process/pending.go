@@ -74,7 +74,10 @@ func (c *checker) checkQueued() error {
 	for _, t := range c.tasks {
 		c.checkWriteErrors(t)
 		c.checkDirectoryWatches(t)
-		if err := errors.Join(c.checkAIO(t), c.checkTunnels(t)); err != nil {
+		if err := c.checkAIO(t); err != nil {
+			return err
+		}
+		if err := c.checkTunnels(t); err != nil {
 			return err
 		}
 	}
@@ -96,17 +99,24 @@ func (c *checker) checkWriteErrors(t *task) {
 // checkDirectoryWatches finds watches of fcntl(F_NOTIFY), which CRIU drops. Nothing else gives a directory an owner for
 // signals. Only the preflight looks for them, because it takes a call for each open file.
 func (c *checker) checkDirectoryWatches(t *task) {
+	if c.frozen {
+		return
+	}
 	for _, d := range t.descriptors {
-		var st unix.Statx_t
-		path := t.path("fd/" + strconv.Itoa(d.FD))
-		if c.frozen || !strings.HasPrefix(d.Target, "/") ||
-			unix.Statx(unix.AT_FDCWD, path, unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &st) != nil ||
-			st.Mode&unix.S_IFMT != unix.S_IFDIR {
+		if !strings.HasPrefix(d.Target, "/") {
 			continue
 		}
+		var st unix.Statx_t
+		err := unix.Statx(unix.AT_FDCWD, t.path("fd/"+strconv.Itoa(d.FD)), unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE,
+			&st)
+		if err != nil || st.Mode&unix.S_IFMT != unix.S_IFDIR {
+			continue
+		}
+
 		_ = t.withFile(d.FD, func(fd int) error { // it may have closed the directory
 			if owner, _ := unix.FcntlInt(uintptr(fd), unix.F_GETOWN, 0); owner > 0 {
-				c.lasting(t, "it watches the directory "+d.Target+" with F_NOTIFY, and that watch would be lost", offline)
+				c.lasting(t, "it watches the directory "+d.Target+" with F_NOTIFY, and that watch would be lost",
+					offline)
 			}
 			return nil
 		})
@@ -117,8 +127,10 @@ func (c *checker) checkDirectoryWatches(t *task) {
 // It does not ask the file system.
 func isCharDevice(dir int, path string, major, minor uint32) bool {
 	var st unix.Statx_t
-	return unix.Statx(dir, path, unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &st) == nil &&
-		st.Mode&unix.S_IFMT == unix.S_IFCHR && st.Rdev_major == major && st.Rdev_minor == minor
+	if unix.Statx(dir, path, unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &st) != nil {
+		return false
+	}
+	return st.Mode&unix.S_IFMT == unix.S_IFCHR && st.Rdev_major == major && st.Rdev_minor == minor
 }
 
 // startLate starts a timer in the past, so that the kernel sends its signal and counts its overruns again.

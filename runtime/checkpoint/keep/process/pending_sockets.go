@@ -27,7 +27,8 @@ func (c *checker) checkPending(t *task, d proc.Descriptor, fd int) error {
 	case p.Obstacle != "":
 		c.transient(t, p.Obstacle)
 	}
-	if c.datagrams += p.Datagrams; p.Failure != "" {
+	c.datagrams += p.Datagrams
+	if p.Failure != "" {
 		if c.failures == nil {
 			c.failures = map[string]tcp.Failure{}
 		}

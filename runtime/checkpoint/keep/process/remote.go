@@ -32,7 +32,8 @@ type credentials struct {
 }
 
 func (c credentials) equal(o credentials) bool {
-	return c.realUID == o.realUID && c.uid == o.uid && c.gid == o.gid && slices.Equal(c.groups, o.groups)
+	sameUser := c.realUID == o.realUID && c.uid == o.uid
+	return sameUser && c.gid == o.gid && slices.Equal(c.groups, o.groups)
 }
 
 // channel is a socket pair through which descriptors are sent into the process.
@@ -254,7 +255,8 @@ func (r *remote) give(fd int) (uintptr, error) {
 		fd, _                                                           int32
 	}
 	offset := unsafe.Offsetof(m.header)
-	m.control, m.controlSize = uint64(r.Scratch()+offset), uint64(unsafe.Sizeof(m)-offset)
+	m.control = uint64(r.Scratch() + offset)
+	m.controlSize = uint64(unsafe.Sizeof(m) - offset)
 	if err := r.callWith(ptrace.Bytes(&m), unix.SYS_RECVMSG, r.channel.theirs, r.Scratch(), 0); err != nil {
 		return 0, err
 	}

@@ -146,7 +146,9 @@ func (term terminal) refill(master, slave int) error {
 	plain.Lflag = settings.Lflag & (unix.ICANON | unix.EXTPROC)
 	keys := term.Input.Ready
 	if plain.Lflag == unix.ICANON {
-		plain.Lflag, plain.Cc[unix.VLNEXT], plain.Cc[unix.VEOF] = unix.ICANON|unix.IEXTEN, quoteKey, pushKey
+		plain.Lflag = unix.ICANON | unix.IEXTEN
+		plain.Cc[unix.VLNEXT] = quoteKey
+		plain.Cc[unix.VEOF] = pushKey
 		keys = keystrokes(term.Input)
 	}
 	set := func(t unix.Termios) func() error {

@@ -123,7 +123,10 @@ func readOffloads(device string) (offloads int, err error) {
 		command, count uint32
 		blocks         [maxFeatures / 32]struct{ _, _, active, _ uint32 }
 	}{command: unix.ETHTOOL_GFEATURES, count: maxFeatures / 32}
-	if err := errors.Join(ethtool(device, &names), ethtool(device, &features)); err != nil {
+	if err := ethtool(device, &names); err != nil {
+		return 0, err
+	}
+	if err := ethtool(device, &features); err != nil {
 		return 0, err
 	}
 	for i, name := range names.names {
@@ -207,12 +210,16 @@ func (t tunnel) attach(fd int) error {
 	if err := unix.IoctlIfreq(fd, unix.TUNSETIFF, request); err != nil {
 		return err
 	}
-	err = errors.Join(
-		unix.IoctlSetPointerInt(fd, unix.TUNSETVNETHDRSZ, t.HeaderSize),
-		unix.IoctlSetPointerInt(fd, unix.TUNSETSNDBUF, t.SendBuffer),
-		unix.IoctlSetInt(fd, unix.TUNSETOFFLOAD, t.Offloads),
-		unix.IoctlSetInt(fd, unix.TUNSETPERSIST, int(t.Flags&unix.IFF_PERSIST)),
-	)
+	err = unix.IoctlSetPointerInt(fd, unix.TUNSETVNETHDRSZ, t.HeaderSize)
+	if err == nil {
+		err = unix.IoctlSetPointerInt(fd, unix.TUNSETSNDBUF, t.SendBuffer)
+	}
+	if err == nil {
+		err = unix.IoctlSetInt(fd, unix.TUNSETOFFLOAD, t.Offloads)
+	}
+	if err == nil {
+		err = unix.IoctlSetInt(fd, unix.TUNSETPERSIST, int(t.Flags&unix.IFF_PERSIST))
+	}
 	if err == nil && t.Flags&unix.IFF_DETACH_QUEUE != 0 {
 		request.SetUint16(unix.IFF_DETACH_QUEUE)
 		err = unix.IoctlIfreq(fd, unix.TUNSETQUEUE, request)

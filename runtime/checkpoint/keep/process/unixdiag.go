@@ -60,8 +60,9 @@ func (s *unixSocket) datagram() bool { return s.socketType == unix.SOCK_DGRAM }
 
 // unaccepted reports whether the socket has connected to a listener that has not accepted it yet.
 func (s *unixSocket) unaccepted() bool {
-	return !s.datagram() && s.state == unix.BPF_TCP_ESTABLISHED && s.peer == 0 &&
-		s.shutdown != receiveShutdown|sendShutdown
+	established := !s.datagram() && s.state == unix.BPF_TCP_ESTABLISHED
+	closed := s.shutdown == receiveShutdown|sendShutdown
+	return established && !closed && s.peer == 0
 }
 
 // unixSockets holds the sockets of a network namespace by inode number.
@@ -98,7 +99,8 @@ func listUnixSockets(t *task) (unixSockets, error) {
 			case attribute == peerAttr && len(value) == 4:
 				s.peer = binary.NativeEndian.Uint32(value)
 			case attribute == queueAttr && len(value) == 8:
-				s.unread, s.backlog = binary.NativeEndian.Uint32(value) > 0, binary.NativeEndian.Uint32(value[4:])
+				s.unread = binary.NativeEndian.Uint32(value) > 0
+				s.backlog = binary.NativeEndian.Uint32(value[4:])
 			case attribute == clientsAttr: // their inode numbers
 				for inode := range slices.Chunk(value, 4) {
 					s.abandoned = s.abandoned || string(inode) == "\x00\x00\x00\x00"

@@ -80,7 +80,7 @@ func quietestThread(pid int) thread {
 
 // syscallInstruction returns the address of a syscall instruction in the vDSO, so that no code has to be changed.
 func syscallInstruction(pid int) (uint64, error) {
-	maps, err := os.ReadFile(proc.Path(pid, "maps"))
+	maps, err := proc.ReadText(proc.Path(pid, "maps"))
 	if err != nil {
 		return 0, err
 	}
@@ -89,18 +89,15 @@ func syscallInstruction(pid int) (uint64, error) {
 		return 0, err
 	}
 	defer mem.Close()
-	for line := range strings.Lines(string(maps)) {
-		var start, end uint64
-		if f := strings.Fields(line); len(f) != 6 || f[5] != "[vdso]" || f[1] != "r-xp" {
+	for line := range strings.Lines(maps) {
+		m, _ := proc.ParseMapping(line)
+		if m.Name != "[vdso]" || m.Permissions != "r-xp" {
 			continue
 		}
-		if _, err := fmt.Sscanf(line, "%x-%x", &start, &end); err != nil {
-			return 0, err
-		}
-		code := make([]byte, end-start)
-		n, _ := mem.ReadAt(code, int64(start))
+		code := make([]byte, m.End-m.Start)
+		n, _ := mem.ReadAt(code, int64(m.Start))
 		if at := bytes.Index(code[:n], []byte{0x0f, 0x05}); at >= 0 {
-			return start + uint64(at), nil
+			return m.Start + uint64(at), nil
 		}
 	}
 	return 0, errors.New("it has no vDSO with a syscall instruction")
@@ -166,7 +163,10 @@ func (t *tracee) interrupt() error {
 		case err != nil || ptraceEvent(status) == unix.PTRACE_EVENT_STOP:
 			return err
 		case status != 0: // any stop cancels the interrupt
-			err = errors.Join(unix.PtraceInterrupt(t.tid), unix.PtraceCont(t.tid, int(status.StopSignal())))
+			err = unix.PtraceInterrupt(t.tid)
+			if err == nil {
+				err = unix.PtraceCont(t.tid, int(status.StopSignal()))
+			}
 		case time.Now().After(end):
 			return os.ErrDeadlineExceeded
 		default:
@@ -183,9 +183,13 @@ func (t *tracee) save() (restore func() error, err error) {
 		address uint64
 		_       [4]uint32
 	}
-	err = errors.Join(unix.PtraceGetRegs(t.tid, &t.registers),
-		t.ptrace(unix.PTRACE_GETSIGMASK, 8, unsafe.Pointer(&mask)),
-		t.ptrace(unix.PTRACE_GET_RSEQ_CONFIGURATION, unsafe.Sizeof(rseq), unsafe.Pointer(&rseq)))
+	err = unix.PtraceGetRegs(t.tid, &t.registers)
+	if err == nil {
+		err = t.ptrace(unix.PTRACE_GETSIGMASK, 8, unsafe.Pointer(&mask))
+	}
+	if err == nil {
+		err = t.ptrace(unix.PTRACE_GET_RSEQ_CONFIGURATION, unsafe.Sizeof(rseq), unsafe.Pointer(&rseq))
+	}
 	// The kernel clears the pointer to a restartable sequence when the thread runs outside it. Without that pointer,
 	// the interrupted sequence would continue instead of being aborted.
 	sequence := make([]byte, 8)
@@ -245,11 +249,15 @@ func (t *tracee) returnToSignals() error {
 	r.Orig_rax = noSyscall
 	err := unix.PtraceSetRegs(t.tid, &r)
 	for signal := 0; err == nil; {
-		if err := errors.Join(unix.PtraceInterrupt(t.tid), unix.PtraceCont(t.tid, signal)); err != nil {
+		if err := unix.PtraceInterrupt(t.tid); err != nil {
+			return err
+		}
+		if err := unix.PtraceCont(t.tid, signal); err != nil {
 			return err
 		}
 		var status unix.WaitStatus
-		if status, err = t.nextStop(); ptraceEvent(status) == unix.PTRACE_EVENT_STOP {
+		status, err = t.nextStop()
+		if ptraceEvent(status) == unix.PTRACE_EVENT_STOP {
 			break
 		}
 		signal = int(status.StopSignal())
@@ -317,8 +325,9 @@ func (t *tracee) call(number uint64, args ...uint64) (uint64, error) {
 	if err := t.ptrace(unix.PTRACE_GET_SYSCALL_INFO, unsafe.Sizeof(entry), unsafe.Pointer(&entry)); err != nil {
 		return 0, err
 	}
-	if entry.op != unix.PTRACE_SYSCALL_INFO_ENTRY || entry.arch != unix.AUDIT_ARCH_X86_64 || entry.number != number ||
-		entry.args != a {
+	atEntry := entry.op == unix.PTRACE_SYSCALL_INFO_ENTRY
+	ourCall := entry.arch == unix.AUDIT_ARCH_X86_64 && entry.number == number && entry.args == a
+	if !atEntry || !ourCall {
 		return 0, errors.New("the thread has made another system call") // the next change of the registers cancels it
 	}
 	if err := t.step(); err != nil {
@@ -414,7 +423,8 @@ func settle(ctx context.Context, busy []thread) error {
 		return false
 	}
 	for ctx.Err() == nil {
-		if busy = slices.DeleteFunc(busy, done); len(busy) == 0 {
+		busy = slices.DeleteFunc(busy, done)
+		if len(busy) == 0 {
 			return nil
 		}
 		time.Sleep(100 * time.Microsecond)

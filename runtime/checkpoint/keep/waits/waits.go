@@ -179,5 +179,6 @@ func (t thread) holdsNoPins() bool {
 // is still, or again, on a run queue; it may then be in any wait.
 func waitsWithoutPins(wchan string) bool {
 	waitsIn := func(function string) bool { return strings.Contains(wchan, function) }
-	return wchan != "0" && !waitsIn("fuse") && !waitsIn("request_wait_answer") && !waitsIn("userfault")
+	waitsForServer := waitsIn("fuse") || waitsIn("request_wait_answer") || waitsIn("userfault")
+	return wchan != "0" && !waitsForServer
 }

@@ -84,7 +84,10 @@ func (w *waits) record(t thread, clocks schedulerClocks) {
 	}
 	requested, _ := s.sleepArgs()
 	timed := requested != nil || s.timeoutMS() != nil
-	if s.Call == sysRestartSyscall || !restarted && !timed {
+	if s.Call == sysRestartSyscall {
+		return
+	}
+	if !restarted && !timed {
 		return
 	}
 	n := recordedWait{syscallState: s, Wrapper: timed && inWrapper(t.pid, s.IP)}
@@ -100,13 +103,14 @@ func (w *waits) record(t thread, clocks schedulerClocks) {
 func originalCall(wchan string, args [6]uint64) uint64 {
 	has := func(part string) bool { return strings.Contains(wchan, part) }
 	clock := int32(args[0]) // negative for the CPU clock of a process
-	isClock := (args[0] == uint64(clock) || args[0] == uint64(uint32(clock))) && clock < 16
+	fitsInt32 := args[0] == uint64(clock) || args[0] == uint64(uint32(clock))
+	isClock := fitsInt32 && clock < 16
 	switch {
 	case has("poll"):
 		return sysPoll
 	case has("futex"):
 		return sysFutex
-	case !has("nanosleep") && !has("restart_syscall") && !has("do_syscall_64") && !has("x64_sys_call"):
+	case !slices.ContainsFunc([]string{"nanosleep", "restart_syscall", "do_syscall_64", "x64_sys_call"}, has):
 		return sysRestartSyscall // wchan omits the scheduler's functions, and nanosleep is one of them
 	case isClock && int32(args[1]) == 0:
 		return sysClockNanosleep
@@ -132,8 +136,7 @@ func inWrapper(pid int, ip uint64) bool {
 	for line := range strings.Lines(proc.Read(pid, "maps")) {
 		has := func(name string) bool { return strings.Contains(line, name) }
 		if has("/libc.so") || has("/libc-2") || has("/ld-musl") {
-			var start, end uint64
-			if _, err := fmt.Sscanf(line, "%x-%x", &start, &end); err == nil && start <= ip && ip < end {
+			if m, _ := proc.ParseMapping(line); m.Start <= ip && ip < m.End {
 				return true
 			}
 		}

@@ -83,7 +83,9 @@ type recordedWait struct {
 
 // reissue returns the call that continues a wait which ended with EINTR. It returns false if there is none.
 func (n recordedWait) reissue(s syscallState) (syscallState, bool) {
-	same := n.Args == s.Args && n.SP == s.SP && n.IP == s.IP && (n.Call == s.Call || s.Call == sysRestartSyscall)
+	sameRegisters := n.Args == s.Args && n.SP == s.SP && n.IP == s.IP
+	sameCall := n.Call == s.Call || s.Call == sysRestartSyscall
+	same := sameRegisters && sameCall
 	if same {
 		s.Call = n.Call
 	}

@@ -40,7 +40,8 @@ func (w *waits) Thaw(pids []int, thaw func() error) error {
 			close(attached)
 			<-thawed
 			for end := time.Now().Add(trapTime); time.Now().Before(end); time.Sleep(100 * time.Microsecond) {
-				if waiting = slices.DeleteFunc(waiting, w.release); len(waiting) == 0 {
+				waiting = slices.DeleteFunc(waiting, w.release)
+				if len(waiting) == 0 {
 					break
 				}
 			}
@@ -78,7 +79,8 @@ func (w *waits) release(t thread) bool {
 	var info unix.Siginfo
 	// WNOWAIT leaves the exit status of the container's init to the engine.
 	err := unix.Waitid(unix.P_PID, t.tid, &info, unix.WEXITED|unix.WSTOPPED|unix.WNOHANG|unix.WNOWAIT|unix.WALL, nil)
-	if err == unix.EINTR || err == nil && info.Signo == 0 {
+	stillRuns := err == nil && info.Signo == 0
+	if stillRuns || err == unix.EINTR {
 		return false
 	}
 	if err != nil || info.Code != cldTrapped {

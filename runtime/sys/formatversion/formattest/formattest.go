@@ -1,5 +1,6 @@
 // Package formattest keeps the data that each release has stored as test fixtures, and makes this build read them. The
-// fixtures are in runtime/sys/formatversion/testdata/RELEASE. 'make fixtures' writes them, through the flag -write-fixtures.
+// fixtures are in runtime/sys/formatversion/testdata/RELEASE. 'make fixtures' writes them, through the flag
+// -write-fixtures.
 //
 // The one rule for callers: the name of a test that calls Fixture or Destination starts with TestFixture.
 package formattest
@@ -86,7 +87,8 @@ func Each(t *testing.T, name string, read func(t *testing.T, dir string)) {
 func each(t *testing.T, name string, read func(t *testing.T, release, dir string)) {
 	t.Helper()
 	archives, err := fs.Glob(os.DirFS(Dir(t)), "*/"+name+".tar.gz")
-	if must(t, err); len(archives) == 0 {
+	must(t, err)
+	if len(archives) == 0 {
 		t.Fatalf("no release has the fixture %q; write it with -write-fixtures=NEXT-RELEASE", name)
 	}
 	for _, archive := range archives {

@@ -295,7 +295,7 @@ func startOf(pid int) (uint64, error) {
 
 // readMaps returns the mappings of a process.
 func readMaps(pid int) ([]region, error) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/maps", pid))
+	b, err := proc.ReadFile(proc.Path(pid, "maps"))
 	if err != nil {
 		return nil, err
 	}
@@ -319,27 +319,29 @@ func parseMaps(text []byte) (all []region) {
 }
 
 func parseMap(line string) (r region, ok bool) {
-	f := strings.Fields(line)
-	if len(f) < 5 || len(f[1]) < 4 {
+	m, ok := proc.ParseMapping(line)
+	if !ok || m.Start >= m.End || m.Name == "[vsyscall]" {
 		return r, false
 	}
-	start, end, _ := strings.Cut(f[0], "-")
-	var errs [3]error
-	r.start, errs[0] = strconv.ParseUint(start, 16, 64)
-	r.end, errs[1] = strconv.ParseUint(end, 16, 64)
-	r.inode, errs[2] = strconv.ParseUint(f[4], 10, 64)
-	name := strings.Join(f[5:], " ")
-	named := func(prefixes ...string) bool {
-		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
+	inode, err := strconv.ParseUint(m.Inode, 10, 64)
+	if err != nil {
+		return r, false
 	}
-	r.shared = f[1][3] == 's'
-	anonymous := name == "" || named("[heap]", "[stack]", "[anon:")
+	r.start = m.Start
+	r.end = m.End
+	r.inode = inode
+
+	named := func(prefixes ...string) bool {
+		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(m.Name, prefix) })
+	}
+	r.shared = m.Shared()
+	anonymous := m.Name == "" || named("[heap]", "[stack]", "[anon:")
 	r.file = r.shared || !anonymous
 	r.ring = named("/[aio]", "anon_inode:[io_uring]")
 	segment := named("/dev/zero (deleted)", "/SYSV", "/memfd:", "[anon_shmem:")
 	sharedFile := r.shared && !segment
-	r.skip = strings.HasPrefix(f[1], "---") || sharedFile || named("[v") // vvar and vdso
-	return r, errors.Join(errs[:]...) == nil && r.start < r.end && name != "[vsyscall]"
+	r.skip = strings.HasPrefix(m.Permissions, "---") || sharedFile || named("[v") // vvar and vdso
+	return r, true
 }
 
 // Bits of an entry of /proc/PID/pagemap.

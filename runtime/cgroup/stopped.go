@@ -2,8 +2,6 @@ package cgroup
 
 import (
 	"bytes"
-	"fmt"
-	"os"
 
 	"golang.org/x/sys/unix"
 
@@ -27,7 +25,7 @@ func stopped(pids []int) (out []int) {
 // stopAgain turns the stop of each frozen process into a pending SIGSTOP. Its parent is notified as for any other stop.
 func stopAgain(pids []int) {
 	for _, pid := range pids {
-		at, err := os.ReadFile(fmt.Sprintf("/proc/%d/wchan", pid))
+		at, err := proc.ReadFile(proc.Path(pid, "wchan"))
 		if err == nil && len(at) > 1 && !bytes.HasPrefix(at, []byte("do_signal_stop")) {
 			continue // it was continued before the freeze; a kernel without wchan reports "0"
 		}

@@ -138,7 +138,7 @@ func readProcess(pid int) (p runtime.ProcessInfo, ok bool) {
 
 	p = processInfo(stat, status)
 	p.PID = pid
-	if command, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)); err == nil && len(command) > 0 {
+	if command, err := proc.ReadFile(proc.Path(pid, "cmdline")); err == nil && len(command) > 0 {
 		p.Command = printable(string(bytes.TrimRight(bytes.ReplaceAll(command, []byte{0}, []byte{' '}), " ")))
 	}
 	return p, true

@@ -12,6 +12,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/engine/procwait"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // shutdownRequest tells an init to shut down, by a signal or by a command that runs in the container.
@@ -43,7 +44,7 @@ func (l *Lifecycle) shutDown(ctx context.Context, id int, timeout time.Duration)
 	}
 	// The container controls both names, but they only select the request.
 	executable, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", st.PID))
-	name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", st.PID))
+	name, _ := proc.ReadFile(proc.Path(st.PID, "comm"))
 	r := requestFor(executable, strings.TrimSpace(string(name)))
 
 	asked, cancel := context.WithTimeout(ctx, timeout)

@@ -22,6 +22,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -136,7 +137,7 @@ func (p *Process) clear() error {
 
 // isServer reports whether a process serves our directory. The recorded pid may have been reused.
 func (p *Process) isServer(pid int) bool {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
+	b, err := proc.ReadFile(proc.Path(pid, "cmdline"))
 	return err == nil && strings.Contains(string(b), "\x00"+p.Dir+"\x00")
 }
 

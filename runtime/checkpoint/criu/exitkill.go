@@ -7,6 +7,8 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // In the last milliseconds of a restore, the processes are complete but cannot be frozen yet. Only CRIU's ptrace
@@ -35,7 +37,7 @@ func openExitKill() (*os.File, error) {
 // checkExitKill verifies that a running CRIU has loaded the library. The dynamic loader ignores a library that it
 // cannot preload.
 func (s *session) checkExitKill() error {
-	maps, err := os.ReadFile(fmt.Sprintf("/proc/%d/maps", s.cmd.Process.Pid))
+	maps, err := proc.ReadFile(proc.Path(s.cmd.Process.Pid, "maps"))
 	if err == nil && !bytes.Contains(maps, []byte(exitKillName)) {
 		err = errors.New("criu did not load the exitkill library, which a safe restore needs; " +
 			"install a criu that is linked dynamically")

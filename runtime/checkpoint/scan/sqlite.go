@@ -89,13 +89,12 @@ func (f *databaseFinder) find(pid int, maps []byte) (out []runtime.Database) {
 		check(dir+"fd/"+fd.Name(), dir+"fdinfo/"+fd.Name())
 	}
 	for line := range bytes.Lines(maps) {
-		addresses, rest, _ := bytes.Cut(line, []byte(" "))
-		var start, end uint64
+		_, rest, _ := bytes.Cut(line, []byte(" "))
 		if len(rest) < 4 || rest[3] != 's' { // SQLite maps with MAP_SHARED
 			continue
 		}
-		if _, err := fmt.Sscanf(string(addresses), "%x-%x", &start, &end); err == nil {
-			check(fmt.Sprintf("%smap_files/%x-%x", dir, start, end), "")
+		if m, ok := proc.ParseMapping(string(line)); ok {
+			check(fmt.Sprintf("%smap_files/%x-%x", dir, m.Start, m.End), "")
 		}
 	}
 	return out

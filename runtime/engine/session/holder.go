@@ -57,7 +57,7 @@ type holder struct {
 // holders identifies the holders among a container's processes by their arguments.
 func holders(pids []int) (found []holder) {
 	for _, pid := range pids {
-		b, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
+		b, err := proc.ReadFile(proc.Path(pid, "cmdline"))
 		if err != nil || !bytes.HasPrefix(b, []byte("/dev/."+helperName+"-")) {
 			continue // exited, or not a helper
 		}

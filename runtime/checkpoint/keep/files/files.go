@@ -123,12 +123,11 @@ func (r *fileRefs) add(pid int) {
 		r.addLink(dir + name)
 	}
 	for line := range strings.Lines(proc.Read(pid, "maps")) {
-		var start, end uint64
 		if !strings.HasSuffix(line, proc.Deleted+"\n") || isAnonymous(line[max(0, strings.IndexByte(line, '/')):]) {
 			continue
 		}
-		if _, err := fmt.Sscanf(line, "%x-%x", &start, &end); err == nil {
-			r.addLink(fmt.Sprintf("%smap_files/%x-%x", dir, start, end))
+		if m, ok := proc.ParseMapping(line); ok {
+			r.addLink(fmt.Sprintf("%smap_files/%x-%x", dir, m.Start, m.End))
 		}
 	}
 }

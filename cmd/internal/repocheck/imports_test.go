@@ -160,7 +160,8 @@ func rules() []rule {
 		},
 		{
 			"runtime/network/...",
-			append(system, "runtime/network/naming", "runtime/network/flows", "runtime/network/packet"),
+			append(system, "runtime/network/naming", "runtime/network/flows", "runtime/network/packet",
+				"runtime/network/conntrack"),
 			"only runtime/network combines links, rules and a container's own state",
 		},
 		{

@@ -174,6 +174,13 @@ func (s sender) send(to runtime.FlowEnd, flags byte, seq, ack uint32) {
 	}
 }
 
+func family(a netip.Addr) byte {
+	if a.Is4() {
+		return unix.AF_INET
+	}
+	return unix.AF_INET6
+}
+
 func socketAddress(a netip.Addr) unix.Sockaddr {
 	if a.Is4() {
 		return &unix.SockaddrInet4{Addr: a.As4()}

@@ -13,6 +13,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/network/conntrack"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -24,7 +25,7 @@ func trackedEntries() (all []string, err error) {
 			const natDone = 3 << 7 // a new entry has these bits for both directions
 			all = append(all, fmt.Sprintf("%x status %x state %x",
 				entry.encode(oneOf(nl.CTA_TUPLE_ORIG, nl.CTA_TUPLE_REPLY, nl.CTA_MARK)),
-				bigEndian(entry.get(nl.CTA_STATUS))&^natDone, attribute(tcpInfo(entry), nl.CTA_PROTOINFO_TCP_STATE)))
+				bigEndian(entry.get(nl.CTA_STATUS))&^natDone, conntrack.Entry(m).TCPState()))
 			return err
 		})
 	slices.Sort(all)

@@ -1,7 +1,6 @@
 package network
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
@@ -56,15 +55,23 @@ func (n *Network) announce(
 func closeAsync(fd int) { go unix.Close(fd) }
 
 // isReply reports whether a frame is an ARP reply.
-func isReply(frame []byte) bool {
-	return binary.BigEndian.Uint16(frame[12:]) == unix.ETH_P_ARP && frame[21] == 2
+func isReply(b []byte) bool {
+	frame, _ := packet.ParseFrame(b)
+	arp, ok := frame.ARP()
+	return ok && arp.Operation == packet.ARPReply
+}
+
+// sendFrame sends a frame from a packet socket through the interface with an index.
+func sendFrame(fd, index int, b []byte) error {
+	frame, _ := packet.ParseFrame(b)
+	return unix.Sendto(fd, b, 0, &unix.SockaddrLinklayer{Ifindex: index, Protocol: htons(frame.Type)})
 }
 
 func announcements(mac net.HardwareAddr, addrs []netip.Prefix) [][]byte {
 	var frames [][]byte
 	for _, p := range addrs {
 		if p.Addr().Is4() {
-			frames = append(frames, arpFrame(1, mac, p.Addr()), arpFrame(2, mac, p.Addr()))
+			frames = append(frames, arpFrame(packet.ARPRequest, mac, p.Addr()), arpFrame(packet.ARPReply, mac, p.Addr()))
 		} else {
 			frames = append(frames, advertisement(mac, p.Addr()))
 		}
@@ -72,31 +79,25 @@ func announcements(mac net.HardwareAddr, addrs []netip.Prefix) [][]byte {
 	return frames
 }
 
-// arpFrame builds a gratuitous ARP frame. Operation 1 is a request and 2 is a reply.
-func arpFrame(operation byte, mac net.HardwareAddr, a netip.Addr) []byte {
-	f := make([]byte, 0, 42)
-	f = append(f, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff)
-	f = append(f, mac...)
-	f = binary.BigEndian.AppendUint16(f, unix.ETH_P_ARP)
-	f = append(f, 0, 1, 8, 0, 6, 4, 0, operation)
-	f = append(f, mac...)
-	f = append(f, a.AsSlice()...)
-	if operation == 1 {
-		f = append(f, 0, 0, 0, 0, 0, 0)
-	} else {
-		f = append(f, mac...)
+// arpFrame builds a gratuitous ARP frame.
+func arpFrame(operation uint16, mac net.HardwareAddr, a netip.Addr) []byte {
+	arp := packet.ARP{Operation: operation, SenderMAC: mac, Sender: a, TargetMAC: mac, Target: a}
+	if operation == packet.ARPRequest {
+		arp.TargetMAC = make(net.HardwareAddr, 6)
 	}
-	return append(f, a.AsSlice()...)
+	return arp.Frame(mac, net.HardwareAddr{0xff, 0xff, 0xff, 0xff, 0xff, 0xff})
 }
 
 // neighbourQuery builds an ARP request or neighbour solicitation for a, on behalf of a neighbour. The receiver learns
 // the neighbour's MAC from it.
 func neighbourQuery(from, to net.HardwareAddr, neighbour, a netip.Addr) []byte {
 	if a.Is4() {
-		f := arpFrame(1, from, neighbour)
-		copy(f, to)
-		copy(f[38:], a.AsSlice())
-		return f
+		request := packet.ARP{
+			Operation: packet.ARPRequest,
+			SenderMAC: from, Sender: neighbour,
+			TargetMAC: make(net.HardwareAddr, 6), Target: a,
+		}
+		return request.Frame(from, to)
 	}
 	solicitation := append([]byte{135, 0, 0, 0, 0, 0, 0, 0}, a.AsSlice()...)
 	return packet.ICMPv6Frame(from, to, neighbour, a, append(append(solicitation, 1, 1), from...))

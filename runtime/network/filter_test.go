@@ -171,6 +171,8 @@ func TestBufferedPacketsAndFirewall(t *testing.T) {
 		p := f[vnetHeader:]
 		copy(p, mac)
 		p[12], p[13], p[14], p[23], p[47] = 8, 0, 0x45, unix.IPPROTO_TCP, flags
+		p[17] = 40   // the length of the packet
+		p[46] = 0x50 // the length of the TCP header
 		return f
 	}
 	syn, ack := frame(0x02), frame(0x10)

@@ -232,10 +232,7 @@ func (f *floating) Raise(addresses []netip.Addr) error {
 		for _, frame := range announcements(link.Attrs().HardwareAddr,
 			[]netip.Prefix{netip.PrefixFrom(a, a.BitLen())}) {
 			if err == nil {
-				err = unix.Sendto(fd, frame, 0,
-					&unix.SockaddrLinklayer{
-						Ifindex: link.Attrs().Index, Protocol: uint16(frame[12]) | uint16(frame[13])<<8,
-					})
+				err = sendFrame(fd, link.Attrs().Index, frame)
 			}
 		}
 		if err != nil {

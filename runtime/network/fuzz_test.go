@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/packet"
 )
 
 // FuzzFrames buffers and replays a frame from the LAN. Frames that a firewall must check are not replayed.
@@ -22,6 +23,11 @@ func FuzzFrames(f *testing.F) {
 			frame[12], frame[13] = byte(kind>>8), byte(kind)
 			f.Add(frame)
 		}
+	}
+	for _, flags := range []byte{packet.SYN, packet.ACK} {
+		ip := packet.Segment{Flags: flags}.Packet(netip.MustParseAddrPort("10.77.0.9:7"),
+			netip.AddrPortFrom(own[0].Addr(), 80))
+		f.Add(packet.Frame{From: mac, To: mac, Type: unix.ETH_P_IP, Payload: ip}.Bytes())
 	}
 	f.Fuzz(func(t *testing.T, frame []byte) {
 		nic := runtime.NIC{MAC: mac.String(), Addresses: own, Firewall: &runtime.Firewall{DenyIn: true}}

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/packet"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 )
 
@@ -348,4 +349,9 @@ func TestConnectionsSurviveTheFence(t *testing.T) {
 		}
 		lease(t, n, 101, time.Hour)
 	}
+}
+
+func isARP(b []byte) bool {
+	frame, _ := packet.ParseFrame(b)
+	return frame.Type == unix.ETH_P_ARP
 }

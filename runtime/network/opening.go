@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/packet"
 )
 
 // A client repeats a lost SYN only after a second. The packet buffer therefore takes SYNs from before the port is
@@ -49,28 +50,35 @@ func attachFilter(fd int, filter []unix.SockFilter) error {
 
 // admits reports whether the firewall certainly accepts a frame: it denies nothing inbound, or the frame is a TCP
 // segment for which it accepts a new connection.
-func admits(f *runtime.Firewall, frame []byte) bool {
+func admits(f *runtime.Firewall, frame packet.Frame) bool {
 	if !f.DenyIn && !slices.ContainsFunc(f.Rules, func(r runtime.FirewallRule) bool { return r.Deny && !r.Out }) {
 		return true
 	}
-	var tcp []byte
-	switch peer := sender(frame); {
-	case peer.Is4() && frame[14] == 0x45 && frame[14+9] == unix.IPPROTO_TCP:
-		tcp = frame[14+20:]
-	case peer.Is6() && frame[14+6] == unix.IPPROTO_TCP:
-		tcp = frame[14+40:]
-	}
-	return len(tcp) >= 20 && admitsPort(f, sender(frame), binary.BigEndian.Uint16(tcp[2:]))
+	ip, _ := frame.IP()
+	tcp, ok := ip.TCP()
+	return ok && !ip.Extended && admitsPort(f, ip.From, tcp.To.Port())
 }
 
 func admitsPort(f *runtime.Firewall, peer netip.Addr, port uint16) bool {
 	for _, r := range f.Rules {
-		service := r.Proto == 0 || r.Proto == unix.IPPROTO_TCP && (r.Last == 0 || r.First <= port && port <= r.Last)
-		// The hosts are not known here.
-		from := r.Hosts && r.Deny || !r.Hosts && (!r.Peer.IsValid() || r.Peer.Contains(peer))
-		if !r.Out && service && from {
+		if !r.Out && coversTCPPort(r, port) && coversPeer(r, peer) {
 			return !r.Deny
 		}
 	}
 	return !f.DenyIn
+}
+
+func coversTCPPort(r runtime.FirewallRule, port uint16) bool {
+	if r.Proto != unix.IPPROTO_TCP {
+		return r.Proto == 0
+	}
+	inRange := r.First <= port && port <= r.Last
+	return r.Last == 0 || inRange
+}
+
+func coversPeer(r runtime.FirewallRule, peer netip.Addr) bool {
+	if r.Hosts { // the hosts are not known here, so only a denial counts
+		return r.Deny
+	}
+	return !r.Peer.IsValid() || r.Peer.Contains(peer)
 }

@@ -68,8 +68,7 @@ func announceOwn(index int, nic runtime.NIC) error {
 			break
 		}
 		for _, frame := range announcements(l.HardwareAddr, []netip.Prefix{netip.PrefixFrom(ip, ip.BitLen())}) {
-			to := &unix.SockaddrLinklayer{Ifindex: l.Index, Protocol: htons(uint16(frame[12])<<8 | uint16(frame[13]))}
-			if failed := unix.Sendto(fd, frame, 0, to); !errors.Is(failed, unix.ENOBUFS) { // the container's rules
+			if failed := sendFrame(fd, l.Index, frame); !errors.Is(failed, unix.ENOBUFS) { // the container's rules
 				err = errors.Join(err, failed)
 			}
 		}

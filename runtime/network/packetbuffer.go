@@ -18,6 +18,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/packet"
 )
 
 // Limits of the packet buffer of one NIC. Further frames are dropped, and their senders retransmit them.
@@ -169,17 +170,17 @@ func (h *nicBuffer) collect() {
 		if err != nil {
 			return
 		}
-		if k < vnetHeader+14 {
+		frame, ok := parseBuffered(b[:k])
+		if !ok {
 			continue
 		}
-		frame := b[vnetHeader:k]
-		if bytes.Equal(frame[6:12], h.mac) { // the container is sending from the target
+		if bytes.Equal(frame.From, h.mac) { // the container is sending from the target
 			if !h.onOverlay() {
 				return
 			}
 			h.ignoreOutgoing()
 		}
-		if !bytes.Equal(frame[:6], h.mac) && !asksFor(frame, h.nic.Addresses) {
+		if !bytes.Equal(frame.To, h.mac) && !asksFor(frame, h.nic.Addresses) {
 			continue
 		}
 		h.mu.Lock()
@@ -191,23 +192,25 @@ func (h *nicBuffer) collect() {
 	}
 }
 
+// parseBuffered parses a frame that follows a virtio_net_hdr.
+func parseBuffered(b []byte) (packet.Frame, bool) {
+	return packet.ParseFrame(b[min(vnetHeader, len(b)):])
+}
+
 // asksFor reports whether a frame is an ARP request or neighbour solicitation for one of addrs.
-func asksFor(frame []byte, addrs []netip.Prefix) bool {
+func asksFor(frame packet.Frame, addrs []netip.Prefix) bool {
+	arp, isARP := frame.ARP()
 	for _, p := range addrs {
-		a := p.Addr().AsSlice()
-		if p.Addr().Is4() {
-			if isARP(frame) && bytes.Equal(frame[38:42], a) {
+		a := p.Addr()
+		if a.Is4() {
+			if isARP && arp.Target == a {
 				return true
 			}
-		} else if bytes.Equal(frame[:6], append([]byte{0x33, 0x33, 0xff}, a[13:]...)) {
+		} else if bytes.Equal(frame.To, append([]byte{0x33, 0x33, 0xff}, a.AsSlice()[13:]...)) {
 			return true
 		}
 	}
 	return false
-}
-
-func isARP(frame []byte) bool {
-	return len(frame) >= 42 && binary.BigEndian.Uint16(frame[12:]) == unix.ETH_P_ARP
 }
 
 // packetBuffer holds the buffers of all NICs of a container.
@@ -308,12 +311,13 @@ func framesFor(nic runtime.NIC, frames [][]byte) [][]byte {
 	}
 	var mine [][]byte
 	for _, b := range frames {
-		if len(b) < vnetHeader+14 {
+		frame, ok := parseBuffered(b)
+		if !ok {
 			continue
 		}
-		frame := b[vnetHeader:]
+		addressed := bytes.Equal(frame.To, mac) || asksFor(frame, nic.Addresses)
 		allowed := nic.Firewall == nil || harmless(frame) || admits(nic.Firewall, frame)
-		if allowed && (bytes.Equal(frame[:6], mac) || asksFor(frame, nic.Addresses)) {
+		if addressed && allowed {
 			mine = append(mine, b)
 		}
 	}
@@ -322,20 +326,19 @@ func framesFor(nic runtime.NIC, frames [][]byte) [][]byte {
 
 // harmless reports whether a frame may bypass the firewall: it is an address resolution request or belongs to an
 // established TCP connection. The senders of other frames retransmit them if necessary.
-func harmless(frame []byte) bool {
-	if isARP(frame) {
+func harmless(frame packet.Frame) bool {
+	if _, ok := frame.ARP(); ok {
 		return true
 	}
-	const tcp4, tcp6, syn, ack = 14 + 20 + 13, 14 + 40 + 13, 0x02, 0x10
-	switch binary.BigEndian.Uint16(frame[12:]) {
-	case unix.ETH_P_IP:
-		return len(frame) > tcp4 && frame[14] == 0x45 && frame[14+9] == unix.IPPROTO_TCP && frame[tcp4]&(syn|ack) != syn
-	case unix.ETH_P_IPV6:
-		const solicitation = 135
-		return len(frame) > tcp6 && frame[14+6] == unix.IPPROTO_TCP && frame[tcp6]&(syn|ack) != syn ||
-			len(frame) > 54 && frame[14+6] == unix.IPPROTO_ICMPV6 && frame[54] == solicitation
+	ip, ok := frame.IP()
+	if !ok || ip.Extended {
+		return false
 	}
-	return false
+	if _, ok := ip.Solicitation(); ok {
+		return true
+	}
+	tcp, ok := ip.TCP()
+	return ok && tcp.Flags&(packet.SYN|packet.ACK) != packet.SYN
 }
 
 func replay(name string, nic runtime.NIC, frames [][]byte) error {
@@ -370,26 +373,19 @@ func introductions(mac net.HardwareAddr, addrs []netip.Prefix, frames [][]byte) 
 	var all [][]byte
 	known := map[netip.Addr]bool{}
 	for _, b := range frames {
-		frame := b[vnetHeader:]
-		peer := sender(frame)
+		frame, _ := parseBuffered(b)
+		ip, ok := frame.IP()
+		if !ok {
+			continue
+		}
+		peer := ip.From
 		for _, p := range addrs {
 			if known[peer] || !p.Contains(peer) {
 				continue
 			}
 			known[peer] = true
-			all = append(all, append(make([]byte, vnetHeader), neighbourQuery(frame[6:12], mac, peer, p.Addr())...))
+			all = append(all, append(make([]byte, vnetHeader), neighbourQuery(frame.From, mac, peer, p.Addr())...))
 		}
 	}
 	return all
-}
-
-// sender returns the source address of an IP packet, or the zero Addr for other frames.
-func sender(frame []byte) netip.Addr {
-	switch kind := binary.BigEndian.Uint16(frame[12:]); {
-	case kind == unix.ETH_P_IP && len(frame) >= 34:
-		return netip.AddrFrom4([4]byte(frame[26:30]))
-	case kind == unix.ETH_P_IPV6 && len(frame) >= 54:
-		return netip.AddrFrom16([16]byte(frame[22:38]))
-	}
-	return netip.Addr{}
 }

@@ -82,7 +82,7 @@ func testReplay(t *testing.T, peer, addr netip.Prefix, uplink string) {
 	defer server.Close()
 
 	for _, frame := range take() {
-		if harmless(frame[vnetHeader:]) {
+		if parsed, _ := parseBuffered(frame); harmless(parsed) {
 			t.Errorf("a frame other than the SYN was held while the port was open: %x", frame)
 		}
 	}

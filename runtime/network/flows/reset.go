@@ -74,17 +74,20 @@ func (s sender) resetRound(answers *os.File, pending map[runtime.FlowEnd]runtime
 		if err != nil {
 			return err
 		}
-		got, ok := parseSegment(b[:n])
-		switch other, wanted := pending[got.FlowEnd]; {
+
+		ip, _ := packet.ParseIP(b[:n])
+		got, ok := ip.TCP()
+		end := runtime.FlowEnd{Proto: unix.IPPROTO_TCP, From: got.From, To: got.To}
+		switch other, wanted := pending[end]; {
 		case !ok || !wanted:
-		case got.flags&packet.RST != 0:
-			delete(pending, got.FlowEnd)
-		case got.flags&packet.ACK != 0 && resets[got.FlowEnd] < maxResets:
-			resets[got.FlowEnd]++
-			s.send(got.FlowEnd, packet.RST, got.ack, 0)
-			s.probe(got.FlowEnd)
+		case got.Flags&packet.RST != 0:
+			delete(pending, end)
+		case got.Flags&packet.ACK != 0 && resets[end] < maxResets:
+			resets[end]++
+			s.send(end, packet.RST, got.Ack, 0)
+			s.probe(end)
 			if _, open := pending[other]; open {
-				s.send(other, packet.RST, got.seq, 0)
+				s.send(other, packet.RST, got.Sequence, 0)
 			}
 		}
 	}
@@ -169,8 +172,8 @@ func (s sender) probe(e runtime.FlowEnd) { s.send(e, packet.ACK, rand.Uint32(), 
 // send sends a segment to an end in the name of its peer. It ignores errors, because an end may be unreachable.
 func (s sender) send(to runtime.FlowEnd, flags byte, seq, ack uint32) {
 	if fd, ok := s[family(to.From.Addr())]; ok {
-		packet := segment{runtime.FlowEnd{Proto: to.Proto, From: to.To, To: to.From}, flags, seq, ack}.packet()
-		_ = unix.Sendto(fd, packet, 0, socketAddress(to.From.Addr()))
+		segment := packet.Segment{Flags: flags, Sequence: seq, Ack: ack, Window: 0xffff}
+		_ = unix.Sendto(fd, segment.Packet(to.To, to.From), 0, socketAddress(to.From.Addr()))
 	}
 }
 

@@ -1,6 +1,8 @@
-// Package packet builds the IP packets that the agent sends in the name of a container or of its peer.
+// Package packet parses Ethernet frames and the ARP, IP, ICMP, TCP and UDP in them. It also builds the packets that the
+// agent sends in the name of a container or of its peer. The parsers accept any bytes. They verify no checksum, because
+// the kernel may have left it to an offload.
 //
-// The one rule for callers: send a Segment through a raw IP socket, because the kernel completes the IPv4 header.
+// The one rule for callers: copy what you keep of a parsed value, because it refers to the bytes that you passed.
 package packet
 
 import (
@@ -27,7 +29,8 @@ type Segment struct {
 	Options, Data []byte
 }
 
-// Packet returns the segment with an IP header. The two addresses must be of the same family.
+// Packet returns the segment with an IP header. The two addresses must be of the same family. Send it through
+// a raw IP socket, because the kernel fills in the checksum of an IPv4 header.
 func (s Segment) Packet(from, to netip.AddrPort) []byte {
 	be := binary.BigEndian
 	tcp := be.AppendUint16(be.AppendUint16(nil, from.Port()), to.Port())
@@ -39,7 +42,9 @@ func (s Segment) Packet(from, to netip.AddrPort) []byte {
 	be.PutUint16(tcp[16:], Checksum(slices.Concat(addresses, []byte{0, syscall.IPPROTO_TCP}, size, tcp)))
 	const hops = 255 // passes IP_MINTTL
 	if from.Addr().Is4() {
-		return slices.Concat([]byte{0x45, 0, 0, 0, 0, 0, 0, 0, hops, syscall.IPPROTO_TCP, 0, 0}, addresses, tcp)
+		header := []byte{0x45, 0, 0, 0, 0, 0, 0, 0, hops, syscall.IPPROTO_TCP, 0, 0}
+		be.PutUint16(header[2:], uint16(ip4Header+len(tcp)))
+		return slices.Concat(header, addresses, tcp)
 	}
 	return slices.Concat([]byte{0x60, 0, 0, 0}, size, []byte{syscall.IPPROTO_TCP, hops}, addresses, tcp)
 }
@@ -65,4 +70,16 @@ func ICMPv6Frame(from, to net.HardwareAddr, source, destination netip.Addr, icmp
 	const hops = 255 // neighbour discovery requires it
 	return slices.Concat(to, from, []byte{0x86, 0xdd, 0x60, 0, 0, 0}, size, []byte{syscall.IPPROTO_ICMPV6, hops},
 		addresses, icmp)
+}
+
+// Bytes encodes the frame.
+func (f Frame) Bytes() []byte {
+	return slices.Concat(f.To, f.From, binary.BigEndian.AppendUint16(nil, f.Type), f.Payload)
+}
+
+// Frame wraps the message in an Ethernet frame.
+func (a ARP) Frame(from, to net.HardwareAddr) []byte {
+	message := slices.Concat(binary.BigEndian.AppendUint16([]byte(arpFormat), a.Operation),
+		a.SenderMAC, a.Sender.AsSlice(), a.TargetMAC, a.Target.AsSlice())
+	return Frame{From: from, To: to, Type: typeARP, Payload: message}.Bytes()
 }

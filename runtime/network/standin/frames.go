@@ -14,9 +14,6 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/network/packet"
 )
 
-// etherHeader is the length of an Ethernet header.
-const etherHeader = 14
-
 // Identity holds the addresses of a NIC.
 type Identity struct {
 	MAC       net.HardwareAddr
@@ -32,51 +29,63 @@ type verdict struct {
 
 // judge decides about a frame from anyone. While ports is nil, the container is falling asleep and may yet stay awake,
 // so it must get all of its frames.
-func (id Identity) judge(frame []byte, ports *runtime.OpenPorts) verdict {
-	if len(frame) < etherHeader || bytes.Equal(frame[6:12], id.MAC) { // its own announcement
+func (id Identity) judge(b []byte, ports *runtime.OpenPorts) verdict {
+	frame, ok := packet.ParseFrame(b)
+	if !ok || bytes.Equal(frame.From, id.MAC) { // its own announcement
 		return verdict{}
 	}
-	p, isIP := parseIP(frame)
-	if reply := id.resolve(frame, p); reply != nil {
+	if reply := id.resolveIPv4(frame); reply != nil {
 		return verdict{reply: reply}
 	}
+	p, isIP := frame.IP()
+	if reply := id.resolveIPv6(frame, p); reply != nil {
+		return verdict{reply: reply}
+	}
+
 	switch {
-	case !bytes.Equal(frame[:6], id.MAC):
+	case !bytes.Equal(frame.To, id.MAC):
 		return verdict{}
 	case ports == nil:
 		return verdict{hold: true}
-	case !isIP || !slices.Contains(id.Addresses, p.to):
+	case !isIP || !slices.Contains(id.Addresses, p.To):
 		return verdict{}
-	case p.later: // the first fragment decides whether it wakes
-		return verdict{hold: p.proto == unix.IPPROTO_UDP}
+	case p.LaterFragment: // the first fragment decides whether it wakes
+		return verdict{hold: p.Protocol == unix.IPPROTO_UDP}
 	}
-	if name := p.opens(); name != "" && ports.Listens(p.proto, p.destination()) {
-		return verdict{hold: true, cause: fmt.Sprintf("%s/%d from %s", name, p.destination().Port(), p.from)}
+
+	if name, to := opens(p); name != "" && ports.Listens(p.Protocol, to) {
+		return verdict{hold: true, cause: fmt.Sprintf("%s/%d from %s", name, to.Port(), p.From)}
 	}
-	if ports.Filters || p.fragment {
+	if ports.Filters || p.Fragment {
 		return verdict{}
 	}
-	return verdict{reply: p.answer(frame)}
+	return verdict{reply: answer(frame, p)}
 }
 
-// resolve returns the reply to an ARP request (RFC 826) or a neighbour solicitation (RFC 4861) for the NIC, or nil.
-func (id Identity) resolve(frame []byte, p ipPacket) []byte {
-	const arpLength, solicitation, advertisement = 42, 135, 136
-	if len(frame) >= arpLength && bytes.Equal(frame[12:22], []byte{8, 6, 0, 1, 8, 0, 6, 4, 0, 1}) &&
-		slices.Contains(id.Addresses, netip.AddrFrom4([4]byte(frame[38:42]))) {
-		return slices.Concat(frame[6:12], id.MAC, frame[12:21], []byte{2}, id.MAC, frame[38:42], frame[22:32])
-	}
-	if p.proto != unix.IPPROTO_ICMPV6 || !p.from.Is6() || p.fragment || len(p.payload) < 24 ||
-		p.payload[0] != solicitation {
+// resolveIPv4 returns the reply to an ARP request (RFC 826) for the NIC, or nil.
+func (id Identity) resolveIPv4(frame packet.Frame) []byte {
+	request, ok := frame.ARP()
+	if !ok || request.Operation != packet.ARPRequest || !slices.Contains(id.Addresses, request.Target) {
 		return nil
 	}
-	target := netip.AddrFrom16([16]byte(p.payload[8:24]))
-	if !slices.Contains(id.Addresses, target) {
+	reply := packet.ARP{
+		Operation: packet.ARPReply,
+		SenderMAC: id.MAC, Sender: request.Target,
+		TargetMAC: request.SenderMAC, Target: request.Sender,
+	}
+	return reply.Frame(id.MAC, frame.From)
+}
+
+// resolveIPv6 returns the reply to a neighbour solicitation (RFC 4861) for the NIC, or nil.
+func (id Identity) resolveIPv6(frame packet.Frame, p packet.IP) []byte {
+	target, ok := p.Solicitation()
+	if !ok || !slices.Contains(id.Addresses, target) {
 		return nil
 	}
-	const solicited, override = 0x40, 0x20
-	mac := frame[6:12]
-	to := p.from
+
+	const advertisement, solicited, override = 136, 0x40, 0x20
+	mac := frame.From
+	to := p.From
 	flags := byte(solicited | override)
 	if to.IsUnspecified() { // duplicate address detection
 		mac = []byte{0x33, 0x33, 0, 0, 0, 1}
@@ -87,99 +96,50 @@ func (id Identity) resolve(frame []byte, p ipPacket) []byte {
 		slices.Concat([]byte{advertisement, 0, 0, 0, flags, 0, 0, 0}, target.AsSlice(), []byte{2, 1}, id.MAC))
 }
 
-// ipPacket is an IPv4 or IPv6 packet.
-type ipPacket struct {
-	from, to        netip.Addr
-	proto           byte
-	payload         []byte
-	fragment, later bool // it is a fragment, and not the first one
-}
-
-// parseIP reports false for a frame that holds no complete IP packet.
-func parseIP(frame []byte) (p ipPacket, ok bool) {
-	be := binary.BigEndian
-	ip := frame[etherHeader:]
-	switch kind := be.Uint16(frame[12:]); {
-	case kind == unix.ETH_P_IP && len(ip) >= 20:
-		header := 4 * int(ip[0]&15)
-		total := int(be.Uint16(ip[2:]))
-		offset := be.Uint16(ip[6:])
-		if header < 20 || total < header || total > len(ip) {
-			return p, false
-		}
-		return ipPacket{
-			from: netip.AddrFrom4([4]byte(ip[12:])), to: netip.AddrFrom4([4]byte(ip[16:])), proto: ip[9],
-			payload: ip[header:total], fragment: offset&0x3fff != 0, later: offset&0x1fff != 0,
-		}, true
-	case kind == unix.ETH_P_IPV6 && len(ip) >= 40 && 40+int(be.Uint16(ip[4:])) <= len(ip):
-		p = ipPacket{
-			from: netip.AddrFrom16([16]byte(ip[8:])), to: netip.AddrFrom16([16]byte(ip[24:])), proto: ip[6],
-			payload: ip[40 : 40+int(be.Uint16(ip[4:]))],
-		}
-		for len(p.payload) >= 8 && !p.later {
-			length := 8
-			switch p.proto {
-			case unix.IPPROTO_FRAGMENT:
-				p.fragment, p.later = true, be.Uint16(p.payload[2:])&0xfff8 != 0
-			case unix.IPPROTO_HOPOPTS, unix.IPPROTO_DSTOPTS:
-				length = min(8+8*int(p.payload[1]), len(p.payload))
-			default:
-				return p, true
-			}
-			p.proto = p.payload[0]
-			p.payload = p.payload[length:]
-		}
-		return p, true
+// opens returns the name of the protocol and the destination of a UDP datagram or a SYN, and "" for any other packet.
+func opens(p packet.IP) (string, netip.AddrPort) {
+	if udp, ok := p.UDP(); ok {
+		return "udp", udp.To
 	}
-	return p, false
-}
-
-// opens returns the name of the protocol for a UDP datagram or a SYN, and "" for any other packet.
-func (p ipPacket) opens() string {
-	switch {
-	case p.proto == unix.IPPROTO_UDP && len(p.payload) >= 8:
-		return "udp"
-	case p.isTCP() && p.payload[13]&(packet.SYN|packet.ACK|packet.RST) == packet.SYN:
-		return "tcp"
+	if tcp, ok := p.TCP(); ok && tcp.Flags&(packet.SYN|packet.ACK|packet.RST) == packet.SYN {
+		return "tcp", tcp.To
 	}
-	return ""
-}
-
-func (p ipPacket) isTCP() bool { return p.proto == unix.IPPROTO_TCP && len(p.payload) >= 20 }
-
-// destination needs a TCP or UDP header.
-func (p ipPacket) destination() netip.AddrPort {
-	return netip.AddrPortFrom(p.to, binary.BigEndian.Uint16(p.payload[2:]))
+	return "", netip.AddrPort{}
 }
 
 // answer returns what the container's kernel would reply to a ping, or to a TCP segment for a closed port (RFC 9293,
 // 3.10.7.1). It returns nil for other packets.
-func (p ipPacket) answer(frame []byte) []byte {
-	const echo4, echo6, reply6 = 8, 128, 129
-	be := binary.BigEndian
-	back := slices.Concat(frame[6:12], frame[:6], frame[12:etherHeader])
-	switch {
-	case !p.from.IsGlobalUnicast() && !p.from.IsLinkLocalUnicast() || len(p.payload) < 8:
+func answer(frame packet.Frame, p packet.IP) []byte {
+	if !p.From.IsGlobalUnicast() && !p.From.IsLinkLocalUnicast() {
 		return nil
-	case p.isTCP() && p.payload[13]&packet.RST == 0:
-		reset := packet.Segment{Flags: packet.RST, Sequence: be.Uint32(p.payload[8:])}
-		if p.payload[13]&packet.ACK == 0 {
-			reset = packet.Segment{Flags: packet.RST | packet.ACK, Ack: be.Uint32(p.payload[4:]) + 1}
-		}
-		ip := reset.Packet(p.destination(), netip.AddrPortFrom(p.from, be.Uint16(p.payload)))
-		if p.from.Is4() {
-			ip = ipv4(p.to, p.from, p.proto, ip[20:])
-		}
-		return append(back, ip...)
-	case p.from.Is4() && p.proto == unix.IPPROTO_ICMP && p.payload[0] == echo4:
-		icmp := append(make([]byte, 4), p.payload[4:]...)
-		be.PutUint16(icmp[2:], packet.Checksum(icmp))
-		return append(back, ipv4(p.to, p.from, p.proto, icmp)...)
-	case p.from.Is6() && p.proto == unix.IPPROTO_ICMPV6 && p.payload[0] == echo6:
-		return packet.ICMPv6Frame(frame[:6], frame[6:12], p.to, p.from,
-			append([]byte{reply6, 0, 0, 0}, p.payload[4:]...))
 	}
-	return nil
+	back := packet.Frame{From: frame.To, To: frame.From, Type: frame.Type}
+
+	if tcp, ok := p.TCP(); ok && tcp.Flags&packet.RST == 0 {
+		reset := packet.Segment{Flags: packet.RST, Sequence: tcp.Ack}
+		if tcp.Flags&packet.ACK == 0 {
+			reset = packet.Segment{Flags: packet.RST | packet.ACK, Ack: tcp.Sequence + 1}
+		}
+		back.Payload = reset.Packet(tcp.To, tcp.From)
+		if p.From.Is4() { // no kernel completes the header of a frame that is written to a tap
+			ip, _ := back.IP()
+			back.Payload = ipv4(ip.From, ip.To, ip.Protocol, ip.Payload)
+		}
+		return back.Bytes()
+	}
+
+	echo, ok := p.Echo()
+	if !ok {
+		return nil
+	}
+	const reply4, reply6 = 0, 129
+	if p.From.Is6() {
+		return packet.ICMPv6Frame(back.From, back.To, p.To, p.From, append([]byte{reply6, 0, 0, 0}, echo...))
+	}
+	icmp := append([]byte{reply4, 0, 0, 0}, echo...)
+	binary.BigEndian.PutUint16(icmp[2:], packet.Checksum(icmp))
+	back.Payload = ipv4(p.To, p.From, p.Protocol, icmp)
+	return back.Bytes()
 }
 
 // ipv4 returns a packet with a complete header.

@@ -141,8 +141,9 @@ type samples map[string][]float64
 
 func (s samples) add(v *build, value float64) { s[v.name] = append(s[v.name], value) }
 
-func (s samples) compare(name string, goal *float64) result {
-	return compare(name, s["ours"], s["baseline"], goal)
+// compare sets no goal, because the baseline may be any binary.
+func (s samples) compare(name string) result {
+	return compare(name, s["ours"], s["baseline"], nil)
 }
 
 // builds returns our build, and then the baseline if there is one. They have no labs yet.

@@ -120,8 +120,7 @@ func (b *bench) undrain(ctx context.Context, all []api.Container, host string) e
 // had these containers.
 type drainCase struct {
 	name string
-	disk string  // the value of --disk
-	goal float64 // ratio to a baseline of commit dfe6569c
+	disk string // the value of --disk
 }
 
 func (d drainCase) compare(ctx context.Context, b *bench, pairs int) ([]result, error) {
@@ -148,7 +147,7 @@ func (d drainCase) compare(ctx context.Context, b *bench, pairs int) ([]result, 
 		}
 		return err
 	})
-	return []result{took.compare(d.name, &d.goal)}, err
+	return []result{took.compare(d.name)}, err
 }
 
 func (d drainCase) create(host, name string) []string {

@@ -20,12 +20,10 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
-// Sizes and goals of the cases that compare idle clusters.
+// Sizes of the cases that compare idle clusters.
 const (
-	goalIdleThree  = 0.3 // ratio of the CPU time of all agents
-	goalIdleTwenty = 0.2 // ratio of the CPU time of the leader
-	idleSettle     = 20 * time.Second
-	idleCommands   = 5 // of each kind in each lab
+	idleSettle   = 20 * time.Second
+	idleCommands = 5 // of each kind in each lab
 )
 
 // idleSamples holds the samples of one build, by the name of their result.
@@ -47,7 +45,7 @@ func idleThree(ctx context.Context, b *bench, runs int) ([]result, error) {
 		return nil, err
 	}
 	rs := []result{
-		compare("idle-three-cpu", ours["all"], base["all"], new(goalIdleThree)).withUnit("%"),
+		compare("idle-three-cpu", ours["all"], base["all"], nil).withUnit("%"),
 		compare("idle-three-switches", ours["switches"], base["switches"], nil).withUnit("1/s"),
 	}
 	for _, name := range []string{"run", "migrate", "election", "failover"} {
@@ -64,7 +62,7 @@ func idleTwenty(ctx context.Context, b *bench, runs int) ([]result, error) {
 		return nil, err
 	}
 	return []result{
-		compare("idle-twenty-leader-cpu", ours["leader"], base["leader"], new(goalIdleTwenty)).withUnit("%"),
+		compare("idle-twenty-leader-cpu", ours["leader"], base["leader"], nil).withUnit("%"),
 		compare("idle-twenty-cpu", ours["all"], base["all"], nil).withUnit("%"),
 		compare("idle-twenty-switches", ours["switches"], base["switches"], nil).withUnit("1/s"),
 	}, nil

@@ -58,7 +58,6 @@ func benchmarks() []benchmark {
 		{name: "one-process", set: migrateSet, runs: 10, run: oneProcess},
 		{name: "gigabyte", set: migrateSet, runs: 10, run: gigabyte},
 		{name: "post-copy", set: migrateSet, runs: 5, run: postCopy},
-		{name: "quick-return", set: migrateSet, runs: 10, run: quickReturn},
 		{name: "connections", set: migrateSet, runs: 10, run: manyConnections},
 		{name: "layer", set: migrateSet, runs: 10, run: layer},
 		{name: "drain", set: migrateSet, runs: 10, run: drain},
@@ -81,8 +80,8 @@ func benchmarks() []benchmark {
 		{name: "density", set: sleepSet, runs: 1, run: density},
 		{name: "simulated-cluster", set: scaleSet, runs: 1, run: simulatedCluster},
 		{name: "large-lab", set: scaleSet, runs: 1, run: largeLab},
-		{name: "drain-limited", set: downtimeSet, runs: 10, run: drainCase{"drain-limited", "2G", 0.6}.compare},
-		{name: "drain-unlimited", set: downtimeSet, runs: 10, run: drainCase{"drain-unlimited", "0", 0.2}.compare},
+		{name: "drain-limited", set: downtimeSet, runs: 10, run: drainCase{"drain-limited", "2G"}.compare},
+		{name: "drain-unlimited", set: downtimeSet, runs: 10, run: drainCase{"drain-unlimited", "0"}.compare},
 	}, append(workloadCases(), storageCases()...)...)
 }
 

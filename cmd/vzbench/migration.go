@@ -4,32 +4,23 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
-	"time"
 
-	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // Sizes and goals of the live migration cases. The goals are ratios.
 const (
-	goalProcess   = 0.20 // downtime of one process over that with plain runc
-	goalEcho      = 1.2  // a TCP client's longest gap over the downtime
-	goalGigabyte  = 2.0  // downtime with 1 GiB over that with 16 MiB
-	goalPostCopy  = 0.25 // like goalProcess, in post-copy mode
-	goalSequence  = 0.5  // downtime with 1 GiB over a sequential dump, copy and restore
-	goalWire      = 1.05 // bytes sent over bytes resident
-	goalReturn    = 0.15 // bytes of the return migration over those of the first
-	smallMiB      = 16
-	largeMiB      = 1024
-	dirtyLarge    = "10" // thousandths of the memory per second
-	dirtyBusy     = "500"
-	smallPort     = "9003" // for the stamps of the 16 MiB container
-	returnMiB     = 256
-	returnFiles   = 2000
-	returnFileKiB = 64
-	returnAfter   = 10 * time.Second
+	goalProcess  = 0.20 // downtime of one process over that with plain runc
+	goalEcho     = 1.2  // a TCP client's longest gap over the downtime
+	goalGigabyte = 2.0  // downtime with 1 GiB over that with 16 MiB
+	goalPostCopy = 0.25 // like goalProcess, in post-copy mode
+	goalSequence = 0.5  // downtime with 1 GiB over a sequential dump, copy and restore
+	goalWire     = 1.05 // bytes sent over bytes resident
+	smallMiB     = 16
+	largeMiB     = 1024
+	dirtyLarge   = "10" // thousandths of the memory per second
+	dirtyBusy    = "500"
+	smallPort    = "9003" // for the stamps of the 16 MiB container
 )
 
 // measureAll migrates each subject in turn, runs times.
@@ -159,45 +150,6 @@ func postCopy(ctx context.Context, b *bench, runs int) ([]result, error) {
 			compare("post-copy-over-live-"+c.name, gaps[cluster.ModePostCopy], gaps[cluster.ModeLive], nil))
 	}
 	return results, nil
-}
-
-// quickReturn migrates a container back after ten seconds, in which 1% of its memory and files changed.
-func quickReturn(ctx context.Context, b *bench, runs int) ([]result, error) {
-	if err := b.upWith(ctx, lab.Options{Hosts: 3}); err != nil {
-		return nil, err
-	}
-	var there, back []float64
-	for range runs {
-		l, err := b.createLoad(ctx, b.sized(returnMiB))
-		if err != nil {
-			return nil, err
-		}
-		if err := b.command(ctx, l.address, "write", strconv.Itoa(returnFiles),
-			strconv.Itoa(returnFileKiB)); err != nil {
-			return nil, err
-		}
-		if _, err := l.migrate(ctx, b); err != nil {
-			return nil, err
-		}
-		for _, words := range [][]string{{"once", "10"}, {"touch", strconv.Itoa(returnFiles / 100)}} {
-			if err := b.command(ctx, l.address, words...); err != nil {
-				return nil, err
-			}
-		}
-		if err := wait.Sleep(ctx, returnAfter); err != nil {
-			return nil, err
-		}
-		if _, err := l.migrate(ctx, b); err != nil {
-			return nil, err
-		}
-		sent := l.sentMiB()
-		there = append(there, sent[0])
-		back = append(back, sent[1])
-		if err := b.destroy(ctx, l.Container); err != nil {
-			return nil, err
-		}
-	}
-	return []result{compare("quick-return-wire", back, there, new(goalReturn)).withUnit("MiB")}, nil
 }
 
 // hundredMigrations migrates a systemd container back and forth. Every migration must succeed, and an open SSH session

@@ -9,20 +9,17 @@ import (
 	"time"
 )
 
-// Sizes and goals of the storage set. The goals refer to a baseline of commit dfe6569c.
+// Sizes and goal of the storage set.
 const (
 	snapshotMiB    = 2048
-	goalCopyTime   = 0.05    // of a snapshot or a clone, as a ratio to the baseline
-	goalThinSpace  = 0.05    // likewise
 	goalAfterCopy  = 1 / 0.7 // time per transaction after a snapshot, over that before it
 	secondsPerSide = 60      // of pgbench, before and after a snapshot
-	goalFirstRun   = 0.35    // ratio to the baseline
 )
 
 // storageCases returns the cases of the storage set.
 func storageCases() []benchmark {
 	cases := []benchmark{{name: "first-run", set: storageSet, runs: 6, run: firstRun}}
-	for _, d := range []disks{{"reserved", []string{"--reserve-disk"}, nil}, {"thin", nil, new(goalThinSpace)}} {
+	for _, d := range []disks{{"reserved", []string{"--reserve-disk"}}, {"thin", nil}} {
 		cases = append(cases, benchmark{name: "xfs-" + d.name, set: storageSet, runs: 4, run: d.copies},
 			benchmark{name: "xfs-pgbench-" + d.name, set: storageSet, runs: 3, run: d.pgbench})
 	}
@@ -33,7 +30,6 @@ func storageCases() []benchmark {
 type disks struct {
 	name  string
 	flags []string // of the lab
-	space *float64 // goal
 }
 
 // moveToXFS moves the data directory $0 to a new XFS. Its image $1 lies in the former directory, and is removed with
@@ -148,8 +144,7 @@ func (d disks) copies(ctx context.Context, b *bench, pairs int) (results []resul
 		if err != nil {
 			return nil, err
 		}
-		results = append(results, times.compare(name, new(goalCopyTime)),
-			space.compare(name+"-space", d.space).withUnit("MiB"))
+		results = append(results, times.compare(name), space.compare(name+"-space").withUnit("MiB"))
 	}
 	return results, nil
 }
@@ -234,5 +229,5 @@ func firstRun(ctx context.Context, b *bench, pairs int) ([]result, error) {
 			return len(left) == 0, err
 		})
 	})
-	return []result{times.compare("first-run", new(goalFirstRun))}, err
+	return []result{times.compare("first-run")}, err
 }

@@ -31,12 +31,9 @@ type workload struct {
 	port     string // of the server
 	setup    string // shell script; $0 is mib
 	threads  int
-	downtime *float64 // goal, as a ratio to the baseline
-	total    *float64 // likewise
 }
 
-// spareMiB is the memory that a container gets beyond its data. An older build needs more than 1 GiB to restore 500
-// processes.
+// spareMiB is the memory that a container gets beyond its data. It covers the restore of 500 processes.
 const spareMiB = 3072
 
 // The Debian cases share one template, because building it takes longer than their migrations.
@@ -49,27 +46,17 @@ const (
 	setUpProcesses = `for i in $(seq 500); do setsid sleep 99999 </dev/null >/dev/null 2>&1 & done`
 )
 
-// workloadCases returns the cases of the downtime set. The goals of those with a server refer to a baseline of commit
-// ee0765e, and the others to commit dfe6569c.
+// workloadCases returns the cases of the downtime set.
 func workloadCases() (cases []benchmark) {
 	for _, w := range []workload{
-		{name: "16mib", template: "busybox", mib: 16, downtime: new(1.0)},
-		{name: "systemd", template: "postgres", setup: setUpSystemd, downtime: new(0.7)},
-		{name: "1gib", template: "busybox", mib: 1024, server: "memory", port: loadPort, downtime: new(0.25)},
-		{
-			name: "4gib", template: "busybox", mib: 4096, server: "memory", port: loadPort, downtime: new(0.15),
-			total: new(0.5),
-		},
-		{
-			name: "redis", template: "postgres", mib: 1024, server: "redis", port: "6379", setup: setUpRedis,
-			downtime: new(0.4),
-		},
-		{
-			name: "postgres", template: "postgres", mib: 1024, server: "postgres", port: "5432", setup: setUpPostgres,
-			downtime: new(0.4),
-		},
-		{name: "processes", template: "busybox", setup: setUpProcesses, downtime: new(0.55)},
-		{name: "threads", template: "busybox", threads: 2000, downtime: new(0.65)},
+		{name: "16mib", template: "busybox", mib: 16},
+		{name: "systemd", template: "postgres", setup: setUpSystemd},
+		{name: "1gib", template: "busybox", mib: 1024, server: "memory", port: loadPort},
+		{name: "4gib", template: "busybox", mib: 4096, server: "memory", port: loadPort},
+		{name: "redis", template: "postgres", mib: 1024, server: "redis", port: "6379", setup: setUpRedis},
+		{name: "postgres", template: "postgres", mib: 1024, server: "postgres", port: "5432", setup: setUpPostgres},
+		{name: "processes", template: "busybox", setup: setUpProcesses},
+		{name: "threads", template: "busybox", threads: 2000},
 	} {
 		cases = append(cases, benchmark{name: w.name, set: downtimeSet, runs: 10, run: w.compare})
 	}
@@ -114,8 +101,8 @@ func (w workload) compare(ctx context.Context, b *bench, pairs int) ([]result, e
 	predicted := ours.moves[0].PredictedMS
 	actual := median(reported)
 	results := []result{
-		compare(w.name+"-downtime", ours.gaps, base.gaps, w.downtime),
-		compare(w.name+"-total", ours.totals, base.totals, w.total),
+		compare(w.name+"-downtime", ours.gaps, base.gaps, nil),
+		compare(w.name+"-total", ours.totals, base.totals, nil),
 		absolute(w.name+"-memory-use", "x", ours.memory, goalMemoryUse).withBaseline(base.memory),
 		absolute(w.name+"-prediction-error", "x", []float64{max(predicted/actual, actual/predicted)}, goalPrediction),
 	}

@@ -12,8 +12,7 @@
 //
 // The first line of a connection is "echo", which echoes everything after it, "store", which writes it to
 // /data/stream, "read", which reads random pages for each byte after it, or a command: "threads N" (start N threads),
-// "stamp ADDR:PORT", "dirty PERMILLE" (of the memory per second), "once PERMILLE", "write
-// FILES KIB" (into /data) or "touch FILES" (rewrite the first FILES files).
+// "stamp ADDR:PORT" or "dirty PERMILLE" (of the memory per second).
 // The server replies "ok" or an error when the command is done.
 package main
 
@@ -28,7 +27,6 @@ import (
 	"net"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"runtime"
 	"strconv"
 	"strings"
@@ -162,13 +160,6 @@ func (s *server) command(words []string) error {
 			}()
 		}
 		return nil
-	case len(numbers) == 1 && words[0] == "once":
-		s.write(len(s.memory) / unix.Getpagesize() * numbers[0] / 1000)
-		return nil
-	case len(numbers) == 2 && words[0] == "write":
-		return writeFiles(numbers[0], numbers[1]<<10)
-	case len(numbers) == 1 && words[0] == "touch":
-		return touchFiles(numbers[0])
 	}
 	return fmt.Errorf("there is no command %q", strings.Join(words, " "))
 }
@@ -203,39 +194,6 @@ func (s *server) write(pages int) {
 		page := int(binary.LittleEndian.Uint64(b[:]) % uint64(len(s.memory)/size))
 		copy(s.memory[page*size:], b[:])
 	}
-}
-
-func fileName(n int) string {
-	return filepath.Join(dataDir, strconv.Itoa(n/500), strconv.Itoa(n))
-}
-
-func writeFiles(files, size int) error {
-	content := make([]byte, size)
-	for n := range files {
-		if err := os.MkdirAll(filepath.Dir(fileName(n)), 0o755); err != nil {
-			return err
-		}
-		_, _ = rand.Read(content)
-		if err := os.WriteFile(fileName(n), content, 0o644); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func touchFiles(files int) error {
-	for n := range files {
-		st, err := os.Stat(fileName(n))
-		if err != nil {
-			return err
-		}
-		content := make([]byte, st.Size())
-		_, _ = rand.Read(content)
-		if err := os.WriteFile(fileName(n), content, 0o644); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // ask sends a command and checks the reply.

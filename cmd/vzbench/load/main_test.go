@@ -22,7 +22,7 @@ func connectTo(t *testing.T, s *server) net.Conn {
 func TestCommands(t *testing.T) {
 	s := &server{memory: make([]byte, 1<<20)}
 	for line, want := range map[string]string{
-		"dirty 10": "ok\n", "once 500": "ok\n", "nonsense": "there is no command \"nonsense\"\n",
+		"dirty 10": "ok\n", "nonsense": "there is no command \"nonsense\"\n",
 		"dirty": "there is no command \"dirty\"\n",
 	} {
 		c := connectTo(t, s)

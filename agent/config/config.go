@@ -293,8 +293,7 @@ func (c Config) Validate() error {
 			return err
 		}
 	}
-	if u, err := url.Parse(c.DashboardURL); c.DashboardURL != "" &&
-		(err != nil || u.Hostname() == "" || c.DashboardURL != "https://"+u.Host) {
+	if c.DashboardURL != "" && !isHTTPSOrigin(c.DashboardURL) {
 		return fmt.Errorf("dashboard_url: %q is not https://HOST or https://HOST:PORT; leave out any path, even /",
 			c.DashboardURL)
 	}
@@ -303,10 +302,12 @@ func (c Config) Validate() error {
 			return fmt.Errorf("%s: %q is not an absolute path", key, dir)
 		}
 	}
-	if c.Capacity.CPUs < 0 || c.Capacity.RAM < 0 || c.Capacity.Disk < 0 || c.Capacity.NetworkMbit < 0 {
+	if c.Capacity.CPUs < 0 || min(c.Capacity.RAM, c.Capacity.Disk) < 0 || c.Capacity.NetworkMbit < 0 {
 		return errors.New("capacity: values must not be negative")
 	}
-	if n := c.Storage.DeviceNumbers; n != 0 && (n < anondev.MinSize || n > anondev.MaxSize) {
+	n := c.Storage.DeviceNumbers
+	inRange := anondev.MinSize <= n && n <= anondev.MaxSize
+	if n != 0 && !inRange {
 		return fmt.Errorf("storage.device_numbers: %d is neither 0 nor between %d and %d", n, anondev.MinSize,
 			anondev.MaxSize)
 	}
@@ -391,3 +392,9 @@ func (s *Size) UnmarshalYAML(raw []byte) error {
 
 // ContainersDir returns the directory that holds the private layers and volumes.
 func (c Config) ContainersDir() string { return filepath.Join(c.DataDir, "containers") }
+
+// isHTTPSOrigin reports whether s is https://HOST or https://HOST:PORT.
+func isHTTPSOrigin(s string) bool {
+	u, err := url.Parse(s)
+	return err == nil && u.Hostname() != "" && s == "https://"+u.Host
+}

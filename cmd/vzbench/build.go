@@ -93,7 +93,8 @@ func (v *build) up(ctx context.Context, hosts int, flags ...string) error {
 	args := []string{
 		"lab", "up", "--name", v.labName(), "--hosts", strconv.Itoa(hosts), "--host-ram", "16G", "--host-disk", "100G",
 	}
-	if args = append(args, flags...); v.criu == "" {
+	args = append(args, flags...)
+	if v.criu == "" {
 		_, err := v.run(ctx, nil, args...)
 		return err
 	}

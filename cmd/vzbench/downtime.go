@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -154,8 +153,10 @@ func (b *bench) observe(ctx context.Context, m subject, key []byte, address, por
 	m.openEcho = func() *series { return b.ssh(ctx, address) }
 	m.echo = m.openEcho()
 	now := time.Now().UnixNano()
-	return &m, errors.Join(m.stamps.waitFor(ctx, "stamps of "+m.name, now),
-		m.echo.waitFor(ctx, "the ssh session to "+m.name, now))
+	if err := m.stamps.waitFor(ctx, "stamps of "+m.name, now); err != nil {
+		return &m, err
+	}
+	return &m, m.echo.waitFor(ctx, "the ssh session to "+m.name, now)
 }
 
 // measure migrates the container once and records its downtime. If the echo connection of the baseline breaks, measure

@@ -90,8 +90,10 @@ func (b *bench) waitHealthy(ctx context.Context) (leader string, err error) {
 		err = nil
 		for _, host := range b.lab.Hosts() {
 			st, statusErr := b.clients[host].Status(ctx)
-			if statusErr == nil && (st.Leader == "" ||
-				slices.ContainsFunc(st.Hosts, func(h api.Host) bool { return !h.Alive })) {
+			degraded := func() bool {
+				return st.Leader == "" || slices.ContainsFunc(st.Hosts, func(h api.Host) bool { return !h.Alive })
+			}
+			if statusErr == nil && degraded() {
 				statusErr = fmt.Errorf("%s has no leader, or sees a host as down", host)
 			}
 			leader = st.Leader

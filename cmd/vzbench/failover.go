@@ -92,7 +92,10 @@ func (b *bench) failOver(
 	defer stop()
 	pages := b.records(clients, outsideLoad, "get", "http://"+addressOf(*c)+":80/")
 	acks := b.records(clients, outsideLoad, "write", addressOf(*c)+":"+loadPort)
-	if err := errors.Join(pages.waitFor(ctx, "a page", 0), acks.waitFor(ctx, "the first write", 0)); err != nil {
+	if err := pages.waitFor(ctx, "a page", 0); err != nil {
+		return 0, 0, err
+	}
+	if err := acks.waitFor(ctx, "the first write", 0); err != nil {
 		return 0, 0, err
 	}
 	old, err := b.waitSynced(ctx, c.ID)
@@ -106,8 +109,13 @@ func (b *bench) failOver(
 		return 0, 0, err
 	}
 	off := time.Now().Add(100 * time.Millisecond).UnixNano() // the client may still be reading a page
-	err = pages.waitFor(ctx, "nginx to serve again", off)
-	if err := errors.Join(err, b.lab.Start(ctx, old.Host), b.install(ctx, old.Host)); err != nil {
+	if err := pages.waitFor(ctx, "nginx to serve again", off); err != nil {
+		return 0, 0, err
+	}
+	if err := b.lab.Start(ctx, old.Host); err != nil {
+		return 0, 0, err
+	}
+	if err := b.install(ctx, old.Host); err != nil {
 		return 0, 0, err
 	}
 	served := pages.times()
@@ -190,8 +198,10 @@ func (b *bench) createService(ctx context.Context, template string, ha bool) (c 
 		return c, err
 	}
 	defer f.Close()
-	if err := errors.Join(b.copyProgram(ctx, lab.Outside, program, outsideLoad),
-		waitForSystemd(ctx, b.runner(c.ID))); err != nil {
+	if err := b.copyProgram(ctx, lab.Outside, program, outsideLoad); err != nil {
+		return c, err
+	}
+	if err := waitForSystemd(ctx, b.runner(c.ID)); err != nil {
 		return c, err
 	}
 	const install = `cat >` + loadPath + ` && chmod 755 ` + loadPath + `

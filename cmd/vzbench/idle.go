@@ -144,7 +144,8 @@ func (b *bench) startMany(ctx context.Context, n int) ([]float64, error) {
 		if err != nil {
 			return nil, fmt.Errorf("failed to start container %d of %d: %w", i+1, n, err)
 		}
-		if took = append(took, ms(time.Since(begin))); i%100 == 99 {
+		took = append(took, ms(time.Since(begin)))
+		if i%100 == 99 {
 			b.logf("%d containers, the last took %.0f ms", i+1, last(took))
 		}
 	}

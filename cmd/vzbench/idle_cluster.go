@@ -92,8 +92,13 @@ func (b *bench) alternateLabs(
 func (b *bench) measureIdle(ctx context.Context, v *build, s idleSamples) error {
 	var machines []lab.MachineStatus
 	var before, after api.Status
-	err := errors.Join(v.decode(ctx, &machines, "lab", "status", "--name", v.labName()),
-		v.decode(ctx, &before, "status"), wait.Sleep(ctx, time.Duration(b.sized(int(idleSettle)))))
+	err := v.decode(ctx, &machines, "lab", "status", "--name", v.labName())
+	if err == nil {
+		err = v.decode(ctx, &before, "status")
+	}
+	if err == nil {
+		err = wait.Sleep(ctx, time.Duration(b.sized(int(idleSettle))))
+	}
 	if err != nil {
 		return err
 	}
@@ -102,7 +107,9 @@ func (b *bench) measureIdle(ctx context.Context, v *build, s idleSamples) error 
 	add := func(sign float64) {
 		for _, m := range machines {
 			cpu, count, failed := processUsage(m.Agent)
-			if all, switches = all+sign*cpu, switches+sign*count; m.Name == before.Leader {
+			all += sign * cpu
+			switches += sign * count
+			if m.Name == before.Leader {
 				leader += sign * cpu
 			}
 			err = errors.Join(err, failed)
@@ -120,7 +127,8 @@ func (b *bench) measureIdle(ctx context.Context, v *build, s idleSamples) error 
 		return fmt.Errorf("%s: the leader changed from %q to %q while the lab was idle", v.name, before.Leader,
 			after.Leader)
 	}
-	s["all"], s["leader"] = append(s["all"], 100*all/took), append(s["leader"], 100*leader/took)
+	s["all"] = append(s["all"], 100*all/took)
+	s["leader"] = append(s["leader"], 100*leader/took)
 	s["switches"] = append(s["switches"], switches/took)
 	b.logf("%s: all agents %.2f %%, the leader %.2f %%, %.0f context switches per second", v.name, last(s["all"]),
 		last(s["leader"]), last(s["switches"]))
@@ -207,7 +215,8 @@ func (b *bench) timeLosses(ctx context.Context, v *build, s idleSamples) error {
 	if err == nil {
 		err = until(func() bool { return v.runAll(ctx, []string{"token", "create"}) == nil })
 	}
-	if s["election"] = append(s["election"], ms(time.Since(begin))); err == nil {
+	s["election"] = append(s["election"], ms(time.Since(begin)))
+	if err == nil {
 		err = until(func() bool { return show() && c.Host != st.Leader && c.State == cluster.Running })
 	}
 	s["failover"] = append(s["failover"], ms(time.Since(begin)))

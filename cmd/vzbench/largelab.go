@@ -170,7 +170,10 @@ func (l *labRun) rest(ctx context.Context) error {
 			return err
 		})
 	}
-	if err := errors.Join(all.Wait(), l.checkRunning(ctx)); err != nil {
+	if err := all.Wait(); err != nil {
+		return err
+	}
+	if err := l.checkRunning(ctx); err != nil {
 		return err
 	}
 	if l.roles.leader != leader {
@@ -198,7 +201,8 @@ func (l *labRun) ask(ctx context.Context) error {
 		lists = append(lists, ms(time.Since(begin)))
 		begin = time.Now()
 		c, err := l.client().Create(ctx, smallestContainer(false))
-		if placements = append(placements, ms(time.Since(begin))); err == nil {
+		placements = append(placements, ms(time.Since(begin)))
+		if err == nil {
 			err = l.destroy(ctx, c)
 		}
 		if err != nil {

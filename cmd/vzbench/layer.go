@@ -40,14 +40,21 @@ func layer(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 	many := filepath.Join(dir, "many")
 	for _, at := range []string{large, many} {
 		limit := runtime.Space{Bytes: 4 << 30}
-		if err := errors.Join(os.Mkdir(at, 0o700), thin.Create(at+".img", limit),
-			thin.Mount(at+".img", at, 0, limit)); err != nil {
+		if err := os.Mkdir(at, 0o700); err != nil {
+			return nil, err
+		}
+		if err := thin.Create(at+".img", limit); err != nil {
+			return nil, err
+		}
+		if err := thin.Mount(at+".img", at, 0, limit); err != nil {
 			return nil, err
 		}
 		defer thin.Unmount(at)
 	}
-	if err := errors.Join(createLayer(large, b.sized(layerFiles), layerFile),
-		createLayer(many, b.sized(manyFiles), 0)); err != nil {
+	if err := createLayer(large, b.sized(layerFiles), layerFile); err != nil {
+		return nil, err
+	}
+	if err := createLayer(many, b.sized(manyFiles), 0); err != nil {
 		return nil, err
 	}
 	var ours, baseline, second, frozen, more []float64
@@ -100,7 +107,10 @@ type passTimes struct{ first, second, last float64 }
 
 // timePasses copies an unchanging layer image as a migration does: a full pass, an incremental pass and the final pass.
 func timePasses(ctx context.Context, from, to string) (t passTimes, err error) {
-	if err := errors.Join(os.RemoveAll(to), flush()); err != nil {
+	if err := os.RemoveAll(to); err != nil {
+		return t, err
+	}
+	if err := flush(); err != nil {
 		return t, err
 	}
 	thin := storage.Images{Thin: true}
@@ -125,7 +135,13 @@ func timePasses(ctx context.Context, from, to string) (t passTimes, err error) {
 }
 
 func tarToTar(ctx context.Context, from, to string) (float64, error) {
-	if err := errors.Join(os.RemoveAll(to), os.MkdirAll(to, 0o755), flush()); err != nil {
+	if err := os.RemoveAll(to); err != nil {
+		return 0, err
+	}
+	if err := os.MkdirAll(to, 0o755); err != nil {
+		return 0, err
+	}
+	if err := flush(); err != nil {
 		return 0, err
 	}
 	begin := time.Now()

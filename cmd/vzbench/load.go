@@ -180,8 +180,10 @@ func (b *bench) observeLoad(ctx context.Context, m subject, address, port string
 	m.openEcho = func() *series { return b.records(ctx, outsideLoad, "echo", address+":"+loadPort) }
 	m.echo = m.openEcho()
 	now := time.Now().UnixNano()
-	return &m, errors.Join(m.stamps.waitFor(ctx, "stamps of "+m.name, now),
-		m.echo.waitFor(ctx, "the echo of "+m.name, now))
+	if err := m.stamps.waitFor(ctx, "stamps of "+m.name, now); err != nil {
+		return &m, err
+	}
+	return &m, m.echo.waitFor(ctx, "the echo of "+m.name, now)
 }
 
 // observedBaseline starts the load program with plain runc on the leader's host, and observes it.

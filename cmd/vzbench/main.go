@@ -238,7 +238,8 @@ func (b *bench) runCase(ctx context.Context, c benchmark) error {
 	}
 	if b.options.shrink > 1 { // the goals are for the full size
 		for i := range rs {
-			rs[i].Goal, rs[i].Met = nil, nil
+			rs[i].Goal = nil
+			rs[i].Met = nil
 		}
 	}
 	b.logf("%s took %.1f s", c.name, time.Since(begin).Seconds())

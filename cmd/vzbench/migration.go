@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -125,7 +124,10 @@ func postCopy(ctx context.Context, b *bench, runs int) ([]result, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := errors.Join(b.measureAll(ctx, runs, ours, base), b.destroy(ctx, small.Container)); err != nil {
+	if err := b.measureAll(ctx, runs, ours, base); err != nil {
+		return nil, err
+	}
+	if err := b.destroy(ctx, small.Container); err != nil {
 		return nil, err
 	}
 	large, big, err := b.observedLoad(ctx, "post-copy, 1 GiB", b.sized(largeMiB), ourPort)

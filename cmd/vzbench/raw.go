@@ -56,7 +56,10 @@ func dumpRestoreRaw(ctx context.Context, o step) error {
 			if err != nil {
 				return err
 			}
-			if err := errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o700)); err != nil {
+			if err := os.RemoveAll(dir); err != nil {
+				return err
+			}
+			if err := os.MkdirAll(dir, 0o700); err != nil {
 				return err
 			}
 			dump := []string{

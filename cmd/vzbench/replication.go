@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -116,7 +115,10 @@ func (d *database) measure(ctx context.Context, b *bench) error {
 		}
 		return nil
 	})
-	if err := errors.Join(g.Wait(), d.stamps.waitFor(ctx, "stamps", began.Add(pgbenchTime).UnixNano())); err != nil {
+	if err := g.Wait(); err != nil {
+		return err
+	}
+	if err := d.stamps.waitFor(ctx, "stamps", began.Add(pgbenchTime).UnixNano()); err != nil {
 		return err
 	}
 	transaction, err := transactionTime(out)

@@ -75,7 +75,8 @@ func (s *simulation) apply(commands ...state.Command) {
 		if created, ok := result.([]state.Created); ok {
 			err = created[0].Err
 		}
-		if s.state = next; err != nil {
+		s.state = next
+		if err != nil {
 			s.fail("%T: %w", c, err)
 		}
 	}

@@ -140,7 +140,10 @@ func wake(ctx context.Context, b *bench, runs int) ([]result, error) {
 	var wakes, starts, slowest []float64
 	var retransmitted float64
 	for range runs {
-		if err := errors.Join(s.sleep(ctx, many...), s.vzcluster(ctx, "stop", started.Key())); err != nil {
+		if err := s.sleep(ctx, many...); err != nil {
+			return nil, err
+		}
+		if err := s.vzcluster(ctx, "stop", started.Key()); err != nil {
 			return nil, err
 		}
 		v, err := s.get(many[0])
@@ -214,7 +217,8 @@ func wakeAtRandom(ctx context.Context, b *bench, runs int) ([]result, error) {
 				if early {
 					interrupted++
 				}
-				if retransmitted += v.retransmitted; err != nil {
+				retransmitted += v.retransmitted
+				if err != nil {
 					failed++
 					b.logf("a request failed: %v", err)
 				}
@@ -237,7 +241,8 @@ func (s *sites) checkNotRestarted(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if now.Restarted != 0 || now.Detail != "" || now.State != cluster.Running && now.State != cluster.Sleeping {
+		healthy := now.State == cluster.Running || now.State == cluster.Sleeping
+		if now.Restarted != 0 || now.Detail != "" || !healthy {
 			return fmt.Errorf("%s is %s after %d restarts: %s", c.Ref(), now.State, now.Restarted, now.Detail)
 		}
 	}
@@ -260,9 +265,15 @@ func density(ctx context.Context, b *bench, _ int) ([]result, error) {
 		}
 		awake = append(awake, (usedMemory()-last(used))/float64(len(added)))
 		for _, c := range added {
-			err = errors.Join(err, s.vzcluster(ctx, "set", c.Key(), "--sleep-after", "1h"), s.sleep(ctx, c))
+			if err == nil {
+				err = s.vzcluster(ctx, "set", c.Key(), "--sleep-after", "1h")
+			}
+			if err == nil {
+				err = s.sleep(ctx, c)
+			}
 		}
-		if b.logf("%d containers sleep, and the machine uses %.0f KiB", len(s.all), usedMemory()); err != nil {
+		b.logf("%d containers sleep, and the machine uses %.0f KiB", len(s.all), usedMemory())
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -178,9 +178,10 @@ func writeBundle(o step, at string) error {
 			return err
 		}
 	}
-	return errors.Join(
-		os.WriteFile(filepath.Join(dir, "config.json"), config, 0o600),
-		os.WriteFile(p.hook, []byte(hookScript), 0o700))
+	if err := os.WriteFile(filepath.Join(dir, "config.json"), config, 0o600); err != nil {
+		return err
+	}
+	return os.WriteFile(p.hook, []byte(hookScript), 0o700)
 }
 
 // resetVolatile empties the directories that a reboot would, and creates the boot log, as the agent does before a
@@ -192,8 +193,16 @@ func resetVolatile(path string, owner int) error {
 	}
 	defer root.Close()
 	for _, d := range runc.New(runc.Config{}).Volatile() {
-		err := errors.Join(root.RemoveAll(d.Path), root.Mkdir(d.Path, 0o700), root.Chmod(d.Path, d.Mode),
-			root.Lchown(d.Path, owner, owner))
+		err := root.RemoveAll(d.Path)
+		if err == nil {
+			err = root.Mkdir(d.Path, 0o700)
+		}
+		if err == nil {
+			err = root.Chmod(d.Path, d.Mode)
+		}
+		if err == nil {
+			err = root.Lchown(d.Path, owner, owner)
+		}
 		if err != nil {
 			return err
 		}
@@ -231,7 +240,10 @@ func startBaseline(ctx context.Context, o step) error {
 func migrateBaseline(ctx context.Context, o step) error {
 	src := o.Slot
 	dst := otherSlot(o.Slot)
-	if err := errors.Join(os.RemoveAll(baselineImages), os.MkdirAll(baselineImages, 0o755)); err != nil {
+	if err := os.RemoveAll(baselineImages); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(baselineImages, 0o755); err != nil {
 		return err
 	}
 	from, err := rootsOf(src)
@@ -242,8 +254,13 @@ func migrateBaseline(ctx context.Context, o step) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(to.Remove(baselineID), to.Prepare(specOf(o)),
-		os.Mkdir(baselineImage(dst), 0o700)); err != nil {
+	if err := to.Remove(baselineID); err != nil {
+		return err
+	}
+	if err := to.Prepare(specOf(o)); err != nil {
+		return err
+	}
+	if err := os.Mkdir(baselineImage(dst), 0o700); err != nil {
 		return err
 	}
 	fromLayer, fromErr := rootfs.NewLayers(from, nil).Layer(baselineID)
@@ -281,7 +298,13 @@ func migrateBaseline(ctx context.Context, o step) error {
 func restoreInPlace(ctx context.Context, o step) error {
 	images := filepath.Join(baselineDir, "images")
 	use := images
-	if err := errors.Join(os.RemoveAll(images), os.RemoveAll(images+".copy"), os.MkdirAll(images, 0o755)); err != nil {
+	if err := os.RemoveAll(images); err != nil {
+		return err
+	}
+	if err := os.RemoveAll(images + ".copy"); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(images, 0o755); err != nil {
 		return err
 	}
 	at := bundleOf(o.Slot)

@@ -71,7 +71,8 @@ func announcements(mac net.HardwareAddr, addrs []netip.Prefix) [][]byte {
 	var frames [][]byte
 	for _, p := range addrs {
 		if p.Addr().Is4() {
-			frames = append(frames, arpFrame(packet.ARPRequest, mac, p.Addr()), arpFrame(packet.ARPReply, mac, p.Addr()))
+			frames = append(frames, arpFrame(packet.ARPRequest, mac, p.Addr()),
+				arpFrame(packet.ARPReply, mac, p.Addr()))
 		} else {
 			frames = append(frames, advertisement(mac, p.Addr()))
 		}

@@ -127,7 +127,8 @@ func (d DNS) local(zone *runtime.Zone, q *dns.Msg) (*dns.Msg, bool) {
 	}
 	name := strings.TrimSuffix(strings.ToLower(request.Name), ".")
 	short, inDomain := strings.CutSuffix(name, "."+d.Domain)
-	if !inDomain && strings.Contains(name, ".") || name == "" {
+	otherDomain := !inDomain && strings.Contains(name, ".")
+	if otherDomain || name == "" {
 		return nil, false
 	}
 	addrs := zone.Lookup(short)

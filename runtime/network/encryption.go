@@ -61,7 +61,11 @@ func carriesContainers(vxlan netlink.Link) bool {
 // It never takes the encryption from containers, because s may come from a stale state.
 func (n *Network) dropOtherEncryption(s runtime.Segment) error {
 	vxlan, err := find(n.uplink(s))
-	if vxlan == nil || wireguard.Carries(vxlan) == s.Encrypted && (!s.Encrypted || vxlan.Attrs().MTU == s.MTU) {
+	if vxlan == nil {
+		return err
+	}
+	rightMTU := !s.Encrypted || vxlan.Attrs().MTU == s.MTU
+	if wireguard.Carries(vxlan) == s.Encrypted && rightMTU {
 		return err
 	}
 	if !s.Encrypted && carriesContainers(vxlan) {
@@ -81,7 +85,8 @@ func (n *Network) confine(r runtime.Routes) (err error) {
 	}
 	for vni := range r.Overlays {
 		bridge, failed := find(naming.Overlay(vni))
-		if err = errors.Join(err, failed); bridge == nil {
+		err = errors.Join(err, failed)
+		if bridge == nil {
 			continue
 		}
 		var to []netip.Addr

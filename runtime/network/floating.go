@@ -61,7 +61,8 @@ func linkOf(a netip.Addr) (netlink.Link, error) {
 	index := 0
 	longest := 0
 	for _, r := range routes {
-		if r.Dst != nil && r.Gw == nil && r.Via == nil && r.LinkIndex != 0 && r.Dst.Contains(a.AsSlice()) {
+		onLink := r.Gw == nil && r.Via == nil && r.LinkIndex != 0
+		if onLink && r.Dst != nil && r.Dst.Contains(a.AsSlice()) {
 			if bits, _ := r.Dst.Mask.Size(); bits > longest {
 				index = r.LinkIndex
 				longest = bits
@@ -102,8 +103,11 @@ func (f *floating) install() (err error) {
 	}()
 	r := f.routes.Load()
 	have, err := f.gate.Places()
-	if err != nil || r == nil || len(have) == 0 && len(r.Floating) == 0 && f.rules.Written() {
+	if err != nil || r == nil {
 		return err
+	}
+	if len(have) == 0 && len(r.Floating) == 0 && f.rules.Written() {
+		return nil
 	}
 	var places []fence.Place
 	lans := map[netip.Addr]string{}
@@ -111,7 +115,8 @@ func (f *floating) install() (err error) {
 		overlay, err := find(naming.Overlay(fl.VNI))
 		for _, a := range fl.Reserved {
 			lan, failed := linkOf(a)
-			if err = errors.Join(err, failed); lan != nil {
+			err = errors.Join(err, failed)
+			if lan != nil {
 				places = append(places, fence.Place{Link: lan.Attrs().Index, Address: a})
 				lans[a] = lan.Attrs().Name
 			}
@@ -154,8 +159,8 @@ func lanAddress(a netip.Addr) *netlink.Addr {
 
 func removeAddress(p fence.Place) error {
 	err := netlink.AddrDel(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: p.Link}}, lanAddress(p.Address))
-	if err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) && !errors.Is(err, unix.ENODEV) &&
-		!errors.Is(err, unix.ENXIO) {
+	gone := errors.Is(err, unix.EADDRNOTAVAIL) || errors.Is(err, unix.ENODEV) || errors.Is(err, unix.ENXIO)
+	if err != nil && !gone {
 		return fmt.Errorf("cannot remove the address %s: %w", p.Address, err)
 	}
 	return nil
@@ -198,7 +203,8 @@ func (f *floating) Check(addresses []netip.Addr) error {
 	f.mu.Unlock()
 	for _, a := range addresses {
 		link, err := f.fenced(a)
-		if link != nil && (err != nil || failed) { // the interface may be newer than the routes
+		needsInstall := err != nil || failed // the interface may be newer than the routes
+		if link != nil && needsInstall {
 			if err = f.install(); err == nil {
 				_, err = f.fenced(a)
 			}
@@ -291,8 +297,9 @@ func (f *floating) Nudge(pid int) error {
 				exits := func(x runtime.Egress) bool {
 					return x.Exit != "" && x.Pool.Contains(e.From.Addr()) && !x.Pool.Contains(e.To.Addr())
 				}
-				if s.State != netlink.TCP_LISTEN && s.State != netlink.TCP_TIME_WAIT &&
-					s.State != netlink.TCP_SYN_SENT && slices.ContainsFunc(r.Exits, exits) {
+				connected := s.State != netlink.TCP_LISTEN && s.State != netlink.TCP_TIME_WAIT &&
+					s.State != netlink.TCP_SYN_SENT
+				if connected && slices.ContainsFunc(r.Exits, exits) {
 					ends = append(ends, e)
 				}
 			}

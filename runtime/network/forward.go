@@ -108,14 +108,18 @@ func keepAcceptingRA(conf, lan string) error {
 	}
 	for _, i := range interfaces {
 		name := i.Name()
-		if name == "all" || name == "default" || strings.HasPrefix(name, "vz") && name != lan {
+		internal := strings.HasPrefix(name, "vz") && name != lan
+		if name == "all" || name == "default" || internal {
 			continue
 		}
 		is := func(key, value string) bool {
 			b, err := os.ReadFile(filepath.Join(conf, name, key))
 			return err == nil && strings.TrimSpace(string(b)) == value
 		}
-		if !is("accept_ra", "1") || name != lan && is("forwarding", "1") { // it already ignored advertisements
+		if !is("accept_ra", "1") {
+			continue
+		}
+		if name != lan && is("forwarding", "1") { // it already ignored advertisements
 			continue
 		}
 		file := filepath.Join(conf, name, "accept_ra")

@@ -66,7 +66,9 @@ func (n *Network) admit(r runtime.Routes) error {
 	defer n.routesMu.Unlock()
 	overlays := slices.Sorted(maps.Keys(r.Overlays))
 	key := fmt.Sprint(overlays, r.Hosts)
-	if exists, err := filter.HasAdmission(); err != nil || key == n.admitted && exists == (len(overlays) > 0) {
+	exists, err := filter.HasAdmission()
+	upToDate := key == n.admitted && exists == (len(overlays) > 0)
+	if err != nil || upToDate {
 		return err
 	}
 	if err := filter.Admit(overlays, r.Hosts); err != nil {

@@ -61,7 +61,8 @@ func (h fencedHost) Bridge() (netlink.Link, error) { return find(h.conf.Bridge) 
 func (fencedHost) Ports(id int) (found []netlink.Link, err error) {
 	for _, name := range append(naming.Ports(id), naming.StandIns(id)...) {
 		port, failed := find(name)
-		if err = errors.Join(err, failed); port != nil {
+		err = errors.Join(err, failed)
+		if port != nil {
 			found = append(found, port)
 		}
 	}

@@ -50,7 +50,8 @@ func (r relays) set(forwards []runtime.Forward, log *slog.Logger) {
 		}
 	}
 	for key, to := range wanted {
-		if key.to = to; r[key] != nil {
+		key.to = to
+		if r[key] != nil {
 			continue
 		}
 		if stop, err := relay(key.proto, key.at, to); err == nil {
@@ -113,8 +114,10 @@ func relayConnection(ctx context.Context, client *net.TCPConn, to netip.AddrPort
 	}
 	defer server.Close()
 	reset := func() { // an orderly close would make a truncated stream look complete
-		_, _ = client.SetLinger(0), server.SetLinger(0)
-		_, _ = client.Close(), server.Close()
+		_ = client.SetLinger(0)
+		_ = server.SetLinger(0)
+		_ = client.Close()
+		_ = server.Close()
 	}
 	defer context.AfterFunc(ctx, reset)()
 	pass := func(to, from *net.TCPConn) {

@@ -109,7 +109,8 @@ func New(c Config) (*Network, error) {
 		conf: c, initial: c, log: c.Log, mayHaveForwards: true, rules: filter.NewPorts(),
 		confined: map[int][]netip.Addr{},
 	}
-	n.fence, n.standIns = fence.New(fencedHost{&n.conf}), &standIns{network: n}
+	n.fence = fence.New(fencedHost{&n.conf})
+	n.standIns = &standIns{network: n}
 	return n, nil
 }
 
@@ -207,7 +208,9 @@ func (n *Network) plug(id, pid int, nic runtime.NIC) error {
 		return err
 	}
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU, attrs.Flags = port, bridge.Attrs().MTU, net.FlagUp
+	attrs.Name = port
+	attrs.MTU = bridge.Attrs().MTU
+	attrs.Flags = net.FlagUp
 	veth := &netlink.Veth{
 		LinkAttrs: attrs, PeerName: naming.Inside(nic), PeerHardwareAddr: mac,
 		PeerNamespace: netlink.NsPid(pid), PeerMTU: uint32(attrs.MTU),

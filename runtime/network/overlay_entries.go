@@ -22,7 +22,8 @@ type overlayEntries struct {
 }
 
 func readOverlayEntries(bridge, vxlan netlink.Link) (o overlayEntries, err error) {
-	o.bridge, o.vxlan = bridge.Attrs(), vxlan.Attrs()
+	o.bridge = bridge.Attrs()
+	o.vxlan = vxlan.Attrs()
 	if o.forwarding, err = netlink.NeighList(o.vxlan.Index, unix.AF_BRIDGE); err == nil {
 		o.neighbours, err = netlink.NeighList(o.bridge.Index, netlink.FAMILY_ALL)
 	}
@@ -71,8 +72,11 @@ func (o overlayEntries) sync(remote []runtime.RemoteNIC) error {
 		for _, a := range f.Addresses {
 			known[a] = true
 		}
-		if port, err := find(naming.Port(f.ID, f.Index)); err != nil ||
-			port != nil && port.Attrs().MasterIndex == o.bridge.Index {
+		port, err := find(naming.Port(f.ID, f.Index))
+		if err != nil {
+			continue
+		}
+		if port != nil && port.Attrs().MasterIndex == o.bridge.Index {
 			continue // it has just migrated here, and the caller's state is stale
 		}
 		mac, err := net.ParseMAC(f.MAC)

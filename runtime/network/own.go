@@ -60,8 +60,14 @@ func announceOwn(index int, nic runtime.NIC) error {
 		ip, _ := netip.AddrFromSlice(a.IP)
 		ip = ip.Unmap()
 		l := senders[a.LinkIndex]
-		if l == nil || !ip.IsGlobalUnicast() || l.Flags&net.FlagUp == 0 || l.RawFlags&unix.IFF_NOARP != 0 ||
-			!nic.Unfiltered && !(nic.MayClaim(ip) && bytes.Equal(l.HardwareAddr, given)) {
+		if l == nil || !ip.IsGlobalUnicast() {
+			continue
+		}
+		if l.Flags&net.FlagUp == 0 || l.RawFlags&unix.IFF_NOARP != 0 {
+			continue
+		}
+		passesGuard := nic.MayClaim(ip) && bytes.Equal(l.HardwareAddr, given)
+		if !nic.Unfiltered && !passesGuard {
 			continue
 		}
 		if sent++; sent > maxOwnAddresses {
@@ -85,11 +91,13 @@ func stackedOn(index int, links []netlink.Link) map[int]*netlink.LinkAttrs {
 			switch a := l.Attrs(); {
 			case found[a.Index] != nil || len(a.HardwareAddr) != 6:
 			case a.Index == next[0]:
-				if found[a.Index] = a; a.MasterIndex != 0 {
+				found[a.Index] = a
+				if a.MasterIndex != 0 {
 					next = append(next, a.MasterIndex)
 				}
 			case a.ParentIndex == next[0] && slices.Contains([]string{"macvlan", "vlan"}, l.Type()):
-				found[a.Index], next = a, append(next, a.Index)
+				found[a.Index] = a
+				next = append(next, a.Index)
 			}
 		}
 	}

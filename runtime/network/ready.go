@@ -74,7 +74,10 @@ func otherUser(ctx context.Context, bridge netlink.Link, a netip.Addr, own strin
 // host has no address in that subnet.
 func neighbour(ctx context.Context, bridge netlink.Link, a netip.Addr) *netlink.Neigh {
 	routes, err := netlink.RouteGet(a.AsSlice())
-	if err != nil || len(routes) == 0 || routes[0].LinkIndex != bridge.Attrs().Index || routes[0].Gw != nil {
+	if err != nil || len(routes) == 0 {
+		return nil
+	}
+	if routes[0].LinkIndex != bridge.Attrs().Index || routes[0].Gw != nil {
 		return nil
 	}
 	conn, err := net.Dial("udp", netip.AddrPortFrom(a, 9).String())

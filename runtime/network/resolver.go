@@ -89,15 +89,15 @@ func routeToResolver(h *netlink.Handle, nics []runtime.NIC) error {
 		if err != nil {
 			return err
 		}
-		err = errors.Join(
-			h.NeighSet(&netlink.Neigh{
-				LinkIndex: link.Attrs().Index, State: netlink.NUD_PERMANENT, HardwareAddr: naming.RouterMAC(),
-				IP: runtime.Resolver(v4).AsSlice(),
-			}),
-			h.RouteReplace(&netlink.Route{
+		err = h.NeighSet(&netlink.Neigh{
+			LinkIndex: link.Attrs().Index, State: netlink.NUD_PERMANENT, HardwareAddr: naming.RouterMAC(),
+			IP: runtime.Resolver(v4).AsSlice(),
+		})
+		if err == nil {
+			err = h.RouteReplace(&netlink.Route{
 				LinkIndex: link.Attrs().Index, Dst: resolverNet(v4), Scope: netlink.SCOPE_LINK,
-			}),
-		)
+			})
+		}
 		if err != nil {
 			return fmt.Errorf("cannot route to the name server: %w", err)
 		}

@@ -32,9 +32,12 @@ func (n *Network) router() (netlink.Link, error) {
 	if err != nil {
 		return nil, err
 	}
-	if dummy, err := find(routerDummyPort); err != nil ||
-		bridge != nil && dummy != nil && dummy.Attrs().MasterIndex == bridge.Attrs().Index {
+	dummyPort, err := find(routerDummyPort)
+	if err != nil {
 		return bridge, err
+	}
+	if bridge != nil && dummyPort != nil && dummyPort.Attrs().MasterIndex == bridge.Attrs().Index {
+		return bridge, nil
 	}
 	lan, err := netlink.LinkByName(n.conf.Bridge)
 	if err != nil {
@@ -42,7 +45,9 @@ func (n *Network) router() (netlink.Link, error) {
 	}
 	off := false
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU, attrs.HardwareAddr = naming.Router, lan.Attrs().MTU, naming.RouterMAC()
+	attrs.Name = naming.Router
+	attrs.MTU = lan.Attrs().MTU
+	attrs.HardwareAddr = naming.RouterMAC()
 	if err := netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attrs, MulticastSnooping: &off}); err != nil &&
 		!errors.Is(err, fs.ErrExist) {
 		return nil, fmt.Errorf("cannot create bridge %s: %w", naming.Router, err)
@@ -50,8 +55,13 @@ func (n *Network) router() (netlink.Link, error) {
 	if bridge, err = netlink.LinkByName(naming.Router); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(setForwardDelay(bridge.Attrs().Index, 0), netlink.LinkSetUp(bridge),
-		n.enableRouting()); err != nil {
+	if err := setForwardDelay(bridge.Attrs().Index, 0); err != nil {
+		return nil, fmt.Errorf("cannot route to containers: %w", err)
+	}
+	if err := netlink.LinkSetUp(bridge); err != nil {
+		return nil, fmt.Errorf("cannot route to containers: %w", err)
+	}
+	if err := n.enableRouting(); err != nil {
 		return nil, fmt.Errorf("cannot route to containers: %w", err)
 	}
 	attrs = netlink.NewLinkAttrs()
@@ -138,15 +148,17 @@ func (n *Network) addNICRoutes(id int, nic runtime.NIC) error {
 	for _, p := range nic.Addresses {
 		a := p.Addr()
 		single := ipNet(netip.PrefixFrom(a, a.BitLen()))
-		err := errors.Join(
-			netlink.NeighSet(&netlink.Neigh{
-				LinkIndex: bridge.Attrs().Index, State: netlink.NUD_PERMANENT, HardwareAddr: mac, IP: a.AsSlice(),
-			}),
-			netlink.RouteReplace(&netlink.Route{
+		err := netlink.NeighSet(&netlink.Neigh{
+			LinkIndex: bridge.Attrs().Index, State: netlink.NUD_PERMANENT, HardwareAddr: mac, IP: a.AsSlice(),
+		})
+		if err == nil {
+			err = netlink.RouteReplace(&netlink.Route{
 				LinkIndex: bridge.Attrs().Index, Dst: single, Priority: id, Scope: netlink.SCOPE_LINK,
-			}),
-			netlink.NeighSet(proxied(lan, a)),
-		)
+			})
+		}
+		if err == nil {
+			err = netlink.NeighSet(proxied(lan, a))
+		}
 		if err != nil {
 			return fmt.Errorf("address %s: %w", a, err)
 		}
@@ -286,17 +298,19 @@ func routeOut(h *netlink.Handle, link netlink.Link, nic runtime.NIC) error {
 		if a.Is4() {
 			everywhere = netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 		}
-		err := errors.Join(
-			h.NeighSet(&netlink.Neigh{
-				LinkIndex: link.Attrs().Index, State: netlink.NUD_PERMANENT, HardwareAddr: naming.RouterMAC(),
-				IP: gateway.AsSlice(),
-			}),
-			h.RouteReplace(&netlink.Route{
+		err := h.NeighSet(&netlink.Neigh{
+			LinkIndex: link.Attrs().Index, State: netlink.NUD_PERMANENT, HardwareAddr: naming.RouterMAC(),
+			IP: gateway.AsSlice(),
+		})
+		if err == nil {
+			err = h.RouteReplace(&netlink.Route{
 				LinkIndex: link.Attrs().Index, Dst: ipNet(everywhere), Gw: gateway.AsSlice(), Table: table,
 				Flags: int(netlink.FLAG_ONLINK),
-			}),
-			h.RuleAdd(rule),
-		)
+			})
+		}
+		if err == nil {
+			err = h.RuleAdd(rule)
+		}
 		if err != nil {
 			return fmt.Errorf("cannot route traffic from %s: %w", a, err)
 		}

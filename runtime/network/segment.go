@@ -93,7 +93,8 @@ func (n *Network) vlan(id int) (netlink.Link, error) {
 		return nil, fmt.Errorf("VLAN %d on %s: %w", id, name, err)
 	}
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.ParentIndex = n.uplink(runtime.Segment{VLAN: id}), parent.Attrs().Index
+	attrs.Name = n.uplink(runtime.Segment{VLAN: id})
+	attrs.ParentIndex = parent.Attrs().Index
 	return bridge, attach(bridge, &netlink.Vlan{LinkAttrs: attrs, VlanId: id})
 }
 
@@ -110,7 +111,8 @@ func (n *Network) overlay(s runtime.Segment) (netlink.Link, error) {
 		return bridge, err
 	}
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU = n.uplink(s), bridge.Attrs().MTU
+	attrs.Name = n.uplink(s)
+	attrs.MTU = bridge.Attrs().MTU
 	if s.Encrypted {
 		attrs.MTU = s.MTU
 	} else if ports, _ := os.ReadDir("/sys/class/net/" + bridge.Attrs().Name + "/brif"); len(ports) == 0 {
@@ -209,12 +211,18 @@ func privateBridge(name string) (bridge netlink.Link, fresh bool, err error) {
 			return nil, false, err
 		}
 	}
-	if err := errors.Join(setForwardDelay(bridge.Attrs().Index, 0), netlink.LinkSetUp(bridge)); err != nil {
+	if err := setForwardDelay(bridge.Attrs().Index, 0); err != nil {
+		return nil, false, fmt.Errorf("cannot set up bridge %s: %w", name, err)
+	}
+	if err := netlink.LinkSetUp(bridge); err != nil {
 		return nil, false, fmt.Errorf("cannot set up bridge %s: %w", name, err)
 	}
 	port, err := find(strings.Replace(strings.Replace(name, naming.VLANPrefix, "vzu", 1), naming.OverlayPrefix,
 		vxlanPrefix, 1))
-	return bridge, err == nil && (port == nil || port.Attrs().MasterIndex != bridge.Attrs().Index), err
+	if err != nil {
+		return bridge, false, err
+	}
+	return bridge, port == nil || port.Attrs().MasterIndex != bridge.Attrs().Index, nil
 }
 
 // attach creates a link, unless it exists, and adds it to a bridge.
@@ -235,7 +243,10 @@ func addPort(bridge netlink.Link, name string) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(netlink.LinkSetMaster(l, bridge), netlink.LinkSetUp(l)); err != nil {
+	if err := netlink.LinkSetMaster(l, bridge); err != nil {
+		return fmt.Errorf("cannot add %s to bridge %s: %w", name, bridge.Attrs().Name, err)
+	}
+	if err := netlink.LinkSetUp(l); err != nil {
 		return fmt.Errorf("cannot add %s to bridge %s: %w", name, bridge.Attrs().Name, err)
 	}
 	return nil

@@ -122,8 +122,13 @@ func joinAsStandIn(tap, bridge netlink.Link) error {
 	name := tap.Attrs().Name
 	if tap.Attrs().MasterIndex != bridge.Attrs().Index {
 		// A bridge takes the lowest MAC and MTU of its ports.
-		err := errors.Join(netlink.LinkSetHardwareAddr(tap, net.HardwareAddr{0xfe, 0xff, 0xff, 0xff, 0xff, 0xff}),
-			netlink.LinkSetMTU(tap, bridge.Attrs().MTU), netlink.LinkSetMaster(tap, bridge))
+		err := netlink.LinkSetHardwareAddr(tap, net.HardwareAddr{0xfe, 0xff, 0xff, 0xff, 0xff, 0xff})
+		if err == nil {
+			err = netlink.LinkSetMTU(tap, bridge.Attrs().MTU)
+		}
+		if err == nil {
+			err = netlink.LinkSetMaster(tap, bridge)
+		}
 		if err != nil {
 			return fmt.Errorf("cannot add %s to bridge %s: %w", name, bridge.Attrs().Name, err)
 		}
@@ -131,7 +136,13 @@ func joinAsStandIn(tap, bridge netlink.Link) error {
 		return fmt.Errorf("cannot set up %s: %w", name, err)
 	}
 	// Without learning, a late reply of the tap does not take the traffic from a container that has woken.
-	err := errors.Join(netlink.LinkSetLearning(tap, false), netlink.LinkSetFlood(tap, false), netlink.LinkSetUp(tap))
+	err := netlink.LinkSetLearning(tap, false)
+	if err == nil {
+		err = netlink.LinkSetFlood(tap, false)
+	}
+	if err == nil {
+		err = netlink.LinkSetUp(tap)
+	}
 	if err != nil {
 		return fmt.Errorf("cannot set up %s: %w", name, err)
 	}

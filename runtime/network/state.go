@@ -55,8 +55,13 @@ func (n *Network) SaveState(id, pid int, nics []runtime.NIC) (own runtime.Networ
 	}
 	var f netstate.Firewall
 	err = InNamespace(pid, func() (err error) {
-		l.Neighbours, err = readNeighbours()
-		return errors.Join(f.Read(), l.Read(nics), err)
+		if l.Neighbours, err = readNeighbours(); err != nil {
+			return err
+		}
+		if err := f.Read(); err != nil {
+			return err
+		}
+		return l.Read(nics)
 	})
 	if err != nil {
 		return own, fmt.Errorf("failed to read the network state of process %d: %w", pid, err)

@@ -33,7 +33,8 @@ func (n *Network) Survey() (s runtime.Survey, err error) {
 	ours := regexp.MustCompile(`^vz[oxvu]?[0-9.]+$`)
 	bridge := &netlink.LinkAttrs{Name: n.conf.Bridge, Index: math.MaxInt32}
 	for _, l := range links {
-		if names[l.Attrs().Index] = l.Attrs().Name; l.Attrs().Name == n.conf.Bridge {
+		names[l.Attrs().Index] = l.Attrs().Name
+		if l.Attrs().Name == n.conf.Bridge {
 			bridge = l.Attrs()
 		}
 	}
@@ -109,7 +110,8 @@ func linkLocalPeer(l netlink.Link, connections []netlink.SocketID) netip.Addr {
 	addrs, _ := netlink.AddrList(l, netlink.FAMILY_ALL) // Survey has just listed them
 	for _, c := range connections {
 		uses := func(a netlink.Addr) bool { return a.Scope == int(netlink.SCOPE_LINK) && a.IP.Equal(c.Source) }
-		if (c.Interface == 0 || int(c.Interface) == l.Attrs().Index) && slices.ContainsFunc(addrs, uses) {
+		mayUseLink := c.Interface == 0 || int(c.Interface) == l.Attrs().Index
+		if mayUseLink && slices.ContainsFunc(addrs, uses) {
 			return hostPrefix(c.Destination).Addr()
 		}
 	}
@@ -140,7 +142,10 @@ func manager(run string, link *netlink.LinkAttrs, addrs []netlink.Addr, routes [
 			func(l string) bool { return slices.Contains(lines, l) })
 	}
 	leased := func(a netlink.Addr) bool { // router advertisements reach the bridge, but DHCPv6 assigns single addresses
-		return a.Flags&unix.IFA_F_PERMANENT == 0 && (a.IP.To4() != nil || prefixOf(a.IPNet).IsSingleIP())
+		if a.Flags&unix.IFA_F_PERMANENT != 0 {
+			return false
+		}
+		return a.IP.To4() != nil || prefixOf(a.IPNet).IsSingleIP()
 	}
 	byDHCP := func(r netlink.Route) bool { return r.LinkIndex == link.Index && r.Protocol == unix.RTPROT_DHCP }
 	switch {

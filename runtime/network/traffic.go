@@ -86,8 +86,8 @@ func limitIn(port netlink.Link, rate int64) error {
 	}
 	if rate == 0 {
 		err := netlink.QdiscDel(&netlink.Tbf{QdiscAttrs: attrs})
-		// There was no limit.
-		if errors.Is(err, unix.ENOENT) || err != nil && strings.Contains(err.Error(), "invalid argument") {
+		invalid := err != nil && strings.Contains(err.Error(), "invalid argument")
+		if errors.Is(err, unix.ENOENT) || invalid { // there was no limit
 			return nil
 		}
 		return err

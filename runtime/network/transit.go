@@ -71,7 +71,8 @@ func (n *Network) externalInterfaces(links []netlink.Link) (names []string) {
 	for _, l := range links {
 		if a := l.Attrs(); slices.Contains([]string{"device", "bond", "team", "vlan", "wireguard"}, l.Type()) &&
 			a.Flags&net.FlagLoopback == 0 {
-			external[a.Index], external[a.MasterIndex] = true, true
+			external[a.Index] = true
+			external[a.MasterIndex] = true
 		}
 	}
 	for _, l := range links {

@@ -238,8 +238,8 @@ func addressingOf(l netlink.Link) (addressing, error) {
 	routes, err := allRoutes()
 	routes = slices.DeleteFunc(routes, func(r netlink.Route) bool {
 		hop := slices.ContainsFunc(r.MultiPath, func(h *netlink.NexthopInfo) bool { return h.LinkIndex == index })
-		// The kernel creates it with the address.
-		return r.LinkIndex != index && !hop || r.Protocol == unix.RTPROT_KERNEL
+		usesLink := r.LinkIndex == index || hop
+		return !usesLink || r.Protocol == unix.RTPROT_KERNEL // the kernel creates those with the address
 	})
 	direct := func(r netlink.Route) int { return min(1, len(r.Gw)+len(r.MultiPath)) } // a gateway may need such a route
 	slices.SortStableFunc(routes, func(a, b netlink.Route) int { return direct(a) - direct(b) })
@@ -252,7 +252,8 @@ func (s addressing) addAddresses(to netlink.Link) (failed error) {
 		if a.IP.To4() == nil {
 			moved.Flags = unix.IFA_F_NODAD // open connections use it
 			if a.Flags&unix.IFA_F_PERMANENT == 0 {
-				moved.ValidLft, moved.PreferedLft = a.ValidLft, a.PreferedLft // router advertisements renew it
+				moved.ValidLft = a.ValidLft // router advertisements renew it
+				moved.PreferedLft = a.PreferedLft
 			}
 		}
 		if err := netlink.AddrReplace(to, moved); err != nil {

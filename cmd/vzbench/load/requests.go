@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"crypto/rand"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"io"
 	mathrand "math/rand/v2"
@@ -86,7 +85,10 @@ func fill(kind, addr, mib string) error {
 type memoryClient struct{ *bufio.ReadWriter }
 
 func (m memoryClient) batch(int) error {
-	if err := errors.Join(m.WriteByte(0), m.Flush()); err != nil {
+	if err := m.WriteByte(0); err != nil {
+		return err
+	}
+	if err := m.Flush(); err != nil {
 		return err
 	}
 	_, err := m.ReadByte()
@@ -204,9 +206,14 @@ func (p postgres) query(format string, args ...any) error {
 }
 
 func (p postgres) fill() error {
-	return errors.Join(p.query(`create table items (id int primary key, n int, filler text) with (fillfactor = 10);
-		insert into items select i, 0, repeat(md5(i::text), 16) from generate_series(0, %d) i; analyze items`, p.rows-1),
-		p.query("select count(*) from items where id >= 0"), p.query("checkpoint"))
+	if err := p.query(`create table items (id int primary key, n int, filler text) with (fillfactor = 10);
+		insert into items select i, 0, repeat(md5(i::text), 16) from generate_series(0, %d) i; analyze items`, p.rows-1); err != nil {
+		return err
+	}
+	if err := p.query("select count(*) from items where id >= 0"); err != nil {
+		return err
+	}
+	return p.query("checkpoint")
 }
 
 func (p postgres) batch(writes int) error {

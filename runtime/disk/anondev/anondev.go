@@ -47,8 +47,8 @@ const (
 	linger = time.Second
 
 	// A superblock ends some time after its unmount if another mount namespace or a forked process still refers to it.
-	patience = 2 * time.Second
-	poll     = 5 * time.Millisecond
+	releaseTimeout = 2 * time.Second
+	poll           = 5 * time.Millisecond
 )
 
 // Pool hands out the device numbers of one host's container roots. It is safe for concurrent use.
@@ -70,7 +70,8 @@ type Pool struct {
 //
 // Size 0 is for agents that share a kernel. Such a pool keeps only the numbers given to Reserve.
 func New(size int) (*Pool, error) {
-	if size != 0 && (size < MinSize || size > MaxSize) {
+	inRange := MinSize <= size && size <= MaxSize
+	if size != 0 && !inRange {
 		return nil, fmt.Errorf("%d device numbers cannot be reserved: use 0, or %d to %d", size, MinSize, MaxSize)
 	}
 	p := &Pool{
@@ -152,10 +153,11 @@ func (p *Pool) grow() error {
 // Mount calls mount, which must mount one file system on dir, so that the file system gets the minor number want. If
 // that number is in use, Mount takes another free number; with required it returns runtime.ErrDeviceTaken instead.
 func (p *Pool) Mount(id int, want uint32, required bool, dir string, mount func() error) error {
-	for deadline := time.Now().Add(patience); ; time.Sleep(poll) {
+	for deadline := time.Now().Add(releaseTimeout); ; time.Sleep(poll) {
 		late := time.Now().After(deadline)
 		err := p.tryMount(id, want, required, dir, mount)
-		if !errors.Is(err, runtime.ErrDeviceTaken) || late && required {
+		giveUp := late && required
+		if !errors.Is(err, runtime.ErrDeviceTaken) || giveUp {
 			return err
 		}
 		if late { // other mounts keep winning the race; any number will do
@@ -208,7 +210,8 @@ func (p *Pool) highestReserved() (last uint32) {
 func (p *Pool) usable(id int, minor uint32) bool {
 	_, free := p.held[minor]
 	owner, reserved := p.reserved[minor]
-	return free && (!reserved || owner == id)
+	reservedForOther := reserved && owner != id
+	return free && !reservedForOther
 }
 
 // substitute finds a usable number. It prefers the spares, because the other hosts keep those free too.
@@ -249,7 +252,8 @@ func (p *Pool) Free(minor uint32) (free bool, err error) {
 func (p *Pool) Expect(id int) {
 	if p.Shared() {
 		p.locked(func() {
-			p.expected[id], p.lingers = true, time.Now().Add(linger)
+			p.expected[id] = true
+			p.lingers = time.Now().Add(linger)
 			time.AfterFunc(linger, func() { p.locked(p.trim) })
 			_ = p.fill(sharedFirst - sharedMargin) // Mount reports the error
 			p.trim()
@@ -292,7 +296,7 @@ func (p *Pool) Reclaim(id int, minor uint32) {
 		return
 	}
 	go func() {
-		for pause := poll; pause < patience && !reclaim(); pause *= 2 {
+		for pause := poll; pause < releaseTimeout && !reclaim(); pause *= 2 {
 			time.Sleep(pause)
 		}
 	}()
@@ -315,7 +319,11 @@ func (p *Pool) locked(do func()) {
 func (p *Pool) keeps(minor uint32) bool {
 	_, reserved := p.reserved[minor]
 	expects := len(p.expected) > 0 || time.Now().Before(p.lingers)
-	return !p.closed && (minor < p.end() || reserved || expects && minor < sharedFirst-sharedMargin)
+	if p.closed {
+		return false
+	}
+	expected := expects && minor < sharedFirst-sharedMargin
+	return minor < p.end() || reserved || expected
 }
 
 // fill occupies every free number up to and including last, and usually one more.

@@ -65,8 +65,7 @@ func readHeader(r io.Reader, sizes []int64) (h header, err error) {
 		b[0], int(binary.BigEndian.Uint16(b[1:])), int(binary.BigEndian.Uint32(b[3:])),
 		int64(binary.BigEndian.Uint64(b[7:])),
 	}
-	if h.kind != kindEnd &&
-		(h.disk >= len(sizes) || h.length > batchSize || h.offset < 0 || h.offset > sizes[h.disk]-int64(h.length)) {
+	if h.kind != kindEnd && !h.inRange(sizes) {
 		return h, fmt.Errorf("the stream addresses %d bytes at offset %d of disk %d, which is out of range", h.length,
 			h.offset, h.disk)
 	}
@@ -111,7 +110,10 @@ func (h *hasher) sum(chunk []byte) (sum checksum) {
 }
 
 func isZero(b []byte) bool {
-	return len(b) == 0 || b[0] == 0 && string(b[1:]) == string(b[:len(b)-1])
+	if len(b) == 0 {
+		return true
+	}
+	return b[0] == 0 && string(b[1:]) == string(b[:len(b)-1])
 }
 
 // buffers is shared because a replicated container has a Sender and a Receiver that are idle most of the time.
@@ -170,7 +172,8 @@ func readBatch(
 		}
 		for _, e := range batch {
 			data := buffer[:e.End-e.Start]
-			if buffer = buffer[len(data):]; !ok {
+			buffer = buffer[len(data):]
+			if !ok {
 				_, err = from.ReadAt(data, e.Start)
 			}
 			if err != nil {
@@ -199,4 +202,12 @@ func DataExtents(f *os.File) (data runtime.Extents, err error) {
 		}
 		data = append(data, runtime.Extent{Start: start, End: at})
 	}
+}
+
+// inRange reports whether the record lies within one of the disks, and is no larger than a batch.
+func (h header) inRange(sizes []int64) bool {
+	if h.disk >= len(sizes) || h.length > batchSize {
+		return false
+	}
+	return 0 <= h.offset && h.offset <= sizes[h.disk]-int64(h.length)
 }

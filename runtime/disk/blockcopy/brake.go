@@ -18,7 +18,7 @@ const (
 // ends on time whatever the disks and the network do.
 type brake struct {
 	pause    PauseFunc
-	patience time.Duration
+	budget   time.Duration
 	progress *atomic.Int64 // grows while the pass advances
 
 	round  atomic.Int64 // how long the last round took
@@ -60,13 +60,14 @@ func (b *brake) run(ctx context.Context) {
 			return
 		case <-time.After(delay):
 		}
-		if delay = 3 * shortPause; time.Since(engaged) > b.patience/4 {
+		delay = 3 * shortPause
+		if time.Since(engaged) > b.budget/4 {
 			delay = shortPause / 3
 		}
 		now := b.progress.Load()
 		switch {
 		case now == seen: // the receiver or a disk has stalled, which is not the writers' fault
-		case time.Since(lastLong) > max(longDelay, b.patience) && time.Duration(b.round.Load()) < longPause:
+		case time.Since(lastLong) > max(longDelay, b.budget) && time.Duration(b.round.Load()) < longPause:
 			b.hold(ctx, longPause)
 			lastLong = time.Now()
 		case !b.futile.Load():

@@ -22,7 +22,7 @@ func TestBrakeLimitsItsPauses(t *testing.T) {
 		"a stalled receiver":       {lasts: time.Minute, stalled: true, longest: shortPause, most: 1},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			b := &brake{patience: 5 * time.Second, progress: new(atomic.Int64)}
+			b := &brake{budget: 5 * time.Second, progress: new(atomic.Int64)}
 			b.pause = func(ctx context.Context, wait func(context.Context)) (time.Duration, error) {
 				start := time.Now()
 				if wait(ctx); !test.stalled {

@@ -54,7 +54,8 @@ func Unowned(f *os.File, size int64) (holes, shared runtime.Extents) {
 		if part.Start >= part.End {
 			return
 		}
-		if blocks = append(blocks, part); e.flags&fiemapShared != 0 {
+		blocks = append(blocks, part)
+		if e.flags&fiemapShared != 0 {
 			shared = append(shared, part)
 		}
 	})

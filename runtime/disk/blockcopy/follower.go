@@ -44,8 +44,8 @@ type Pass struct {
 var spools = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, 4<<20) }}
 
 // Follow writes one pass. Writers that keep it from ending are slowed down, and more so the longer it takes in
-// comparison with patience.
-func (f *Follower) Follow(ctx context.Context, w io.Writer, patience time.Duration) (p Pass, err error) {
+// comparison with budget.
+func (f *Follower) Follow(ctx context.Context, w io.Writer, budget time.Duration) (p Pass, err error) {
 	f.sent = 0
 	p.Flushed = time.Now()
 	if err := f.flushOrSalvage(); err != nil {
@@ -54,9 +54,11 @@ func (f *Follower) Follow(ctx context.Context, w io.Writer, patience time.Durati
 	out := spools.Get().(*bufio.Writer)
 	out.Reset(w)
 	defer func() { out.Reset(nil); spools.Put(out) }()
-	b := &brake{pause: f.Pause, patience: patience, progress: &f.bytesRead}
+	b := &brake{pause: f.Pause, budget: budget, progress: &f.bytesRead}
 	defer func() { p.Pause, p.Pauses = b.release() }()
-	for n, previous := 0, time.Duration(0); ; n++ {
+
+	var previous time.Duration
+	for n := 0; ; n++ {
 		start := time.Now()
 		whole := false
 		idle, read, err := f.round(ctx, out, func(ctx context.Context, w io.Writer, disk int, c runtime.Changes) error {
@@ -69,7 +71,10 @@ func (f *Follower) Follow(ctx context.Context, w io.Writer, patience time.Durati
 		if err == nil && idle {
 			b.release()
 			p.Bytes = f.sent
-			return p, errors.Join(header{kind: kindEnd}.write(out, nil), out.Flush())
+			if err := (header{kind: kindEnd}).write(out, nil); err != nil {
+				return p, err
+			}
+			return p, out.Flush()
 		}
 		if err == nil && !b.paused.Load() {
 			err = out.Flush()
@@ -88,7 +93,8 @@ func (f *Follower) Follow(ctx context.Context, w io.Writer, patience time.Durati
 		}
 		b.round.Store(int64(took))
 		b.futile.Store(whole && took > shortPause)
-		if n >= 2 && (took < shortPause/4 || took > previous*3/4) { // little is left, or the writers keep up
+		converged := took < shortPause/4 || took > previous*3/4 // little is left, or the writers keep up
+		if n >= 2 && converged {
 			b.engage(ctx)
 			ctx = WithTurns(ctx, nil)
 		}

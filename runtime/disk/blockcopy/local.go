@@ -24,9 +24,9 @@ func (l Local) Pass(ctx context.Context, last bool) error {
 }
 
 // Follow copies until the receiver has the state of one instant; see Follower.Follow.
-func (l Local) Follow(ctx context.Context, pause PauseFunc, patience time.Duration) (p Pass, err error) {
+func (l Local) Follow(ctx context.Context, pause PauseFunc, budget time.Duration) (p Pass, err error) {
 	f := &Follower{Sender: l.From, Pause: pause}
-	err = l.transfer(ctx, func(w io.Writer) (err error) { p, err = f.Follow(ctx, w, patience); return err })
+	err = l.transfer(ctx, func(w io.Writer) (err error) { p, err = f.Follow(ctx, w, budget); return err })
 	return p, err
 }
 
@@ -103,7 +103,9 @@ func (f *file) Flush() error {
 }
 
 func (f *file) Changes() (c runtime.Changes, err error) {
-	if c.All, f.stale = f.stale, false; c.All {
+	c.All = f.stale
+	f.stale = false
+	if c.All {
 		c.Extents, err = DataExtents(f.File)
 	}
 	return c, err

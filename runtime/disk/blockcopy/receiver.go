@@ -57,7 +57,10 @@ func (r *Receiver) Checksums(ctx context.Context, w io.Writer) error {
 			return err
 		}
 	}
-	return errors.Join(header{kind: kindEnd}.write(out, nil), out.Flush())
+	if err := (header{kind: kindEnd}).write(out, nil); err != nil {
+		return err
+	}
+	return out.Flush()
 }
 
 // Receive applies one pass and returns the number of data bytes in it. It reads nothing beyond the end of the pass.

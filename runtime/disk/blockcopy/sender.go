@@ -84,18 +84,22 @@ func (s *Sender) Send(ctx context.Context, w io.Writer, last bool) (int64, error
 	if err := s.flush(); err != nil {
 		return 0, err
 	}
-	for rounds, active := 0, time.Now(); ; {
+
+	rounds := 0
+	active := time.Now()
+	for {
 		idle, read, err := s.round(ctx, w, s.sendChunks)
+		stalled := !read && time.Since(active) > idleTimeout
 		switch {
 		case err != nil:
 			return s.sent, err
 		case idle || !last:
 			return s.sent, header{kind: kindEnd}.write(w, nil)
-		case rounds == maxRounds || time.Since(active) > idleTimeout && !read:
+		case rounds == maxRounds || stalled:
 			return s.sent, errors.New("the disk is still being written although its container is frozen; " +
 				"end the programs of the host that write to the container's files")
 		case read:
-			rounds = rounds + 1
+			rounds++
 			active = time.Now()
 		default:
 			time.Sleep(200 * time.Microsecond)

@@ -138,7 +138,10 @@ func (r *Receiver) ReceiveTree(ctx context.Context, in io.Reader, dir string) er
 		}
 		b := buffer[:binary.BigEndian.Uint16(buffer)]
 		if len(b) == 0 {
-			return errors.Join(out.Finish(), atomicfile.SyncFS(dir))
+			if err := out.Finish(); err != nil {
+				return err
+			}
+			return atomicfile.SyncFS(dir)
 		}
 		var e entry
 		if err := readFull(in, b); err != nil {
@@ -189,13 +192,17 @@ func (r *Receiver) receiveFile(ctx context.Context, in io.Reader, root *os.Root,
 func (r *Receiver) takeFromBase(offset int64, buffer []byte) error {
 	to := r.images[0]
 	part := runtime.Extent{Start: offset, End: offset + int64(len(buffer))}
-	if len(buffer) == 0 || !r.base.Reserved && Share(r.base.File, to.File, part) == nil {
+	if len(buffer) == 0 {
+		return nil
+	}
+	if !r.base.Reserved && Share(r.base.File, to.File, part) == nil {
 		return nil
 	}
 	if _, err := r.base.ReadAt(buffer, offset); err != nil {
 		return fmt.Errorf("failed to read %s: %w", r.base.Name(), err)
 	}
-	for at, end := 0, 0; at < len(buffer); at = end + alignment { // blocks of zeros stay holes
+	end := 0
+	for at := 0; at < len(buffer); at = end + alignment { // blocks of zeros stay holes
 		for end = at; end < len(buffer) && !isZero(buffer[end:min(end+alignment, len(buffer))]); {
 			end = min(end+alignment, len(buffer))
 		}

@@ -143,7 +143,9 @@ func (t *trace) run() {
 		defer close(t.stopped)
 		for {
 			// After an error the buffers may overflow, which Changes reports.
-			if _, err := unix.Poll(fds, -1); err != nil && !errors.Is(err, unix.EINTR) || fds[0].Revents != 0 {
+			_, err := unix.Poll(fds, -1)
+			failed := err != nil && !errors.Is(err, unix.EINTR)
+			if failed || fds[0].Revents != 0 {
 				return
 			}
 			t.drain()

@@ -116,8 +116,12 @@ func (c Copy) Label(to any) (bool, error) { return c.readJSON(labelFile, to) }
 func (c Copy) SetLabel(value any) error {
 	if _, err := os.Stat(c.Dir); err != nil {
 		parent := filepath.Dir(c.Dir)
-		if err := errors.Join(os.MkdirAll(c.Dir, 0o700), atomicfile.Sync(parent),
-			atomicfile.Sync(filepath.Dir(parent)), formatversion.Standby.Raise(c.Dir, formatversion.First)); err != nil {
+		if err := os.MkdirAll(c.Dir, 0o700); err != nil {
+			return err
+		}
+		// A later call finds the directory and repeats none of these steps, so each is tried.
+		if err := errors.Join(atomicfile.Sync(parent), atomicfile.Sync(filepath.Dir(parent)),
+			formatversion.Standby.Raise(c.Dir, formatversion.First)); err != nil {
 			return err
 		}
 	}
@@ -158,7 +162,10 @@ func (c Copy) CheckWritable() error {
 // Invalidate durably makes the copy incomplete. The images stay, so that the next sync needs only the differences.
 func (c Copy) Invalidate() error {
 	for _, name := range []string{stateFile, journalFile} {
-		if err := ignoreMissing(errors.Join(os.Remove(c.path(name)), atomicfile.Sync(c.Dir))); err != nil {
+		if err := ignoreMissing(os.Remove(c.path(name))); err != nil {
+			return err
+		}
+		if err := ignoreMissing(atomicfile.Sync(c.Dir)); err != nil {
 			return err
 		}
 	}
@@ -169,7 +176,8 @@ func (c Copy) Invalidate() error {
 // After a crash it returns those that are left. It returns nothing for an incomplete copy.
 func (c Copy) Release() ([]Disk, error) {
 	s, st, err := c.recover()
-	if err != nil || !st.Complete && !st.Released {
+	usable := st.Complete || st.Released
+	if err != nil || !usable {
 		return nil, err
 	}
 	s.Released = true

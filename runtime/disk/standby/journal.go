@@ -35,13 +35,19 @@ func (j *journal) Write(b []byte) (_ int, err error) {
 // commit makes the sync part of the copy. The rename is the commit point.
 func (j *journal) commit() error {
 	c := j.copy
-	if err := errors.Join(j.file.Sync(), c.step("journal written")); err != nil {
+	if err := j.file.Sync(); err != nil {
+		return err
+	}
+	if err := c.step("journal written"); err != nil {
 		return err
 	}
 	if err := os.Rename(c.path(partialFile), c.path(journalFile)); err != nil {
 		return err
 	}
-	return errors.Join(j.close(), atomicfile.Sync(c.Dir), c.step("journal committed"))
+	if err := errors.Join(j.close(), atomicfile.Sync(c.Dir)); err != nil { // the rename needs the sync in any case
+		return err
+	}
+	return c.step("journal committed")
 }
 
 // close deletes a journal that was not committed.
@@ -107,8 +113,14 @@ func (c Copy) apply(pass *bufio.Reader, s state, st Status, to *images) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(c.saveState(s, st.SyncedAt), c.step("sizes recorded")); err != nil {
+	if err := c.saveState(s, st.SyncedAt); err != nil {
 		return err
 	}
-	return errors.Join(to.finish(), c.step("images synced"))
+	if err := c.step("sizes recorded"); err != nil {
+		return err
+	}
+	if err := to.finish(); err != nil {
+		return err
+	}
+	return c.step("images synced")
 }

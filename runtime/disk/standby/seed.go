@@ -65,8 +65,12 @@ func copyData(ctx context.Context, image, from *os.File) error {
 	defer unix.Fadvise(int(from.Fd()), 0, 0, unix.FADV_DONTNEED)
 	var unsynced int64
 	for _, e := range data {
-		for at, end := e.Start, min(e.End, info.Size()); at < end; at += checkEvery {
-			if err := errors.Join(ctx.Err(), checkSpace(image)); err != nil {
+		end := min(e.End, info.Size())
+		for at := e.Start; at < end; at += checkEvery {
+			if err := ctx.Err(); err != nil {
+				return err
+			}
+			if err := checkSpace(image); err != nil {
 				return err
 			}
 			n, err := io.Copy(io.NewOffsetWriter(image, at), io.NewSectionReader(from, at, min(checkEvery, end-at)))

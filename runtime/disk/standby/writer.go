@@ -92,7 +92,10 @@ func (c Copy) Open(ctx context.Context, disks []Disk, seed func(volume string) *
 		err = errors.New("the sync has other volumes than the copy")
 	}
 	if err == nil && !st.Complete {
-		err = errors.Join(c.Invalidate(), c.removeExcept(disks))
+		err = c.Invalidate()
+		if err == nil {
+			err = c.removeExcept(disks)
+		}
 	}
 	if err == nil {
 		err = ignoreMissing(os.Remove(c.path(partialFile)))
@@ -111,7 +114,8 @@ func (c Copy) Open(ctx context.Context, disks []Disk, seed func(volume string) *
 	for i, f := range w.images.files {
 		var info unix.Stat_t
 		err := unix.Fstat(int(f.Fd()), &info)
-		if w.thin = append(w.thin, info.Blocks*512 < info.Size); err == nil && !st.Complete {
+		w.thin = append(w.thin, info.Blocks*512 < info.Size)
+		if err == nil && !st.Complete {
 			err = seedImage(ctx, f.File, func() *os.File { return seed(disks[i].Volume) })
 		}
 		if err != nil {
@@ -162,7 +166,8 @@ func (w *Writer) Receive(ctx context.Context, in io.Reader) error {
 			)
 		}
 		if total-checked >= checkEvery {
-			if checked = total; w.complete || w.thin[disk] {
+			checked = total
+			if w.complete || w.thin[disk] {
 				err = checkSpace(image)
 			}
 		}
@@ -209,7 +214,10 @@ func (w *Writer) Commit(at time.Time, final string) error {
 	switch {
 	case !w.complete:
 		s = state{Disks: w.disks}
-		err = errors.Join(w.images.finish(), c.step("first sync written"))
+		err = w.images.finish()
+		if err == nil {
+			err = c.step("first sync written")
+		}
 	case !st.Complete:
 		err = fmt.Errorf("files in %s were deleted or damaged", c.Dir)
 	case w.changed:

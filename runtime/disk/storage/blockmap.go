@@ -100,7 +100,10 @@ func fileExtents(root *os.File, dirs []string) (data runtime.Extents) {
 
 func extentsOf(f *os.File) (data runtime.Extents) {
 	var st unix.Stat_t
-	if unix.Fstat(int(f.Fd()), &st) != nil || st.Mode&unix.S_IFMT != unix.S_IFREG || st.Nlink != 1 || st.Blocks == 0 {
+	if unix.Fstat(int(f.Fd()), &st) != nil {
+		return nil
+	}
+	if st.Mode&unix.S_IFMT != unix.S_IFREG || st.Nlink != 1 || st.Blocks == 0 {
 		return nil
 	}
 	data, _ = blockcopy.FileBlocks(f)

@@ -43,7 +43,10 @@ func (s Images) Read(image string, exclude ...string) (_ runtime.Disk, err error
 		return nil, err
 	}
 	var file, root unix.Stat_t
-	if err := errors.Join(unix.Fstat(int(d.Fd()), &file), unix.Fstat(int(d.root.Fd()), &root)); err != nil {
+	if err := unix.Fstat(int(d.Fd()), &file); err != nil {
+		return nil, err
+	}
+	if err := unix.Fstat(int(d.root.Fd()), &root); err != nil {
 		return nil, err
 	}
 	track := blocktrace.New
@@ -81,13 +84,16 @@ func (d *disk) Changes() (runtime.Changes, error) {
 	if info, err := d.Stat(); err != nil || info.Size() != d.size {
 		return c, errors.Join(err, fmt.Errorf("%s was resized while it was copied; try again", d.Name()))
 	}
-	if c.All, d.started = c.All || !d.started, true; c.All {
+	c.All = c.All || !d.started
+	d.started = true
+	if c.All {
 		data, err := blockcopy.DataExtents(d.File)
 		if err != nil {
 			return c, err
 		}
 		// A block that is free now is written before it is used again, and the next call reports that write.
-		if c.Extents = data; d.root != nil && d.mayHaveUnused(data) {
+		c.Extents = data
+		if d.root != nil && d.mayHaveUnused(data) {
 			c.Extents = data.Without(freeExtents(d.root))
 		}
 	}

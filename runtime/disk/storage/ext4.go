@@ -140,7 +140,8 @@ func readSuperblock(image string) (sb superblock, err error) {
 	}
 	defer unix.Munmap(block)
 	b := block[superblockSize:]
-	if _, err = f.ReadAt(block, 0); isSpare(block) { // see guarded
+	_, err = f.ReadAt(block, 0)
+	if isSpare(block) { // see guarded
 		b = block
 	}
 	if err != nil || binary.LittleEndian.Uint16(b[0x38:]) != unix.EXT4_SUPER_MAGIC {

@@ -50,7 +50,8 @@ func (h *Health) Check(images []string) map[string]runtime.DiskFault {
 		if w == nil {
 			continue
 		}
-		if h.watched[image] = w; w.check() != (runtime.DiskFault{}) {
+		h.watched[image] = w
+		if w.check() != (runtime.DiskFault{}) {
 			faults[image] = w.fault
 		}
 	}
@@ -96,7 +97,8 @@ func (w *watchedImage) check() runtime.DiskFault {
 	if w.probe != nil {
 		select {
 		case err := <-w.probe:
-			if w.probe = nil; err != nil {
+			w.probe = nil
+			if err != nil {
 				w.fault = describeFault(w.path, err)
 			}
 		case <-time.After(probeWait):
@@ -161,8 +163,8 @@ func probeImage(image, device string) error {
 func hostFull(image string) bool {
 	var file unix.Stat_t
 	var host unix.Statfs_t
-	return unix.Stat(image, &file) == nil && file.Blocks*512 < file.Size &&
-		unix.Statfs(image, &host) == nil && int64(host.Bavail)*host.Bsize < mib
+	hasHoles := unix.Stat(image, &file) == nil && file.Blocks*512 < file.Size
+	return hasHoles && unix.Statfs(image, &host) == nil && int64(host.Bavail)*host.Bsize < mib
 }
 
 func describeFault(image string, err error) runtime.DiskFault {

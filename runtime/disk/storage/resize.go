@@ -137,7 +137,10 @@ func (r resize) growMounted(dev, root *os.File) error {
 		return err
 	}
 	setCapacity := func() error { return unix.IoctlSetInt(int(dev.Fd()), unix.LOOP_SET_CAPACITY, 0) }
-	if err := errors.Join(f.Sync(), setCapacity()); err != nil {
+	if err := f.Sync(); err != nil {
+		return fmt.Errorf("failed to grow %s: %w", r.image, err)
+	}
+	if err := setCapacity(); err != nil {
 		return fmt.Errorf("failed to grow %s: %w", r.image, err)
 	}
 	blocks := uint64(r.to / blockSize)

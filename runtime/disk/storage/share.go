@@ -24,7 +24,8 @@ func (s Images) Share(from runtime.Disk, to runtime.RawImage, use runtime.CopyUs
 	}
 	d := &sharedDisk{Disk: from, images: s, reserved: isReserved(named.Name()) || s.reserves(use.Limit)}
 	// Only XFS can end the sharing of a file in use. For a temporary copy that would cost more than it has saved.
-	if d.reserved && (kind != runtime.XFS || use.Temporary) {
+	canSeparate := kind == runtime.XFS && !use.Temporary
+	if d.reserved && !canSeparate {
 		return from
 	}
 	if err := d.open(named.Name(), to.Name()); err != nil {
@@ -82,7 +83,10 @@ func (d *sharedDisk) Changes() (runtime.Changes, error) {
 
 func (d *sharedDisk) share(c runtime.Changes) error {
 	if c.All { // the copy may have data where the disk has a hole
-		if err := errors.Join(d.to.Truncate(0), d.to.Truncate(d.Size())); err != nil {
+		if err := d.to.Truncate(0); err != nil {
+			return err
+		}
+		if err := d.to.Truncate(d.Size()); err != nil {
 			return err
 		}
 		d.shared = nil

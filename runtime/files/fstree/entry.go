@@ -124,7 +124,10 @@ func (e *Entry) Xattrs(keep func(xattr string) bool) (tarfile.Xattrs, error) {
 			return nil, pathError("listxattr", e.Name, err)
 		}
 		names = slices.DeleteFunc(strings.Split(list, "\x00"), func(name string) bool {
-			return name == "" || !tarfile.IsACL(name) && !keep(name)
+			if name == "" {
+				return true
+			}
+			return !tarfile.IsACL(name) && !keep(name)
 		})
 	}
 	x := tarfile.Xattrs{}
@@ -264,8 +267,11 @@ func (e *Entry) SetXattrs(x tarfile.Xattrs) error {
 // hasSpace reports whether the file system has the blocks and the inode that any attribute needs.
 func (e *Entry) hasSpace() bool {
 	var st unix.Statfs_t
-	return unix.Fstatfs(fd(e.file), &st) == nil && int64(st.Bavail)*int64(st.Bsize) >= 4*tarfile.MaxXattr &&
-		(st.Files == 0 || st.Ffree > 0) // Btrfs counts no inodes
+	if unix.Fstatfs(fd(e.file), &st) != nil {
+		return false
+	}
+	hasInodes := st.Files == 0 || st.Ffree > 0 // Btrfs counts no inodes
+	return hasInodes && int64(st.Bavail)*int64(st.Bsize) >= 4*tarfile.MaxXattr
 }
 
 // fd returns the descriptor of a file. Nil stands for the working directory.

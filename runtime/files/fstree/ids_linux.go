@@ -42,11 +42,14 @@ func (r IDRange) HostIDs(names *tarfile.Accounts) tarfile.IDs {
 
 // ToHost translates the owner, ACLs and capabilities of a header that a tarfile.Policy has admitted.
 func (r IDRange) ToHost(h *tar.Header, names *tarfile.Accounts) error {
-	h.Uid, h.Gid = r.Host(h.Uid), r.Host(h.Gid)
+	h.Uid = r.Host(h.Uid)
+	h.Gid = r.Host(h.Gid)
 	const record, revision2 = tarfile.XattrRecord + tarfile.CapabilityXattr, 20 // bytes
-	if value, root := []byte(h.PAXRecords[record]), 0; len(value) > 0 {
+	if value := []byte(h.PAXRecords[record]); len(value) > 0 {
+		root := 0
 		// Revision 3 names the root user that the capabilities are valid for; see capabilities(7).
-		if value[3] = 3; len(value) > revision2 {
+		value[3] = 3
+		if len(value) > revision2 {
 			root = int(binary.LittleEndian.Uint32(value[revision2:]))
 		}
 		h.PAXRecords[record] = string(binary.LittleEndian.AppendUint32(value[:revision2], uint32(r.Host(root))))
@@ -56,7 +59,8 @@ func (r IDRange) ToHost(h *tar.Header, names *tarfile.Accounts) error {
 
 // ToContainer translates the owner and the ACLs of a header.
 func (r IDRange) ToContainer(h *tar.Header) error {
-	h.Uid, h.Gid = r.Container(h.Uid), r.Container(h.Gid)
+	h.Uid = r.Container(h.Uid)
+	h.Gid = r.Container(h.Gid)
 	return tarfile.MapACLs(h, tarfile.IDs{Map: func(id uint32) (uint32, error) {
 		if id -= uint32(r); id >= runtime.UIDs {
 			return 0, errors.New("its ACL names a user or group that is not mapped into the container")

@@ -125,8 +125,11 @@ func (r *Reader) Read(ctx context.Context, top *Entry, use func(*Entry, *tar.Hea
 		if err == nil {
 			err = use(e, h)
 		}
-		if err != nil || r.LinkBytes == 0 || e.Nlink < 2 || e.Type() == tar.TypeDir {
+		if err != nil {
 			return err
+		}
+		if r.LinkBytes == 0 || e.Nlink < 2 || e.Type() == tar.TypeDir {
+			return nil
 		}
 		const overhead = 80
 		if r.linked += overhead + len(h.Name); r.linked > r.LinkBytes {

@@ -85,11 +85,12 @@ func (w *Writer) Write(h *tar.Header, content func(*os.File) error) error {
 	}
 	defer parent.Close()
 	base := path.Base(name)
+	isDevice := h.Typeflag == tar.TypeChar || h.Typeflag == tar.TypeBlock
 	switch {
 	case h.Typeflag == tar.TypeDir:
 		w.filling = append(w.filling, dirTimes{strings.Clone(name), h.AccessTime, h.ModTime})
 		return w.directory(parent, name, h)
-	case w.Personal && (h.Typeflag == tar.TypeChar || h.Typeflag == tar.TypeBlock):
+	case w.Personal && isDevice:
 		return nil
 	case h.Typeflag == tar.TypeFifo && runtime.GOOS != "linux": // only Linux creates one relative to a directory
 		return nil
@@ -139,7 +140,8 @@ func (w *Writer) directory(parent *os.File, name string, h *tar.Header) error {
 	at := fd(parent)
 	base := path.Base(name)
 	err := unix.Mkdirat(at, base, 0o700)
-	if err == unix.EEXIST && (w.Mode != Fresh || name == ".") {
+	mayExist := w.Mode != Fresh || name == "."
+	if err == unix.EEXIST && mayExist {
 		dir, failed := w.Root.OpenFile(name, dirFlags, 0)
 		if failed == nil {
 			return w.apply(dir, h)
@@ -245,7 +247,10 @@ func (w *Writer) Finish() error { return w.leave("") }
 // leave sets the times of the directories that the next entry shows to be complete. Each of their entries changed them.
 func (w *Writer) leave(next string) error {
 	n := len(w.filling)
-	for n > 0 && (next == "" || w.Mode != Overwrite && !contains(w.filling[n-1].name, next)) {
+	if next == "" {
+		n = 0
+	}
+	for n > 0 && w.Mode != Overwrite && !contains(w.filling[n-1].name, next) {
 		n--
 	}
 	for _, d := range w.filling[n:] {
@@ -253,7 +258,8 @@ func (w *Writer) leave(next string) error {
 		if err == nil {
 			err = errors.Join((&Entry{file: dir}).SetTimes(d.access, d.modification), dir.Close())
 		}
-		if err != nil && (w.Mode != Overwrite || !NotThere(err)) { // the caller may have removed it
+		removedByCaller := err != nil && w.Mode == Overwrite && NotThere(err)
+		if err != nil && !removedByCaller {
 			return fmt.Errorf("failed to set the times of %q: %w", d.name, err)
 		}
 	}
@@ -288,12 +294,14 @@ func (w *Writer) Unpack(archive io.Reader, dir, rename string, admit func(*tar.H
 			return fmt.Errorf("failed to read the archive: %w", err)
 		}
 		if Clean(h.Name) == "." {
-			if fromRoot = true; rename == "" {
+			fromRoot = true
+			if rename == "" {
 				continue
 			}
 		}
 		shown := place(h.Name)
-		if h.Name = Clean(shown); h.Typeflag == tar.TypeLink {
+		h.Name = Clean(shown)
+		if h.Typeflag == tar.TypeLink {
 			h.Linkname = Clean(place(h.Linkname))
 		}
 		if err = admit(h); err == nil {

@@ -115,9 +115,9 @@ func classify(message string) error {
 // watcher reads the messages of one run, and aborts it when waiting no longer helps. restic itself repeats a request
 // for 15 minutes, and continues after it failed to read or write a file.
 type watcher struct {
-	command  string
-	patience time.Duration
-	abort    func(error)
+	command      string
+	stallTimeout time.Duration
+	abort        func(error)
 
 	failing map[string]*time.Timer // by request
 	known   *failure               // the first message with a known cause
@@ -125,8 +125,8 @@ type watcher struct {
 	last    string
 }
 
-func newWatcher(command string, patience time.Duration, abort func(error)) *watcher {
-	return &watcher{command: command, patience: patience, abort: abort, failing: map[string]*time.Timer{}}
+func newWatcher(command string, stallTimeout time.Duration, abort func(error)) *watcher {
+	return &watcher{command: command, stallTimeout: stallTimeout, abort: abort, failing: map[string]*time.Timer{}}
 }
 
 func (w *watcher) stop() {
@@ -148,10 +148,13 @@ func (w *watcher) observe(line []byte) {
 	message = strings.TrimPrefix(message, "Fatal: ")
 	cause := classify(message)
 	w.holder = cmp.Or(lockHolder.FindString(message), w.holder)
-	switch retry, success := retrying.FindStringSubmatch(message), recovered.FindStringSubmatch(message); {
+
+	retry := retrying.FindStringSubmatch(message)
+	success := recovered.FindStringSubmatch(message)
+	ofRepository := cause == ErrFull || cause == ErrUnreachable || cause == ErrDamaged
+	switch {
 	case message == "":
-	case structured.Type == "error" && w.command == "backup" && cause != ErrFull && cause != ErrUnreachable &&
-		cause != ErrDamaged,
+	case structured.Type == "error" && w.command == "backup" && !ofRepository,
 		strings.HasPrefix(message, "can not obtain extended attribute"): // only a warning for restic
 		w.abort(&failure{ErrIncomplete, message})
 	case retry != nil:
@@ -183,7 +186,7 @@ func (w *watcher) retry(request string, f *failure) {
 		w.abort(f) // restic never connects again
 	case w.failing[request] == nil:
 		f.cause = cmp.Or(f.cause, ErrUnreachable)
-		w.failing[request] = time.AfterFunc(w.patience, func() { w.abort(f) })
+		w.failing[request] = time.AfterFunc(w.stallTimeout, func() { w.abort(f) })
 	}
 }
 

@@ -66,6 +66,9 @@ func (r Repository) Unlock(ctx context.Context) error {
 }
 
 func (r Repository) isOtherProgram(pid int) bool {
+	if pid < 0 {
+		return true
+	}
 	comm, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
-	return pid < 0 || err == nil && !strings.HasPrefix(filepath.Base(r.Program), strings.TrimSpace(string(comm)))
+	return err == nil && !strings.HasPrefix(filepath.Base(r.Program), strings.TrimSpace(string(comm)))
 }

@@ -21,8 +21,8 @@ import (
 
 // Defaults of a Repository.
 const (
-	DefaultPatience = time.Minute
-	DefaultLockWait = 5 * time.Minute
+	DefaultStallTimeout = time.Minute
+	DefaultLockWait     = 5 * time.Minute
 )
 
 // Repository is a restic repository. Its methods may be called concurrently, also on several hosts. Their errors wrap
@@ -38,8 +38,8 @@ type Repository struct {
 	CACert                       string // PEM of the CA of an S3 server; empty: the host's CAs
 	SSHKey, KnownHosts           string // contents of these files for SFTP; empty: those of the calling user
 
-	Patience time.Duration // how long a request may fail or stall; 0: DefaultPatience
-	LockWait time.Duration // how long to wait for another operation's lock; 0: DefaultLockWait
+	StallTimeout time.Duration // how long a request may fail or stall; 0: DefaultStallTimeout
+	LockWait     time.Duration // how long to wait for another operation's lock; 0: DefaultLockWait
 }
 
 // Progress receives the amount of work that is done and its total, which may still grow. It may be nil.
@@ -170,7 +170,8 @@ func (r Repository) Backup(ctx context.Context, s Source, progress Progress) (Sn
 			_ = json.Unmarshal(line, &result) // the count of files shows whether there was a summary
 		}
 	}})
-	if err == nil && (result.ID == "" || result.Files != s.Files) {
+	complete := result.ID != "" && result.Files == s.Files
+	if err == nil && !complete {
 		err = fmt.Errorf("%w: restic stored %d of %d files", ErrIncomplete, result.Files, s.Files)
 	}
 	if err != nil {

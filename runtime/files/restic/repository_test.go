@@ -364,7 +364,7 @@ func (r Repository) loseConnection(t *testing.T, l *link) {
 	small, large := source(t, 1<<20), source(t, 6<<20)
 	first := r.mustBackUp(t, small)
 	impatient := r
-	impatient.Patience = 3 * time.Second
+	impatient.StallTimeout = 3 * time.Second
 	for _, silent := range []bool{false, true} {
 		if silent && !testenv.Long() {
 			continue

@@ -47,7 +47,7 @@ func (r Repository) run(ctx context.Context, c call) error {
 	if err = errors.Join(err, secrets.err); err != nil {
 		return err
 	}
-	w := newWatcher(c.args[0], cmp.Or(r.Patience, DefaultPatience), abort)
+	w := newWatcher(c.args[0], cmp.Or(r.StallTimeout, DefaultStallTimeout), abort)
 	defer w.stop()
 	cmd.Stdout = c.out
 	cmd.Stderr = &lines{each: w.observe}
@@ -87,8 +87,8 @@ func (r Repository) command(ctx context.Context, c call, secrets *memoryFiles, s
 	if err := os.MkdirAll(temp, 0o700); err != nil {
 		return nil, fmt.Errorf("failed to create the cache of restic: %w", err)
 	}
-	patience := cmp.Or(r.Patience, DefaultPatience)
-	c = c.with("--cleanup-cache").with("--stuck-request-timeout=" + patience.String())
+	stallTimeout := cmp.Or(r.StallTimeout, DefaultStallTimeout)
+	c = c.with("--cleanup-cache").with("--stuck-request-timeout=" + stallTimeout.String())
 	switch scheme, _, _ := strings.Cut(location, ":"); scheme {
 	case "s3":
 		c = c.with("--option=s3.retries=1") // the retries of its S3 library would hide a failure from the watcher
@@ -97,7 +97,7 @@ func (r Repository) command(ctx context.Context, c call, secrets *memoryFiles, s
 		}
 	case "sftp":
 		options := fmt.Sprintf("-oBatchMode=yes -oConnectTimeout=%d -oServerAliveInterval=%[1]d",
-			max(1, int(patience.Seconds())/3))
+			max(1, int(stallTimeout.Seconds())/3))
 		options += " -E " + sshLog
 		if r.SSHKey != "" {
 			options += " -oIdentitiesOnly=yes -oIdentityFile=" + secrets.add(r.SSHKey)

@@ -92,7 +92,8 @@ func parseEntry(text string, accounts *Accounts) (aclEntry, error) {
 	}
 	name := fields[1]
 	for tag, word := range tagNames {
-		if (fields[0] == word || fields[0] == word[:1]) && (aclEntry{Tag: tag}).named() == (name != "") {
+		sameWord := fields[0] == word || fields[0] == word[:1]
+		if sameWord && (aclEntry{Tag: tag}).named() == (name != "") {
 			e.Tag = tag
 		}
 	}

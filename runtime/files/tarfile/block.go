@@ -44,8 +44,11 @@ func (b *block) checksums() (unsigned, signed int64) {
 
 func (b *block) valid() bool {
 	stored, err := parseNumber(b[checksumAt:typeAt])
+	if err != nil {
+		return false
+	}
 	unsigned, signed := b.checksums()
-	return err == nil && (stored == unsigned || stored == signed)
+	return stored == unsigned || stored == signed
 }
 
 func (b *block) updateChecksum() {
@@ -94,7 +97,8 @@ func parseInt(text string, base int) (int64, error) {
 func cutRecord(body string) (key, value, rest string, err error) {
 	digits, _, _ := strings.Cut(body, " ")
 	n, err := parseInt(digits, 10)
-	if err != nil || n < int64(len(digits))+2 || n > int64(len(body)) || body[n-1] != '\n' {
+	inRange := int64(len(digits))+2 <= n && n <= int64(len(body))
+	if err != nil || !inRange || body[n-1] != '\n' {
 		return "", "", "", tar.ErrHeader
 	}
 	key, value, _ = strings.Cut(body[len(digits)+1:n-1], "=")

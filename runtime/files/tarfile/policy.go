@@ -89,11 +89,13 @@ const lostDevice = "device files were dropped, because only the host creates the
 // Device reports whether a device file of the kind tar.TypeChar or tar.TypeBlock may be written. Only a whiteout may.
 // Dropping a device that a container gets anyway is not recorded.
 func (p *Policy) Device(to Destination, file string, kind byte, major, minor int64) bool {
-	if kind == tar.TypeChar && major == 0 && minor == 0 && to != Files {
+	whiteout := kind == tar.TypeChar && major == 0 && minor == 0
+	if whiteout && to != Files {
 		return true
 	}
-	ofFeature := major == 10 && (minor == 200 || minor == 229) // TUN and FUSE
-	if kind != tar.TypeChar || !strings.HasPrefix(file, "/dev/") || !StandardDevice(major, minor) && !ofFeature {
+	ofFeature := major == 10 && slices.Contains([]int64{200, 229}, minor) // TUN and FUSE
+	provided := StandardDevice(major, minor) || ofFeature
+	if kind != tar.TypeChar || !strings.HasPrefix(file, "/dev/") || !provided {
 		p.lose(lostDevice, file)
 	}
 	return false
@@ -101,7 +103,13 @@ func (p *Policy) Device(to Destination, file string, kind byte, major, minor int
 
 // StandardDevice reports whether a character device is null, zero, full, random, urandom, tty, console or ptmx.
 func StandardDevice(major, minor int64) bool {
-	return major == 1 && slices.Contains([]int64{3, 5, 7, 8, 9}, minor) || major == 5 && minor >= 0 && minor <= 2
+	switch major {
+	case 1:
+		return slices.Contains([]int64{3, 5, 7, 8, 9}, minor)
+	case 5:
+		return 0 <= minor && minor <= 2
+	}
+	return false
 }
 
 // Xattr reports whether a file may have an extended attribute. Kind is the type of its entry, such as tar.TypeDir.
@@ -114,7 +122,9 @@ func (p *Policy) Xattr(to Destination, file string, kind byte, name, value strin
 	case name == CapabilityXattr:
 		allowed = validCapability([]byte(value))
 	case to == Layer && kind == tar.TypeDir:
-		allowed = name == OpaqueXattr && value == "y" || name == RedirectXattr && ValidRedirect(value)
+		opaque := name == OpaqueXattr && value == "y"
+		redirect := name == RedirectXattr && ValidRedirect(value)
+		allowed = opaque || redirect
 	}
 	if !allowed {
 		p.lose(fmt.Sprintf("the extended attribute %.100q was dropped, because a container cannot set it", name), file)
@@ -126,16 +136,21 @@ func (p *Policy) Xattr(to Destination, file string, kind byte, name, value strin
 // ID beyond the container's range can stand for the host's root.
 func validCapability(value []byte) bool {
 	const containerIDs = 1 << 16
-	return len(value) == 20 && value[3] == 2 ||
-		len(value) == 24 && value[3] == 3 && binary.LittleEndian.Uint32(value[20:]) < containerIDs
+	revision2 := len(value) == 20 && value[3] == 2
+	revision3 := len(value) == 24 && value[3] == 3 && binary.LittleEndian.Uint32(value[20:]) < containerIDs
+	return revision2 || revision3
 }
 
 // ValidRedirect reports whether a value of RedirectXattr is one name, or a clean absolute path below the root.
 func ValidRedirect(value string) bool {
 	rest, absolute := strings.CutPrefix(value, "/")
 	names := strings.Split(rest, "/")
-	return len(value) < maxPath && (absolute || len(names) == 1) && !slices.ContainsFunc(names, func(name string) bool {
-		return name == "" || name == "." || name == ".." || len(name) > MaxName || strings.ContainsRune(name, 0)
+	if !absolute && len(names) != 1 {
+		return false
+	}
+	return len(value) < maxPath && !slices.ContainsFunc(names, func(name string) bool {
+		special := name == "" || name == "." || name == ".."
+		return special || len(name) > MaxName || strings.ContainsRune(name, 0)
 	})
 }
 

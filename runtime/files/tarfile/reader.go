@@ -125,7 +125,8 @@ func (r *Reader) readHeaders(sparse *sparseMap) ([]byte, error) {
 		if err := readFull(r.r, body); err != nil {
 			return nil, err
 		}
-		if body = body[:size]; b[typeAt] == tar.TypeXHeader {
+		body = body[:size]
+		if b[typeAt] == tar.TypeXHeader {
 			if body, err = sparse.takeRecords(string(body)); err != nil {
 				return nil, err
 			}
@@ -150,7 +151,8 @@ func (r *Reader) CountData() (size int64, err error) {
 		}
 		for len(chunk) > 0 {
 			n, hole := leadingRun(chunk, 0)
-			if chunk = chunk[n:]; !hole {
+			chunk = chunk[n:]
+			if !hole {
 				size += int64(n+pageSize-1) / pageSize * pageSize
 			}
 		}
@@ -184,7 +186,8 @@ func (r *Reader) Extract(f *os.File) error {
 	}
 	var written int64 // the end of the last write
 	for _, e := range r.extents {
-		for at, end := e.offset, e.offset+e.length; at < end; {
+		end := e.offset + e.length
+		for at := e.offset; at < end; {
 			chunk := r.buffer[:min(end-at, bufferSize-at%pageSize)]
 			if err := readFull(&r.content, chunk); err != nil {
 				return err

@@ -124,8 +124,9 @@ func (m *sparseMap) readOldGNU(header *block, r io.Reader) (err error) {
 		return err
 	}
 	var next block
-	for entries, more := header[mapAt:mapEnd], header[mapEnd]; ; entries, more =
-		next[:extensionEnd], next[extensionEnd] {
+	entries := header[mapAt:mapEnd]
+	more := header[mapEnd]
+	for {
 		for ; len(entries) > 0 && entries[0] != 0; entries = entries[entrySize:] {
 			for _, field := range [][]byte{entries[:numberSize], entries[numberSize:entrySize]} {
 				if err := m.add(parseNumber(field)); err != nil {
@@ -139,6 +140,8 @@ func (m *sparseMap) readOldGNU(header *block, r io.Reader) (err error) {
 		if err := readFull(r, next[:]); err != nil {
 			return err
 		}
+		entries = next[:extensionEnd]
+		more = next[extensionEnd]
 	}
 }
 

@@ -43,7 +43,8 @@ func (w *Writer) WriteFile(h *tar.Header, f *os.File) error {
 	if err != nil {
 		return err
 	}
-	if h.Size > 0 && (len(extents) != 1 || extents[0].length != h.Size) {
+	dense := len(extents) == 1 && extents[0].length == h.Size
+	if h.Size > 0 && !dense {
 		return w.writeSparse(*h, extents, func() error {
 			if err := copyExtents(w.w, f, extents); err != nil {
 				return err

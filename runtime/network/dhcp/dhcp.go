@@ -98,7 +98,8 @@ func leaseOf(ack *dhcpv4.DHCPv4) (l runtime.DHCPLease, err error) {
 		return netip.Addr{}
 	}
 	bits, size := ack.SubnetMask().Size()
-	l.Address, l.Server = netip.PrefixFrom(addr(ack.YourIPAddr), bits), addr(ack.ServerIdentifier())
+	l.Address = netip.PrefixFrom(addr(ack.YourIPAddr), bits)
+	l.Server = addr(ack.ServerIdentifier())
 	if l.Duration = ack.IPAddressLeaseTime(0); size == 0 || !l.Address.IsValid() || l.Duration <= 0 {
 		return l, fmt.Errorf("the answer of the DHCP server %s lacks an address, a subnet mask or a lease time",
 			l.Server)

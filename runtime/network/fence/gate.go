@@ -183,7 +183,8 @@ func (g *Gate) Lease(addresses []netip.Addr, expiry time.Duration) error {
 		for _, a := range addresses {
 			found := expiry == 0
 			for p, old := range have {
-				if found = found || p.Address == a; p.Address == a && old != value {
+				found = found || p.Address == a
+				if p.Address == a && old != value {
 					err = errors.Join(err, g.expiries.Put(p.key(), value))
 				}
 			}

@@ -67,8 +67,13 @@ func (p *Ports) Install(port string, nic runtime.NIC) error {
 	if err != nil {
 		return err
 	}
-	err = errors.Join(addFilter(c, port, nic.Firewall), addGuard(c, port, mac, nic),
-		addCounters(c, port, nic.Rates.Out))
+	err = addFilter(c, port, nic.Firewall)
+	if err == nil {
+		err = addGuard(c, port, mac, nic)
+	}
+	if err == nil {
+		err = addCounters(c, port, nic.Rates.Out)
+	}
 	if err != nil {
 		return err
 	}

@@ -137,7 +137,9 @@ func (w filterDirection) rules(port string, f *runtime.Firewall) [][]expr.Any {
 
 // rule translates one firewall rule into an nftables rule per protocol and address family.
 func (w filterDirection) rule(port string, r runtime.FirewallRule) [][]expr.Any {
-	switch v4, v6 := ipVersions()[0], ipVersions()[1]; {
+	v4 := ipVersions()[0]
+	v6 := ipVersions()[1]
+	switch {
 	case r.Hosts:
 		return append(w.ruleFor(port, r, join(ether(unix.ETH_P_IP), v4.in(w.ip4, hostSet))),
 			w.ruleFor(port, r, join(ether(unix.ETH_P_IPV6), v6.in(w.ip6, hostSet)))...)

@@ -67,7 +67,8 @@ func (s *Isolator) Install(i runtime.Isolation) (err error) {
 	}
 	replaced, err := s.inet.write(s.conn, packetRules(i))
 	same := s.hosts != nil && slices.Equal(s.hosts, i.Hosts) && slices.Equal(s.chosen, i.ChosenMACs)
-	if err != nil || !replaced && same {
+	upToDate := !replaced && same
+	if err != nil || upToDate {
 		return err
 	}
 	s.hosts = append([]netip.Addr{}, i.Hosts...)
@@ -294,7 +295,8 @@ func (t *table) addGroups(groups []runtime.Group) error {
 			key := string(naming.Padded(port))
 			standIn := string(naming.Padded(naming.StandIn(port)))
 			t.sets["sent"].elements[key] = sent.name
-			t.sets["received"].elements[key], t.sets["received"].elements[standIn] = received.name, received.name
+			t.sets["received"].elements[key] = received.name
+			t.sets["received"].elements[standIn] = received.name
 		}
 	}
 	return err
@@ -323,7 +325,8 @@ func (t *table) addMembers(name string, members []runtime.Member) error {
 func packetRules(i runtime.Isolation) table {
 	t := table{sets: map[string]set{chosenSet: chosenMACs(i)}}
 	for _, v := range ipVersions() {
-		t.sets[hostSet+v.suffix], t.sets[containerSet+v.suffix] = v.set(i.Hosts), v.set(i.Containers)
+		t.sets[hostSet+v.suffix] = v.set(i.Hosts)
+		t.sets[containerSet+v.suffix] = v.set(i.Containers)
 	}
 	t.chains = slices.Concat(inputChains(i), forwardChains(i), clientChains(i.Filters))
 	return t

@@ -123,9 +123,12 @@ func (s *Steering) anchorOpenFlows(r runtime.Routes) error {
 			leaves := func(x runtime.Egress) bool {
 				return x.Pool.Contains(e.From.Addr()) && !x.Pool.Contains(e.To.Addr())
 			}
-			if _, has := s.anchors[e]; !has && f.Open && f.Translated() && !f.Uses(floating...) &&
-				slices.ContainsFunc(gained, leaves) &&
-				!slices.Contains(r.Self.Addresses, e.To.Addr()) {
+			_, anchored := s.anchors[e]
+			usesHostNAT := f.Open && f.Translated() && !f.Uses(floating...)
+			if anchored || !usesHostNAT {
+				continue
+			}
+			if slices.ContainsFunc(gained, leaves) && !slices.Contains(r.Self.Addresses, e.To.Addr()) {
 				s.anchors[e] = string(own)
 			}
 		}
@@ -258,7 +261,8 @@ func (s *Steering) needsAnchor(nic runtime.NIC, pool netip.Prefix, e runtime.Flo
 	if pool.Contains(to) { // with br_netfilter, conntrack sees bridged packets too
 		return slices.Contains(nic.Gateways, to)
 	}
-	return !s.steersByAddress(to) && (to != runtime.Resolver(to.Is4()) || e.Proto != unix.IPPROTO_UDP)
+	asksResolver := to == runtime.Resolver(to.Is4()) && e.Proto == unix.IPPROTO_UDP
+	return !s.steersByAddress(to) && !asksResolver
 }
 
 // followed returns the floating addresses whose flows an address reaches without anchors: none, unless its pool has an

@@ -58,7 +58,8 @@ func steeringRules(r runtime.Routes, anchors map[runtime.FlowEnd]string) table {
 			}
 			sent.add(from, goTo(steer.name))
 		}
-		t.sets[hostSet+v.suffix], t.sets[anchorSet+v.suffix] = v.gatewaySet(r), v.anchorSet(anchors)
+		t.sets[hostSet+v.suffix] = v.gatewaySet(r)
+		t.sets[anchorSet+v.suffix] = v.anchorSet(anchors)
 		t.sets[fragmentSet+v.suffix] = set{
 			key: nftables.MustConcatSetType(v.key, v.key, nftables.TypeMark), value: nftables.TypeEtherAddr,
 			timeout: 2 * time.Second,
@@ -128,7 +129,8 @@ func (v ipVersion) loadFlow(receiver bool) []expr.Any {
 	fromPort := uint32(0)
 	toPort := uint32(2)
 	if receiver {
-		from, to, fromPort, toPort = to, from, toPort, fromPort
+		from, to = to, from
+		fromPort, toPort = toPort, fromPort
 	}
 	return []expr.Any{
 		&expr.Payload{DestRegister: first, Base: expr.PayloadBaseNetworkHeader, Offset: from, Len: v.key.Bytes},
@@ -217,8 +219,9 @@ func sourceRules(r runtime.Routes, anchors map[runtime.FlowEnd]string, present m
 				here.elements[string(a.AsSlice())] = string(binaryutil.NativeEndian.PutUint32(uint32(id)))
 			}
 		}
-		t.sets[presentSet+v.suffix], t.sets[anchorSet+v.suffix], t.sets[hostSet+v.suffix] =
-			here, v.anchorSet(anchors).keys(), v.gatewaySet(r).keys()
+		t.sets[presentSet+v.suffix] = here
+		t.sets[anchorSet+v.suffix] = v.anchorSet(anchors).keys()
+		t.sets[hostSet+v.suffix] = v.gatewaySet(r).keys()
 	}
 	if len(out.rules) > 0 {
 		t.chains = []chain{out}

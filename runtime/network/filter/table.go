@@ -105,11 +105,12 @@ func (w *tableWriter) write(c *nftables.Conn, want table) (replaced bool, err er
 	}
 	exists := err == nil
 	sameKey := func(a, b set) bool { return a.key == b.key }
-	replaced = !exists || was == nil || !reflect.DeepEqual(was.chains, want.chains) ||
-		!maps.EqualFunc(was.sets, want.sets, sameKey)
+	known := exists && was != nil
+	replaced = !known || !reflect.DeepEqual(was.chains, want.chains) || !maps.EqualFunc(was.sets, want.sets, sameKey)
 	err = nil
 	if replaced {
-		if was = (&table{}); exists {
+		was = &table{}
+		if exists {
 			c.DelTable(t)
 		}
 		err = want.create(c, t)

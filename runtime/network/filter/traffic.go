@@ -92,7 +92,9 @@ func intervals(all []netip.Prefix, v6 bool) []nftables.SetElement {
 	var out []nftables.SetElement
 	var last netip.Prefix
 	for _, p := range all {
-		if p = p.Masked(); p.Addr().Is6() != v6 || last.IsValid() && last.Contains(p.Addr()) {
+		p = p.Masked()
+		covered := last.IsValid() && last.Contains(p.Addr())
+		if p.Addr().Is6() != v6 || covered {
 			continue
 		}
 		last = p

@@ -48,14 +48,22 @@ func Reset(ctx context.Context, all []runtime.Flow) (err error) {
 			return err
 		}
 		defer answers.Close()
-		for round := 0; round < rounds && len(pending) > 0 && err == nil && (round == 0 || ctx.Err() == nil); round++ {
+		for range rounds {
 			end := time.Now().Add(roundTime)
 			if limit, ok := ctx.Deadline(); ok && limit.Before(end) {
 				end = limit
 			}
-			err = errors.Join(answers.SetReadDeadline(end), s.resetRound(answers, pending))
+			if err := answers.SetReadDeadline(end); err != nil {
+				return err
+			}
+			if err := s.resetRound(answers, pending); err != nil {
+				return err
+			}
+			if len(pending) == 0 || ctx.Err() != nil {
+				break
+			}
 		}
-		return err
+		return nil
 	})
 }
 
@@ -210,12 +218,14 @@ func capture() (*os.File, error) {
 		{Code: unix.BPF_RET | unix.BPF_K},
 	}
 	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, bufferSize)
-	err = errors.Join(
-		unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER,
-			&unix.SockFprog{Len: uint16(len(small)), Filter: &small[0]}),
-		unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1),
-		unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: unix.ETH_P_ALL << 8}), // in network byte order
-	)
+	err = unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER,
+		&unix.SockFprog{Len: uint16(len(small)), Filter: &small[0]})
+	if err == nil {
+		err = unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1)
+	}
+	if err == nil {
+		err = unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: unix.ETH_P_ALL << 8}) // in network byte order
+	}
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
 	}

@@ -60,12 +60,15 @@ func withHandles(table []statement) []statement {
 	next := uint64(1)
 	for _, s := range counted {
 		for ; next < s.Handle; next++ {
-			if out = append(out, filler); filler.Type == chains.add {
-				filler, last = gap(rules.add, unix.NFTA_RULE_CHAIN), append(last,
-					gap(unix.NFT_MSG_DELCHAIN, unix.NFTA_CHAIN_NAME))
+			out = append(out, filler)
+			if filler.Type == chains.add {
+				filler = gap(rules.add, unix.NFTA_RULE_CHAIN)
+				last = append(last, gap(unix.NFT_MSG_DELCHAIN, unix.NFTA_CHAIN_NAME))
 			}
 		}
-		if out, next = append(out, s), next+1; s.Type != sets.add {
+		out = append(out, s)
+		next++
+		if s.Type != sets.add {
 			continue
 		}
 		to := &last // elements may refer to newer chains
@@ -93,7 +96,8 @@ func positioned(table []statement) []statement {
 		var rising []*statement // the rules so far that no older rule follows
 		for _, s := range chain {
 			for n := len(rising) - 1; n >= 0 && rising[n].Handle > s.Handle; n-- {
-				if rising[n].first = n == 0; n > 0 {
+				rising[n].first = n == 0
+				if n > 0 {
 					rising[n].Body = slices.Concat(rising[n].Body,
 						attr(unix.NFTA_RULE_POSITION, binary.BigEndian.AppendUint64(nil, rising[n-1].Handle)))
 				}

@@ -104,8 +104,8 @@ func parseTable(all []statement) nftTable {
 			list, _ := parse(a.get(unix.NFTA_RULE_EXPRESSIONS), 0)
 			for _, item := range list {
 				e := nftExpr{text(attribute(item.Data, unix.NFTA_EXPR_NAME)), attribute(item.Data, unix.NFTA_EXPR_DATA)}
-				if e.name != "counter" &&
-					(e.name != "match" || text(attribute(e.data, unix.NFTA_MATCH_NAME)) != "comment") {
+				isComment := e.name == "match" && text(attribute(e.data, unix.NFTA_MATCH_NAME)) == "comment"
+				if e.name != "counter" && !isComment {
 					r.exprs = append(r.exprs, e)
 				}
 			}
@@ -285,7 +285,8 @@ func (t legacyTable) rulesFor(link *netlink.LinkAttrs) map[string]bool {
 		conditions = 136
 		head = 168
 	}
-	found, section := map[string]bool{}, 0 // each chain ends with an unconditional entry
+	found := map[string]bool{}
+	section := 0 // each chain ends with an unconditional entry
 	for rest := t.Entries; len(rest) >= head; {
 		target := int(binary.NativeEndian.Uint16(rest[conditions+4:]))
 		next := int(binary.NativeEndian.Uint16(rest[conditions+6:]))

@@ -55,7 +55,8 @@ func kinds() map[string][]uint16 {
 
 func (i iface) migratable() bool {
 	_, known := kinds()[i.Kind]
-	return known && (i.Kind != "bridge" || !bytes.Equal(attribute(i.Data, unix.IFLA_BR_VLAN_FILTERING), []byte{1}))
+	filtersVLANs := i.Kind == "bridge" && bytes.Equal(attribute(i.Data, unix.IFLA_BR_VLAN_FILTERING), []byte{1})
+	return known && !filtersVLANs
 }
 
 // fallback reports whether i is an unused fallback device. Loading a tunnel module adds one to every network namespace.
@@ -81,7 +82,8 @@ func readInterfaces() (all []iface, err error) {
 			Port:        attribute(info, unix.IFLA_INFO_SLAVE_DATA),
 			QueueLength: native(a.get(unix.IFLA_TXQLEN)), Carrier: native(m[8:])&unix.IFF_LOWER_UP != 0,
 		}
-		if i.IsNIC = i.Kind == "veth" && a.get(unix.IFLA_LINK_NETNSID) != nil; !i.fallback() {
+		i.IsNIC = i.Kind == "veth" && a.get(unix.IFLA_LINK_NETNSID) != nil
+		if !i.fallback() {
 			all = append(all, i)
 		}
 		return nil
@@ -115,7 +117,8 @@ func createInterfaces(want, have []iface, tuns *tunFiles) (here indexMap, failed
 		}
 	}
 	for _, w := range want {
-		if !w.createdInside() || w.Kind == "veth" && w.Link < w.Index { // a veth is created with its peer
+		createdWithPeer := w.Kind == "veth" && w.Link < w.Index
+		if !w.createdInside() || createdWithPeer {
 			continue
 		}
 		create := func() error { return w.create(want, here) }
@@ -199,7 +202,8 @@ func configureInterfaces(want, have []iface, here indexMap) (failed error) {
 				w.Flags = w.Flags | unix.IFF_UP
 				w.MTU = min(w.MTU, h.MTU)
 			}
-			if w.Flags == h.Flags && w.MTU == h.MTU && w.Name == h.Name && w.Master == 0 && !w.ChangedMAC {
+			sameSettings := w.Flags == h.Flags && w.MTU == h.MTU && w.Name == h.Name
+			if sameSettings && w.Master == 0 && !w.ChangedMAC {
 				continue
 			}
 		}

@@ -37,8 +37,8 @@ var errTooLarge = fmt.Errorf(
 
 // unsupported reports whether err means that the kernel lacks the requested feature.
 func unsupported(err error) bool {
-	return errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EPROTONOSUPPORT) || errors.Is(err, unix.EINVAL) ||
-		errors.Is(err, unix.ENOENT)
+	causes := []error{unix.EOPNOTSUPP, unix.EPROTONOSUPPORT, unix.EINVAL, unix.ENOENT}
+	return slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) })
 }
 
 // execute sends a netlink request and waits for the acknowledgement.

@@ -72,7 +72,9 @@ func normalizeAddress(head []byte, a *attributes) bool {
 	const loopback, linkLocal = 1, 3
 	// As on a TUN device, which has no MAC address.
 	random := native(a.get(unix.IFA_FLAGS))&unix.IFA_F_STABLE_PRIVACY != 0
-	if by := a.get(addressProtocol); len(by) == 1 && (by[0] == loopback || by[0] == linkLocal && !random) {
+	by := a.get(addressProtocol)
+	derivedFromMAC := slices.Equal(by, []byte{linkLocal}) && !random
+	if slices.Equal(by, []byte{loopback}) || derivedFromMAC {
 		return false
 	}
 	head[2] = 0
@@ -112,7 +114,8 @@ func isKernelRoute(head []byte, a attributes) bool {
 	const ofPrefix = 256 // metric of IPv6 prefix routes
 	switch head[5] {
 	case unix.RTPROT_KERNEL:
-		return head[7] != unix.RTN_UNICAST || head[0] == unix.AF_INET6 && native(a.get(unix.RTA_PRIORITY)) == ofPrefix
+		ipv6Prefix := head[0] == unix.AF_INET6 && native(a.get(unix.RTA_PRIORITY)) == ofPrefix
+		return head[7] != unix.RTN_UNICAST || ipv6Prefix
 	case unix.RTPROT_RA:
 		if nic, err := net.InterfaceByIndex(int(native(a.get(unix.RTA_OIF)))); err == nil {
 			listens, _ := os.ReadFile("/proc/sys/net/ipv6/conf/" + nic.Name + "/accept_ra")
@@ -157,14 +160,18 @@ func (l listing) read() (all [][]byte, err error) {
 	copy(request, l.request)
 	err = dump(unix.NETLINK_ROUTE, l.get, request, func(m []byte) error {
 		a, err := parse(m, l.head)
-		if err != nil || m[0] != unix.AF_INET && m[0] != unix.AF_INET6 || !l.normalize(m, &a) {
+		if err != nil {
 			return err
+		}
+		isIP := m[0] == unix.AF_INET || m[0] == unix.AF_INET6
+		if !isIP || !l.normalize(m, &a) {
+			return nil
 		}
 		to := &all
 		rivals := string(m[:2]) + string(a.encode(oneOf(unix.RTA_TABLE, unix.RTA_DST, unix.RTA_PRIORITY)))
+		needsGateway := late[rivals] || a.encode(oneOf(unix.RTA_GATEWAY, unix.RTA_VIA, unix.RTA_MULTIPATH)) != nil
 		switch {
-		case l.get == unix.RTM_GETROUTE &&
-			(late[rivals] || a.encode(oneOf(unix.RTA_GATEWAY, unix.RTA_VIA, unix.RTA_MULTIPATH)) != nil):
+		case l.get == unix.RTM_GETROUTE && needsGateway:
 			to = &last
 			late[rivals] = true
 		case l.get == unix.RTM_GETADDR && m[0] == unix.AF_INET6:

@@ -219,7 +219,8 @@ func writeRuleset(all []statement, pid int) error {
 	if err := c.SetWriteBuffer(1<<20 + 2*size); err != nil { // a batch is one message to the kernel
 		return err
 	}
-	if batch = append(batch, edge(unix.NFNL_MSG_BATCH_END)); slices.ContainsFunc(all, statement.usesOwnerMatch) {
+	batch = append(batch, edge(unix.NFNL_MSG_BATCH_END))
+	if slices.ContainsFunc(all, statement.usesOwnerMatch) {
 		err = sendFromInside(c, batch, pid)
 	} else {
 		_, err = c.SendMessages(batch)
@@ -336,7 +337,8 @@ func dropZeroTimeouts(expressions []byte) ([]byte, error) {
 func mapAttributes(b []byte, change func([]byte) ([]byte, error), types ...uint16) ([]byte, error) {
 	attrs, err := netlink.UnmarshalAttributes(b)
 	for i, a := range attrs {
-		if err == nil && (len(types) == 0 || slices.Contains(types, a.Type&typeMask)) {
+		selected := len(types) == 0 || slices.Contains(types, a.Type&typeMask)
+		if err == nil && selected {
 			attrs[i] = netlink.Attribute{Type: a.Type}
 			attrs[i].Data, err = change(a.Data)
 		}
@@ -371,9 +373,7 @@ func compatibility(expressions []byte) ([]netlink.Attribute, error) {
 				protocol = uint32(value[0])
 			}
 		}
-		asked = name == "meta" && number(data, unix.NFTA_META_KEY) == unix.NFT_META_L4PROTO ||
-			name == "payload" && number(data, unix.NFTA_PAYLOAD_BASE) == unix.NFT_PAYLOAD_NETWORK_HEADER &&
-				number(data, unix.NFTA_PAYLOAD_OFFSET) == 9 && number(data, unix.NFTA_PAYLOAD_LEN) == 1
+		asked = loadsProtocol(name, data)
 	}
 	if !extended {
 		return nil, nil
@@ -391,4 +391,16 @@ func compared(data []byte) []byte {
 		return nil
 	}
 	return attribute(attribute(data, unix.NFTA_CMP_DATA), unix.NFTA_DATA_VALUE)
+}
+
+// loadsProtocol reports whether an expression is `meta l4proto` or `ip protocol`.
+func loadsProtocol(name string, data []byte) bool {
+	switch name {
+	case "meta":
+		return number(data, unix.NFTA_META_KEY) == unix.NFT_META_L4PROTO
+	case "payload":
+		return number(data, unix.NFTA_PAYLOAD_BASE) == unix.NFT_PAYLOAD_NETWORK_HEADER &&
+			number(data, unix.NFTA_PAYLOAD_OFFSET) == 9 && number(data, unix.NFTA_PAYLOAD_LEN) == 1
+	}
+	return false
 }

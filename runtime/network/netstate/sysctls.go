@@ -53,7 +53,10 @@ var defaultSysctls = sync.OnceValue(func() map[string]string {
 			return err
 		}
 		nic := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: naming.Inside(runtime.NIC{})}, PeerName: "peer"}
-		if err := errors.Join(netlink.LinkAdd(nic), Tune(nic.Name, nil)); err != nil {
+		if err := netlink.LinkAdd(nic); err != nil {
+			return err
+		}
+		if err := Tune(nic.Name, nil); err != nil {
 			return err
 		}
 		sysctls, err := openSysctls()
@@ -62,8 +65,11 @@ var defaultSysctls = sync.OnceValue(func() map[string]string {
 		}
 		defer sysctls.Close()
 		return fs.WalkDir(os.DirFS(sysctls.Name()), ".", func(name string, d fs.DirEntry, err error) error {
-			// Tune owns the neighbour settings.
-			if err != nil || d.IsDir() && (d.Name() == "neigh" || d.Name() == nic.PeerName) {
+			if err != nil {
+				return fs.SkipDir
+			}
+			ignored := d.Name() == "neigh" || d.Name() == nic.PeerName // Tune owns the neighbour settings
+			if d.IsDir() && ignored {
 				return fs.SkipDir
 			}
 			if info, err := d.Info(); err != nil || d.IsDir() || info.Mode()&0o600 != 0o600 {

@@ -55,8 +55,10 @@ func (t *tunFiles) create(i iface, index uint32) error {
 	} else {
 		defer unix.Close(fd)
 	}
-	err = errors.Join(unix.IoctlSetPointerInt(fd, unix.TUNSETIFINDEX, int(index)),
-		unix.IoctlIfreq(fd, unix.TUNSETIFF, request))
+	err = unix.IoctlSetPointerInt(fd, unix.TUNSETIFINDEX, int(index))
+	if err == nil {
+		err = unix.IoctlIfreq(fd, unix.TUNSETIFF, request)
+	}
 	if err != nil {
 		return err
 	}

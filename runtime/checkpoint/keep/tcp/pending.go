@@ -39,6 +39,7 @@ func Inspect(fd int) (p Pending, err error) {
 	protocol := o.Get("sock.sk_protocol")
 	reports := int(o.Get("sock.sk_error_queue.qlen"))
 	failure := unix.Errno(o.Get("sock.sk_err"))
+	isUDP := protocol == unix.IPPROTO_UDP || protocol == unix.IPPROTO_UDPLITE
 	switch {
 	case kind == unix.SOCK_STREAM && protocol == unix.IPPROTO_TCP:
 		switch tcpState := o.Get("sock_common.skc_state"); {
@@ -53,12 +54,12 @@ func Inspect(fd int) (p Pending, err error) {
 			p.Obstacle = "it has not read the error queue of a TCP socket"
 		}
 	case kind == unix.SOCK_STREAM: // the preflight refuses other protocols
-	case kind == unix.SOCK_DGRAM && o.Get("sock_common.skc_family") != unix.AF_PACKET &&
-		(protocol == unix.IPPROTO_UDP || protocol == unix.IPPROTO_UDPLITE):
+	case kind == unix.SOCK_DGRAM && o.Get("sock_common.skc_family") != unix.AF_PACKET && isUDP:
 		p.Datagrams = int(v.Follow(at, "udp_sock.reader_queue.qlen"))
 		fallthrough
 	default:
-		if p.Datagrams += int(o.Get("sock.sk_receive_queue.qlen")) + reports; reports == 0 && failure != 0 {
+		p.Datagrams += int(o.Get("sock.sk_receive_queue.qlen")) + reports
+		if reports == 0 && failure != 0 {
 			p.Datagrams++ // an ICMP error
 		}
 		if o.Get("sock.sk_write_queue.qlen") > 0 {
@@ -85,8 +86,10 @@ func sendsCookies(v *taskinfo.View, listener uint64) bool {
 func hasUrgentData(o taskinfo.Object) bool {
 	get := func(member string) uint32 { return uint32(o.Get("tcp_sock." + member)) }
 	const wasRead = 0x400 // TCP_URG_READ
-	passed := get("urg_data") == 0 || get("urg_data") == wasRead && get("rcv_nxt")-get("copied_seq") <= 1
-	return !passed || int32(get("snd_up")-get("snd_una")) > 0 && int32(get("write_seq")-get("snd_up")) >= 0
+	consumed := get("urg_data") == wasRead && get("rcv_nxt")-get("copied_seq") <= 1
+	unread := get("urg_data") != 0 && !consumed
+	undelivered := int32(get("snd_up")-get("snd_una")) > 0 && int32(get("write_seq")-get("snd_up")) >= 0
+	return unread || undelivered
 }
 
 // Fragments returns the number of partly received datagrams in the network namespace of a process.

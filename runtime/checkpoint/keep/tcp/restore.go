@@ -64,9 +64,10 @@ func (r *Restore) Recreate() error {
 		var l listeners
 		defer func() { err = errors.Join(err, l.close()) }()
 		for _, c := range r.state.Connections { // a full queue takes no SYN, so half-open connections come first
+			hasNoData := c.Stage == halfOpen || c.Stage == finished
 			switch {
 			case c.Stage == unacknowledged:
-			case (c.Stage == halfOpen || c.Stage == finished) && c.lostAddress(): // it has no data and cannot continue
+			case hasNoData && c.lostAddress(): // it cannot continue
 			case c.Stage == halfOpen || c.Stage == unaccepted:
 				err = l.add(c)
 			default:
@@ -190,7 +191,10 @@ func (l *listeners) add(c connection) error {
 	s.shutdown()
 	old.Send++
 	s.receive(c.endpoints, old.fromPeer(packet.FIN, 0), unix.BPF_TCP_CLOSE)
-	if err := errors.Join(s.close(), l.scale(c.OwnScale)); err != nil {
+	if err := s.close(); err != nil {
+		return err
+	}
+	if err := l.scale(c.OwnScale); err != nil {
 		return err
 	}
 	segments := []packet.Segment{{Flags: packet.SYN, Sequence: c.Receive - 1, Window: 65535, Options: c.synOptions()}}
@@ -213,7 +217,8 @@ func (l *listeners) add(c connection) error {
 		if tcpState == unix.BPF_TCP_SYN_RECV { // TCP_DEFER_ACCEPT keeps an unaccepted connection without data here
 			return unread == 0, err
 		}
-		return (tcpState == unix.BPF_TCP_ESTABLISHED || tcpState == unix.BPF_TCP_CLOSE_WAIT) && queued == unread, err
+		connected := tcpState == unix.BPF_TCP_ESTABLISHED || tcpState == unix.BPF_TCP_CLOSE_WAIT
+		return connected && queued == unread, err
 	})
 }
 
@@ -241,7 +246,8 @@ func (l *listeners) find(e endpoints) (tcpState uint8, queued int, err error) {
 		}
 	}
 	request := make([]byte, 56) // struct inet_diag_req_v2
-	request[0], request[1] = byte(e.family()), unix.IPPROTO_TCP
+	request[0] = byte(e.family())
+	request[1] = unix.IPPROTO_TCP
 	binary.BigEndian.PutUint16(request[8:], e.Local.Port())
 	binary.BigEndian.PutUint16(request[10:], e.Remote.Port())
 	copy(request[12:], e.Local.Addr().AsSlice())

@@ -89,7 +89,8 @@ func (r *reader) all() *state {
 		if again, same := r.socket(at); !reflect.DeepEqual(c, again) || !slices.Equal(pieces, same) {
 			r.Fail(taskinfo.ErrChanged)
 		}
-		if c.data = data; c.Timestamps {
+		c.data = data
+		if c.Timestamps {
 			c.Clock = r.clock(at)
 		}
 		s.Connections = append(s.Connections, c)
@@ -125,7 +126,8 @@ func (r *reader) socket(at uint64) (c connection, pieces []piece) {
 		}
 	case unix.BPF_TCP_TIME_WAIT:
 		if r.Follow(at, "inet_timewait_sock.tw_substate") == unix.BPF_TCP_FIN_WAIT2 {
-			c.Stage, c.Send = finished, uint32(common.Get("sock_common.skc_tw_snd_nxt"))-1
+			c.Stage = finished
+			c.Send = uint32(common.Get("sock_common.skc_tw_snd_nxt")) - 1
 			c.Receive = uint32(common.Get("sock_common.skc_tw_rcv_nxt"))
 		}
 	default:
@@ -176,12 +178,15 @@ func (r *reader) full(at uint64) (c connection, pieces []piece) {
 	sent := get("snd_nxt") - get("snd_una")
 	if hasDescriptor {
 		r.busy = r.busy || tcpState != unix.BPF_TCP_ESTABLISHED || get("write_seq") != get("snd_una")
-		if sent == 0 || tcpState != unix.BPF_TCP_ESTABLISHED && tcpState != unix.BPF_TCP_CLOSE_WAIT {
+		canSend := tcpState == unix.BPF_TCP_ESTABLISHED || tcpState == unix.BPF_TCP_CLOSE_WAIT
+		if sent == 0 || !canSend {
 			return c, nil
 		}
 	}
 	c.Offered = uint16(min(get("rcv_wnd")>>get("rx_opt.rcv_wscale"), 65535))
-	c.Send, c.Receive, c.Window = get("snd_una"), get("rcv_nxt"), get("snd_wnd")
+	c.Send = get("snd_una")
+	c.Receive = get("rcv_nxt")
+	c.Window = get("snd_wnd")
 	c.options = options{
 		MSS: uint16(get("rx_opt.mss_clamp")), SACK: get("rx_opt.sack_ok") != 0, Scaling: get("rx_opt.wscale_ok") != 0,
 		PeerScale: uint8(get("rx_opt.snd_wscale")), OwnScale: uint8(get("rx_opt.rcv_wscale")),
@@ -201,7 +206,9 @@ func (r *reader) full(at uint64) (c connection, pieces []piece) {
 	}
 	switch tcpState {
 	case unix.BPF_TCP_ESTABLISHED, unix.BPF_TCP_CLOSE_WAIT, unix.BPF_TCP_SYN_RECV: // the last with TCP Fast Open
-		c.Stage, c.Size, c.Receive = unaccepted, c.Receive-get("copied_seq"), get("copied_seq")
+		c.Stage = unaccepted
+		c.Size = c.Receive - get("copied_seq")
+		c.Receive = get("copied_seq")
 		q.start = c.Receive
 		q.list(at + r.Offset("sock.sk_receive_queue"))
 		if get("urg_data") != 0 {
@@ -211,7 +218,9 @@ func (r *reader) full(at uint64) (c connection, pieces []piece) {
 		c.Stage = finished
 		c.Send = c.Send - 1
 	default:
-		c.Stage, c.Size, c.Sent = closed, get("write_seq")-1-c.Send, sent
+		c.Stage = closed
+		c.Size = get("write_seq") - 1 - c.Send
+		c.Sent = sent
 		c.Timestamps = get("rx_opt.tstamp_ok") != 0
 		q.tree(o.Get("sock.tcp_rtx_queue"))
 		q.list(at + r.Offset("sock.sk_write_queue"))

@@ -15,6 +15,7 @@ import (
 	"io"
 	"net/netip"
 	"os"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -131,10 +132,9 @@ func decode(b []byte) (*state, error) {
 	for i := range s.Connections {
 		c := &s.Connections[i]
 		const maxScale = 14
-		known := c.Stage == halfOpen || c.Stage == unaccepted || c.Stage == closed || c.Stage == finished ||
-			c.Stage == unacknowledged
-		if !known || !c.valid() || uint64(c.Size) > uint64(len(data)) || c.Sent > c.Size+1 ||
-			max(c.PeerScale, c.OwnScale) > maxScale {
+		known := slices.Contains([]stage{halfOpen, unaccepted, closed, finished, unacknowledged}, c.Stage)
+		inRange := uint64(c.Size) <= uint64(len(data)) && c.Sent <= c.Size+1 && max(c.PeerScale, c.OwnScale) <= maxScale
+		if !known || !c.valid() || !inRange {
 			return nil, fmt.Errorf("the connection %s is inconsistent", c.endpoints)
 		}
 		c.data = data[:c.Size]

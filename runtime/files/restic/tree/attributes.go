@@ -50,8 +50,10 @@ func (x xattrValues) MarshalJSON() ([]byte, error) {
 // the label of a security module, and what the overlay records about inodes.
 func ofHost(xattr string) bool {
 	kind, overlay := strings.CutPrefix(xattr, tarfile.OverlayPrefix)
-	return xattr == securityLabel ||
-		overlay && slices.Contains([]string{"origin", "upper", "nlink", "impure", "uuid"}, kind)
+	if overlay {
+		return slices.Contains([]string{"origin", "upper", "nlink", "impure", "uuid"}, kind)
+	}
+	return xattr == securityLabel
 }
 
 const securityLabel = "security.selinux"

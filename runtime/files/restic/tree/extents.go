@@ -79,7 +79,8 @@ func setExtents(e *fstree.Entry, want []extent) error {
 	}
 	changed := false
 	allocate := func(mode uint32, start, end int64) {
-		if changed = true; err == nil {
+		changed = true
+		if err == nil {
 			err = pathError("fallocate", e.Name,
 				unix.Fallocate(int(f.Fd()), mode|unix.FALLOC_FL_KEEP_SIZE, start, end-start))
 		}
@@ -119,7 +120,8 @@ func fillHoles(f *os.File, at, end int64) (filled bool, err error) {
 		for n := 0; err == nil && at < min(data, end); at += int64(n) {
 			n, err = f.WriteAt(zeros[:min(min(data, end)-at, int64(len(zeros)))], at)
 		}
-		if filled = true; err != nil {
+		filled = true
+		if err != nil {
 			return filled, err
 		}
 	}

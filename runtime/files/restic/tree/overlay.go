@@ -152,5 +152,10 @@ func (t Tree) copyUp(dir string) error {
 	if err = errors.Join(err, t.copyUp(path.Dir(dir))); err != nil {
 		return err
 	}
-	return t.create(dir, func(at string) error { return errors.Join(os.Mkdir(at, 0o700), t.with(dir, a.apply)) })
+	return t.create(dir, func(at string) error {
+		if err := os.Mkdir(at, 0o700); err != nil {
+			return err
+		}
+		return t.with(dir, a.apply)
+	})
 }

@@ -30,7 +30,9 @@ func (t Tree) Repair(ctx context.Context, selected func(path string) bool) error
 		if selected != nil && !selected(string(d.Path)) {
 			return nil
 		}
-		if err := r.apply(d); err != nil && (selected == nil || !errors.Is(err, fs.ErrNotExist)) {
+		err := r.apply(d)
+		notRestored := selected != nil && errors.Is(err, fs.ErrNotExist)
+		if err != nil && !notRestored {
 			return err
 		}
 		return ctx.Err()
@@ -49,8 +51,9 @@ func (t Tree) Repair(ctx context.Context, selected func(path string) bool) error
 // LinkTargets returns the files that Repair needs, apart from the selected paths, to restore these.
 func (t Tree) LinkTargets(selected func(path string) bool) (targets []string, err error) {
 	err = t.readDetails(func(d detail) error {
-		if to := string(d.LinkTo); to != "" && selected(string(d.Path)) && !selected(to) &&
-			!slices.Contains(targets, to) {
+		to := string(d.LinkTo)
+		leavesSelection := to != "" && selected(string(d.Path)) && !selected(to)
+		if leavesSelection && !slices.Contains(targets, to) {
 			targets = append(targets, to)
 		}
 		return nil
@@ -90,7 +93,8 @@ func (r *repairer) apply(d detail) error {
 	if !r.holds(d.Path) && isBelow(string(d.Path), Volumes) { // the copy leaves out that volume
 		return nil
 	}
-	if !r.holds(d.Path) || d.LinkTo != "" && !r.holds(d.LinkTo) {
+	linksOutside := d.LinkTo != "" && !r.holds(d.LinkTo)
+	if !r.holds(d.Path) || linksOutside {
 		return fmt.Errorf("%s names %.200q, which is not a file of the container", Details, d.Path)
 	}
 	file := string(d.Path)
@@ -154,7 +158,9 @@ func (r *repairer) cleanDisk(ctx context.Context, disk string) error {
 	}
 	entries, err := os.ReadDir(r.path(disk))
 	for i := 0; err == nil && i < len(entries); i++ {
-		switch d, at := entries[i], path.Join(disk, entries[i].Name()); {
+		d := entries[i]
+		at := path.Join(disk, d.Name())
+		switch {
 		case at == files && d.IsDir():
 			err = walk(ctx, r.Dir, at, nil, r.clean)
 		case at == Nested && d.IsDir():

@@ -69,7 +69,10 @@ type surveyor struct {
 }
 
 func (s *surveyor) layer(ctx context.Context) error {
-	if err := errors.Join(s.add(ctx, Upper), s.add(ctx, Nested)); err != nil {
+	if err := s.add(ctx, Upper); err != nil {
+		return err
+	}
+	if err := s.add(ctx, Nested); err != nil {
 		return err
 	}
 	links, err := s.templateLinks(ctx, s.renamed)
@@ -118,7 +121,8 @@ func (s *surveyor) visit(e *fstree.Entry) error {
 		d.LinkTo = name(first)
 		return s.record(d)
 	}
-	if e.Type() != tar.TypeDir && e.Nlink > 1 || isBelow(e.Name, Index) {
+	hardLinked := e.Type() != tar.TypeDir && e.Nlink > 1
+	if hardLinked || isBelow(e.Name, Index) {
 		s.first[e.ID()] = e.Name
 	}
 	a, err := attributesOf(e)

@@ -67,7 +67,9 @@ func (t Tree) NewUnpacker() (*Unpacker, error) {
 // omits what the tree's policy drops.
 func (u *Unpacker) Unpack(h *tar.Header, content *tarfile.Reader) error {
 	file := strings.TrimSuffix(h.Name, "/")
-	if file != Details && !u.tree.holds(name(file)) || h.Typeflag == tar.TypeLink && !u.tree.holds(name(h.Linkname)) {
+	outside := file != Details && !u.tree.holds(name(file))
+	linksOutside := h.Typeflag == tar.TypeLink && !u.tree.holds(name(h.Linkname))
+	if outside || linksOutside {
 		return fmt.Errorf("%.200q is not a file of the container", h.Name)
 	}
 	if to, shown := place(file); !u.tree.Policy.Admit(to, shown, h) {

@@ -30,7 +30,7 @@ import (
 
 // docs/internals/ownership.md describes this test.
 var (
-	copiesSeed = flag.Uint64("copies.seed", 0, "the seed of the first episode; 0: one from the clock")
+	copiesSeed = flag.Uint64("copies.seed", 0, "the seed of the first episode; 0: that of the run")
 	copiesJobs = flag.Int("copies.jobs", 0, "how many episodes run at once; 0: two, or six in a long run")
 )
 
@@ -45,7 +45,7 @@ func TestCopies(t *testing.T) {
 		t.Parallel()
 	}
 	var seed, steps, failovers atomic.Uint64
-	seed.Store(cmp.Or(*copiesSeed, uint64(time.Now().Unix())*1000))
+	seed.Store(cmp.Or(*copiesSeed, testenv.Seed(t)*1000))
 	var workers sync.WaitGroup
 	for range cmp.Or(*copiesJobs, jobs) {
 		workers.Go(func() {
@@ -463,7 +463,6 @@ func (e *episode) run(rounds int) (steps int) {
 // TestCopiesFindsPlantedBugs applies each patch in testdata/bugs to a copy of the code, and expects TestCopies to find
 // the bug. That takes minutes for each, so it only checks that the patches apply unless the run is long.
 func TestCopiesFindsPlantedBugs(t *testing.T) {
-	testenv.SkipIfShort(t, "needs git")
 	patches, _ := filepath.Glob("testdata/bugs/*.patch")
 	if len(patches) < 5 {
 		t.Fatalf("there are only %d bugs", len(patches))
@@ -471,9 +470,7 @@ func TestCopiesFindsPlantedBugs(t *testing.T) {
 	for _, patch := range patches {
 		t.Run(strings.TrimSuffix(filepath.Base(patch), ".patch"), func(t *testing.T) {
 			overlay := testenv.Overlay(t, "..", patch)
-			if !testenv.Long() {
-				return
-			}
+			testenv.NeedLong(t)
 			t.Setenv(testenv.DurationVariable, "5m")
 			out, _ := exec.Command("go", "test", "-count=1", "-vet=off", "-overlay", overlay, "-run", "^TestCopies$",
 				".", "-copies.jobs=8").CombinedOutput()

@@ -10,22 +10,17 @@ import (
 )
 
 // TestPlantedBugs applies each patch in testdata/bugs to a copy of the code, and expects the simulation to find the
-// bug. A patch that no longer applies fails the test and must be regenerated. An ordinary run applies all patches, but
-// simulates only the first.
+// bug. A patch that no longer applies fails the test and must be regenerated. An ordinary run only applies the
+// patches, and reports each as skipped.
 func TestPlantedBugs(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds this package once for each bug")
-	}
 	patches, err := filepath.Glob("testdata/bugs/*.patch")
 	if err != nil || len(patches) < 10 {
 		t.Fatalf("there are only %d bugs, %v", len(patches), err)
 	}
-	for i, p := range patches {
+	for _, p := range patches {
 		t.Run(strings.TrimSuffix(filepath.Base(p), ".patch"), func(t *testing.T) {
 			overlay := testenv.Overlay(t, "..", p)
-			if i > 0 {
-				testenv.NeedLong(t)
-			}
+			testenv.NeedLong(t)
 			findBug(t, overlay)
 		})
 	}

@@ -3,7 +3,6 @@ package migrate
 import (
 	"flag"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"runtime/debug"
 	"sync"
@@ -11,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // The simulation runs the production state machine, Manager, Source and Target with a fake clock, network, disk and
@@ -19,7 +20,7 @@ import (
 var (
 	simSchedules = flag.Int("sim.schedules", 20_000, "how many schedules to simulate")
 	simSeed      = flag.Uint64("sim.seed", 0, "simulate only this seed, and print its trace")
-	simFirst     = flag.Uint64("sim.first", 1, "the first seed; 0: a random one")
+	simFirst     = flag.Uint64("sim.first", 0, "the first seed; 0: that of the run")
 )
 
 // simulate runs one schedule and returns its trace and the violated invariants.
@@ -44,7 +45,7 @@ func TestSimulation(t *testing.T) {
 	}
 	first := *simFirst
 	if first == 0 {
-		first = rand.Uint64() >> 20
+		first = testenv.Seed(t)
 	}
 	schedules := int64(*simSchedules)
 	if testing.Short() {
@@ -79,7 +80,7 @@ func TestSimulation(t *testing.T) {
 
 // The same seed must produce the same trace.
 func TestSimulationReplays(t *testing.T) {
-	first := rand.Uint64() >> 20
+	first := testenv.Seed(t)
 	for seed := first; seed < first+50; seed++ {
 		one, _ := simulate(t, seed, false)
 		two, _ := simulate(t, seed, false)

@@ -145,7 +145,7 @@ type progressLog struct {
 // newProgressLog opens out/crash/<seed>-<name>. An ordinary run stores nothing.
 func newProgressLog(t *testing.T, name string) *progressLog {
 	t.Helper()
-	b := &progressLog{seed: seedOf(t), passed: map[string]bool{}, outcomes: map[string]int{}}
+	b := &progressLog{seed: testenv.Seed(t), passed: map[string]bool{}, outcomes: map[string]int{}}
 	if !testenv.Long() {
 		return b
 	}

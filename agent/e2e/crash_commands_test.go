@@ -404,7 +404,7 @@ func (c *crashLab) checkDone(v commandCase) error {
 // starting with a command that depends on the seed. A long run tests all steps.
 func TestCommandsAreInterrupted(t *testing.T) {
 	requireLab(t)
-	seed, only := seedOf(t), testenv.Only(t)
+	seed, only := testenv.Seed(t), testenv.Only(t)
 	random := rand.New(rand.NewPCG(seed, 0))
 	all := slices.DeleteFunc(commandCases(), func(v commandCase) bool { return !only.MatchString(v.String()) })
 	if len(all) == 0 {

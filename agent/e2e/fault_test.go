@@ -164,16 +164,10 @@ func (f *faultSubject) strayCRIUs() (pids []string) {
 // rounds returns how often each fault is injected, each time at a different moment.
 func rounds() int { return sized(1, 3) }
 
-// seedOf returns and logs the seed for the timing and order of a test's faults.
-func seedOf(t *testing.T) uint64 {
-	t.Helper()
-	return testenv.Seed(t, shared.seed)
-}
-
 // seededRandom returns the random source for a test's faults.
 func seededRandom(t *testing.T) *rand.Rand {
 	t.Helper()
-	return rand.New(rand.NewPCG(seedOf(t), 0))
+	return rand.New(rand.NewPCG(testenv.Seed(t), 0))
 }
 
 // measureMigration returns how long a migration takes without a fault.

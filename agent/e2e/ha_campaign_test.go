@@ -102,7 +102,7 @@ func TestHACampaign(t *testing.T) {
 		duration = 30 * time.Minute
 	}
 	end := time.Now().Add(duration - 45*time.Second) // for the last round
-	random, only := rand.New(rand.NewPCG(seedOf(t), 0)), testenv.Only(t)
+	random, only := rand.New(rand.NewPCG(testenv.Seed(t), 0)), testenv.Only(t)
 	h := newHALab(t, "campaign", 3, workloads, "--ram", "1G", "--cpus", "2")
 	faults := slices.DeleteFunc(h.faults(random), func(f haFault) bool { return !only.MatchString(f.name) })
 	if len(faults) == 0 {

@@ -82,9 +82,8 @@ func downAfter(t *testing.T, l *lab.Lab) {
 // requireLab stops the test if this machine cannot run labs. Otherwise it returns when the test may create a lab.
 func requireLab(t *testing.T) {
 	t.Helper()
-	if shared.skip != "" {
-		testenv.Missing(t, shared.skip)
-	}
+	testenv.NeedRoot(t)
+	testenv.NeedPrograms(t, criuBinary)
 	schedule(t, ownLabQueue)
 }
 

@@ -23,9 +23,7 @@ const criuBinary = "/var/cache/vzcluster/bin/criu"
 type suite struct {
 	dir, vzcluster, traffic string
 	load, objects           string // programs for the workloads; see testdata
-	skip                    string // why the tests cannot run here; empty: they can
 	started                 time.Time
-	seed                    uint64 // of all tests, unless testenv.Seed overrides it
 
 	labs       atomic.Int32 // number of lab names handed out
 	programs   sync.Map     // name -> func() error that builds it once
@@ -60,17 +58,9 @@ func TestMain(m *testing.M) {
 
 // prepare builds the programs in a directory that the lab's hosts can see. Each host has its own /tmp.
 func (w *suite) prepare() error {
-	w.started, w.seed = time.Now(), 1 // a fixed seed, so that a failure points to the change under test
-	if testenv.Long() {
-		w.seed = uint64(w.started.Unix())
-	}
-	if testing.Short() || os.Geteuid() != 0 {
-		w.skip = "end-to-end tests need root and do not run with -short"
-		return nil
-	}
-	if _, err := os.Stat(criuBinary); err != nil {
-		w.skip = "there is no CRIU; `make setup` installs it"
-		return nil
+	w.started = time.Now()
+	if testing.Short() || testenv.CheckMachine() != nil {
+		return nil // requireLab stops each test
 	}
 	var err error
 	if w.dir, err = os.MkdirTemp("/var/tmp", "vzcluster-e2e-"); err != nil {

@@ -38,11 +38,12 @@ func TestSimulation(t *testing.T) {
 	}
 	defer debug.SetGCPercent(debug.SetGCPercent(1000)) // the heap is tiny
 	var takeovers, migrations, thaws, copiesBack int
-	for seed := range uint64(schedules) {
-		w := simulate(seed+1, false)
+	first := testenv.Seed(t)
+	for seed := first; seed < first+uint64(schedules); seed++ {
+		w := simulate(seed, false)
 		if w.violation != "" {
 			t.Fatalf("%s\n  replay: go test ./cluster/lease -run 'TestSimulation$' -v -sim.seed=%d",
-				w.violation, seed+1)
+				w.violation, seed)
 		}
 		takeovers, migrations, thaws = takeovers+w.takeovers, migrations+w.migrations, thaws+w.thaws
 		copiesBack += w.copiesBack

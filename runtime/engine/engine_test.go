@@ -29,14 +29,12 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 	"github.com/vzcluster/vzcluster/runtime/template"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
+	"github.com/vzcluster/vzcluster/runtime/testenv/mounttest"
 )
 
 // These tests create containers with the real runc, CRIU, overlay, cgroups and bridge, in private namespaces.
 
-const (
-	bin   = "/var/cache/vzcluster/bin/"
-	child = "VZCLUSTER_ENGINE_TEST"
-)
+const bin = "/var/cache/vzcluster/bin/"
 
 // TestMain runs the tests again in private mount and network namespaces.
 func TestMain(m *testing.M) {
@@ -44,28 +42,7 @@ func TestMain(m *testing.M) {
 		_ = waits.RunHelper(os.Args[2:]) // the test sees that answers are missing
 		return
 	}
-	if os.Getenv(child) != "" {
-		if err := ownMounts(); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(1)
-		}
-	}
-	if os.Getenv(child) != "" || os.Geteuid() != 0 {
-		os.Exit(m.Run())
-	}
-	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
-	cmd.Env = append(os.Environ(), child+"=1")
-	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET}
-	err := cmd.Run()
-	var exit *exec.ExitError
-	switch {
-	case errors.As(err, &exit):
-		os.Exit(exit.ExitCode())
-	case err != nil:
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
+	os.Exit(mounttest.RunWithNetwork(m.Run, ownMounts))
 }
 
 // ownMounts makes the new namespaces look like a host's. It runs once, because runc's libraries keep /sys/fs/cgroup

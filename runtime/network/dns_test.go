@@ -12,10 +12,12 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 func loopbackUp(t *testing.T) {
 	t.Helper()
+	testenv.NeedRoot(t)
 	lo, err := netlink.LinkByName("lo")
 	if err == nil {
 		err = netlink.LinkSetUp(lo)
@@ -66,6 +68,7 @@ func forAll(z *runtime.Zone) func(netip.Addr) *runtime.Zone {
 }
 
 func TestDNS(t *testing.T) {
+	testenv.NeedRoot(t)
 	loopbackUp(t)
 	web := netip.MustParseAddr("10.77.1.5")
 	zone := &runtime.Zone{
@@ -129,6 +132,7 @@ func TestDNS(t *testing.T) {
 }
 
 func TestDNSAddressInUse(t *testing.T) {
+	testenv.NeedRoot(t)
 	loopbackUp(t)
 	serveDNS(t, "127.0.0.1:5305", DNS{})
 	if err := ServeDNS(t.Context(), DNS{Addr: "127.0.0.1:5305"}); err == nil {

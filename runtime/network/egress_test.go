@@ -13,6 +13,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // newOutside creates a machine behind a host interface that is not in the bridge. It has no route to the pools, so it
@@ -103,6 +104,7 @@ func newInner(t *testing.T, vni int, last byte) testContainer {
 }
 
 func TestEgress(t *testing.T) {
+	testenv.NeedRoot(t)
 	for _, before := range []string{"0", "1"} {
 		t.Run("forwarding was "+before, func(t *testing.T) {
 			dropTransit(t)

@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
 	"github.com/vzcluster/vzcluster/runtime/network/wireguard"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 func newTunnel(t *testing.T, local string) *wireguard.Tunnel {
@@ -50,6 +51,7 @@ func dropOverlayAfter(t *testing.T, vni string) {
 
 // The overlay's VXLAN ID belonged to a network without encryption, whose interface is still there.
 func TestEncryptedOverlayFailsClosed(t *testing.T) {
+	testenv.NeedRoot(t)
 	tunnel := newTunnel(t, "10.77.0.1")
 	taken, err := net.ListenUDP("udp", &net.UDPAddr{Port: tunnel.Port}) // in case the kernel has WireGuard
 	if err != nil {
@@ -82,6 +84,7 @@ func TestEncryptedOverlayFailsClosed(t *testing.T) {
 
 // Nothing steers the container's packets here, as after a flush of the rules.
 func TestEncryptedOverlayIsNotRoutedToHosts(t *testing.T) {
+	testenv.NeedRoot(t)
 	t.Cleanup(func() { dropTransit(t) })
 	n, m, other := newNetwork(t, Config{}), newInner(t, 21, 2), newOutside(t)
 	dropOverlayAfter(t, "21")
@@ -149,6 +152,7 @@ func peerOf(t *testing.T, tunnel *wireguard.Tunnel) runtime.WireGuardPeer {
 
 // Package agent/e2e/vm runs this test on a kernel that has WireGuard.
 func TestEncryptedOverlayAcceptsOnlyPeers(t *testing.T) {
+	testenv.NeedRoot(t)
 	if err := wireguard.Supported(); err != nil {
 		t.Skip(err)
 	}

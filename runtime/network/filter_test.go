@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // listen runs a TCP echo server in a container.
@@ -164,6 +165,7 @@ func TestFirewall(t *testing.T) {
 
 // A replayed frame that opens a connection would bypass the firewall.
 func TestBufferedPacketsAndFirewall(t *testing.T) {
+	testenv.NeedRoot(t)
 	nic := newContainer(t, 2).nic
 	mac, _ := net.ParseMAC(nic.MAC)
 	frame := func(flags byte) []byte {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // floatingHost is a host with a container behind NAT, whose ports 80 are published as 8080 on two floating addresses.
@@ -30,6 +31,7 @@ type floatingHost struct {
 }
 
 func newFloatingHost(t *testing.T) *floatingHost {
+	testenv.NeedRoot(t)
 	n := newNetwork(t, Config{})
 	h := &floatingHost{
 		FloatingHost: n.Floating(), t: t, n: n, inner: newInner(t, 10, 2), outside: newOutside(t),

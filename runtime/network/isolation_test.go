@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // site is a host with the addresses 10.77.0.1 and fd77::1, a routed network, the overlays 10 with NAT and 12 without,
@@ -40,6 +41,7 @@ func parseAddrs(texts ...string) (all []netip.Addr) {
 }
 
 func newSite(t *testing.T) *site {
+	testenv.NeedRoot(t)
 	loopbackUp(t)
 	dropTransit(t)
 	for _, key := range []string{"ipv4/ip_forward", "ipv6/conf/all/forwarding"} { // a host that routes everything

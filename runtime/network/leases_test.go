@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/network/packet"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 const (
@@ -58,6 +59,7 @@ func connected(t *testing.T, want bool, a, b testContainer, when string) {
 }
 
 func TestFenceOnEveryKindOfNetwork(t *testing.T) {
+	testenv.NeedRoot(t)
 	host := testContainer{os.Getpid(), runtime.NIC{Addresses: []netip.Prefix{netip.MustParsePrefix("10.77.0.1/16")}}}
 	for name, pair := range map[string]func(*testing.T) (leased, peer testContainer){
 		"bridge": func(t *testing.T) (_, _ testContainer) { return newContainer(t, 1), newContainer(t, 2) },

@@ -3,7 +3,6 @@ package network
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"net"
 	"net/netip"
@@ -22,35 +21,19 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
 	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
+	"github.com/vzcluster/vzcluster/runtime/testenv/mounttest"
 )
 
-const isolated = "VZ_TEST_ISOLATED"
-
 // TestMain runs the tests in a network and mount namespace of their own: the machine's network is not touched.
-func TestMain(m *testing.M) {
-	if flag.Parse(); testing.Short() || os.Geteuid() != 0 && !testenv.Strict() {
-		fmt.Println("skipped: network tests need root and do not run with -short")
-		return
+func TestMain(m *testing.M) { os.Exit(mounttest.RunWithNetwork(m.Run, mountSysfs)) }
+
+// mountSysfs makes /sys show the interfaces of this network namespace.
+func mountSysfs() error {
+	err := unix.Mount("sysfs", "/sys", "sysfs", 0, "")
+	if errors.Is(err, unix.EBUSY) {
+		return nil // a worker of fuzzing has inherited it
 	}
-	if os.Getenv(isolated) == "" {
-		cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
-		cmd.Env = append(os.Environ(), isolated+"=1")
-		cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-		cmd.SysProcAttr = &syscall.SysProcAttr{
-			Cloneflags: unix.CLONE_NEWNET, Unshareflags: unix.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL,
-		}
-		if err := cmd.Run(); err != nil {
-			fmt.Println(err)
-			os.Exit(1)
-		}
-		return
-	}
-	// shows the interfaces of the namespace; a worker of fuzzing has it already
-	if err := unix.Mount("sysfs", "/sys", "sysfs", 0, ""); err != nil && !errors.Is(err, unix.EBUSY) {
-		fmt.Println(err)
-		os.Exit(1)
-	}
-	os.Exit(m.Run())
+	return err
 }
 
 // testContainer is a process in a network namespace of its own, as a container's init is.
@@ -66,6 +49,7 @@ func newContainer(t *testing.T, last byte) testContainer {
 
 func startContainer(t *testing.T, last byte, as syscall.SysProcAttr) testContainer {
 	t.Helper()
+	testenv.NeedRoot(t)
 	cmd := exec.Command("cat") // ends when the test does, as its input ends then
 	cmd.SysProcAttr = &as
 	in, err := cmd.StdinPipe()
@@ -136,6 +120,7 @@ func dropUnresolved() error {
 // newNetwork sets up a bridge that goes away with the test.
 func newNetwork(t *testing.T, c Config) *Network {
 	t.Helper()
+	testenv.NeedRoot(t)
 	c.Bridge = "vzbr0"
 	n, err := New(c)
 	if err != nil {
@@ -316,6 +301,7 @@ func TestSpoofedFramesAreDropped(t *testing.T) {
 }
 
 func TestSetupMovesTheUplink(t *testing.T) {
+	testenv.NeedRoot(t)
 	lan := newContainer(t, 9)
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name = "eth0"
@@ -396,6 +382,7 @@ func newBehind(t *testing.T, name, address, host string, gateways ...netip.Addr)
 }
 
 func TestOnThreadSparesTheMainThread(t *testing.T) {
+	testenv.NeedRoot(t)
 	var g errgroup.Group
 	for range 200 {
 		g.Go(func() error {
@@ -428,6 +415,7 @@ func TestPlugIsFast(t *testing.T) {
 }
 
 func TestBadInput(t *testing.T) {
+	testenv.NeedRoot(t)
 	if _, err := New(Config{Address: "10.77.0.1"}); err == nil {
 		t.Error("an address without its network was taken")
 	}

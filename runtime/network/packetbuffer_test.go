@@ -11,11 +11,13 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // Data that arrives during the downtime is buffered and is answered as soon as it is replayed, without a retransmission
 // or address resolution. That includes segments with pending segmentation and checksum offloads.
 func TestBufferedPacketsAreReplayed(t *testing.T) {
+	testenv.NeedRoot(t)
 	for peer, addr := range map[string]string{"10.77.0.9/16": "10.77.1.1/16", "fd77::9/64": "fd77::1:1/64"} {
 		t.Run(addr, func(t *testing.T) {
 			testReplay(t, netip.MustParsePrefix(peer), netip.MustParsePrefix(addr), "vzup0")

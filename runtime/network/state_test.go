@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
 	"github.com/vzcluster/vzcluster/runtime/network/netstate"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // ruleset uses the features of typical container firewalls: timed bans as by fail2ban, conntrack, jumps, NAT and
@@ -111,6 +112,7 @@ const (
 
 // The network state that a container has set is the same in its next namespace.
 func TestNetworkStateIsRestored(t *testing.T) {
+	testenv.NeedRoot(t)
 	for name, c := range map[string]struct{ needs, set, show string }{
 		"nothing":  {show: interfaces + routing},
 		"nftables": {set: withRuleset, show: "nft -s list ruleset"},
@@ -176,6 +178,7 @@ func TestNetworkStateIsRestored(t *testing.T) {
 
 // A NIC that was added later has another index in the next namespace, possibly that of an interface created inside.
 func TestInterfacesWithOtherIndexes(t *testing.T) {
+	testenv.NeedRoot(t)
 	n, a, b := migrationPair(t,
 		"ip link del eth0; ip link add br0 index 2 up type bridge; ip address add 172.17.0.1/16 dev br0")
 	plug(t, n, 101, a, false)
@@ -189,6 +192,7 @@ func TestInterfacesWithOtherIndexes(t *testing.T) {
 }
 
 func TestUnmigratableStateIsReported(t *testing.T) {
+	testenv.NeedRoot(t)
 	for want, script := range map[string]string{
 		"vx (vxlan)": "ip link add vx type vxlan id 5 dstport 4789",
 		"tc":         "tc qdisc add dev eth0 root tbf rate 1mbit burst 10k latency 1s",
@@ -210,6 +214,7 @@ func TestUnmigratableStateIsReported(t *testing.T) {
 // A rejected table fails a migration. On a resume it does not affect the other tables, and the saved state does not
 // replace addresses that were assigned since.
 func TestRejectedTable(t *testing.T) {
+	testenv.NeedRoot(t)
 	for _, whole := range []bool{true, false} {
 		t.Run(fmt.Sprint("whole ", whole), func(t *testing.T) {
 			n, a, b := migrationPair(t, withRuleset+"sysctl -w net.ipv6.conf.all.disable_ipv6=1")

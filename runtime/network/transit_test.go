@@ -9,10 +9,12 @@ import (
 	"github.com/google/nftables"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // A host that forwards for containers forwards no other traffic, unless it already did.
 func TestTransit(t *testing.T) {
+	testenv.NeedRoot(t)
 	for _, before := range []string{"0", "1"} {
 		t.Run("forwarding was "+before, func(t *testing.T) {
 			dropTransit(t)

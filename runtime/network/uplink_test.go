@@ -94,6 +94,7 @@ func addressesAndRoutes(t *testing.T) string {
 }
 
 func TestConnectKeepsTheSession(t *testing.T) {
+	testenv.NeedRoot(t)
 	h := newRemoteHost(t)
 	before := addressesAndRoutes(t)
 	if bridge, _ := find("vzbr0"); bridge != nil {
@@ -117,6 +118,7 @@ func TestConnectKeepsTheSession(t *testing.T) {
 }
 
 func TestConnectRollsBackWithoutGateway(t *testing.T) {
+	testenv.NeedRoot(t)
 	h := newRemoteHost(t)
 	before := addressesAndRoutes(t)
 	shell(t,
@@ -137,6 +139,7 @@ func TestConnectRollsBackWithoutGateway(t *testing.T) {
 }
 
 func TestSurvey(t *testing.T) {
+	testenv.NeedRoot(t)
 	h := newRemoteHost(t)
 	if err := unix.Mount("tmpfs", "/run", "tmpfs", 0, ""); err != nil { // hides the machine's network manager
 		t.Fatal(err)
@@ -172,6 +175,7 @@ func TestSurvey(t *testing.T) {
 }
 
 func TestUndoAfterCrash(t *testing.T) {
+	testenv.NeedRoot(t)
 	h := newRemoteHost(t)
 	shell(t, "ip route add fd67::/64 via fd66::1; ip route add 10.67.1.0/24 via 10.66.0.1 src 10.66.0.12 metric 5")
 	before := addressesAndRoutes(t)
@@ -206,6 +210,7 @@ func TestUndoAfterCrash(t *testing.T) {
 }
 
 func TestSurveyFindsLinkLocalSession(t *testing.T) {
+	testenv.NeedRoot(t)
 	gateway := newBehind(t, "up0", "fe80::1/64", "10.66.0.11/24")
 	shell(t, "ip addr add fe80::11/64 dev up0 nodad")
 	up, _ := find("up0")
@@ -259,6 +264,7 @@ func TestManager(t *testing.T) {
 }
 
 func TestOverlayFitsTheUnderlay(t *testing.T) {
+	testenv.NeedRoot(t)
 	newBehind(t, "up0", "10.66.0.1/24", "10.66.0.11/24")
 	shell(t, "ip link set up0 mtu 1400")
 	n := newNetwork(t, Config{Local: netip.MustParseAddr("10.66.0.11")})

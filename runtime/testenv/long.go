@@ -4,6 +4,7 @@ import (
 	"os"
 	"regexp"
 	"strconv"
+	"sync"
 	"testing"
 	"time"
 )
@@ -11,7 +12,10 @@ import (
 // DurationVariable is the environment variable that Duration reads. A test sets it to limit a test in a child process.
 const DurationVariable = "VZCLUSTER_TEST_DURATION"
 
-// Long reports whether this is a long run. It adds the tests, cases and repetitions that `make test` leaves out.
+// SeedVariable is the environment variable that Seed reads.
+const SeedVariable = "VZCLUSTER_TEST_SEED"
+
+// Long reports whether this is a long run. It adds the tests, cases and repetitions that `make test-all` leaves out.
 func Long() bool { return os.Getenv("VZCLUSTER_TEST_LONG") == "1" }
 
 // NeedLong skips the test unless this is a long run. An ordinary test must cover the feature too.
@@ -28,12 +32,20 @@ func Duration(t testing.TB, usual time.Duration) time.Duration {
 	return variable(t, DurationVariable, usual, time.ParseDuration)
 }
 
-// Seed returns and logs the seed for the random choices of a test: VZCLUSTER_TEST_SEED, or else usual.
-func Seed(t testing.TB, usual uint64) uint64 {
+// randomSeed is the same for all tests of a process, so that one value repeats the run.
+var randomSeed = sync.OnceValue(func() uint64 { return uint64(time.Now().Unix()) })
+
+// Seed returns and logs the seed for the random choices of a test. It is VZCLUSTER_TEST_SEED if that is set. Otherwise
+// it is random in a long run, and 1 in any other, so that a failure points to the change under test.
+func Seed(t testing.TB) uint64 {
 	t.Helper()
-	const name = "VZCLUSTER_TEST_SEED"
-	seed := variable(t, name, usual, func(text string) (uint64, error) { return strconv.ParseUint(text, 10, 64) })
-	t.Logf("%s=%d", name, seed)
+	usual := uint64(1)
+	if Long() {
+		usual = randomSeed()
+	}
+	parse := func(text string) (uint64, error) { return strconv.ParseUint(text, 10, 64) }
+	seed := variable(t, SeedVariable, usual, parse)
+	t.Logf("%s=%d", SeedVariable, seed)
 	return seed
 }
 

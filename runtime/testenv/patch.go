@@ -17,6 +17,7 @@ var patched = regexp.MustCompile(`(?m)^\+\+\+ b/(\S+)`)
 // Overlay applies a patch to copies of the files below root that it names, and returns a file for go test -overlay.
 func Overlay(t testing.TB, root, patch string) string {
 	t.Helper()
+	NeedPrograms(t, "git")
 	must := func(err error) {
 		t.Helper()
 		if err != nil {

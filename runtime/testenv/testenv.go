@@ -18,15 +18,6 @@ import (
 	"testing"
 )
 
-// NeedRoot stops the test unless it runs as root and without -short.
-func NeedRoot(t testing.TB) {
-	t.Helper()
-	SkipIfShort(t, "needs root")
-	if os.Geteuid() != 0 {
-		Missing(t, "needs root")
-	}
-}
-
 // NeedPrograms stops the test unless all programs are installed and -short is off. Each is a name in PATH or a path.
 func NeedPrograms(t testing.TB, programs ...string) {
 	t.Helper()

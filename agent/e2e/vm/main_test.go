@@ -50,7 +50,7 @@ func TestMain(m *testing.M) {
 }
 
 func (w *suite) prepare() (err error) {
-	if vm.CheckHost() != nil || testing.Short() {
+	if testing.Short() || testenv.CheckMachine() != nil || vm.CheckHost() != nil {
 		return nil // each test reports why it cannot run
 	}
 	if w.dir, err = os.MkdirTemp("/var/tmp", "vzcluster-vm-"); err != nil {

@@ -18,11 +18,11 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
+	"github.com/vzcluster/vzcluster/runtime/testenv/mounttest"
 )
 
 const (
-	isolated = "VZ_TEST_ISOLATED"
-	serves   = "serve" // what the test's own program does when it is called so
+	serves = "serve" // what the test's own program does when it is called so
 )
 
 // noContainers is a host without containers, so every reader sees the host's values.
@@ -41,18 +41,7 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
-	if os.Getenv(isolated) == "" && os.Geteuid() == 0 {
-		cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
-		cmd.Env = append(os.Environ(), isolated+"=1")
-		cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-		cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: unix.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
-		if err := cmd.Run(); err != nil {
-			fmt.Println(err)
-			os.Exit(1)
-		}
-		return
-	}
-	os.Exit(m.Run())
+	os.Exit(mounttest.Run(m.Run))
 }
 
 func newProcess(t *testing.T) *Process {

@@ -1,4 +1,4 @@
-# Tests a tagged commit, builds its release, and publishes it. CONTRIBUTING.md explains how to release.
+# Tests a tagged commit, builds its release, and publishes it. docs/internals/releasing.md explains how to release.
 name: Release
 
 on:
@@ -13,10 +13,10 @@ concurrency: release
 
 jobs:
   test:
-    name: make test
+    name: make test-all
     uses: ./.github/workflows/debian.yml
     with:
-      arguments: test
+      arguments: test-all
       minutes: 75
 
   release:

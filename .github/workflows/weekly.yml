@@ -1,4 +1,4 @@
-# Runs everything that `make test` leaves out.
+# Runs everything that `make test-all` leaves out.
 name: Weekly
 
 on:

@@ -78,10 +78,7 @@ func TestTutorial(t *testing.T) {
 	requireLab(t)
 	const counterCommand = "while sleep"
 	substitutions := map[string]string{
-		"wget -O /etc/apt/sources.list.d/vzcluster.sources " +
-			"https://github.com/vzcluster/vzcluster/releases/latest/download/vzcluster.sources": "true",
-		"apt update && apt install vzcluster": "true",
-		"make setup build":                    "mkdir bin; ln -s " + shared.vzcluster + " bin/",
+		"make setup build": "mkdir bin; ln -s " + shared.vzcluster + " bin/",
 		"vzcluster template build debian-12 --include nginx": "vzcluster template build debian-12 --include " +
 			recipes[debian].packages,
 	}

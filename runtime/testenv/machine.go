@@ -2,6 +2,7 @@ package testenv
 
 import (
 	_ "embed"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -12,6 +13,9 @@ import (
 
 // IsolatedVariable is set for tests that package mounttest has started again in namespaces of their own.
 const IsolatedVariable = "VZCLUSTER_TEST_ISOLATED"
+
+// ErrNoContainers is wrapped by the error that says what a machine lacks.
+var ErrNoContainers = errors.New("containers cannot run here")
 
 //go:embed machine.sh
 var machineScript string
@@ -27,7 +31,7 @@ var checkMachine = sync.OnceValue(func() error {
 	case len(reason) == 0:
 		return fmt.Errorf("failed to check this machine: %w", err)
 	}
-	return fmt.Errorf("containers cannot run here: %s", strings.TrimSpace(string(reason)))
+	return fmt.Errorf("%w: %s", ErrNoContainers, strings.TrimSpace(string(reason)))
 })
 
 // CheckMachine returns nil if this process has the privileges and the kernel to run containers, and otherwise an error

@@ -32,5 +32,6 @@ func TestNetworkOnOldestKernel(t *testing.T) {
 	on(t, l.Machines()[0], `mkdir /opt/tests && cd /opt/tests && tar -xf /opt/lab/tests.tar
 		printf '#!/bin/sh\nexec %s --library-path %s %s "$@"\n' $PWD/lib/ld-* $PWD/lib $PWD/lib/nft >/usr/sbin/nft
 		chmod +x /usr/sbin/nft
+		export VZCLUSTER_TEST_STRICT=1
 		./network.test -test.timeout 12m -test.skip 'TestUnmigratableStateIsReported/(ipsets|owner)' >&2`)
 }

@@ -48,7 +48,7 @@ func (k *kit) runTestBinary(program, which string) string {
 	out, err := k.lab.Machines()[0].Run(ctx,
 		`cd "$(mktemp -d)" && cat > it.test && chmod +x it.test && TMPDIR=$PWD ./it.test -test.v -test.skip `+
 			`"OnXFS|OnBtrfs|Interrupted" -test.run '`+which+`'; code=$?; rm -r "$PWD"; exit $code`, f)
-	if err != nil {
+	if err != nil || strings.Contains(out, testenv.ErrNoContainers.Error()) {
 		k.t.Fatalf("%v\n%s", err, out)
 	}
 	return out

@@ -123,3 +123,27 @@ func TestArchitectureMarkdownCanFail(t *testing.T) {
 		}
 	}
 }
+
+// Before the first release, anyone could publish files at the project's address, and root would install them.
+func TestArchitectureNoLinkToUnpublishedFiles(t *testing.T) {
+	root := os.DirFS(repository)
+	changelog, err := fs.ReadFile(root, "CHANGELOG.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !strings.Contains(string(changelog), "## 0.1.0 (unreleased)") {
+		return
+	}
+	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/*.md"} {
+		pages, _ := fs.Glob(root, pattern) // the patterns are valid
+		for _, page := range pages {
+			text, err := fs.ReadFile(root, page)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if strings.Contains(string(text), "://"+module) {
+				t.Errorf("%s links to %s, where nothing is published yet", page, module)
+			}
+		}
+	}
+}

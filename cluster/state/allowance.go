@@ -33,7 +33,7 @@ func (a Allowance) String() string {
 func (s *State) Allowances() []Allowance {
 	all := []Allowance{
 		{
-			"containers", "user ID ranges", s.containers.uids.Len(), cluster.MaxContainers,
+			"containers", "user ID ranges", s.containers.uids.len(), cluster.MaxContainers,
 			"Each container needs one, also in the trash. Empty the trash, or create another cluster.",
 		},
 		{
@@ -86,7 +86,7 @@ func (s *State) countManagedVolumes() (n int) {
 // countAddresses returns how many addresses of a pool containers have, and how many they can have.
 func (s *State) countAddresses(p *addressPool) (used, most int) {
 	inRange := func(a netip.Addr) bool { return !a.Less(p.first) && !p.last.Less(a) }
-	s.containers.addresses.root().Walk(func(key []byte, _ int) bool {
+	s.containers.addresses.walk(nil, func(key []byte, _ int) bool {
 		if a, _ := netip.AddrFromSlice(key); inRange(a) {
 			used++
 		}

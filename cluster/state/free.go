@@ -89,7 +89,11 @@ func (s *State) lowestFree(p *addressPool, chosen func(netip.Addr) bool) (netip.
 	}
 	released := h.addresses.root().Iterator()
 	released.SeekLowerBound(addressKey(p.first))
-	for _, a, ok := released.Next(); ok && a.Less(mark); _, a, ok = released.Next() {
+	for _, value, ok := released.Next(); ok; _, value, ok = released.Next() {
+		a := value.(netip.Addr)
+		if !a.Less(mark) {
+			break
+		}
 		if free(a) && !chosen(a) {
 			return a, nil
 		}

@@ -8,7 +8,7 @@ import (
 )
 
 // HasIndexedMACs reports whether some container has a MAC address that does not follow from its CTID.
-func (s *State) HasIndexedMACs() bool { return s.containers.macs.Len() > 0 }
+func (s *State) HasIndexedMACs() bool { return s.containers.macs.len() > 0 }
 
 // indexMACs adds (by 1) or removes (by -1) the MAC addresses of a container that do not follow from its CTID.
 func (t *table) indexMACs(c *cluster.Container, by int) {

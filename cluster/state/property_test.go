@@ -151,9 +151,9 @@ func sameTable(a, b table) bool {
 }
 
 func sameTree[T any](a, b tree[T]) bool {
-	same := a.Len() == b.Len()
-	a.Root().Walk(func(k []byte, v T) bool {
-		w, ok := b.Get(k)
+	same := a.len() == b.len()
+	a.walk(nil, func(k []byte, v T) bool {
+		w, ok := b.get(k)
 		same = same && ok && reflect.DeepEqual(v, w)
 		return !same
 	})

@@ -174,8 +174,8 @@ func ReadState(r io.Reader) (*State, error) {
 }
 
 func (s *State) lastMoves() map[int]*cluster.MoveResult {
-	byID := make(map[int]*cluster.MoveResult, s.moves.Len())
-	s.moves.root().Walk(func(key []byte, last *cluster.MoveResult) bool {
+	byID := make(map[int]*cluster.MoveResult, s.moves.len())
+	s.moves.walk(nil, func(key []byte, last *cluster.MoveResult) bool {
 		byID[int(binary.BigEndian.Uint32(key))] = last
 		return false
 	})

@@ -10,7 +10,7 @@ import (
 )
 
 // HighlyAvailable returns the containers that have a standby or should have one, sorted by CTID.
-func (s *State) HighlyAvailable() []*cluster.Container { return list(s.containers.ha.root(), 0) }
+func (s *State) HighlyAvailable() []*cluster.Container { return list(&s.containers.ha, 0) }
 
 // StandbysOn returns the containers whose standby is on a host, sorted by CTID.
 func (s *State) StandbysOn(host string) []*cluster.Container {

@@ -6,8 +6,6 @@ import (
 	"net/netip"
 	"slices"
 
-	iradix "github.com/hashicorp/go-immutable-radix/v2"
-
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -88,10 +86,8 @@ func (s *State) groupTallies(c *cluster.Container, h *cluster.Host) (onHost, inZ
 	self := s.containers.get(c.ID)
 	selfCounted := self != nil && !self.InTrash() && self.Group() == group
 
-	it := s.containers.groups.root().Iterator()
 	prefix := groupKey(group, "")
-	it.SeekPrefix(prefix)
-	for key, there, ok := it.Next(); ok; key, there, ok = it.Next() {
+	s.containers.groups.walk(prefix, func(key []byte, there groupCount) bool {
 		host := string(key[len(prefix):])
 		if selfCounted && self.Host == host {
 			there = there.with(&self.Rules, -1)
@@ -102,7 +98,8 @@ func (s *State) groupTallies(c *cluster.Container, h *cluster.Host) (onHost, inZ
 		if s.zone(host) == h.Zone() {
 			inZone = mergeTally(inZone, tally(there.count, there.perZone))
 		}
-	}
+		return false
+	})
 	return onHost, inZone
 }
 
@@ -198,21 +195,20 @@ func (t *table) named(project, name string) *cluster.Container {
 func (t *table) len() int { return t.n }
 
 // all returns the containers, sorted by CTID.
-func (t *table) all() []*cluster.Container { return list(t.byID.root(), t.len()) }
+func (t *table) all() []*cluster.Container { return list(&t.byID, t.len()) }
 
 func (t *table) on(host string) []*cluster.Container {
-	it := t.byHost.root().Iterator()
-	it.SeekPrefix(append([]byte(host), 0))
 	var out []*cluster.Container
-	for _, c, ok := it.Next(); ok; _, c, ok = it.Next() {
+	t.byHost.walk(append([]byte(host), 0), func(_ []byte, c *cluster.Container) bool {
 		out = append(out, c)
-	}
+		return false
+	})
 	return out
 }
 
-func list(root *iradix.Node[*cluster.Container], n int) []*cluster.Container {
+func list(containers *tree[*cluster.Container], n int) []*cluster.Container {
 	out := make([]*cluster.Container, 0, n)
-	root.Walk(func(_ []byte, c *cluster.Container) bool {
+	containers.walk(nil, func(_ []byte, c *cluster.Container) bool {
 		out = append(out, c)
 		return false
 	})
@@ -415,50 +411,4 @@ func (s *State) dropContainer(c *cluster.Container) {
 	s.containers.replace(s.claim(c), claim{})
 	s.recordChange(c.ID)
 	s.touch()
-}
-
-// tree is a persistent sorted map: a change does not affect earlier copies. Between begin and end, changes modify
-// unshared nodes in place, and copies taken meanwhile are invalid.
-type tree[V any] struct {
-	*iradix.Tree[V]
-	txn *iradix.Txn[V] // nil outside begin and end
-}
-
-func newTree[V any]() tree[V] { return tree[V]{Tree: iradix.New[V]()} }
-
-func (t *tree[V]) begin() { t.txn = t.Txn() }
-
-func (t *tree[V]) end() {
-	t.Tree = t.txn.CommitOnly()
-	t.txn = nil
-}
-
-func (t *tree[V]) get(key []byte) (V, bool) {
-	if t.txn != nil {
-		return t.txn.Get(key)
-	}
-	return t.Get(key)
-}
-
-func (t *tree[V]) root() *iradix.Node[V] {
-	if t.txn != nil {
-		return t.txn.Root()
-	}
-	return t.Root()
-}
-
-func (t *tree[V]) put(key []byte, v V) {
-	if t.txn != nil {
-		t.txn.Insert(key, v)
-		return
-	}
-	t.Tree, _, _ = t.Insert(key, v)
-}
-
-func (t *tree[V]) drop(key []byte) {
-	if t.txn != nil {
-		t.txn.Delete(key)
-		return
-	}
-	t.Tree, _, _ = t.Delete(key)
 }

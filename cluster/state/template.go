@@ -217,7 +217,7 @@ func (s *State) withoutTemplate(digest string) (n int) {
 		}
 	}
 	prefix := []byte(digest + "/")
-	s.containers.digests.root().WalkPrefix(prefix, func(key []byte, users int) bool {
+	s.containers.digests.walk(prefix, func(key []byte, users int) bool {
 		if s.TemplateOf(&cluster.Container{Project: string(key[len(prefix):])}, digest) == nil {
 			n += users
 		}

@@ -58,7 +58,7 @@ func (t *Timeline) After(id uint64, project string) (events []*cluster.TimelineE
 	if project != "" {
 		prefix = project + "/"
 	}
-	t.budgets.root().WalkPrefix([]byte(prefix), func(_ []byte, b *budget) bool {
+	t.budgets.walk([]byte(prefix), func(_ []byte, b *budget) bool {
 		first := sort.Search(len(b.Events), func(i int) bool { return b.Events[i].ID > id })
 		events = append(events, b.Events[first:]...)
 		dropped = max(dropped, b.Dropped)
@@ -74,7 +74,7 @@ const retiredPrefix = "~"
 
 // retire sets aside the events of any former project with this name.
 func (t *Timeline) retire(project string) {
-	t.budgets.root().WalkPrefix([]byte(project+"/"), func(key []byte, old *budget) bool {
+	t.budgets.walk([]byte(project+"/"), func(key []byte, old *budget) bool {
 		b := *old
 		b.Name = fmt.Sprintf("%s%s/%d", retiredPrefix, old.Name, t.lastID)
 		t.budgets.drop(key)
@@ -123,7 +123,7 @@ func (s *State) addEvents(at time.Time, events []cluster.TimelineEvent) {
 
 // budgetToShrink returns a budget of a deleted project or, without one, the largest.
 func (s *State) budgetToShrink() (chosen *budget) {
-	s.timeline.budgets.root().Walk(func(_ []byte, b *budget) bool {
+	s.timeline.budgets.walk(nil, func(_ []byte, b *budget) bool {
 		unknownProject := b.Project != "" && b.Project != cluster.DefaultProject && s.projects[b.Project] == nil
 		deleted := strings.HasPrefix(b.Name, retiredPrefix) || unknownProject
 		if chosen == nil || b.Units > chosen.Units || deleted {
@@ -186,7 +186,7 @@ func (t *Timeline) stored() storedTimeline {
 	if len(t.hosts) > 0 {
 		st.Hosts = t.hosts
 	}
-	t.budgets.root().Walk(func(_ []byte, b *budget) bool {
+	t.budgets.walk(nil, func(_ []byte, b *budget) bool {
 		st.Budgets = append(st.Budgets, b)
 		return false
 	})

@@ -52,7 +52,7 @@ func (t *table) indexTraits(c *cluster.Container, by int) {
 func (s *State) With(trait Trait) iter.Seq[*cluster.Container] {
 	root := s.containers.traits.root()
 	return func(yield func(*cluster.Container) bool) {
-		root.WalkPrefix([]byte{byte(trait)}, func(_ []byte, c *cluster.Container) bool { return !yield(c) })
+		root.WalkPrefix([]byte{byte(trait)}, func(_ []byte, c any) bool { return !yield(c.(*cluster.Container)) })
 	}
 }
 

@@ -225,7 +225,7 @@ func (s *State) expireRecords() {
 
 func (b *books) all() iter.Seq[*billing.Account] {
 	return func(yield func(*billing.Account) bool) {
-		b.accounts.root().Walk(func(_ []byte, a *billing.Account) bool { return !yield(a) })
+		b.accounts.walk(nil, func(_ []byte, a *billing.Account) bool { return !yield(a) })
 	}
 }
 
@@ -273,7 +273,7 @@ type storedBooks struct {
 }
 
 func (b *books) stored() storedBooks {
-	return storedBooks{slices.Collect(b.all()), b.traffic.toMap(), b.hosts.toMap(), b.months}
+	return storedBooks{slices.Collect(b.all()), toMap(&b.traffic), toMap(&b.hosts), b.months}
 }
 
 func (st storedBooks) load() books {
@@ -286,26 +286,4 @@ func (st storedBooks) load() books {
 	}
 	b.accounts.end()
 	return b
-}
-
-// toMap returns nil for an empty tree.
-func (t *tree[V]) toMap() (m map[string]V) {
-	if t.Len() > 0 {
-		m = make(map[string]V, t.Len())
-	}
-	t.root().Walk(func(key []byte, v V) bool {
-		m[string(key)] = v
-		return false
-	})
-	return m
-}
-
-func treeOf[V any](m map[string]V) tree[V] {
-	t := newTree[V]()
-	t.begin()
-	for key, v := range m {
-		t.put([]byte(key), v)
-	}
-	t.end()
-	return t
 }

@@ -153,14 +153,27 @@ func (c BeginRestore) apply(s *State) (any, error) {
 	}
 	r := restorer{s, op}
 	original := c.Original(s)
-	if err := cmp.Or(cluster.CheckName("container", c.Name()), c.checkOriginal(s, original),
-		c.addProject(r)); err != nil {
+	if err := cluster.CheckName("container", c.Name()); err != nil {
 		return nil, err
 	}
+	if err := c.checkOriginal(s, original); err != nil {
+		return nil, err
+	}
+	if err := c.addProject(r); err != nil {
+		return nil, err
+	}
+
 	ct := c.settings(r, original)
-	if err := cmp.Or(s.checkNotRestarting(ct.Host), c.addNetworks(r, &ct), c.addVolumes(r, &ct, original)); err != nil {
+	if err := s.checkNotRestarting(ct.Host); err != nil {
 		return nil, err
 	}
+	if err := c.addNetworks(r, &ct); err != nil {
+		return nil, err
+	}
+	if err := c.addVolumes(r, &ct, original); err != nil {
+		return nil, err
+	}
+
 	c.addTemplate(s, &ct)
 	ports := ct.Ports
 	ip := c.requestAddresses(r, &ct, original)
@@ -168,10 +181,19 @@ func (c BeginRestore) apply(s *State) (any, error) {
 	ct.FilterExceptions = cluster.FilterExceptions{}
 	// Capacity and quotas are checked as they will be afterwards, so that a full host or project can restore in place.
 	after := s.withTrashed(original, op.Started)
-	if err := cmp.Or(ct.Scripts.Check(), s.MountVolumes(&ct), after.checkFits(ct.Host, &ct),
-		s.create(&ct, ip, true)); err != nil {
+	if err := ct.Scripts.Check(); err != nil {
 		return nil, err
 	}
+	if err := s.MountVolumes(&ct); err != nil {
+		return nil, err
+	}
+	if err := after.checkFits(ct.Host, &ct); err != nil {
+		return nil, err
+	}
+	if err := s.create(&ct, ip, true); err != nil {
+		return nil, err
+	}
+
 	placed := ct
 	placed.Host = c.Options.Host
 	placed.Placement = ct.Detail
@@ -708,7 +730,12 @@ func (r restorer) release(ct *cluster.Container, plan cluster.RestorePlan) {
 	for _, i := range slices.Sorted(maps.Keys(plan.Later)) {
 		mounted.Mounts = slices.Insert(slices.Clone(mounted.Mounts), i, plan.Later[i])
 	}
-	if err := cmp.Or(s.MountVolumes(&mounted), mounted.CheckMounts()); err == nil {
+
+	err := s.MountVolumes(&mounted)
+	if err == nil {
+		err = mounted.CheckMounts()
+	}
+	if err == nil {
 		*ct = mounted
 	} else {
 		plan.Start = false

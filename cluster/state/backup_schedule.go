@@ -39,7 +39,10 @@ func (c AddBackupSchedule) apply(s *State) (any, error) {
 		return nil, err
 	}
 	t, err := s.Backups().ChooseTarget(p.Target)
-	if err := cmp.Or(err, s.checkNewSchedule(&p.Schedule, s.backupSchedules[p.Name] != nil)); err != nil {
+	if err != nil {
+		return nil, err
+	}
+	if err := s.checkNewSchedule(&p.Schedule, s.backupSchedules[p.Name] != nil); err != nil {
 		return nil, err
 	}
 	p.Target = t.Name

@@ -256,9 +256,13 @@ func (c PlaceContainer) apply(s *State) (any, error) {
 	if err := s.MountVolumes(&ct); err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(s.CheckHA(&ct), s.assignStandby(&ct, c.Standby)); err != nil {
+	if err := s.CheckHA(&ct); err != nil {
 		return nil, err
 	}
+	if err := s.assignStandby(&ct, c.Standby); err != nil {
+		return nil, err
+	}
+
 	s.assignVolumes(&ct)
 	ct.Generation++
 	recordEvent(&ct, cluster.Event{

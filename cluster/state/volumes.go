@@ -144,9 +144,16 @@ func (c ResizeVolume) apply(s *State) (any, error) {
 			continue
 		}
 		ct := *old
-		if err := cmp.Or(s.checkUnlocked(old), s.checkChange(old, &ct), s.checkStandbyChange(old, &ct)); err != nil {
+		if err := s.checkUnlocked(old); err != nil {
 			return nil, err
 		}
+		if err := s.checkChange(old, &ct); err != nil {
+			return nil, err
+		}
+		if err := s.checkStandbyChange(old, &ct); err != nil {
+			return nil, err
+		}
+
 		s.putContainer(&ct)
 	}
 	return &v, nil

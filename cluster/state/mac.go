@@ -106,8 +106,8 @@ func (s *State) reclaimMACs(ct *cluster.Container, former []cluster.NIC) (lost [
 		parsed, _ := net.ParseMAC(was.MAC)
 		chosen, _ := cluster.ParseMAC(was.MAC)
 		canonical := len(parsed) == 6 && parsed.String() == was.MAC
-		assigned := canonical && first <= was.MAC && was.MAC <= last
-		valid := chosen == was.MAC || assigned
+		assignable := canonical && first <= was.MAC && was.MAC <= last
+		valid := chosen == was.MAC || assignable
 		if !valid || s.macOwner(was.MAC, ct) != nil || s.hostWithMAC(was.MAC) != "" {
 			lost = append(lost, was)
 			continue

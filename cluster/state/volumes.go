@@ -425,8 +425,8 @@ func (s *State) MigratingVolumes(ct *cluster.Container) (out []string) {
 			continue
 		}
 		other := s.volumeUser(v, ct.ID, false)
-		takenOver := other != nil && other.InTrash() && !ct.InTrash()
-		if other == nil || takenOver {
+		onlyLiveUser := other != nil && other.InTrash() && !ct.InTrash()
+		if other == nil || onlyLiveUser {
 			out = append(out, v.Source)
 		}
 	}

@@ -130,11 +130,11 @@ func merge(ps []Point) Point {
 	for _, p := range ps {
 		s := float64(p.Seconds)
 		seconds += s
-		cpu += s*float64(p.CPU)
-		read += s*float64(p.Read)
-		written += s*float64(p.Written)
-		received += s*float64(p.Received)
-		sent += s*float64(p.Sent)
+		cpu += s * float64(p.CPU)
+		read += s * float64(p.Read)
+		written += s * float64(p.Written)
+		received += s * float64(p.Received)
+		sent += s * float64(p.Sent)
 		out.RAM = max(out.RAM, p.RAM)
 		for i, w := range p.Waited {
 			waited[i] += s * float64(w)

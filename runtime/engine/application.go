@@ -2,7 +2,6 @@ package engine
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -21,7 +20,10 @@ func prepareApplication(root *os.Root, owner int) error {
 		return err
 	}
 	defer f.Close()
-	if err := errors.Join(f.Chmod(supervisor.Writable), supervisor.Install(root, owner)); err != nil {
+	if err := f.Chmod(supervisor.Writable); err != nil {
+		return err
+	}
+	if err := supervisor.Install(root, owner); err != nil {
 		return err
 	}
 	_, _ = f.Write(kept) // a full disk must not prevent the start

@@ -58,7 +58,10 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 		}
 	}
 	footprint, err := c.scanner.footprint(s.ID, true)
-	if err := errors.Join(err, memoryError(footprint)); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := memoryError(footprint); err != nil {
 		return err
 	}
 	if size := footprint.Restored(true); s.MaxSavedMemory > 0 && size > s.MaxSavedMemory {
@@ -81,7 +84,10 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 	if err := c.identities.save(s, images, len(found) > 0); err != nil {
 		return err
 	}
-	if err := errors.Join(c.identities.reserve(s.ID, images), c.writeOpenFiles(s, root, images)); err != nil {
+	if err := c.identities.reserve(s.ID, images); err != nil {
+		return err
+	}
+	if err := c.writeOpenFiles(s, root, images); err != nil {
 		return err
 	}
 	if _, err := c.dump(s, root, images, nil, false, nil); err != nil {
@@ -233,7 +239,10 @@ func (c *Checkpointer) BeginCheckpoint(s runtime.Spec, root, images string, page
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(c.saveSysctls(s, pid, images), c.identities.save(s, images, false)); err != nil {
+	if err := c.saveSysctls(s, pid, images); err != nil {
+		return err
+	}
+	if err := c.identities.save(s, images, false); err != nil {
 		return err
 	}
 	pids, err := ct.PIDs()

@@ -9,6 +9,7 @@ import (
 	"os"
 	"strings"
 	"time"
+	"unicode"
 
 	"golang.org/x/sys/unix"
 
@@ -158,7 +159,7 @@ func processInfo(stat proc.Stat, status proc.Fields) runtime.ProcessInfo {
 // printable replaces control characters, so that a process name cannot control the user's terminal.
 func printable(s string) string {
 	return strings.Map(func(r rune) rune {
-		if r < ' ' || r == 0x7f || r >= 0x80 && r < 0xa0 {
+		if unicode.IsControl(r) {
 			return '?'
 		}
 		return r

@@ -163,12 +163,12 @@ func (l *Lifecycle) resetVolatile(s runtime.Spec, path string) error {
 	defer root.Close()
 	owner := int(s.UIDBase)
 	for _, d := range l.oci.Volatile() {
-		if st, err := root.Lstat(d.Path); err == nil && st.IsDir() && s.Application != nil &&
-			strings.HasPrefix(d.Path, "run") {
+		st, err := root.Lstat(d.Path)
+		isDir := err == nil && st.IsDir()
+		if isDir && s.Application != nil && strings.HasPrefix(d.Path, "run") {
 			continue // an application expects the directories that its image has there, since no init creates them
 		}
-		err := errors.Join(l.emptyDir(root, d.Path), root.Chmod(d.Path, d.Mode), root.Lchown(d.Path, owner, owner))
-		if err != nil {
+		if err := l.resetDir(root, d, owner); err != nil {
 			return fmt.Errorf("failed to empty /%s: %w", d.Path, err)
 		}
 	}
@@ -197,10 +197,24 @@ func createLog(root *os.Root, owner int) (f *os.File, err error) {
 	return f, nil
 }
 
+// resetDir empties a volatile directory and sets its mode and owner.
+func (l *Lifecycle) resetDir(root *os.Root, d runtime.Dir, owner int) error {
+	if err := l.emptyDir(root, d.Path); err != nil {
+		return err
+	}
+	if err := root.Chmod(d.Path, d.Mode); err != nil {
+		return err
+	}
+	return root.Lchown(d.Path, owner, owner)
+}
+
 // emptyDir deletes everything in dir except volatile directories, which could not be recreated on a full disk.
 func (l *Lifecycle) emptyDir(root *os.Root, dir string) error {
 	if st, err := root.Lstat(dir); err != nil || !st.IsDir() {
-		return errors.Join(root.RemoveAll(dir), root.Mkdir(dir, 0o700))
+		if err := root.RemoveAll(dir); err != nil {
+			return err
+		}
+		return root.Mkdir(dir, 0o700)
 	}
 	var first error
 	for entry, err := range rootdir.Entries(root, dir) {

@@ -91,7 +91,9 @@ func (m *Migration) Restore(ctx context.Context, s runtime.Spec, images string) 
 // Stage returns the stage of the restore that PrepareRestore has prepared, or nil if CRIU has none.
 func (m *Migration) Stage(s runtime.Spec, images string) (runtime.Stage, error) {
 	limit := s.Limits.RAM
-	if soft := s.Limits.SoftRAM; soft > 0 && (limit == 0 || soft < limit) { // above it, the kernel reclaims at once
+	soft := s.Limits.SoftRAM
+	softIsLower := limit == 0 || soft < limit
+	if soft > 0 && softIsLower { // above it, the kernel reclaims at once
 		limit = soft
 	}
 	return m.criu.Stage(m.resources.describe(s, filepath.Join(m.dir.container(s.ID), "root")), images, limit)
@@ -149,12 +151,12 @@ func (m *Migration) Root(ctx context.Context, s runtime.Spec) (string, error) {
 // Destroy calls Directories.Destroy.
 func (m *Migration) Destroy(ctx context.Context, id int) error { return m.directories.Destroy(ctx, id) }
 
-// ClassifyDiskFull calls Disks.Blame.
+// ClassifyDiskFull calls Disks.ClassifyDiskFull.
 func (m *Migration) ClassifyDiskFull(id int, err error) error {
 	return m.disks.ClassifyDiskFull(id, err)
 }
 
-// SavedDir calls Snapshots.Saved.
+// SavedDir calls Snapshots.SavedDir.
 func (m *Migration) SavedDir(id int) string { return m.snapshots.SavedDir(id) }
 
 // CreateSavedDir calls Snapshots.CreateSavedDir.
@@ -189,7 +191,7 @@ func (m *Migration) Resume(ctx context.Context, s runtime.Spec, opened func()) e
 // Scan calls scanner.Scan.
 func (m *Migration) Scan(id int) (runtime.Scan, error) { return m.scanner.Scan(id) }
 
-// ExecProcesses calls scanner.Outsiders.
+// ExecProcesses calls scanner.ExecProcesses.
 func (m *Migration) ExecProcesses(id int) ([]runtime.Process, error) {
 	return m.scanner.ExecProcesses(id)
 }

@@ -72,7 +72,8 @@ func (p *Preflight) Requirements(s runtime.Spec, volumes ...string) (n runtime.R
 	if errors.Is(err, runtime.ErrNotRunning) {
 		images := filepath.Join(p.dir.saved(id), memory)
 		if saved, err := checkpoint.CPUClass.Read(images); err == nil {
-			n.SavedCPU, n.Droppable = &saved, p.criu.HasDroppable(images)
+			n.SavedCPU = &saved
+			n.Droppable = p.criu.HasDroppable(images)
 		}
 		return n, nil
 	}
@@ -117,8 +118,8 @@ func (p *Preflight) deviceFiles(id int, visit func(path, device string)) error {
 	layer := fmt.Sprintf("/proc/self/fd/%d", top.Fd())
 	return filepath.WalkDir(layer+"/.", func(path string, d fs.DirEntry, err error) error {
 		var st unix.Stat_t
-		// 0 is a whiteout
-		if err == nil && d.Type()&fs.ModeDevice != 0 && unix.Lstat(path, &st) == nil && st.Rdev != 0 {
+		isDevice := err == nil && d.Type()&fs.ModeDevice != 0
+		if isDevice && unix.Lstat(path, &st) == nil && st.Rdev != 0 { // 0 is a whiteout
 			visit(strings.TrimPrefix(path, layer), deviceName(st.Mode&unix.S_IFMT == unix.S_IFBLK, st.Rdev))
 		}
 		if errors.Is(err, fs.ErrNotExist) { // it was deleted meanwhile
@@ -166,12 +167,14 @@ func (p *Preflight) Facts() (runtime.Facts, error) {
 	allowed, err := os.ReadFile("/proc/sys/vm/unprivileged_userfaultfd")
 	f.Userfault = err == nil && strings.TrimSpace(string(allowed)) == "1"
 	page, err := unix.Mmap(-1, 0, os.Getpagesize(), unix.PROT_NONE, unix.MAP_DROPPABLE|unix.MAP_ANONYMOUS)
-	if f.NoDroppable = errors.Is(err, unix.EINVAL); err == nil {
+	f.NoDroppable = errors.Is(err, unix.EINVAL)
+	if err == nil {
 		_ = unix.Munmap(page) // cannot fail for a whole mapping
 	}
 	f.Devices, f.FileSystems = drivers("/proc", modulesDir())
 	if f.CRIU, err = p.criu.Version(); err != nil {
-		f.CRIU, f.Fault = 0, err.Error()
+		f.CRIU = 0
+		f.Fault = err.Error()
 	}
 	return f, nil
 }

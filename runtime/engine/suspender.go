@@ -109,7 +109,10 @@ func (su *Suspender) RestoreHeld(ctx context.Context, s runtime.Spec, images str
 		return err
 	}
 	footprint, err := checkpoint.LoadFootprint(images, s.Limits.RAM)
-	if err := errors.Join(err, memoryError(footprint)); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := memoryError(footprint); err != nil {
 		return err
 	}
 	err = su.restoreFrozen(ctx, s, images)
@@ -147,8 +150,8 @@ func (su *Suspender) ReplaceMemory(ctx context.Context, id int, images string) e
 	return renameSynced(images, filepath.Join(su.dir.saved(id), memory))
 }
 
-// devicePatience is how long a restore from disk waits for the device number of its root.
-const devicePatience = 5 * time.Second
+// deviceTimeout is how long a restore from disk waits for the device number of its root.
+const deviceTimeout = 5 * time.Second
 
 // restoreFrozen recreates the processes of a checkpoint and leaves them frozen.
 func (su *Suspender) restoreFrozen(ctx context.Context, s runtime.Spec, images string) (err error) {
@@ -157,8 +160,8 @@ func (su *Suspender) restoreFrozen(ctx context.Context, s runtime.Spec, images s
 	}
 	root, err := su.rootFS.mount(ctx, s)
 	// The kernel frees the number of an unmounted file system in the background. Each mount waits a little for it.
-	for end := time.Now().Add(devicePatience); errors.Is(err, runtime.ErrDeviceTaken) && ctx.Err() == nil &&
-		time.Now().Before(end); {
+	end := time.Now().Add(deviceTimeout)
+	for errors.Is(err, runtime.ErrDeviceTaken) && ctx.Err() == nil && time.Now().Before(end) {
 		time.Sleep(100 * time.Millisecond)
 		root, err = su.rootFS.mount(ctx, s)
 	}

@@ -49,7 +49,8 @@ func (u *Updater) Check(id int, c runtime.Change) error {
 	defer u.probe.Unlock()
 	limits := *c.Limits
 	limits.Guarantee = 0 // the parent cgroup would keep it
-	return errors.Join(u.cgroups.Create(probeID, limits, 0), u.cgroups.Remove(probeID))
+	refused := u.cgroups.Create(probeID, limits, 0)
+	return errors.Join(refused, u.cgroups.Remove(probeID))
 }
 
 // Update changes the limits, all or nothing. A stopped container gets them at its next start.
@@ -107,7 +108,10 @@ func setHostname(pid int, name string) error {
 	}
 	defer unix.Close(ns)
 	var own, other unix.Stat_t
-	if err := errors.Join(unix.Stat("/proc/thread-self/ns/uts", &own), unix.Fstat(ns, &other)); err != nil {
+	if err := unix.Stat("/proc/thread-self/ns/uts", &own); err != nil {
+		return err
+	}
+	if err := unix.Fstat(ns, &other); err != nil {
 		return err
 	}
 	if own.Ino == other.Ino { // the container has exited, and a host process has reused its pid

@@ -55,7 +55,11 @@ func (c *Criu) failpoint(name string) error {
 // markFailure wraps err in runtime.ErrDumpFailed or runtime.ErrRestoreFailed, unless its cause is known to be
 // temporary.
 func markFailure(mark, err error) error {
-	if err == nil || runtime.IsDiskFull(err) || errors.Is(err, runtime.ErrCutOff) || errors.Is(err, runtime.ErrBroken) {
+	if err == nil {
+		return nil
+	}
+	killed := errors.Is(err, runtime.ErrCutOff) || errors.Is(err, runtime.ErrBroken)
+	if killed || runtime.IsDiskFull(err) {
 		return err
 	}
 	return fmt.Errorf("%w: %w", mark, err)

@@ -134,11 +134,14 @@ func (s *nsSettings) write(images string) error {
 		}
 		return own
 	})
-	err = errors.Join(
-		imagefile.Inventory.Write(file, inventory),
-		imagefile.UTS.Write(filepath.Join(images, fmt.Sprintf("utsns-%d.img", ids.Varint(utsID))), s.uts),
-		imagefile.IPC.Write(filepath.Join(images, fmt.Sprintf("ipcns-var-%d.img", ids.Varint(ipcID))), s.ipc),
-	)
+
+	err = imagefile.Inventory.Write(file, inventory)
+	if err == nil {
+		err = imagefile.UTS.Write(filepath.Join(images, fmt.Sprintf("utsns-%d.img", ids.Varint(utsID))), s.uts)
+	}
+	if err == nil {
+		err = imagefile.IPC.Write(filepath.Join(images, fmt.Sprintf("ipcns-var-%d.img", ids.Varint(ipcID))), s.ipc)
+	}
 	if err != nil {
 		return fmt.Errorf("failed to write the namespace settings: %w", err)
 	}

@@ -144,10 +144,13 @@ const recheckBytes = 32 << 20
 // countWritten stops the growth of the stage when the host runs short of memory, because other migrations and
 // containers take from it too.
 func (st *stage) countWritten(bytes int) {
-	if st.written += bytes; st.written < recheckBytes {
+	st.written += bytes
+	if st.written < recheckBytes {
 		return
 	}
-	if st.written = 0; availableMemory() < st.floor {
+
+	st.written = 0
+	if availableMemory() < st.floor {
 		st.size = 0
 	}
 }
@@ -177,7 +180,10 @@ func (st *stage) Charge(on bool) error {
 }
 
 func inArea(area int, offset, length uint64) bool {
-	return area >= 0 && area < runtime.StageAreas && length > 0 && offset < areaSize && length <= areaSize-offset
+	if area < 0 || area >= runtime.StageAreas {
+		return false
+	}
+	return length > 0 && offset < areaSize && length <= areaSize-offset
 }
 
 func (st *stage) Write(area int, offset uint64, data []byte) (err error) {
@@ -205,7 +211,10 @@ func (st *stage) openShared(area int) error {
 			return err
 		}
 		st.shared[area] = f
-		return errors.Join(f.Truncate(areaSize), f.Chown(int(st.ct.UID), int(st.ct.UID)))
+		if err := f.Truncate(areaSize); err != nil {
+			return err
+		}
+		return f.Chown(int(st.ct.UID), int(st.ct.UID))
 	})
 }
 

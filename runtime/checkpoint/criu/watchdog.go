@@ -44,8 +44,10 @@ func (s *stallDetector) hangs(timeout time.Duration) bool {
 	if idle <= min(stallPollInterval, timeout) {
 		return false
 	}
-	return idle > timeout || slices.ContainsFunc(proc.Children(s.pid), killedInit) ||
-		s.init != 0 && errors.Is(unix.Kill(s.init, 0), unix.ESRCH)
+	if idle > timeout || slices.ContainsFunc(proc.Children(s.pid), killedInit) {
+		return true
+	}
+	return s.init != 0 && errors.Is(unix.Kill(s.init, 0), unix.ESRCH)
 }
 
 func killedInit(pid int) bool {
@@ -79,7 +81,8 @@ func (s *session) startWatchdog() (stop func()) {
 				return
 			case <-tick.C:
 			}
-			if p.init = int(s.init.Load()); !s.waiting.Load() {
+			p.init = int(s.init.Load())
+			if !s.waiting.Load() {
 				p.since = time.Time{} // CRIU is waiting for us
 			} else if p.hangs(s.criu.stallTimeout()) && !s.hasAnswered() {
 				s.stalled.Store(true)

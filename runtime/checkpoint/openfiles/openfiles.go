@@ -73,10 +73,13 @@ func pathsOf(pid int) (paths []string) {
 		entries, _ := os.ReadDir(filepath.Join(top, dir))
 		for _, e := range entries {
 			path, err := os.Readlink(filepath.Join(top, dir, e.Name()))
-			if err == nil && filepath.IsAbs(path) &&
-				(dir != "fd" || !onlyAppends(filepath.Join(top, "fdinfo", e.Name()))) {
-				paths = append(paths, path)
+			if err != nil || !filepath.IsAbs(path) {
+				continue
 			}
+			if dir == "fd" && onlyAppends(filepath.Join(top, "fdinfo", e.Name())) {
+				continue
+			}
+			paths = append(paths, path)
 		}
 	}
 	return paths
@@ -107,7 +110,8 @@ func (m Mounts) version(path string) (v Version, found bool, err error) {
 	info, err := root.Lstat(name)
 	// The kernel appends " (deleted)" to the path of a deleted file, which can make it too long.
 	missing := errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ENAMETOOLONG)
-	if missing || err == nil && !info.Mode().IsRegular() {
+	irregular := err == nil && !info.Mode().IsRegular()
+	if missing || irregular {
 		return v, false, nil
 	}
 	if err == nil {

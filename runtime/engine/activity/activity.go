@@ -31,7 +31,7 @@ func Read(init int, pids []int, last *runtime.Activity) (a runtime.Activity, err
 	// The counters come first, so that a connection is either in the tables or counted in the next sample.
 	for _, name := range []string{"snmp", "snmp6", "netstat", "dev", "udp", "udp6", "tcp", "tcp6"} {
 		// For each TCP table the kernel walks the hash table of the whole host, which takes milliseconds.
-		if name == "tcp" && last != nil && !last.Peer.IsValid() && opened(counters(files["snmp"])) == last.Opened {
+		if name == "tcp" && stillUnconnected(last, files["snmp"]) {
 			break
 		}
 		b, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/%s", init, name))
@@ -107,8 +107,15 @@ func addSockets(a *runtime.Activity, proto byte, table string) {
 		local := endpoint(f[1])
 		remote := endpoint(f[2])
 		state := number(f[3], 16)
+		if !local.IsValid() || local.Addr().IsLoopback() {
+			continue
+		}
+		connectedToItself := local.Addr() == remote.Addr() && remote.Port() != 0
+		if connectedToItself {
+			continue
+		}
+
 		switch {
-		case !local.IsValid() || local.Addr().IsLoopback() || local.Addr() == remote.Addr() && remote.Port() != 0:
 		case proto == unix.IPPROTO_UDP || state == unix.BPF_TCP_LISTEN:
 			a.Ports.Listeners = append(a.Ports.Listeners, runtime.Listener{Proto: proto, Address: local})
 			_, unread, _ := strings.Cut(f[4], ":")
@@ -141,7 +148,11 @@ func nextTimer(pids []int) (first time.Time) {
 				continue
 			}
 			info := proc.FDInfo(pid, fd.FD)
-			if left := wallClockTimer(string(info)); left > 0 && (first.IsZero() || left < time.Until(first)) {
+			left := wallClockTimer(string(info))
+			if left <= 0 {
+				continue
+			}
+			if first.IsZero() || left < time.Until(first) {
 				first = time.Now().Round(0).Add(left)
 			}
 		}
@@ -156,11 +167,24 @@ func wallClockTimer(info string) time.Duration {
 	_, timer, _ := strings.Cut(info, "clockid:")
 	_, err := fmt.Sscanf(timer, "%d\nticks: %d\nsettime flags: %o\nit_value: (%d, %d)", &clock, &ticks, &flags,
 		&seconds, &nanoseconds)
-	if err != nil || clock != unix.CLOCK_REALTIME && clock != unix.CLOCK_REALTIME_ALARM ||
-		flags&unix.TFD_TIMER_ABSTIME == 0 || seconds > never {
+	if err != nil {
+		return 0
+	}
+
+	wallClock := clock == unix.CLOCK_REALTIME || clock == unix.CLOCK_REALTIME_ALARM
+	absolute := flags&unix.TFD_TIMER_ABSTIME != 0
+	if !wallClock || !absolute || seconds > never {
 		return 0
 	}
 	return time.Duration(seconds)*time.Second + time.Duration(nanoseconds)
+}
+
+// stillUnconnected reports whether the last sample had no TCP connection, and none has been opened since.
+func stillUnconnected(last *runtime.Activity, snmp string) bool {
+	if last == nil || last.Peer.IsValid() {
+		return false
+	}
+	return opened(counters(snmp)) == last.Opened
 }
 
 // OwnRules reports whether the network namespace of a process has rules of nftables or iptables, and whether NAT rules

@@ -108,7 +108,8 @@ func (g *gate) stillEmpty(cpu int64) bool {
 func (g *gate) abandoned(found []holder, cpu int64, now time.Time) (long []holder) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.emptyAt = cpu; len(found) > 0 {
+	g.emptyAt = cpu
+	if len(found) > 0 {
 		g.emptyAt = 0
 	}
 	since := map[string]time.Time{}

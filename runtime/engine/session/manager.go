@@ -50,7 +50,10 @@ func NewManager(oci OCI, cgroups Cgroups, external func(id int) ([]runtime.Proce
 
 // Pause stops all I/O of a container's sessions and reparents them to its init, so that a checkpoint includes them.
 func (m *Manager) Pause(ctx context.Context, id int) error {
-	return errors.Join(m.gates.of(id).close(ctx), m.detach(id))
+	if err := m.gates.of(id).close(ctx); err != nil {
+		return err
+	}
+	return m.detach(id)
 }
 
 // Resume undoes Pause.
@@ -176,8 +179,13 @@ func (m *Manager) attach(id, init int, o runtime.ExecOptions) (*session, error) 
 		return nil, err
 	}
 	for _, h := range holders(pids) {
-		if h.session == o.Session && h.command != 0 && !neverStarted(h.command) &&
-			(o.User != "" || isDefaultUser(init, h.pid)) {
+		if h.session != o.Session {
+			continue
+		}
+		if h.command == 0 || neverStarted(h.command) {
+			continue
+		}
+		if o.User != "" || isDefaultUser(init, h.pid) {
 			return m.newSession(id, h.command, o)
 		}
 	}

@@ -56,11 +56,11 @@ func (m *Manager) openSession(id, command int, o runtime.ExecOptions) (s *sessio
 		return nil, errors.Join(err, s.close())
 	}
 	pids, err := m.cgroups.PIDs(id) // after the opens, so that neither pid can have been reused
-	if err == nil && (!slices.Contains(pids, s.holder.pid) || parentOf(command) != s.holder.pid) {
-		err = runtime.ErrNoSession
-	}
 	if err != nil {
 		return nil, errors.Join(err, s.close())
+	}
+	if !slices.Contains(pids, s.holder.pid) || parentOf(command) != s.holder.pid {
+		return nil, errors.Join(runtime.ErrNoSession, s.close())
 	}
 	return s, nil
 }
@@ -96,7 +96,8 @@ func (m *Manager) newSession(id, command int, o runtime.ExecOptions) (_ *session
 	if s.out = [2]*os.File{take(1, isPipe), take(2, isPipe)}; err != nil {
 		return nil, err
 	}
-	if s.in = take(0, isPipe); errors.Is(err, unix.EBADF) {
+	s.in = take(0, isPipe)
+	if errors.Is(err, unix.EBADF) {
 		err = nil // it was closed
 	}
 	return s, err
@@ -128,10 +129,10 @@ func (s *session) run(ctx context.Context, o runtime.ExecOptions) (int, error) {
 	go s.control(o, ended)
 	err := procwait.Wait(ctx, s.command.pid)
 	close(ended)
-	if away := context.Cause(ctx); ctx.Err() != nil && (o.Keep || errors.Is(away, runtime.ErrDetached)) {
-		return 0, away
-	}
 	if ctx.Err() != nil {
+		if away := context.Cause(ctx); o.Keep || errors.Is(away, runtime.ErrDetached) {
+			return 0, away
+		}
 		last := context.WithoutCancel(ctx)
 		return 0, errors.Join(ctx.Err(), s.hangUp(last), s.finish(last))
 	}
@@ -168,7 +169,10 @@ func (s *session) drain(out *sync.WaitGroup, timeout time.Duration) {
 			return
 		case <-time.After(timeout / steps):
 		}
-		if !s.gate.isClosed() && (s.writing.Load() == 0 || s.delivered.Load()-before > maxDrain) {
+		if s.gate.isClosed() {
+			continue
+		}
+		if s.writing.Load() == 0 || s.delivered.Load()-before > maxDrain {
 			left--
 		}
 	}
@@ -210,7 +214,8 @@ func (s *session) explain(o runtime.ExecOptions) int {
 	to := o.Stderr
 	end := "\n"
 	if s.tty {
-		to, end = o.Stdout, "\r\n" // the client's terminal is raw
+		to = o.Stdout
+		end = "\r\n" // the client's terminal is raw
 	}
 	if to != nil {
 		_, _ = io.WriteString(to, msg+end) // the client may be gone
@@ -359,7 +364,11 @@ func (s *session) copyIn(ctx context.Context, o runtime.ExecOptions) {
 			return
 		}
 	}
-	if s.in == nil || s.tty && o.Stdin == nil || ctx.Err() != nil { // detaching is not EOF
+	terminalWithoutInput := s.tty && o.Stdin == nil
+	if s.in == nil || terminalWithoutInput {
+		return
+	}
+	if ctx.Err() != nil { // detaching is not EOF
 		return
 	}
 	if s.tty {
@@ -385,7 +394,8 @@ func (s *session) gated(ctx context.Context, do func([]byte) (int, error), b []b
 		n, err := do(b[done:])
 		s.gate.exit()
 		done += n
-		if !errors.Is(err, os.ErrDeadlineExceeded) || done > 0 && done == len(b) {
+		complete := done > 0 && done == len(b)
+		if complete || !errors.Is(err, os.ErrDeadlineExceeded) {
 			return done, err
 		}
 	}

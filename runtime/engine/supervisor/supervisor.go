@@ -42,10 +42,13 @@ func Command(app runtime.Application) []string {
 // Install creates the supervisor's files in a root in which nothing runs. It reuses the blocks of the last boot, so
 // that a container with a full disk can start.
 func Install(root *os.Root, owner int) error {
-	err := errors.Join(
-		put(root, programFile, program, 0o755, owner), put(root, StatusFile, "\x00\x00", Writable, owner),
-		makeFIFO(root, owner),
-	)
+	err := put(root, programFile, program, 0o755, owner)
+	if err == nil {
+		err = put(root, StatusFile, "\x00\x00", Writable, owner)
+	}
+	if err == nil {
+		err = makeFIFO(root, owner)
+	}
 	if err != nil {
 		return fmt.Errorf("failed to install the application's supervisor: %w", err)
 	}
@@ -77,8 +80,10 @@ func makeFIFO(root *os.Root, owner int) error {
 	if err := unix.Mkfifoat(int(dev.Fd()), outputFile[len("dev/"):], 0o600); err != nil {
 		return os.NewSyscallError("mkfifo", err)
 	}
-	// The supervisor may be any user.
-	return errors.Join(root.Lchown(outputFile, owner, owner), root.Chmod(outputFile, 0o666))
+	if err := root.Lchown(outputFile, owner, owner); err != nil {
+		return err
+	}
+	return root.Chmod(outputFile, 0o666) // the supervisor may be any user
 }
 
 // Remove deletes the files of Install (idempotent).

@@ -67,13 +67,16 @@ func managedCgroups(ct runtime.Checkpoint) map[string]string {
 	return dirs
 }
 
-// Save writes subCgroupsImage.
+// Save adds the cgroups of a container to the checkpoint in the directory images.
 func Save(ct runtime.Checkpoint, images string) error {
 	var cgroups []subCgroup
 	for hierarchy, top := range managedCgroups(ct) {
 		err := filepath.WalkDir(top, func(path string, d fs.DirEntry, err error) error {
-			if err != nil || !d.IsDir() || hierarchy != "" && path == top {
+			if err != nil || !d.IsDir() {
 				return err
+			}
+			if hierarchy != "" && path == top { // on cgroup v1 the container's own cgroup has nothing to keep
+				return nil
 			}
 			if len(cgroups) > maxSubCgroups {
 				return fmt.Errorf("there are more than %d", maxSubCgroups)

@@ -30,7 +30,10 @@ func (t psiTrigger) set(process int) {
 	}
 	defer unix.Close(fd)
 	var of unix.Statfs_t
-	if unix.Fstatfs(fd, &of) != nil || of.Type != unix.PROC_SUPER_MAGIC && of.Type != unix.CGROUP2_SUPER_MAGIC {
+	if unix.Fstatfs(fd, &of) != nil {
+		return
+	}
+	if of.Type != unix.PROC_SUPER_MAGIC && of.Type != unix.CGROUP2_SUPER_MAGIC {
 		return // an ordinary file with such a name
 	}
 	if isPressure(proc.OwnLink(fd)) {

@@ -71,7 +71,10 @@ func (d *deletedDump) add(l procLink, byInode map[inodeID][]deletedFile) error {
 	m, mounted := d.table.mounts[int(st.Mnt_id)]
 	kind := uint32(st.Mode) & unix.S_IFMT
 	supported := slices.Contains([]uint32{unix.S_IFREG, unix.S_IFDIR, unix.S_IFIFO, unix.S_IFLNK}, kind)
-	if _, done := d.external[key]; done || !mounted || !holdsFiles(m) || !supported {
+	if _, done := d.external[key]; done {
+		return nil
+	}
+	if !mounted || !holdsFiles(m) || !supported {
 		return nil
 	}
 	rel, ok := relativeTo(m.Mountpoint, strings.TrimSuffix(l.target, proc.Deleted))

@@ -88,8 +88,10 @@ func (g ghostNames) choose(ghost uint64, mountID int, name string) string {
 		dir = path.Join(m.Mountpoint, view.existingParent(rel))
 		_, err := view.lstat(rel)
 		owner, taken := g.owners[name]
-		if errors.Is(err, unix.ENOENT) && dir == path.Dir(name) && len(path.Base(name)) <= maxBase &&
-			(!taken || owner == ghost) {
+		creatable := errors.Is(err, unix.ENOENT) && dir == path.Dir(name)
+		fits := len(path.Base(name)) <= maxBase
+		usedByOther := taken && owner != ghost
+		if creatable && fits && !usedByOther {
 			g.owners[name] = ghost
 			return name
 		}

@@ -115,10 +115,18 @@ func (f deletedFile) valid() bool {
 	clean := func(p rawPath) bool {
 		return p != "." && filepath.IsLocal(string(p)) && path.Clean(string(p)) == string(p)
 	}
+	if !clean(f.Path) || !clean(f.Temp) || f.Size < 0 {
+		return false
+	}
+	if f.Link != "" && !clean(f.Link) {
+		return false
+	}
+	if !strings.HasPrefix(path.Base(string(f.Temp)), tempPrefix) {
+		return false
+	}
+
 	dir := path.Dir(string(f.Temp))
-	return clean(f.Path) && clean(f.Temp) && (f.Link == "" || clean(f.Link)) && f.Size >= 0 &&
-		strings.HasPrefix(path.Base(string(f.Temp)), tempPrefix) &&
-		(dir == "." || strings.HasPrefix(string(f.Path), dir+"/"))
+	return dir == "." || strings.HasPrefix(string(f.Path), dir+"/")
 }
 
 // touchedPaths returns the deleted name, followed by its ancestors that were no directories at the time of the dump.
@@ -207,8 +215,10 @@ func (r *Deleted) setAttributes(dir tree, name string, f deletedFile) error {
 	}
 	defer unix.Close(fd)
 	var st unix.Stat_t
-	if err := unix.Fstat(fd, &st); err != nil || st.Mode&unix.S_IFMT != f.kind() ||
-		f.kind() != unix.S_IFDIR && st.Nlink != 1 {
+	err = unix.Fstat(fd, &st)
+	otherKind := st.Mode&unix.S_IFMT != f.kind()
+	hardLinked := f.kind() != unix.S_IFDIR && st.Nlink != 1
+	if err != nil || otherKind || hardLinked {
 		return errors.Join(errors.New("its temporary name was replaced"), err)
 	}
 
@@ -311,7 +321,9 @@ func undoOne(t tree, f deletedFile, record *undoRecord) error {
 			return fmt.Errorf("the log %s belongs to another checkpoint", undoLog.Name)
 		}
 		var err error
-		switch before, now := record.Before[0], stateOf(t, paths[0]); {
+		before := record.Before[0]
+		now := stateOf(t, paths[0])
+		switch {
 		case now == before:
 		case before != (pathState{}) && stateOf(t, temp) == before:
 			err = t.rename(temp, paths[0], 0)

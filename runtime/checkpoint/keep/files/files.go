@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -56,10 +57,16 @@ func (d *Dump) EditImages(images string) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(d.editFiles(files, remaps), separateExecutables(images, files, remaps)); err != nil {
+	if err := d.editFiles(files, remaps); err != nil {
 		return fmt.Errorf("failed to edit the open files of the checkpoint: %w", err)
 	}
-	return errors.Join(files.write(), remaps.write())
+	if err := separateExecutables(images, files, remaps); err != nil {
+		return fmt.Errorf("failed to edit the open files of the checkpoint: %w", err)
+	}
+	if err := files.write(); err != nil {
+		return err
+	}
+	return remaps.write()
 }
 
 // entryImage is an image of CRIU that is written back only if it has changed.
@@ -145,6 +152,6 @@ func (r *fileRefs) addTarget(link, target string) {
 
 // isAnonymous reports whether the kernel shows this path for memory that never had a name.
 func isAnonymous(target string) bool {
-	return strings.HasPrefix(target, "/memfd:") || strings.HasPrefix(target, "/SYSV") ||
-		strings.HasPrefix(target, "/dev/zero"+proc.Deleted) || strings.HasPrefix(target, "/[aio]")
+	prefixes := []string{"/memfd:", "/SYSV", "/dev/zero" + proc.Deleted, "/[aio]"}
+	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(target, prefix) })
 }

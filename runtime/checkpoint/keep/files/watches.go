@@ -127,7 +127,10 @@ func (p *watchPins) Release() {
 
 // parseWatch parses the fields of a line of fdinfo. It reports false if the line is no watch on an inode.
 func parseWatch(fields []string) (w watch, ok bool) {
-	if len(fields) == 0 || fields[0] != "inotify" && fields[0] != "fanotify" {
+	if len(fields) == 0 {
+		return w, false
+	}
+	if fields[0] != "inotify" && fields[0] != "fanotify" {
 		return w, false
 	}
 	values := map[string]string{}

@@ -21,6 +21,7 @@ func pureNames() map[string]string {
 		"bytes":         all,
 		"cmp":           all,
 		"context":       "Context",
+		"crypto/sha256": all,
 		"errors":        all,
 		"fmt":           "Errorf|Sprint.*|Append.*|Fprint.*",
 		"io":            "(Read|Write|Seek|Close)+e?r(At)?",

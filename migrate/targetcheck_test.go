@@ -65,6 +65,7 @@ func TestCheckTarget(t *testing.T) {
 		},
 		{"a cached layer counts as free", func(_ *SourceInfo, p *TargetInfo) {
 			p.SeparateDisk, p.Free.Disk = true, 0
+			p.CheckpointSpace = 512 << 20
 			*p = p.WithoutCached(CachedLayer{Disk: 512 << 20})
 		}, "needs 1G of disk space and b has 512M free", false},
 		{

@@ -3,23 +3,29 @@
 # sudo's PATH usually lacks /usr/local/go/bin.
 GO ?= $(shell command -v go || ls /usr/local/go/bin/go 2>/dev/null)
 export GO
+# The tests run the go command too.
+export PATH := $(PATH)$(if $(findstring /,$(GO)),:$(dir $(GO)))
 PACKAGING = cmd/vzcluster/packaging
 VERSION ?= $(shell sh $(PACKAGING)/version.sh)
 
 # The tests build programs too. With the same settings everywhere, each package is compiled only once.
-build demo check test-unit test test-long: export CGO_ENABLED = 0
-build demo check test-unit test-race test test-long: export GOFLAGS += -trimpath
+TEST_TARGETS = test-unit test-race test test-rest test-long fixtures
+build demo check $(TEST_TARGETS): export CGO_ENABLED = 0
+build demo check $(TEST_TARGETS): export GOFLAGS += -trimpath
+
+# Only long runs use random seeds.
+test-unit test-race test test-rest: export RAPID_SEED = 1
 
 # These targets install what their tests need, so a missing prerequisite is a failure. See runtime/testenv.
-test test-long: export VZCLUSTER_TEST_STRICT = 1
-fixtures: export VZCLUSTER_TEST_STRICT = 1
-fixtures: export CGO_ENABLED = 0
-fixtures: export GOFLAGS += -trimpath
-.PHONY: fixtures
+test-all test-rest test-long fixtures: export VZCLUSTER_TEST_STRICT = 1
+
+# OBSTACLE sets the shell variable why, and fails, if containers cannot run on this machine.
+OBSTACLE = why=$$(sh runtime/testenv/machine.sh --setup)
+MAKEFLAGS += --no-print-directory
 
 .DEFAULT_GOAL := help
-.PHONY: help setup machines unsetup dashboard build provider package release demo check test-unit test-race test test-long
-.PHONY: fuzz need-go
+.PHONY: help setup machines unsetup dashboard build provider package install release demo check fuzz
+.PHONY: $(TEST_TARGETS) test-all need-go need-containers
 
 help: ## list the targets
 	@sed -n 's/^\([a-z%-]*\):[^#]*## \(.*\)/  \1\t\2/p' $(MAKEFILE_LIST) | sed s/%/SET/ | expand -t 14
@@ -92,11 +98,18 @@ package: build ## write the .deb package, a tar archive and their checksums to d
 	@sh $(PACKAGING)/programs.sh
 	@sh $(PACKAGING)/package.sh bin/vzcluster '$(VERSION)' dist
 
-# CONTRIBUTING.md explains the variables KEY, PREVIOUS and URL.
+install: ## build the package, and install it on this host (needs root)
+	@[ "$$(id -u)" = 0 ] || { echo "make install needs root; run it with sudo." >&2; exit 1; }
+	@$(MAKE) package
+	apt-get -qq update
+	apt-get install -y --reinstall ./dist/vzcluster_*.deb
+
+# docs/internals/releasing.md explains the variables KEY, PREVIOUS and URL.
 release: VERSION = $(shell sh $(PACKAGING)/version.sh --release)
 release: need-go ## write all files of a release to dist/release, signed with the GnuPG key KEY
 	@sh $(PACKAGING)/release.sh '$(VERSION)' dist/release
 
+# NO_TESTS leaves out the checks that make test runs too.
 check: need-go $(NODE_MODULES) ## run the linters, and check formatting, import rules, the bundle and the macOS build
 	$(GO) vet ./...
 	GOOS=darwin GOARCH=arm64 $(GO) build -o /dev/null ./cmd/vzcluster
@@ -104,14 +117,13 @@ check: need-go $(NODE_MODULES) ## run the linters, and check formatting, import 
 	$(GO) -C $(PROVIDER) list -deps . >/dev/null
 	@bad=$$($(GO) tool gofumpt -l .) || exit 1; if [ -n "$$bad" ]; then \
 		echo "not formatted, run 'go tool gofumpt -w' on:"; echo "$$bad"; exit 1; fi
-	$(GO) test ./cmd/internal/repocheck
+	$(if $(NO_TESTS),,$(GO) test ./cmd/internal/repocheck)
 	cd $(WEB) && npm run --silent check
-	@for f in cmd/vzcluster/setup.sh $(PACKAGING)/*.sh $(PACKAGING)/p*inst $(PACKAGING)/p*rm; do \
+	@for f in cmd/vzcluster/setup.sh runtime/testenv/*.sh $(PACKAGING)/*.sh $(PACKAGING)/p*inst $(PACKAGING)/p*rm; do \
 		sh -n $$f || exit 1; done
 
-test-unit: need-go $(NODE_MODULES) ## run the unit tests; needs neither root nor setup
+test-unit: need-go ## run the unit tests; needs neither root nor setup
 	$(GO) test -short -parallel 4 ./...
-	cd $(WEB) && npm test --silent
 
 # The migration simulation is skipped: its fake clock orders the accesses to its own model, which the race detector
 # cannot see. The architecture tests only read files, and `make check` runs them. Packages without goroutines, locks or
@@ -123,20 +135,31 @@ test-race: need-go ## run the unit tests with the race detector (needs a C compi
 	CGO_ENABLED=1 $(GO) test -short -race -parallel 3 -timeout 20m \
 		-skip '^TestSimulation(Replays)?$$|^TestArchitecture' $$($(CONCURRENT))
 
-# The tests run in three stages, so that waiting overlaps with work. The QEMU tests run together with the packages that
-# mostly wait. The CPU-bound packages follow. agent/e2e schedules its own tests: see agent/e2e/schedule_test.go.
-BUSY = ./migrate/... ./scheduler/... ./cmd/...
-GO_TEST = $(GO) test -count=1 -timeout 30m
-test: machines dashboard build ## run all tests, including end-to-end tests (needs root)
-	@later=$$($(GO) list $(BUSY) ./agent/e2e) && all=$$($(GO) list ./...) || exit 1; failed=0; \
-	$(GO_TEST) -p 3 $$(echo "$$all" | grep -vxF "$$later") || failed=1; \
-	(cd $(WEB) && npm test --silent) || failed=1; \
-	$(GO_TEST) -p 2 $(BUSY) || failed=1; \
-	$(GO_TEST) ./agent/e2e || failed=1; \
-	exit $$failed
+# cmd/vztest divides the tests into two tiers. Where containers cannot run, few tests of either tier remain, so this
+# target runs them all and installs nothing.
+VZTEST = $(GO) run ./cmd/vztest
+test: need-go ## run the unit tests, the adapters and the main end-to-end tests, or else all that this machine can run
+	@if $(OBSTACLE); then \
+		sh cmd/vzcluster/setup.sh install --tests && sh $(PACKAGING)/programs.sh && \
+		VZCLUSTER_TEST_STRICT=1 $(VZTEST) -tier first $(if $(RACE),-race); \
+	elif [ "$$VZCLUSTER_TEST_STRICT" = 1 ] || [ "$$CI" = true ]; then \
+		echo "Containers cannot run here, because $$why. This run must skip no test; use another machine." >&2; \
+		exit 1; \
+	else \
+		echo "Containers cannot run here, because $$why. The tests that need them are skipped."; \
+		$(VZTEST) -tier all; \
+	fi
 
-# The packages take turns, because a campaign uses the whole machine. CONTRIBUTING.md explains the variables.
-test-long: machines dashboard package ## run all tests in their long form, for hours; PKG and RUN select (needs root)
+test-rest: need-containers machines dashboard build ## run the tests that make test leaves out (needs root)
+	cd $(WEB) && npm test --silent
+	$(VZTEST) -tier rest -race
+
+test-all: ## run test and test-rest: also QEMU machines, a browser and the race detector (needs root)
+	@$(MAKE) test RACE=1
+	@$(MAKE) test-rest
+
+# The packages take turns, because a campaign uses the whole machine. See docs/internals/testing.md.
+test-long: need-containers machines dashboard package ## run the long tests; PKG and RUN select (needs root)
 	@sh cmd/vzcluster/setup.sh packages ansible-core python3-aiosmtpd
 	$(GO) -C $(PROVIDER) test ./...
 	VZCLUSTER_TEST_LONG=1 VZCLUSTER_TEST_SEED='$(SEED)' VZCLUSTER_TEST_DURATION='$(DURATION)' \
@@ -161,8 +184,8 @@ fuzz: need-go ## run each fuzz test for DURATION, 1m by default (needs root)
 
 # The Go build runs while apt installs packages. The template is built by one core, which leaves the others to CRIU.
 .PHONY: demo-packages demo-programs demo-template
-demo: need-go ## start a cluster on this machine and show a live migration and a failover (needs root)
-	@$(MAKE) --no-print-directory -j 3 demo-programs demo-template
+demo: need-containers need-go ## start a cluster on this machine and show a live migration and a failover (needs root)
+	@$(MAKE) -j 3 demo-programs demo-template
 	bin/vzcluster demo
 demo-packages:
 	@sh cmd/vzcluster/setup.sh install
@@ -173,6 +196,13 @@ demo-template: demo-packages build
 
 bench-%: machines build ## run a set of benchmarks, such as bench-migrate; ARGS has flags for cmd/vzbench (needs root)
 	CGO_ENABLED=0 $(GO) run -trimpath ./cmd/vzbench -set $* -limit 2h $(ARGS)
+
+EXAMPLE = --plan consolidate --hosts docs/examples/hosts.csv --containers docs/examples/containers.csv
+need-containers:
+	@$(OBSTACLE) || { exec >&2; echo "Containers cannot run here, because $$why."; \
+		echo "Use root on a machine or virtual machine with Debian 12 or 13. These commands work here:"; \
+		echo "  make test"; \
+		echo "  make build && bin/vzcluster simulate $(EXAMPLE)"; exit 1; }
 
 need-go:
 	@[ -n "$(GO)" ] || { echo "Go is missing: install Go 1.26 or newer from https://go.dev/dl." >&2; exit 1; }

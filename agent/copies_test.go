@@ -481,4 +481,5 @@ func TestCopiesFindsPlantedBugs(t *testing.T) {
 			t.Log(strings.SplitN(found, "\n", 2)[0])
 		})
 	}
+	testenv.NeedLong(t) // a test that has only applied the patches must not pass
 }

@@ -24,6 +24,7 @@ func TestPlantedBugs(t *testing.T) {
 			findBug(t, overlay)
 		})
 	}
+	testenv.NeedLong(t) // a test that has only applied the patches must not pass
 }
 
 func findBug(t *testing.T, overlay string) {

@@ -10,24 +10,20 @@ permissions:
   contents: read
 
 jobs:
-  unit:
-    name: make ${{ matrix.target }}
+  check:
+    name: make check
     runs-on: ubuntu-24.04
     timeout-minutes: 30
-    strategy:
-      fail-fast: false
-      matrix:
-        target: [check, test-unit, test-race]
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
           go-version-file: go.mod
-      - run: make ${{ matrix.target }}
+      - run: make check NO_TESTS=1
 
   test:
-    name: make test
+    name: make test-all
     uses: ./.github/workflows/debian.yml
     with:
-      arguments: test
+      arguments: test-all
       minutes: 75

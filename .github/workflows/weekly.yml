@@ -22,6 +22,17 @@ jobs:
       arguments: test-long RUN='${{ matrix.tests }}' DURATION=30m
       minutes: 355
 
+  # test-race also covers the unit tests of the packages that need root. Without CI, test may skip what needs root.
+  unprivileged:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: go.mod
+      - run: env -u CI make test test-race
+
   # The sizes are small and the machine is shared, so this only checks that every benchmark runs.
   benchmarks:
     uses: ./.github/workflows/debian.yml

@@ -200,6 +200,29 @@ func (c *crashLab) killLeaderWhileHeld(hostOf roles, cs crashCase) {
 	_ = os.Remove(c.failpointFile(hostOf, cs.injection) + fault.Reached) // the leader may be the host that waited
 }
 
+// A crash before the commit leaves the container on the source, and one after it on the target. Either way it keeps its
+// memory and its connection.
+func TestCrashOnEachSideOfTheCommit(t *testing.T) {
+	c := newCrashLab(t, "sides", 3)
+	for _, side := range []struct {
+		crash injection
+		moves bool
+	}{
+		{injection{"source", "source.assert", 1, fault.Kill}, false},
+		{injection{"target", "target.committed", 1, fault.Kill}, true},
+	} {
+		before := c.copies(c.id)
+		crash := crashCase{scenario: scenario{name: "live"}, injection: side.crash}
+		if outcome := c.runCase(crash, stableTime); outcome != "continued" {
+			t.Errorf("%s: the outcome is %s", crash, outcome)
+		}
+		after := c.copies(c.id)
+		if moved := !slices.Equal(before, after); moved != side.moves {
+			t.Errorf("%s: the container ran on %v, and runs on %v", crash, before, after)
+		}
+	}
+}
+
 // tracePoints runs scenarios without further faults and lists the failpoints that the hosts pass, with the first
 // passages of each.
 func (c *crashLab) tracePoints(these []scenario) (all []crashCase, points []string) {

@@ -31,20 +31,20 @@ type kit struct {
 	entry string // the host that receives commands; empty: host1
 }
 
-// sharedLab returns the lab that most tests share, when it is the test's turn. No other test uses it meanwhile.
+// sharedLab returns one of the labs that most tests share, when it is the test's turn. No other test uses it meanwhile.
 func sharedLab(t *testing.T) *kit {
 	t.Helper()
-	schedule(t, sharedLabQueue)
+	reused := scheduleShared(t)
 	requireLab(t)
-	shared.once.Do(func() {
+	reused.once.Do(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 		defer cancel()
-		shared.lab, shared.err = shared.up(ctx, "", 3)
+		reused.lab, reused.err = shared.up(ctx, "", 3)
 	})
-	if shared.err != nil {
-		t.Fatalf("the shared lab: %v", shared.err)
+	if reused.err != nil {
+		t.Fatalf("the shared lab: %v", reused.err)
 	}
-	k := &kit{t: t, lab: shared.lab}
+	k := &kit{t: t, lab: reused.lab}
 	k.logAgentsOnFailure()
 	return k
 }

@@ -29,10 +29,6 @@ type suite struct {
 	programs   sync.Map     // name -> func() error that builds it once
 	mu         sync.Mutex
 	incomplete []string // cases that campaigns had no time for; guarded by mu
-
-	once sync.Once
-	lab  *lab.Lab
-	err  error
 }
 
 // shared is filled by TestMain before the first test.
@@ -83,7 +79,7 @@ func (w *suite) prepare() error {
 }
 
 func buildProgram(program, source string) error {
-	build := exec.Command("go", "build", "-o", program, source)
+	build := exec.Command("go", "build", "-ldflags=-w", "-o", program, source)
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		return fmt.Errorf("build %s: %w: %s", source, err, out)
@@ -92,12 +88,16 @@ func buildProgram(program, source string) error {
 }
 
 func (w *suite) remove() error {
-	if w.lab != nil {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-		defer cancel()
-		if err := w.lab.Down(ctx); err != nil {
-			return err
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
+	defer cancel()
+	var errs []error
+	for _, reused := range sharedLabs {
+		if reused.lab != nil {
+			errs = append(errs, reused.lab.Down(ctx))
 		}
+	}
+	if err := errors.Join(errs...); err != nil {
+		return err
 	}
 	if w.dir == "" {
 		return nil

@@ -28,4 +28,5 @@ func TestPlantedBugs(t *testing.T) {
 			}
 		})
 	}
+	testenv.NeedLong(t) // a test that has only applied the patches must not pass
 }

@@ -539,7 +539,7 @@ func checkOwners(t *rapid.T, c Command, old, s *State) {
 // The property test is useless if all its commands are refused. The draws are random, so this test draws until every
 // command has been accepted or chance can be ruled out.
 func TestDrawnCommandsReachTheInterestingStates(t *testing.T) {
-	const rounds = 200
+	const sequences = 20_000
 	reached := map[string]bool{}
 	missing := func() (names []string) {
 		for _, c := range everyCommand() {
@@ -554,21 +554,23 @@ func TestDrawnCommandsReachTheInterestingStates(t *testing.T) {
 		}
 		return names
 	}
-	for round := 0; round < rounds && len(missing()) > 0; round++ {
-		rapid.Check(t, func(t *rapid.T) {
-			s := NewState()
-			for _, c := range threeHosts() {
-				s, _, _ = s.Apply(c)
+	sequence := rapid.Custom(func(t *rapid.T) *State {
+		s := NewState()
+		for _, c := range threeHosts() {
+			s, _, _ = s.Apply(c)
+		}
+		for step := range 60 {
+			c := drawCommand(t, s, step)
+			next, _, err := s.Apply(c)
+			if err == nil && next != s {
+				reached[fmt.Sprintf("%T", c)] = true
 			}
-			for step := range 60 {
-				c := drawCommand(t, s, step)
-				next, _, err := s.Apply(c)
-				if err == nil && next != s {
-					reached[fmt.Sprintf("%T", c)] = true
-				}
-				s = next
-			}
-		})
+			s = next
+		}
+		return s
+	})
+	for seed := 0; seed < sequences && len(missing()) > 0; seed++ {
+		sequence.Example(seed)
 	}
 	if names := missing(); len(names) > 0 {
 		t.Errorf("never accepted: %v", names)

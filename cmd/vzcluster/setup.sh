@@ -4,7 +4,8 @@
 #
 #   setup.sh install          install the Debian packages, the group and the sysctls that a host needs
 #     --post-copy             and the sysctl for post-copy migration to this host
-#     --machines              and the packages for QEMU machines and tests
+#     --tests                 and the packages for `make test`
+#     --machines              and the packages for QEMU machines and all tests
 #   setup.sh packages NAME... install only these packages
 #   setup.sh remove           undo all of it
 #
@@ -29,8 +30,8 @@ PACKAGES='e2fsprogs lzop squashfs-tools-ng mmdebstrap debian-archive-keyring ca-
 nftables tar util-linux xz-utils zstd libnet1 libnl-3-200 libprotobuf-c1 libseccomp2 libuuid1 busybox-static
 openssh-client redis-tools libcap2-bin'
 # What only tests need.
-MACHINES='qemu-system-x86 chromium iptables ipset acl libarchive-tools sqlite3 curl jq groff-base zsh fish strace
-xfsprogs btrfs-progs procps dnsmasq-base apt-utils gpg gpg-agent'
+TESTS='iptables ipset acl libarchive-tools sqlite3 strace xfsprogs btrfs-progs procps'
+MACHINES='qemu-system-x86 chromium curl jq groff-base zsh fish dnsmasq-base apt-utils gpg gpg-agent'
 
 # This is optional because it lets every user of the host stall the kernel on page faults.
 POST_COPY='vm.unprivileged_userfaultfd = 1'
@@ -38,7 +39,7 @@ POST_COPY='vm.unprivileged_userfaultfd = 1'
 say() { printf 'setup: %s\n' "$*"; }
 die() { say "$*" >&2; exit 1; }
 
-usage() { die "usage: setup install [--post-copy] [--machines] | packages NAME... | remove"; }
+usage() { die "usage: setup install [--post-copy] [--tests] [--machines] | packages NAME... | remove"; }
 
 # Waits for other runs, and creates the cache.
 begin() {
@@ -95,7 +96,8 @@ install() {
 	for option; do
 		case $option in
 		--post-copy) sysctls=$(printf '%s\n' "$sysctls" "$POST_COPY") ;;
-		--machines) PACKAGES="$PACKAGES $MACHINES" ;;
+		--tests) PACKAGES="$PACKAGES $TESTS" ;;
+		--machines) PACKAGES="$PACKAGES $TESTS $MACHINES" ;;
 		*) usage ;;
 		esac
 	done

@@ -1,7 +1,8 @@
 // Package testenv decides whether a test that needs root, installed programs or a lot of time runs, skips or fails.
 //
 // With -short (make test-unit) such a test always skips, even as root. Otherwise it skips if the host lacks what it
-// needs. With VZCLUSTER_TEST_STRICT=1 (make test) it fails instead, so that a broken setup cannot hide tests.
+// needs. With VZCLUSTER_TEST_STRICT=1 it fails instead, so that a broken setup cannot hide tests. The Makefile sets
+// that variable whenever it has installed the prerequisites, and so does CI.
 //
 // There is one switch for long tests, VZCLUSTER_TEST_LONG=1 (make test-long). A scheduled workflow runs every test with
 // it, so a test that calls NeedLong needs no entry in any list.

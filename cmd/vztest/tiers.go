@@ -1,0 +1,132 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// The values of -tier.
+const (
+	firstTier = "first" // make test
+	restTier  = "rest"  // what make test-all adds
+	allTiers  = "all"
+)
+
+const endToEndDir = "agent/e2e"
+
+// mainEndToEnd lists the end-to-end tests of the first tier. They need no template but BusyBox and Debian 12.
+var mainEndToEnd = []string{
+	"TestJoin", "TestFirstRunWithNAT", "TestPlacement", "TestContainerLifecycle", "TestExec", "TestSystemd",
+	"TestContainersOutliveTheAgent", "TestLeaderIsKilled",
+
+	"TestRedisMigratesWithClientConnected", "TestConnectionAndOpenFilesMigrate", "TestMemoryMigrates",
+	"TestOfflineMigration", "TestMigrateReports", "TestMigrationNeedsCapacity", "TestCrashOnEachSideOfTheCommit",
+
+	"TestCordonedHostTakesNothingNew", "TestDrain", "TestConsolidate", "TestHAFailover", "TestSleep",
+}
+
+// deferred lists the unit and adapter tests that the first tier leaves out. None of them runs with the race detector.
+var deferred = []testID{
+	// They need what only make machines installs or enables.
+	{"agent/metrics", "TestAlertRules"},
+	{"cmd/vzcluster", "TestCompletionInShells"},
+	{"cmd/vzcluster", "TestManPagesFormatWithoutWarnings"},
+	{"cmd/vzcluster/packaging", "TestRepository"},
+	{"runtime/engine", "TestLazyMemory"},
+	{"runtime/files/restic", "TestS3"},
+
+	// They keep a core busy for a long time.
+	{"cluster/state", "TestCreationCostIsConstant"},
+	{"cluster/state", "TestDrawnCommandsReachTheInterestingStates"},
+	{"cmd/vzcluster", "TestEverySetting"},
+	{"cmd/vzcluster/packaging", "TestContents"},
+
+	// A fake clock orders the accesses to their model, which the race detector cannot see. The first is slow too.
+	{"migrate", "TestSimulation"},
+	{"migrate", "TestSimulationReplays"},
+}
+
+// startFirst lists the packages that take longest. They mostly wait, so the others can run meanwhile.
+var startFirst = []string{"runtime/engine", "runtime/network", "agent/e2e/vm"}
+
+// stage is one run of go test.
+type stage struct {
+	title, tier    string
+	packagesAtOnce int
+	race           bool
+	tests          []test
+}
+
+// plan returns the stages of a tier, in order. Each test belongs to exactly one stage of one tier.
+func plan(tests []test, tier string, race bool) ([]stage, error) {
+	if !slices.Contains([]string{firstTier, restTier, allTiers}, tier) {
+		return nil, fmt.Errorf("there is no tier %q; use %s, %s or %s", tier, firstTier, restTier, allTiers)
+	}
+
+	// The end-to-end tests run alone: their labs use the same user IDs and device numbers as the tests of adapters.
+	units := stage{title: "unit tests and adapters", tier: firstTier, packagesAtOnce: 5}
+	raced := stage{title: "unit tests with the race detector", tier: firstTier, packagesAtOnce: 3, race: true}
+	mainLabs := stage{title: "main end-to-end tests", tier: firstTier, packagesAtOnce: 1}
+	agents := stage{title: "clusters in one process", tier: restTier, packagesAtOnce: 2, race: race}
+	slow := stage{title: "QEMU machines and slow tests", tier: restTier, packagesAtOnce: 2}
+	otherLabs := stage{title: "other end-to-end tests", tier: restTier, packagesAtOnce: 1}
+
+	for _, t := range tests {
+		canRace := t.concurrent && !t.root
+		s := &units
+		switch {
+		case t.dir == endToEndDir && slices.Contains(mainEndToEnd, t.name):
+			s = &mainLabs
+		case t.dir == endToEndDir:
+			s = &otherLabs
+		case strings.HasPrefix(t.dir, endToEndDir+"/"), slices.Contains(deferred, t.testID):
+			s = &slow
+		case t.agents:
+			s = &agents
+		case race && canRace:
+			s = &raced
+		}
+		s.tests = append(s.tests, t)
+	}
+
+	return slices.DeleteFunc([]stage{units, raced, mainLabs, agents, slow, otherLabs}, func(s stage) bool {
+		wanted := tier == allTiers || tier == s.tier
+		return !wanted || len(s.tests) == 0
+	}), nil
+}
+
+// checkTables returns an error if a table names a test that does not exist, as after a rename.
+func checkTables(tests []test) error {
+	listed := slices.Clone(deferred)
+	for _, name := range mainEndToEnd {
+		listed = append(listed, testID{endToEndDir, name})
+	}
+	for _, id := range listed {
+		if !slices.ContainsFunc(tests, func(t test) bool { return t.testID == id }) {
+			return fmt.Errorf("%s has no %s; correct the name in cmd/vztest/tiers.go", id.dir, id.name)
+		}
+	}
+	return nil
+}
+
+// dirs returns the packages of the stage in the order in which they should start.
+func (s stage) dirs() []string {
+	dirs := slices.DeleteFunc(slices.Clone(startFirst), func(dir string) bool { return s.names(dir) == nil })
+	for _, t := range s.tests {
+		if !slices.Contains(dirs, t.dir) {
+			dirs = append(dirs, t.dir)
+		}
+	}
+	return dirs
+}
+
+// names returns the stage's tests in one package.
+func (s stage) names(dir string) (names []string) {
+	for _, t := range s.tests {
+		if t.dir == dir {
+			names = append(names, t.name)
+		}
+	}
+	return names
+}

@@ -35,6 +35,7 @@ func TestCommands(t *testing.T) {
 	if s.dirty.Load() != 10 {
 		t.Errorf("dirty is %d", s.dirty.Load())
 	}
+	s.write(100)
 	if bytes.Equal(s.memory, make([]byte, 1<<20)) {
 		t.Error("nothing was written to the memory")
 	}

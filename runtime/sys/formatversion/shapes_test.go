@@ -66,7 +66,7 @@ var storedTypes = map[string]string{
 }
 
 // notOurFormats matches the files that read the formats of other programs, temporary files, or test data.
-var notOurFormats = regexp.MustCompile(`^(agent/(agenttest|e2e|lab)|cmd/(vzbench|vzcluster)|runtime/runc)/|` +
+var notOurFormats = regexp.MustCompile(`^(agent/(agenttest|e2e|lab)|cmd/vz\w+|runtime/runc)/|` +
 	`^runtime/sys/formatversion/|^cluster/raftstore/format.go$|^runtime/template/(oci|config|spool).go$`)
 
 func must(t *testing.T, err error) {

@@ -191,7 +191,10 @@ func cgroupMounts() ([]mount, error) {
 		left, right, _ := strings.Cut(s.Text(), " - ")
 		l := strings.Fields(left)
 		r := strings.Fields(right)
-		if len(l) < 5 || len(r) < 3 || l[4] != cgroup.DefaultRoot && !strings.HasPrefix(l[4], cgroup.DefaultRoot+"/") {
+		if len(l) < 5 || len(r) < 3 {
+			continue
+		}
+		if !strings.HasPrefix(l[4]+"/", cgroup.DefaultRoot+"/") {
 			continue
 		}
 		switch target := l[4]; {

@@ -255,7 +255,8 @@ func (l *Lab) Status() ([]MachineStatus, error) {
 			Partitioned: slices.Contains(current.state.Partition, m.Name),
 		}
 		if st.On {
-			st.Init, st.Agent = m.Proc.PID, l.agentPID(m)
+			st.Init = m.Proc.PID
+			st.Agent = l.agentPID(m)
 		}
 		all = append(all, st)
 	}

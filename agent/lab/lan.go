@@ -83,7 +83,9 @@ func (l *Lab) plug(m *machine) error {
 			return err
 		}
 		attrs := netlink.NewLinkAttrs()
-		attrs.Name, attrs.MasterIndex, attrs.Flags = m.Name, bridge.Attrs().Index, net.FlagUp
+		attrs.Name = m.Name
+		attrs.MasterIndex = bridge.Attrs().Index
+		attrs.Flags = net.FlagUp
 		return netlink.LinkAdd(&netlink.Veth{
 			LinkAttrs: attrs, PeerName: "eth0", PeerHardwareAddr: mac, PeerNamespace: netlink.NsPid(m.Proc.PID),
 		})

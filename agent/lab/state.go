@@ -64,7 +64,8 @@ func (p process) alive() bool {
 		return false
 	}
 	start, status, err := procStat(p.PID)
-	return err == nil && start == p.Start && status != "Z" && status != "X"
+	exited := status == "Z" || status == "X"
+	return err == nil && start == p.Start && !exited
 }
 
 // kill sends SIGKILL to the process, unless its PID has been reused.

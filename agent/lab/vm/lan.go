@@ -104,7 +104,10 @@ func (l *lan) tap(name string) error {
 		if err := netlink.LinkAdd(link); err != nil {
 			return err
 		}
-		return errors.Join(netlink.LinkSetMaster(link, br), netlink.LinkSetUp(link))
+		if err := netlink.LinkSetMaster(link, br); err != nil {
+			return err
+		}
+		return netlink.LinkSetUp(link)
 	})
 }
 

@@ -88,7 +88,11 @@ func (rc *Reconciler) suspendOrStop(ctx context.Context, c *cluster.Container, h
 			err = rc.Guard.Check(c, ownership.Everything)
 		}
 		if err == nil {
-			err = errors.Join(rc.Suspender.EndSessions(ctx, c.ID), rc.Suspender.Suspend(ctx, spec))
+			// A session that remains makes the suspend fail, so only that result counts.
+			if err := rc.Suspender.EndSessions(ctx, c.ID); err != nil {
+				rc.Log.Warn("failed to end the sessions of a container", "container", c.ID, "error", err)
+			}
+			err = rc.Suspender.Suspend(ctx, spec)
 		}
 		if err == nil {
 			state = cluster.Suspended

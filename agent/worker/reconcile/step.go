@@ -134,8 +134,10 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 	case doWakeToStop:
 		return true, rc.sleep.wake(ctx, c, l, "", time.Now())
 	case doKeepSuspended:
-		return true, errors.Join(rc.Sleeper.KeepSuspended(id),
-			rc.Applied.Record(id, applied.State{Generation: c.Generation, Epoch: c.Epoch}))
+		if err := rc.Sleeper.KeepSuspended(id); err != nil {
+			return true, err
+		}
+		return true, rc.Applied.Record(id, applied.State{Generation: c.Generation, Epoch: c.Epoch})
 	case doDestroy:
 		return false, rc.destroy(ctx, c)
 	case doRelease:

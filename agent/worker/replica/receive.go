@@ -135,7 +135,13 @@ func (in *incoming) greet(ctx context.Context) error {
 	}
 	if st.Complete && st.Final != "" && st.Final == in.hello.Fingerprint {
 		in.errors.Delete(in.id)
-		return errors.Join(cp.SetLabel(now), cp.Confirm(time.Now()), in.send(reply{Usable: true, Current: true}))
+		if err := cp.SetLabel(now); err != nil {
+			return err
+		}
+		if err := cp.Confirm(time.Now()); err != nil {
+			return err
+		}
+		return in.send(reply{Usable: true, Current: true})
 	}
 	var offered offer
 	if err := in.send(reply{Usable: st.Complete, Lag: max(0, time.Since(st.SyncedAt))}); err != nil {

@@ -44,7 +44,8 @@ func (d *demo) failOver(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if now.Host != old.HA.Standby || now.MAC != old.MAC || !slices.Equal(now.Addresses, old.Addresses) || got != text {
+	sameAddresses := now.MAC == old.MAC && slices.Equal(now.Addresses, old.Addresses)
+	if now.Host != old.HA.Standby || !sameAddresses || got != text {
 		return fmt.Errorf("%s runs on %s with %s and %v, and %s contains %q", name, now.Host, now.MAC, now.Addresses,
 			file, got)
 	}

@@ -133,7 +133,10 @@ func (d *demo) killAgent(ctx context.Context) error {
 	d.log.line("killed process %d, the agent of %s", old, host)
 	if err := d.waitUntil(ctx, "the agent of "+host+" to restart", func(ctx context.Context) (bool, error) {
 		st, err := d.status(ctx, host)
-		return err == nil && st.Joined && st.Quorum && st.Leader != "", err
+		if err != nil {
+			return false, err
+		}
+		return st.Joined && st.Quorum && st.Leader != "", nil
 	}); err != nil {
 		return err
 	}

@@ -87,7 +87,8 @@ func (d *demo) template(ctx context.Context) error {
 		return err
 	}
 	r := &d.result.Template
-	r.BuildS, r.AgeSeconds = time.Since(start).Seconds(), age.Seconds()
+	r.BuildS = time.Since(start).Seconds()
+	r.AgeSeconds = age.Seconds()
 	archive, err := os.Open(path)
 	if err != nil {
 		return err
@@ -104,7 +105,8 @@ func (d *demo) template(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.Bytes, r.SendSeconds = t.Size, time.Since(start).Seconds()
+	r.Bytes = t.Size
+	r.SendSeconds = time.Since(start).Seconds()
 	if !t.Systemd {
 		return fmt.Errorf("the template %s has no systemd", t.Name)
 	}
@@ -158,7 +160,9 @@ func (d *demo) createAll(ctx context.Context) error {
 		return err
 	}
 	r := &d.result.Create
-	r.Containers, r.RunningS, r.MedianS = len(names), time.Since(start).Seconds(), median(times)
+	r.Containers = len(names)
+	r.RunningS = time.Since(start).Seconds()
+	r.MedianS = median(times)
 	v := view.View{Header: []string{"CONTAINER", "HOST", "ADDRESS", "STARTED AFTER", "PLACEMENT"}}
 	for i, ct := range d.containers {
 		v.Rows = append(v.Rows,
@@ -259,7 +263,8 @@ func (d *demo) verifySessions(ctx context.Context) error {
 	d.result.Count = r
 	d.log.line("increments: %d sent, %d acknowledged, a new connection reads %d: %d lost, %d duplicated", r.Sent,
 		r.Acked, r.Counter, r.Lost, r.Duplicated)
-	if r.Lost != 0 || r.Duplicated != 0 || r.Counter != r.Acked || r.Sent != r.Acked {
+	allCounted := r.Counter == r.Acked && r.Sent == r.Acked
+	if r.Lost != 0 || r.Duplicated != 0 || !allCounted {
 		return fmt.Errorf("the counter is %d, but %d increments were acknowledged", r.Counter, r.Acked)
 	}
 	if _, err := d.runIn(ctx, d.containers[0].Name, ": >"+shellStopFile, ""); err != nil {
@@ -271,7 +276,8 @@ func (d *demo) verifySessions(ctx context.Context) error {
 		err = ctx.Err()
 	}
 	lines, ended, wrong := d.shell.lines.state()
-	d.result.SSHLines, d.result.SSHGapMS = lines, float64(d.shell.lines.longestGap().Microseconds())/1000
+	d.result.SSHLines = lines
+	d.result.SSHGapMS = float64(d.shell.lines.longestGap().Microseconds()) / 1000
 	switch {
 	case wrong != nil:
 		return fmt.Errorf("the ssh session lost data: %w", wrong)

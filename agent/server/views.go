@@ -86,7 +86,6 @@ func (vw *views) containers(r *http.Request) []api.Container {
 		if !c.InTrash() {
 			v := vw.container(s, c)
 			v.Scripts = v.Scripts.Names() // only single-container responses include the script text
-			v.LastMove = v.LastMove.WithoutSteps()
 			out = append(out, v)
 		}
 	}

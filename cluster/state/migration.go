@@ -214,7 +214,8 @@ func (c FinishMigration) apply(s *State) (any, error) {
 				op.From, op.To)
 		}
 	})
-	s.moves.put(uint32Key(uint32(op.Container)), &result)
+	// Every container keeps this record, so only the operation has the times of the steps.
+	s.moves.put(uint32Key(uint32(op.Container)), result.WithoutSteps())
 	s.finishOperation(&op)
 	return &op, nil
 }

@@ -38,7 +38,11 @@ func TestMigration(t *testing.T) {
 	}
 
 	fin := FinishMigration{Operation: "m", Result: cluster.MoveResult{From: "h1", To: "h2", DowntimeMS: 80}, At: at(6)}
+	fin.Result.Phases = []cluster.Phase{{Name: "dump"}, {Name: "dump: save cgroups"}}
 	s, op = apply[*cluster.Operation](t, s, fin)
+	if len(op.Result.Phases) != 2 || len(s.LastMove(101).Phases) != 1 {
+		t.Errorf("the operation keeps %v, and the container %v", op.Result.Phases, s.LastMove(101).Phases)
+	}
 	if op.Status != cluster.OpDone || !op.Ended.Equal(at(6)) || op.Result.DowntimeMS != 80 ||
 		s.LastMove(101).To != "h2" {
 		t.Errorf("finished %+v", op)

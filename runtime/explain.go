@@ -16,6 +16,12 @@ func IsDiskFull(err error) bool {
 	if err == nil {
 		return false
 	}
+	// The files and steps of a checkpoint are named after what they save, such as cgroups.
+	file, isFile := errors.AsType[*fs.PathError](err)
+	if isFile && strings.HasSuffix(file.Path, ".img") && errors.Is(file, syscall.ENOSPC) {
+		return true
+	}
+
 	text := strings.ToLower(err.Error())
 	if slices.ContainsFunc([]string{"notify", "namespace", "unshare", "cgroup", "session key"},
 		func(table string) bool { return strings.Contains(text, table) }) {

@@ -17,6 +17,7 @@ func TestFull(t *testing.T) {
 		{nil, false},
 		{fmt.Errorf("copy it: %w", &os.PathError{Op: "write", Path: "/var/lib/x", Err: unix.ENOSPC}), true},
 		{errors.New("cp: error writing '/var/lib/x': No space left on device"), true},
+		{&os.PathError{Op: "write", Path: "/var/lib/x/vz-cgroups.img", Err: unix.ENOSPC}, true},
 		// fs.inotify.max_user_watches
 		{errors.New("criu: inotify-notify: Can't add watch: No space left on device"), false},
 		{&os.PathError{Op: "write", Path: "/sys/fs/cgroup/cpuset/vzcluster/101/cgroup.procs", Err: unix.ENOSPC}, false},

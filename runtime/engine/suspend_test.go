@@ -181,6 +181,36 @@ func TestSuspendRefused(t *testing.T) {
 	must(t, h.Suspender.Suspend(ctx, s))
 }
 
+// Processes that have run may have changed their files, which their saved memory does not know.
+func TestMemoryThatMayHaveRunIsNotRestoredAgain(t *testing.T) {
+	h, s := newHost(t)
+	ctx := t.Context()
+	must(t, h.Lifecycle.Start(ctx, s))
+	must(t, h.Suspender.Suspend(ctx, s))
+	checkpoints := &escaping{Checkpointer: h.cfg.Checkpoints}
+	h.cfg.Checkpoints = checkpoints
+	h.rewire()
+
+	if err := h.Lifecycle.Start(ctx, s); !errors.Is(err, runtime.ErrCopyRan) {
+		t.Fatalf("the resume returned %v", err)
+	}
+	must(t, h.Lifecycle.Start(ctx, s))
+	if checkpoints.restores != 1 {
+		t.Errorf("the memory was restored %d times", checkpoints.restores)
+	}
+}
+
+// escaping is a checkpointer whose processes run before they are frozen.
+type escaping struct {
+	runtime.Checkpointer
+	restores int
+}
+
+func (e *escaping) Restore(runtime.Checkpoint, string, runtime.RestoreHooks) (int, []runtime.StepTime, error) {
+	e.restores++
+	return 0, nil, runtime.ErrCopyRan
+}
+
 // failing is a checkpointer on a full disk.
 type failing struct{ runtime.Checkpointer }
 

@@ -81,14 +81,20 @@ func (su *Suspender) suspend(
 	return su.resources.release(ctx, s.ID)
 }
 
-// resume restores a suspended container and lets it run. After a failure the saved memory is kept.
+// resume restores a suspended container and lets it run. After a failure the saved memory is kept, unless the processes
+// may have run.
 func (su *Suspender) resume(ctx context.Context, s runtime.Spec) error {
 	images := filepath.Join(su.dir.saved(s.ID), memory)
 	old := filepath.Join(su.dir.saved(s.ID), memoryOld)
 	if err := su.checkpointer.ClearImages(ctx, old); err != nil {
 		return err
 	}
-	if err := su.RestoreHeld(ctx, s, images); err != nil {
+	err := su.RestoreHeld(ctx, s, images)
+	if errors.Is(err, runtime.ErrCopyRan) {
+		err = fmt.Errorf("%w; its saved memory is outdated, so its next start boots it", err)
+		return errors.Join(err, renameSynced(images, old))
+	}
+	if err != nil {
 		failed := runtime.ResumeError{Err: err}
 		if errors.As(err, new(runtime.ChangedFilesError)) || errors.As(err, new(runtime.CPUClassError)) {
 			failed.Remedy = fmt.Sprintf("discard the memory with 'vzcluster stop --force %d'", s.ID)
@@ -117,7 +123,8 @@ func (su *Suspender) RestoreHeld(ctx context.Context, s runtime.Spec, images str
 	}
 	err = su.restoreFrozen(ctx, s, images)
 	// CRIU loses a rare race with systemd's inotify watches.
-	final := errors.Is(err, runtime.ErrFilesChanged) || errors.As(err, new(runtime.ChangedFilesError))
+	filesChanged := errors.Is(err, runtime.ErrFilesChanged) || errors.As(err, new(runtime.ChangedFilesError))
+	final := filesChanged || errors.Is(err, runtime.ErrCopyRan)
 	if err != nil && ctx.Err() == nil && !final {
 		if err = errors.Join(su.resources.release(ctx, s.ID), su.criu.WaitForCRIU(ctx, images)); err == nil {
 			err = su.restoreFrozen(ctx, s, images)

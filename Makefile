@@ -13,6 +13,9 @@ TEST_TARGETS = test-unit test-race test test-rest test-long fixtures
 build demo check $(TEST_TARGETS): export CGO_ENABLED = 0
 build demo check $(TEST_TARGETS): export GOFLAGS += -trimpath
 
+# The compiler, the linker and the tests are faster if they collect garbage less often. Agents in labs are unaffected.
+build demo check $(TEST_TARGETS): export GOGC ?= 300
+
 # Only long runs use random seeds.
 test-unit test-race test test-rest: export RAPID_SEED = 1
 
@@ -150,7 +153,7 @@ test: need-go ## run the unit tests, the adapters and the main end-to-end tests,
 		$(VZTEST) -tier all; \
 	fi
 
-test-rest: need-containers machines dashboard build ## run the tests that make test leaves out (needs root)
+test-rest: need-containers machines dashboard ## run the tests that make test leaves out (needs root)
 	cd $(WEB) && npm test --silent
 	$(VZTEST) -tier rest -race
 

@@ -29,7 +29,7 @@ func TestTemplatesKeepACLsAndHoles(t *testing.T) {
 }
 
 func TestMigrationKeepsACLsAndHoles(t *testing.T) {
-	k := sharedLab(t)
+	k := debianLab(t)
 	const name = "copied-acls"
 	sample := tartest.Tree(t)
 	k.runDebian(name)

@@ -33,7 +33,7 @@ func (k *kit) waitForMembers(hosts []string) {
 }
 
 func TestContainersOutliveTheAgent(t *testing.T) {
-	k := sharedLab(t)
+	k := debianLab(t)
 	c := k.runDebian("outlives", "--host", "host2")
 	bb := k.runCounted("outlives2", "host2")
 	init, log := k.initPIDs("host2", c.ID), k.vz("logs", "outlives")

@@ -20,11 +20,11 @@ var recipes = map[string]struct{ suite, packages string }{
 	},
 }
 
-// TestTemplatesBuild fills the cache early and in the queue for own labs, so that the tests of the shared lab, which
+// TestTemplatesBuild fills the cache early and in the queue for own labs, so that the tests of the Debian lab, which
 // take turns, do not have to.
 func TestTemplatesBuild(t *testing.T) {
 	requireLab(t)
-	for _, name := range []string{workloads, debian13} { // the first test of the shared lab builds debian
+	for _, name := range []string{workloads, debian13} { // the first test of the Debian lab builds debian
 		r := recipes[name]
 		options := template.BuildOptions{Include: strings.Split(r.packages, ",")}
 		if _, err := template.Build(t.Context(), r.suite, options); err != nil {

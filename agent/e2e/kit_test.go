@@ -31,10 +31,21 @@ type kit struct {
 	entry string // the host that receives commands; empty: host1
 }
 
-// sharedLab returns one of the labs that most tests share, when it is the test's turn. No other test uses it meanwhile.
+// sharedLab returns the lab that most tests share, when it is the test's turn. No other test uses it meanwhile.
 func sharedLab(t *testing.T) *kit {
 	t.Helper()
-	reused := scheduleShared(t)
+	return forBusyBox.await(t)
+}
+
+// debianLab is sharedLab for tests with Debian containers. Each lab that imports such a template spends half a minute.
+func debianLab(t *testing.T) *kit {
+	t.Helper()
+	return forDebian.await(t)
+}
+
+func (reused *reusedLab) await(t *testing.T) *kit {
+	t.Helper()
+	schedule(t, &reused.queue)
 	requireLab(t)
 	reused.once.Do(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)

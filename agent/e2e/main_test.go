@@ -91,7 +91,7 @@ func (w *suite) remove() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	var errs []error
-	for _, reused := range sharedLabs {
+	for _, reused := range []*reusedLab{forBusyBox, forDebian} {
 		if reused.lab != nil {
 			errs = append(errs, reused.lab.Down(ctx))
 		}

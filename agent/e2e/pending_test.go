@@ -46,7 +46,7 @@ const everyday = "everyday"
 // checkpoint. It builds a template of its own, so only the long run has it.
 func TestEverydayProgramsMigrate(t *testing.T) {
 	testenv.NeedLong(t)
-	k := sharedLab(t)
+	k := debianLab(t)
 	k.ensureTemplate(everyday)
 	c := k.run("everyday", everyday, "--ram", "512M", "--feature", "tun")
 	peer := k.run("peer", everyday, "--ram", "256M", "--feature", "tun")

@@ -71,7 +71,7 @@ func TestProcessStateIsKept(t *testing.T) {
 	}
 	allowed := regexp.MustCompile(strings.Join(slices.Collect(maps.Values(harmless)), "|"))
 
-	k := sharedLab(t)
+	k := debianLab(t)
 	c := k.runSelfState("selfstate", "--feature", "tun")
 	k.startSelfState(c, "firewall", "hold firewall") // only to find the network namespace
 	const firewall = `table inet own {
@@ -184,7 +184,7 @@ func checkInFlight(t *testing.T, report json.RawMessage) {
 // State that no checkpoint can keep is refused by the preflight, and by a suspend, which checks the frozen container.
 func TestProcessStateIsRefused(t *testing.T) {
 	runAlone(t) // its key belongs to a host UID that containers of other labs use too, and would block their migrations
-	k := sharedLab(t)
+	k := debianLab(t)
 	c := k.runSelfState("refusedstate", "--feature", "nesting") // it permits keyrings
 	k.inside(c.Name, "systemctl stop postgresql nginx redis-server")
 	refusals := map[string]string{

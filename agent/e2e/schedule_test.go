@@ -4,7 +4,6 @@ import (
 	"flag"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -13,18 +12,18 @@ import (
 )
 
 // Much of an end-to-end test is waiting, so three tests run at once. More would overload two cores. The tests of a
-// shared lab take turns, because they may kill its agents or count its containers. They are assigned to the shared labs
-// alternately and start in source order, so each lab has the same history in every run.
+// shared lab take turns, because they may kill its agents or count its containers. They start in source order,
+// so each lab has the same history in every run.
 //
 // The functions that return a lab put the test into a queue. Tests must not call t.Parallel themselves. A test that
 // asserts a duration calls runAlone first.
 var (
-	sharedLabs   = []*reusedLab{{queue: queue{free: 1}}, {queue: queue{free: 1}}}
+	forBusyBox   = &reusedLab{queue: queue{free: 1}}
+	forDebian    = &reusedLab{queue: queue{free: 1}}
 	ownLabQueue  = &queue{free: 2}
 	machineQueue = &queue{free: 3} // a test enters it when it has its turn in one of the others
 
-	sharedLabUsers atomic.Int32
-	scheduled      sync.Map // name of a running top-level test -> its *queue; nil if it runs alone
+	scheduled sync.Map // name of a running top-level test -> its *queue; nil if it runs alone
 )
 
 // reusedLab is a shared lab. Its first test creates it.
@@ -33,22 +32,6 @@ type reusedLab struct {
 	once  sync.Once
 	lab   *lab.Lab
 	err   error
-}
-
-// scheduleShared returns the shared lab of a test when it is the test's turn. Tests that run alone use the first one.
-func scheduleShared(t *testing.T) *reusedLab {
-	t.Helper()
-	next := sharedLabs[int(sharedLabUsers.Load())%len(sharedLabs)]
-	q := schedule(t, &next.queue)
-	if q == ownLabQueue {
-		t.Fatal("call sharedLab before any function that creates another lab")
-	}
-	for _, l := range sharedLabs {
-		if q == &l.queue {
-			return l
-		}
-	}
-	return sharedLabs[0]
 }
 
 // queue is a semaphore that is granted in the order of the requests.
@@ -94,20 +77,20 @@ func runAlone(t *testing.T) {
 
 // schedule returns when it is the test's turn in q. Only the first call of a top-level test has an effect. A test that
 // asks for labs only in subtests runs alone. So do all tests of a long run, whose campaigns use the whole machine.
-// It returns the queue that the test is in, or nil.
-func schedule(t *testing.T, q *queue) *queue {
+func schedule(t *testing.T, q *queue) {
 	t.Helper()
 	top, _, isSubtest := strings.Cut(t.Name(), "/")
 	if first, ok := scheduled.Load(top); ok {
-		return first.(*queue)
+		holdsTurn := first == q || first == (*queue)(nil)
+		if q != ownLabQueue && !holdsTurn {
+			t.Fatal("a test must ask for its one shared lab before it creates another lab")
+		}
+		return
 	}
 	if isSubtest || testenv.Long() {
-		return nil
+		return
 	}
 	scheduled.Store(top, q)
-	if q != ownLabQueue {
-		sharedLabUsers.Add(1)
-	}
 
 	turn := q.request()
 	t.Parallel()
@@ -121,5 +104,4 @@ func schedule(t *testing.T, q *queue) *queue {
 		machineQueue.release()
 		q.release()
 	})
-	return q
 }

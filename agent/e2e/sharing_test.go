@@ -51,7 +51,7 @@ func (k *kit) peakMemory(name string) int64 {
 }
 
 func TestForkedWorkersKeepSharingOrAreRefused(t *testing.T) {
-	k := sharedLab(t)
+	k := debianLab(t)
 	k.buildWorkloads()
 	name := k.run("forked", workloads, "--ram", "256M", "--cpus", "2", "--wait").Name
 	k.inside(name, `mkdir /run/systemd/system/workers.service.d

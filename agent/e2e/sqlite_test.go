@@ -29,7 +29,7 @@ func (k *kit) startScript(container, name, program string) {
 
 // Hosts of this lab share a kernel, so a migration cannot keep device numbers.
 func TestAnOpenSQLiteDatabaseIsRefused(t *testing.T) {
-	k := sharedLab(t)
+	k := debianLab(t)
 	k.buildWorkloads()
 	k.vz("volume", "create", "sqlite")
 	c := k.run("sqlite", workloads, "--ram", "512M", "--cpus", "2", "--volume", "sqlite:/data", "--wait")

@@ -37,7 +37,7 @@ func (k *kit) waitForSystemd(name string) {
 }
 
 func TestSystemd(t *testing.T) {
-	k := sharedLab(t)
+	k := debianLab(t)
 	a, b := k.runDebian("deb-a"), k.runDebian("deb-b")
 	if failed := k.inside("deb-a", "systemctl --failed --no-legend"); failed != "" {
 		t.Errorf("failed units: %s", failed)
@@ -95,7 +95,7 @@ func TestSystemd(t *testing.T) {
 
 // The main use case: a real service under systemd migrates repeatedly while a client is connected.
 func TestRedisMigratesWithClientConnected(t *testing.T) {
-	k := sharedLab(t)
+	k := debianLab(t)
 	c := k.runDebian("redis")
 	k.inside("redis", "redis-cli config set protected-mode no && redis-cli config set bind '* -::*'")
 	k.checkProcShowsLimits("redis")
@@ -197,7 +197,7 @@ func (k *kit) bootTime(name string) int64 {
 // migration changes, as the journal does for services. MariaDB has AIO writes in flight at the freeze, and must keep
 // writing.
 func TestNewerSystemdSurvivesMigration(t *testing.T) {
-	k := sharedLab(t)
+	k := debianLab(t)
 	c := k.run("newer", debian13, "--ram", "512M", "--cpus", "0")
 	k.waitForSystemd(c.Name)
 	k.checkAdminTools(c.Name)

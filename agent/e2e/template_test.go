@@ -289,7 +289,7 @@ func TestBadArchivesAreRefused(t *testing.T) {
 }
 
 func TestTemplateShowListsPreparations(t *testing.T) {
-	k := sharedLab(t)
+	k := debianLab(t)
 	k.ensureTemplate(debian)
 	tm := vzJSON[api.Template](k, "template", "show", debian)
 	if len(tm.Prepared) < 2 || !tm.Systemd {

@@ -12,10 +12,10 @@ import (
 // sandboxed services use. On Debian 12 the container has also been under memory pressure, which reclaims the dentries
 // of the files that systemd watches.
 func TestUserManagerMigrates(t *testing.T) {
-	sharedLab(t) // queues the test with its subtests
+	debianLab(t) // queues the test with its subtests
 	for _, template := range sized([]string{debian}, []string{debian, debian13}) {
 		t.Run(template, func(t *testing.T) {
-			k := sharedLab(t)
+			k := debianLab(t)
 			c := k.run("user-manager", template, "--ram", "384M", "--cpus", "0")
 			k.waitForSystemd(c.Name)
 			const updated = "/usr/lib/*/libc.so.6 /usr/lib/*/systemd/libsystemd-shared* /usr/lib/systemd/systemd-logind"

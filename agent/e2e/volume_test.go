@@ -14,7 +14,7 @@ import (
 
 // TestVolumeTakesTheCoveredDirectory runs a service that has its own user on a new volume.
 func TestVolumeTakesTheCoveredDirectory(t *testing.T) {
-	k := sharedLab(t)
+	k := debianLab(t)
 	k.vz("volume", "create", "store", "--size", "32M")
 	k.vz("volume", "create", "lib", "--size", "256M")
 	k.runDebian("store", "--volume", "store:/var/lib/redis", "--volume", "lib:/var/lib") // the inner one comes first

@@ -12,7 +12,7 @@ func TestWaitsDoNotEndEarly(t *testing.T) {
 	if runtime.GOARCH != "amd64" {
 		t.Skip("waits are continued on x86-64 only")
 	}
-	k := sharedLab(t)
+	k := debianLab(t)
 	k.buildWorkloads()
 	name := k.run("waits", workloads, "--ram", "512M", "--cpus", "2", "--wait").Name
 	script, err := os.ReadFile("testdata/waits.py")

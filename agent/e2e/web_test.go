@@ -10,7 +10,7 @@ import (
 // TestNoRequestFails migrates nginx under clients that never retry. No request may fail and no migration may be
 // refused.
 func TestNoRequestFails(t *testing.T) {
-	k := sharedLab(t)
+	k := debianLab(t)
 	migrations := sized(3, 101)
 	migrate := func(t *testing.T, k *kit, c api.Container, address string) {
 		clients, hosts := k.webClients(address), k.lab.Hosts()

@@ -41,7 +41,7 @@ var allWorkloads = []workload{
 // TestWorkloads migrates common programs under load to another host and back. In the long form, one more migration
 // happens at the end of a minute, so that timers of cron and systemd become due while the container is frozen.
 func TestWorkloads(t *testing.T) {
-	k := sharedLab(t)
+	k := debianLab(t)
 	k.buildWorkloads()
 	c := k.run("workloads", workloads, "--ram", "1G", "--cpus", "2")
 	k.waitForSystemd(c.Name)

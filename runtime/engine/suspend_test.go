@@ -186,6 +186,7 @@ func TestMemoryThatMayHaveRunIsNotRestoredAgain(t *testing.T) {
 	h, s := newHost(t)
 	ctx := t.Context()
 	must(t, h.Lifecycle.Start(ctx, s))
+	h.counting()
 	must(t, h.Suspender.Suspend(ctx, s))
 	checkpoints := &escaping{Checkpointer: h.cfg.Checkpoints}
 	h.cfg.Checkpoints = checkpoints

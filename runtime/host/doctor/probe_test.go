@@ -132,7 +132,7 @@ func TestProbeLeavesNothing(t *testing.T) {
 	if f.Release == "" || f.Cgroup.Mode == "" || f.RunFS == "" || len(f.Sysctls) == 0 {
 		t.Errorf("%+v", f)
 	}
-	if f.Root {
+	if testenv.CheckMachine() == nil {
 		for _, x := range []Feature{UserNamespace, Overlay, IDMap, Bridge, Veth, NFTables, NAT, TrafficFilter} {
 			if _, tried := f.Features[x]; !tried {
 				t.Errorf("%s was not tried", x)

@@ -83,7 +83,8 @@ func TestPatchesOfCRIUNeedTheirContext(t *testing.T) {
 	got := sh(t, dir, unpack+`sed -i '1i /* a new line */' criu/*.c
 		sh "$PACKAGING/../../../runtime/checkpoint/criu/patches/extend.sh" .
 		head -n 1 criu/cr-service.c`)
-	if want := `"vzcluster counters devices nodev omit quick share stage streams"`; !strings.HasSuffix(got, want) {
+	const want = `"vzcluster counters devices mounts nodev omit quick share stage streams"`
+	if !strings.HasSuffix(got, want) {
 		t.Errorf("CRIU would report %s, want %s", got, want)
 	}
 	got = sh(t, dir, unpack+`sed -i 's/rst_file_params/renamed/' criu/eventfd.c

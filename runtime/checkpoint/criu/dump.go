@@ -23,6 +23,7 @@ type dump struct {
 	namespaces *nsSettings // nil if CRIU saves them
 	ready      func()      // may be nil
 
+	ownMounts   []string // as external resources
 	capture     process.Capture
 	inspectOnce sync.Once
 	inspectErr  error

@@ -1,10 +1,14 @@
 package criu
 
 import (
+	"fmt"
+
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/cgroups"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/descriptors"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/mounts"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // The phases of a dump, in order.
@@ -19,6 +23,7 @@ const (
 func dumpSteps() []step[*dump] {
 	return []step[*dump]{
 		{"inspect files", dumpStart, queryExtFiles, (*dump).inspectFiles},
+		{"inspect mounts", dumpStart, queryExtFiles, (*dump).inspectMounts},
 		{"declare external files", queryExtFiles, queryExtFiles, (*dump).declareExternalFiles},
 		{"save descriptors", dumpStart, queryExtFiles, (*dump).saveDescriptors},
 		{"save cgroups", dumpStart, queryExtFiles, (*dump).saveCgroups},
@@ -50,8 +55,26 @@ func (d *dump) inspectFiles() error {
 	return d.inspectErr
 }
 
+// mountsExtension lets CRIU dump a container's own mount at an external path.
+const mountsExtension = "mounts"
+
+func (d *dump) inspectMounts() error {
+	all, err := proc.Mounts(d.init)
+	if err != nil {
+		return err
+	}
+	for _, m := range mounts.Own(d.ct, all) {
+		if !d.session.criu.HasExtension(mountsExtension) {
+			return fmt.Errorf("this CRIU would lose the %s that the container has mounted on %s; "+
+				"unmount it, or use the CRIU that comes with vzcluster", m.FSType, m.Mountpoint)
+		}
+		d.ownMounts = append(d.ownMounts, mounts.Exemption(m))
+	}
+	return nil
+}
+
 func (d *dump) declareExternalFiles() error {
-	d.session.external = d.session.files.External()
+	d.session.external = append(d.session.files.External(), d.ownMounts...)
 	return nil
 }
 

@@ -60,7 +60,7 @@ func memoryTracking(c Config, f Facts) Finding {
 
 // criuExtensionNames lists what our build adds to CRIU.
 func criuExtensionNames() []string {
-	return []string{"counters", "devices", "nodev", "omit", "quick", "share", "stage", "streams"}
+	return []string{"counters", "devices", "mounts", "nodev", "omit", "quick", "share", "stage", "streams"}
 }
 
 // criuExtensions reports only missing extensions, because they cannot be checked without root or without CRIU.

@@ -35,11 +35,16 @@ func Mounts(pid int) (mounts []Mount, err error) {
 func (m Mount) Device() uint64 { return uint64(m.Major)<<20 | uint64(m.Minor) }
 
 // Open returns an O_PATH descriptor of the directory that is mounted.
-func (m Mount) Open() (fd int, err error) {
+func (m Mount) Open() (fd int, err error) { return m.open(unix.O_PATH | unix.O_DIRECTORY) }
+
+// OpenPoint returns an O_PATH descriptor of the file or directory that is visible at the mount point.
+func (m Mount) OpenPoint() (fd int, err error) { return m.open(unix.O_PATH) }
+
+func (m Mount) open(flags uint64) (fd int, err error) {
 	root, err := unix.Open(Path(m.pid, "root"), unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err == nil {
 		defer unix.Close(root)
-		fd, err = OpenAt(root, m.Mountpoint, unix.O_PATH|unix.O_DIRECTORY, unix.RESOLVE_IN_ROOT)
+		fd, err = OpenAt(root, m.Mountpoint, flags, unix.RESOLVE_IN_ROOT)
 	}
 	if err != nil {
 		return -1, fmt.Errorf("failed to open mount %s of process %d: %w", m.Mountpoint, m.pid, err)

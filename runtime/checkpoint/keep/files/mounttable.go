@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/mounts"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -34,9 +35,10 @@ func readMountTable(ct runtime.Checkpoint, init int, others []int) (*mountTable,
 		return nil, err
 	}
 	t := &mountTable{mounts: map[int]proc.Mount{}}
+	ofContainer := mounts.Own(ct, own)
 	for _, b := range storeBinds(ct) {
-		if i := slices.IndexFunc(own,
-			func(m proc.Mount) bool { return m.Mountpoint == b.Path }); i >= 0 && holdsFiles(own[i]) {
+		isBind := func(m proc.Mount) bool { return m.Mountpoint == b.Path && !slices.Contains(ofContainer, m) }
+		if i := slices.IndexFunc(own, isBind); i >= 0 && holdsFiles(own[i]) {
 			t.stores = append(t.stores, store{b, own[i]})
 		}
 	}

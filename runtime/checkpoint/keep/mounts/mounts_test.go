@@ -1,0 +1,42 @@
+package mounts
+
+import (
+	"testing"
+
+	"github.com/moby/sys/mountinfo"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+)
+
+// These mounts belong to no process, so they count as covered. Package engine tests real ones.
+func TestOwn(t *testing.T) {
+	ct := runtime.Checkpoint{Masked: []string{"/proc/kcore"}}
+	for _, path := range []string{"/run", "/proc/fs", "/proc/meminfo"} {
+		ct.Binds = append(ct.Binds, runtime.Bind{Path: path, Source: t.TempDir()})
+	}
+	for name, c := range map[string]struct {
+		path, kind, root, options string
+		stacked, own              bool
+	}{
+		"no external path":      {"/tmp", "tmpfs", "/", "rw", false, false},
+		"the host's bind":       {"/run", "overlay", "/run", "rw", false, false},
+		"a bind on top":         {"/run", "overlay", "/srv", "rw", true, true},
+		"a tmpfs in its place":  {"/run", "tmpfs", "/", "ro", false, true},
+		"runc's mask":           {"/proc/fs", "tmpfs", "/", "ro,relatime", false, false},
+		"a tmpfs on the mask":   {"/proc/fs", "tmpfs", "/", "ro", true, true},
+		"a masked file":         {"/proc/kcore", "overlay", "/dev/null", "rw", false, false},
+		"a file on the mask":    {"/proc/kcore", "overlay", "/srv/f", "rw", true, true},
+		"a new server of /proc": {"/proc/meminfo", runtime.ProcFSType, "/proc/meminfo", "ro", true, false},
+	} {
+		below := &mountinfo.Info{ID: 1, Mountpoint: "/", FSType: "proc", Root: "/null"}
+		if c.stacked {
+			below.Mountpoint = c.path
+		}
+		m := &mountinfo.Info{ID: 2, Parent: 1, Mountpoint: c.path, FSType: c.kind, Root: c.root, Options: c.options}
+		own := Own(ct, []proc.Mount{{Info: below}, {Info: m}})
+		if found := len(own) == 1 && own[0].ID == m.ID; found != c.own {
+			t.Errorf("%s: got %d own mounts", name, len(own))
+		}
+	}
+}

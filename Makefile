@@ -73,7 +73,7 @@ out/tools/tofu: | need-go
 out/tools/s3server: $(wildcard runtime/files/restic/testdata/s3server/*) | need-go
 	CGO_ENABLED=0 $(GO) -C runtime/files/restic/testdata/s3server build -trimpath -buildvcs=false -o $(CURDIR)/$@ .
 
-unsetup: ## undo everything that setup installed or changed (needs root)
+unsetup: ## undo what setup changed, and leave its packages to apt-get autoremove (needs root)
 	@sh cmd/vzcluster/setup.sh remove
 
 WEB = agent/server/dashboard/web
@@ -205,7 +205,8 @@ need-containers:
 	@$(OBSTACLE) || { exec >&2; echo "Containers cannot run here, because $$why."; \
 		echo "Use root on a machine or virtual machine with Debian 12 or 13. These commands work here:"; \
 		echo "  make test"; \
-		echo "  make build && bin/vzcluster simulate $(EXAMPLE)"; exit 1; }
+		echo "  make build && bin/vzcluster simulate $(EXAMPLE) --moves bin/moves.csv && cat bin/moves.csv"; \
+		exit 1; }
 
 need-go:
 	@[ -n "$(GO)" ] || { echo "Go is missing: install Go 1.26 or newer from https://go.dev/dl." >&2; exit 1; }

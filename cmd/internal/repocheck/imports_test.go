@@ -142,6 +142,7 @@ func rules() []rule {
 		{"runtime/sys/...", system, library},
 		{"runtime/host/...", system, "they describe the host and this process, and know no container"},
 		{"runtime/cgroup/...", system, adapter},
+		{"runtime/files/tarfile/tartest", []string{"runtime/testenv"}, "test helpers know nothing of what they test"},
 		{"runtime/files/restic/...", libraries, adapter},
 		{"runtime/files/...", append(system, "runtime/files/tarfile"), "the client links these libraries too"},
 		{"runtime/checkpoint", []string{"runtime"}, "the agent and the engine read its files too"},

@@ -11,7 +11,7 @@ const maintainerScript = `
 	mkdir -p bin
 	printf '#!/bin/sh\necho "$*"; exit %s\n' "$STATUS" >bin/vzcluster
 	printf '#!/bin/sh\necho "$*"\n' >bin/deb-systemd-invoke
-	chmod +x bin/*
+	chmod +x bin/vzcluster bin/deb-systemd-invoke
 	for name in systemctl systemd-sysusers deb-systemd-helper systemd-sysctl systemd-modules-load; do
 		ln -sf /bin/true bin/$name
 	done

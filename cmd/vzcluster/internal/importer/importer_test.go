@@ -319,6 +319,7 @@ func write(t *testing.T, content string) string {
 }
 
 func TestRefusalsChangeNothing(t *testing.T) {
+	testenv.NeedPrograms(t, "zstd")
 	cut := func(file string, keep func(size int) int) string {
 		whole, err := os.ReadFile(file)
 		if err != nil {

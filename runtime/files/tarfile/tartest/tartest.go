@@ -1,6 +1,5 @@
 // Package tartest builds a directory tree with ACLs and sparse files, packs it with real archivers, and compares copies
-// with it. The one rule for callers: the tests need setfacl, getfacl, GNU tar and bsdtar, which `make machines`
-// installs.
+// with it. The one rule for callers: run programs through Shell, which stops the test if they are not installed.
 package tartest
 
 import (
@@ -18,6 +17,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // Archivers are command lines that keep ACLs and holes, one for each way of encoding them.
@@ -57,6 +58,12 @@ func Tree(t *testing.T) string {
 // Shell runs a script in dir and returns its standard output.
 func Shell(t *testing.T, dir string, stdin []byte, script string) []byte {
 	t.Helper()
+	for _, program := range []string{"setfacl", "getfacl", "bsdtar"} {
+		if strings.Contains(script, program) {
+			testenv.NeedPrograms(t, program)
+		}
+	}
+
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(t.Context(), "sh", "-ec", script)
 	cmd.Dir = dir

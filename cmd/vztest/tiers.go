@@ -26,7 +26,7 @@ var mainEndToEnd = []string{
 	"TestCordonedHostTakesNothingNew", "TestDrain", "TestConsolidate", "TestHAFailover", "TestSleep",
 }
 
-// deferred lists the unit and adapter tests that the first tier leaves out. None of them runs with the race detector.
+// deferred lists tests that run in the second tier, and without the race detector.
 var deferred = []testID{
 	// They need what only make machines installs or enables.
 	{"agent/metrics", "TestAlertRules"},
@@ -41,6 +41,13 @@ var deferred = []testID{
 	{"cluster/state", "TestDrawnCommandsReachTheInterestingStates"},
 	{"cmd/vzcluster", "TestEverySetting"},
 	{"cmd/vzcluster/packaging", "TestContents"},
+
+	// They change the address of a member. hashicorp/raft 1.8.0 then rewrites the member's record, while
+	// updateLastAppended in its replication.go reads the unchanged ID without the lock. The detector reports that.
+	{"agent", "TestAddressesChange"},
+	{"agent", "TestHostReturnsToNewHosts"},
+	{"agent/worker/reconcile", "TestBootWithoutLeaderAsksOtherHosts"},
+	{"cluster/raftstore", "TestMembers"},
 
 	// A fake clock orders the accesses to their model, which the race detector cannot see. The first is slow too.
 	{"migrate", "TestSimulation"},

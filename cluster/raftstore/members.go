@@ -66,6 +66,7 @@ func (s *Store) SetMember(name, address string, voter bool) error {
 	case member && m == Member{name, address, voter}:
 		return nil
 	case voter:
+		defer s.pacer.promote(id)
 		return s.configure(func(t time.Duration) raft.IndexFuture { return s.raft.AddVoter(id, addr, 0, t) })
 	case member && m.Voter:
 		err := s.configure(func(t time.Duration) raft.IndexFuture { return s.raft.DemoteVoter(id, 0, t) })

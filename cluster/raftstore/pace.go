@@ -36,6 +36,7 @@ type follower struct {
 	beat     time.Time     // when the last heartbeat was sent; zero if it failed
 	failures int           // of heartbeats
 	news     chan struct{} // closed at the next entry or failure; nil if nothing waits
+	promoted chan struct{} // holds one value after a promotion, until the next heartbeat
 }
 
 func (f *follower) wake() {
@@ -50,12 +51,12 @@ func (p *pacer) with(id raft.ServerID, do func(*follower)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.followers[id] == nil {
-		p.followers[id] = &follower{}
+		p.followers[id] = &follower{promoted: make(chan struct{}, 1)}
 	}
 	do(p.followers[id])
 }
 
-// sleep waits for d, until news is closed, or until the replica stops.
+// sleep waits for d, until news is ready, or until the replica stops.
 func (p *pacer) sleep(d time.Duration, news <-chan struct{}) {
 	select {
 	case <-time.After(d):
@@ -72,16 +73,33 @@ func (p *pacer) awaitBeat(r *raft.Raft, id raft.ServerID) {
 	if lacksVote(r, id) {
 		interval *= nonVoterFactor
 	}
-	var left time.Duration
-	p.with(id, func(f *follower) { left = time.Until(f.beat.Truncate(interval).Add(interval)) })
-	if left > 0 {
-		p.sleep(min(left, interval), nil) // the clock may have been set back
-	}
+	p.awaitInterval(id, interval)
+
 	// Raft's random timer before the next heartbeat would be one more wake-up for each follower.
 	beat := time.Now().Truncate(p.store.cfg.heartbeatInterval()).UnixNano()
 	if p.hurried.Swap(beat) != beat && r.State() == raft.Leader {
 		p.store.checkHeartbeat()
 	}
+}
+
+// awaitInterval waits until the interval of a follower's last heartbeat has ended, or until its promotion.
+func (p *pacer) awaitInterval(id raft.ServerID, interval time.Duration) {
+	var now follower
+	p.with(id, func(f *follower) { now = *f })
+	if left := time.Until(now.beat.Truncate(interval).Add(interval)); left > 0 {
+		p.sleep(min(left, interval), now.promoted) // the clock may have been set back
+	}
+}
+
+// promote releases the heartbeat to a new voter. The leader's lease now depends on that follower, and the rest of the
+// longer interval could use five sixths of it.
+func (p *pacer) promote(id raft.ServerID) {
+	p.with(id, func(f *follower) {
+		select {
+		case f.promoted <- struct{}{}:
+		default:
+		}
+	})
 }
 
 // lacksVote reports whether a replica is a member without a vote.

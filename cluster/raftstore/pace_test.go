@@ -71,6 +71,21 @@ func TestPipelineDropsOnlyRepetitions(t *testing.T) {
 	})
 }
 
+func TestPromotionReleasesTheHeartbeat(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pace := &pacer{store: &Store{fsm: newFSM(nil)}, followers: map[raft.ServerID]*follower{}}
+		start := time.Now()
+		time.AfterFunc(time.Millisecond, func() { pace.promote("h2") })
+		for _, want := range []time.Duration{time.Millisecond, time.Second} {
+			pace.record("h2", time.Now(), nil)
+			pace.awaitInterval("h2", time.Second)
+			if got := time.Since(start); got != want {
+				t.Errorf("a heartbeat after %v, want %v", got, want)
+			}
+		}
+	})
+}
+
 // Heartbeats do not tell a replica what is committed, and no new entry comes.
 func TestIdleLeaderInformsRestartedReplica(t *testing.T) {
 	t.Parallel()

@@ -14,6 +14,8 @@ const (
 	FeatureFUSE    = "fuse"    // /dev/fuse
 
 	FeatureDHCPServer = "dhcp-server" // the host passes its DHCP replies and relayed requests
+
+	FeatureFullSandboxes = "full-sandboxes" // no sandbox option of a systemd service is turned off
 )
 
 // maxFeatures limits the features of one container.
@@ -65,6 +67,8 @@ func FeatureWarning(feature string) string {
 			"the disks of other containers, and a running nested container blocks live migration"
 	case FeatureDHCPServer:
 		return "it can give other machines in its networks an address, a gateway and name servers"
+	case FeatureFullSandboxes:
+		return "a service of the distribution can block live migration with its sandbox"
 	case FeatureTUN, FeatureFUSE:
 		return "no live migration while a process has it open"
 	}
@@ -76,17 +80,18 @@ func (f Features) Check() error {
 	if len(f) > maxFeatures {
 		return Refuse(ErrInvalid, "a container can have at most %d features and devices, not %d", maxFeatures, len(f))
 	}
+	named := []string{FeatureNesting, FeatureTUN, FeatureFUSE, FeatureDHCPServer, FeatureFullSandboxes}
 	for _, name := range f {
 		switch {
-		case name == FeatureNesting, name == FeatureTUN, name == FeatureFUSE, name == FeatureDHCPServer:
+		case slices.Contains(named, name):
 		case name == "nfs", name == "nfsd":
 			return Refuse(ErrInvalid,
 				"cannot enable %s: Linux does not let a user namespace mount or serve NFS; "+
 					"mount it on the hosts and use --bind DIR:PATH:shared", name)
 		case isDevicePath(name):
 		default:
-			return Refuse(ErrInvalid, "there is no feature %q; use %s, %s, %s, %s, or a device such as /dev/ttyUSB0",
-				name, FeatureNesting, FeatureTUN, FeatureFUSE, FeatureDHCPServer)
+			return Refuse(ErrInvalid, "there is no feature %q; use %s, or a device such as /dev/ttyUSB0",
+				name, strings.Join(named, ", "))
 		}
 	}
 	return nil

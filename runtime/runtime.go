@@ -91,6 +91,8 @@ type Spec struct {
 	Mounts   []DirMount // volumes and host directories
 	Devices  []string   // paths of the allowed host devices, the same inside and outside
 	Nesting  bool       // it may run containers itself
+	// FullSandboxes leaves on the sandbox options of systemd that prevent a live migration.
+	FullSandboxes bool `json:",omitempty"`
 	// OnNextLayer mounts the next layer and its volumes (see Layers), so that a restore changes no current disk.
 	OnNextLayer bool `json:"-"`
 	// OnlyFiles says that no process will run on the mounted root, so its volumes may have any device numbers.

@@ -35,6 +35,7 @@ func (b Builder) Build(s *state.State, c *cluster.Container) (runtime.Spec, erro
 		UIDBase: c.UIDBase, DeviceIndex: c.DeviceIndex(), Limits: Limits(c), DNS: b.nameServers(s), Mounts: Mounts(c),
 		Nesting: slices.Contains(c.Features, cluster.FeatureNesting), Devices: c.Features.Devices(),
 	}
+	spec.FullSandboxes = slices.Contains(c.Features, cluster.FeatureFullSandboxes)
 	spec.UserData = c.UserData
 	spec.MaxSavedMemory = s.MaxSavedMemory(c)
 	spec.RootLogin = runtime.RootLogin(c.RootLogin)

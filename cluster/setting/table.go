@@ -276,8 +276,8 @@ var table = sync.OnceValue(func() []*Setting {
 		{
 			Key: "feature", Kind: list("list", checkFeatures, slices.Clone), Group: Mounts,
 			Access: Access{Scope: ClusterScope}, ByValue: true, Effect: AtNextStart,
-			Help: "enable `FEATURE`: nesting, tun, fuse, dhcp-server or a device such as /dev/ttyUSB0; FEATURE=off " +
-				"disables it (repeatable)",
+			Help: "enable `FEATURE`: nesting, tun, fuse, dhcp-server, full-sandboxes or a device such as " +
+				"/dev/ttyUSB0; FEATURE=off disables it (repeatable)",
 			get:    func(s *cluster.Spec) any { return append([]string(nil), s.Features...) },
 			add:    adds(addFeatures),
 			Remove: func(feature string) (string, string) { return "feature", before(feature, "=") + "=off" },

@@ -28,6 +28,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/rootfs/guest"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/sys/hostpath"
+	"github.com/vzcluster/vzcluster/runtime/template/legacy"
 )
 
 // maxRead bounds the bytes read from a file that the container controls.
@@ -63,6 +64,12 @@ func (r *Roots) Personalize(spec runtime.Spec, root string) error {
 	// A container with a full disk must start, so that its user can delete files.
 	if err := p.writeAll(guest.NetworkFiles(dir.FS(), spec)); err != nil {
 		r.log.Warn("failed to configure the network managers of a container", "container", spec.ID, "error", err)
+	}
+	if err := legacy.Undo(dir, int(spec.UIDBase)); err != nil {
+		r.log.Warn("failed to remove the old settings of a container's template", "container", spec.ID, "error", err)
+	}
+	if err := p.writeAll(guest.UnitFiles(dir.FS(), spec)); err != nil {
+		r.log.Warn("failed to configure systemd in a container", "container", spec.ID, "error", err)
 	}
 	if err := p.podman(host); err != nil {
 		r.log.Warn("failed to configure podman in a container", "container", spec.ID, "error", err)

@@ -19,6 +19,12 @@ const defaultPath = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbi
 
 // setInit completes a specification with the command, environment and directory of PID 1.
 func setInit(spec *specs.Spec, s runtime.Spec, unified bool) {
+	// Debian 13's ping and many images need ICMP sockets. The kernel rejects the range of groups that distributions set
+	// for them, because it exceeds the IDs of a container.
+	if s.Systemd || s.Application != nil {
+		spec.Linux.Sysctl = map[string]string{"net.ipv4.ping_group_range": fmt.Sprintf("0 %d", runtime.UIDs-1)}
+	}
+
 	p := spec.Process
 	if s.Application == nil {
 		p.Args = initArgs(s, unified)
@@ -30,10 +36,8 @@ func setInit(spec *specs.Spec, s runtime.Spec, unified bool) {
 	p.Cwd = cmp.Or(s.Application.Dir, "/")
 	p.Env = mergeEnv([]string{"container=vzcluster", defaultPath, "HOSTNAME=" + s.Hostname}, s.Env)
 	spec.Annotations = map[string]string{applicationUser: cmp.Or(s.Application.User, "0")}
-	// Images rely on these defaults of Docker: any user may listen on port 80 and use ping.
-	spec.Linux.Sysctl = map[string]string{
-		"net.ipv4.ip_unprivileged_port_start": "0", "net.ipv4.ping_group_range": fmt.Sprintf("0 %d", runtime.UIDs-1),
-	}
+	// Images rely on this default of Docker: any user may listen on port 80.
+	spec.Linux.Sysctl["net.ipv4.ip_unprivileged_port_start"] = "0"
 }
 
 // processFor returns the process of a specification as it runs for a user, who is resolved in root. An empty name

@@ -31,6 +31,8 @@ type ImportOptions struct {
 	Init       []string // command for PID 1; empty: detected from the tree
 	MaxBytes   int64    // of the uncompressed archive, and of its files without their holes; 0: DefaultMaxBytes
 	MaxEntries int      // 0: DefaultMaxEntries
+
+	isNew bool // no container uses the archive yet, so it may get the versionMark
 }
 
 // decompress detects the compression from the first bytes and returns the uncompressed stream.

@@ -24,6 +24,7 @@ var ErrDigest = errors.New("digest mismatch")
 // Import unpacks and prepares a tar archive and stores it under its digest. It detects the compression.
 // On error it leaves nothing behind. Importing an existing template changes nothing.
 func (s *Store) Import(ctx context.Context, r io.Reader, o ImportOptions) (Info, error) {
+	o.isNew = true
 	info, err := s.importArchive(ctx, r, "", o)
 	if err != nil {
 		return Info{}, fmt.Errorf("failed to import template: %w", err)
@@ -150,24 +151,29 @@ func copyArchive(ctx context.Context, r io.Reader, tmp string, o ImportOptions, 
 	case err != nil:
 		return info, err
 	}
-	info.Digest = formatDigest(sum)
 	info.Size = seen.n
+	info.marked = bytes.Equal(tail.last, versionMark())
+	if o.isNew && !info.marked && needsMark(filepath.Join(tmp, treeDir), o.Init) {
+		if _, err := io.MultiWriter(sum, packed).Write(versionMark()); err != nil {
+			return info, err
+		}
+		info.Size += markSize
+		info.marked = true
+	}
+	info.Digest = formatDigest(sum)
 	info.recordDropped(dropped)
 	return info, nil
 }
 
-// tail tracks whether a stream ends with a block of zeros, as every complete tar archive does. Otherwise an archive
-// that was truncated between two files would look complete.
-type tail struct{ zeros int }
+// tail keeps the last markSize bytes of a stream.
+type tail struct{ last []byte }
 
 func (t *tail) Write(p []byte) (int, error) {
-	rest := bytes.TrimRight(p, "\x00")
-	if len(rest) == 0 {
-		t.zeros += len(p)
-	} else {
-		t.zeros = len(p) - len(rest)
-	}
+	t.last = append(t.last, p[max(len(p)-markSize, 0):]...)
+	t.last = t.last[max(len(t.last)-markSize, 0):]
 	return len(p), nil
 }
 
-func (t *tail) zero() bool { return t.zeros >= 512 }
+// zero reports whether the stream ends with a block of zeros, as every complete tar archive does. Otherwise an archive
+// that was truncated between two files would look complete.
+func (t *tail) zero() bool { return bytes.HasSuffix(t.last, make([]byte, 512)) }

@@ -18,113 +18,27 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/files/rootdir"
 )
 
-// sandbox is a systemd drop-in for all services. Each of these options gives a service its own namespace or mounts,
-// which CRIU cannot dump or whose inotify watches it cannot restore.
-const sandbox = `# Written by vzcluster: disables options that prevent live migration. The container itself is the sandbox.
-[Service]
-PrivateTmp=no
-PrivateDevices=no
-PrivateNetwork=no
-PrivateIPC=no
-PrivateUsers=no
-PrivateMounts=no
-ProtectHostname=no
-ProtectSystem=no
-ProtectHome=no
-ProtectClock=no
-ProtectControlGroups=no
-ProtectKernelTunables=no
-ProtectKernelModules=no
-ProtectKernelLogs=no
-ProtectProc=default
-ProcSubset=all
-ReadWritePaths=
-ReadOnlyPaths=
-InaccessiblePaths=
-ExecPaths=
-NoExecPaths=
-Environment=PHP_INI_SCAN_DIR=/` + phpDir + `:
-`
-
-// Since 8.4, PHP maps a JIT buffer even when the JIT is off, which is the default, and CRIU cannot dump a process that
-// starts with one. PHP reads phpDir before its own configuration directory.
-const (
-	phpDir = "etc/vzcluster/php"
-	php    = `; Written by vzcluster: PHP processes with a JIT buffer cannot be migrated live.
-opcache.jit_buffer_size=0
-`
-)
-
-const journald = `# Written by vzcluster: the journal is kept in memory and migrates with the container.
-[Journal]
-Storage=volatile
-RuntimeMaxUse=16M
-ReadKMsg=no
-Audit=no
-`
-
-const accounting = `# Written by vzcluster: with memory accounting, systemd watches memory.events of every unit. On cgroup v2, CRIU restores
-# watches before it enables controllers, when that file does not exist yet.
-[Manager]
-DefaultMemoryAccounting=no
-`
-
 // idle is the shell script that runs as PID 1 in a template without an init. It only waits.
 const idle = "trap 'exit 0' TERM; while :; do sleep 3600 & wait $!; done"
-
-// ping allows ICMP sockets, which Debian 13's ping uses instead of a capability. The kernel rejects the range that
-// distributions set, because it exceeds the group IDs of a container.
-const ping = `# Written by vzcluster: all users may use ping.
-net.ipv4.ping_group_range = 0 65535
-`
-
-// masked lists the units to mask, with the reason. Groups with always are masked even if they are not installed,
-// because systemd generates some of them.
-var masked = []struct {
-	why    string
-	always bool
-	units  []string
-}{
-	{"their mounts cannot be dumped or are not allowed in a container", true, []string{
-		"dev-hugepages.mount", "dev-mqueue.mount", "sys-kernel-debug.mount", "sys-kernel-tracing.mount",
-		"sys-kernel-config.mount", "sys-fs-fuse-connections.mount", "proc-sys-fs-binfmt_misc.automount",
-		"proc-sys-fs-binfmt_misc.mount", "tmp.mount", "run-lock.mount",
-	}},
-	{"a container has no terminals of its own", true, []string{
-		"console-getty.service", "container-getty@.service", "getty@.service", "getty@tty1.service",
-		"serial-getty@.service", "autovt@.service", "getty-static.service",
-	}},
-	{"the host manages devices, modules, disks and clocks", false, []string{
-		"systemd-udevd.service", "systemd-udevd-control.socket", "systemd-udevd-kernel.socket",
-		"systemd-udevd-varlink.socket", "systemd-udev-trigger.service", "systemd-udev-settle.service",
-		"systemd-udev-load-credentials.service", "systemd-modules-load.service", "kmod-static-nodes.service",
-		"modprobe@.service",
-		"systemd-tmpfiles-setup-dev.service", "systemd-tmpfiles-setup-dev-early.service", "systemd-binfmt.service",
-		"systemd-remount-fs.service", "systemd-fsck-root.service", "systemd-journald-audit.socket",
-		"systemd-pstore.service",
-		"systemd-hwdb-update.service", "systemd-random-seed.service", "systemd-rfkill.socket",
-		"systemd-machine-id-commit.service",
-		"systemd-firstboot.service", "systemd-timesyncd.service", "hwclock.service", "fstrim.timer",
-		"e2scrub_all.timer", "e2scrub_reap.service",
-	}},
-}
 
 // preparer modifies a freshly unpacked tree and records each change. It cannot write outside the tree.
 type preparer struct {
 	*os.Root
 	info     *Info
 	imported bool // the tree is the root of one container, not a template
+	version1 bool // the archive lacks the versionMark
 }
 
-// prepare adapts a tree for containers that migrate, and chooses its init. The result depends only on the tree, so
-// every host gets the same template from the same archive.
+// prepare adapts a tree for containers, and chooses its init. The result depends only on the archive, so every host
+// gets the same template from it. A change of the result needs a new versionMark; prefer a change at each boot, in
+// package guest.
 func prepare(tree string, info *Info, init []string) error {
 	root, err := os.OpenRoot(tree)
 	if err != nil {
 		return err
 	}
 	defer root.Close()
-	return preparer{Root: root, info: info}.run(init)
+	return preparer{Root: root, info: info, version1: !info.marked}.run(init)
 }
 
 func (p preparer) run(init []string) error {
@@ -140,8 +54,8 @@ func (p preparer) run(init []string) error {
 	p.info.CloudInit = installed && enabled && p.exists("sbin/init")
 
 	steps := []func() error{p.mountPoints, p.devices, p.identity, p.gettys}
-	if p.info.Systemd {
-		steps = append(steps, p.services, p.units, p.localtime, p.journal, p.accounting, p.ping)
+	if p.info.Systemd && p.version1 {
+		steps = append(steps, p.legacyFiles, p.legacyMasks, p.legacyLocaltime)
 	}
 	for _, step := range steps {
 		if err := step(); err != nil {
@@ -208,13 +122,6 @@ func (p preparer) gettys() error {
 	}
 	p.record("Entries in /etc/inittab were disabled: a container has no terminals of its own.")
 	return p.put("etc/inittab", string(content))
-}
-
-// ping lets all users run ping.
-func (p preparer) ping() error {
-	const name = "etc/sysctl.d/60-vzcluster.conf"
-	p.record("/%s lets all users run ping.", name)
-	return p.put(name, ping)
 }
 
 // readText reads a small regular file.
@@ -356,88 +263,6 @@ func (p preparer) identity() error {
 	if gone > 0 {
 		p.record("The ssh host keys were removed: each container gets its own at its first start.")
 	}
-	return nil
-}
-
-// services disables the sandboxing of systemd services.
-func (p preparer) services() error {
-	const name = "etc/systemd/system/service.d/zz-vzcluster.conf"
-	if err := p.put(name, sandbox); err != nil {
-		return err
-	}
-	p.record("/%s disables per-service namespaces (PrivateTmp, ProtectSystem and others): CRIU cannot dump them.", name)
-	if err := p.put(phpDir+"/jit.ini", php); err != nil {
-		return err
-	}
-	p.record("/%s/jit.ini disables PHP's JIT buffer: CRIU cannot dump it.", phpDir)
-	return nil
-}
-
-// units masks the units that cannot work in a container or cannot be migrated.
-func (p preparer) units() error {
-	for _, group := range masked {
-		var done []string
-		for _, unit := range group.units {
-			hasUnit := func(dir string) bool { return p.exists(dir + "/systemd/system/" + unit) }
-			if !group.always && !slices.ContainsFunc([]string{"usr/lib", "lib", "etc"}, hasUnit) {
-				continue
-			}
-			if err := p.link("/dev/null", "etc/systemd/system/"+unit); err != nil {
-				return err
-			}
-			done = append(done, unit)
-		}
-		if len(done) > 0 {
-			p.record("Masked, because %s: %s.", group.why, strings.Join(done, ", "))
-		}
-	}
-	return nil
-}
-
-// localtime replaces the /etc/localtime symlink with a file. systemd watches the link itself, and such a watch cannot
-// always be restored.
-func (p preparer) localtime() error {
-	target, err := p.Readlink("etc/localtime")
-	if err != nil {
-		return nil // a regular file, or missing
-	}
-	if !path.IsAbs(target) {
-		target = path.Join("/etc", target)
-	}
-	// A zone may be a link to another zone: os.Root follows it as long as it stays inside.
-	zone, err := p.readText(strings.TrimPrefix(path.Clean(target), "/"))
-	if err != nil {
-		if err := p.clear("etc/localtime"); err != nil {
-			return err
-		}
-		p.record("/etc/localtime was a dangling link and was removed: the time zone is UTC.")
-		return nil
-	}
-	if err := p.put("etc/localtime", string(zone)); err != nil {
-		return err
-	}
-	p.record("/etc/localtime became a file (it was a link to %s): a watch on the link cannot be restored.", target)
-	return nil
-}
-
-// journal keeps the journal small and in memory.
-func (p preparer) journal() error {
-	const name = "etc/systemd/journald.conf.d/vzcluster.conf"
-	if err := p.put(name, journald); err != nil {
-		return err
-	}
-	p.record("/%s keeps the journal in memory, 16 MiB at most.", name)
-	return nil
-}
-
-// accounting stops the system and user instances of systemd from creating watches that cannot be restored.
-func (p preparer) accounting() error {
-	for _, manager := range []string{"system", "user"} {
-		if err := p.put("etc/systemd/"+manager+".conf.d/vzcluster.conf", accounting); err != nil {
-			return err
-		}
-	}
-	p.record("DefaultMemoryAccounting is off: on cgroup v2 systemd's watches of memory.events cannot be restored.")
 	return nil
 }
 

@@ -195,6 +195,7 @@ func (p *policy) checkFeatures(old, now cluster.Features) error {
 		case isDevice(name):
 			return p.deny("add or remove a device of a host")
 		case had || !p.caller.Confined:
+		case name == cluster.FeatureFullSandboxes: // it grants nothing
 		case name != cluster.FeatureNesting:
 			return p.deny("enable the feature " + name)
 		default:

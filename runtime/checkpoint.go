@@ -116,15 +116,16 @@ type ProcessScanner interface {
 	// Sharing counts the copy-on-write pages of running or frozen processes. If a cheap upper bound is at most
 	// tolerance bytes, it returns that bound.
 	Sharing(pids []int, tolerance int64) Sharing
-	// Connecting reports whether frozen processes are in a transient state that cannot be dumped: a unix connection
-	// that is not accepted yet, an unread message with credentials or a sender address, a socket or locked file in
-	// transit, or too few free file descriptors, as in sshd while a client authenticates. It is fast.
-	Connecting(init int, pids []int) (bool, error)
+	// Unsettled reports whether frozen processes are in a transient state that cannot be dumped, such as a vfork, a
+	// unix connection that is not accepted yet, an unread message with credentials, or too few free file descriptors.
+	// It is fast.
+	Unsettled(init int, pids []int) (bool, error)
 	// Watching finds the inotify and fanotify queues of running processes. Once they are frozen, unread quickly reports
 	// whether a queue that they usually read has pending events, which fail a dump.
 	Watching(pids []int) (unread func() bool)
-	// WaitForIO waits until the AIO reads and writes of frozen processes have completed. It fails after some seconds.
-	WaitForIO(pids []int) error
+	// Quiesce prepares frozen processes for the last copy of their memory and disks. It clears the process IDs that
+	// systemd has cached, and waits for AIO reads and writes. It fails after some seconds.
+	Quiesce(pids []int) error
 }
 
 // Waits hides a freeze and a dump from threads that are blocked in a system call. Without it, sleep, poll, epoll_wait
@@ -154,7 +155,6 @@ type Process struct {
 	Traced     bool              // a debugger is attached to it
 	Stopped    bool              // some of its threads are stopped, others are not
 	Headless   bool              // its main thread has exited, others have not
-	Sealed     bool              // its first code mapping, where CRIU injects code, is shared and not writable
 	Stuck      bool              // in uninterruptible sleep
 	AtLimit    bool              // its RLIMIT_NOFILE leaves too few file descriptors for a dump
 	New        bool              // started within the last seconds, so its state may be transient

@@ -59,8 +59,6 @@ type Sleep struct {
 	Memory int64     `json:"memory"` // bytes that it used, without the page cache
 	Ports  OpenPorts `json:"ports"`
 	Timer  time.Time `json:"timer,omitzero"` // as in Activity
-	// InitStack is the address of its init's stack, if that init re-executes itself after a restore.
-	InitStack string `json:"init_stack,omitempty"`
 }
 
 // StandIns takes the place of sleeping containers in their networks. A stand-in answers address resolution, and holds

@@ -148,4 +148,3 @@ func (s *fakeSleeper) Release(ctx context.Context, id int) error { return s.engi
 func (s *fakeSleeper) KeepSuspended(id int) error                    { return os.RemoveAll(s.recordPath(id)) }
 func (s *fakeSleeper) FreeMemory() (int64, error)                    { return math.MaxInt64, nil }
 func (s *fakeSleeper) WaitBooted(context.Context, runtime.Spec) bool { return true }
-func (s *fakeSleeper) WaitForInit(context.Context, int, string)      {}

@@ -136,7 +136,7 @@ func TestThePreflightAgreesWithCRIU(t *testing.T) {
 		"landlock": "landlock",
 		"traced":   "debugger", "pid-ns": "pid namespace", "uts-ns": "uts namespace", "ipc-ns": "ipc namespace",
 		"detached": "not mounted in the container",
-		"sealed":   "JIT", "nofile": "limit of open files",
+		"sealed":   "", "nofile": "limit of open files",
 		"packet-pipe": "packet mode", "thread-file": "single thread",
 	} {
 		t.Run(kind, func(t *testing.T) {

@@ -189,7 +189,7 @@ func TestProcessStateIsRefused(t *testing.T) {
 	k.inside(c.Name, "systemctl stop postgresql nginx redis-server")
 	refusals := map[string]string{
 		"landlock": "Landlock", "key": "kernel keyring", "md5": "TCP-MD5", "datagram": "sender address",
-		"socket": "a socket that was sent", "lock": "a locked file that was sent",
+		"socket": "a socket that was sent", "sentlease": "a leased file that was sent",
 		"mapping": "only through a memory mapping",
 		"lease":   "write lease", "unaccepted": "not accepted yet", "creator": "creator of the System V",
 		"owner": "socket owners",

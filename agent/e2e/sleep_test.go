@@ -296,7 +296,6 @@ func TestSleepAndCommands(t *testing.T) {
 	}
 }
 
-// systemd 257 re-executes itself after each restore.
 func TestSleepAtAwkwardMoments(t *testing.T) {
 	testenv.NeedLong(t)
 	k := ownLab(t, "sleeprace", 2)

@@ -205,6 +205,9 @@ func TestNewerSystemdSurvivesMigration(t *testing.T) {
 		"mariadb -e 'create database shop; create table shop.sold (n int) engine=innodb; "+
 			"insert into shop.sold values (0)'")
 	k.inside(c.Name, "systemd-run -q -u ticker sh -c 'while sleep 0.1; do echo tick; done'")
+	k.inside(c.Name, "systemd-run -q -u dynamic -p Type=exec -p DynamicUser=yes sleep infinity")
+	const managerStack = "cut -d ' ' -f 28 /proc/1/stat" // a re-execution moves it
+	stack := k.inside(c.Name, managerStack)
 	k.inside(c.Name,
 		"mariadb -e 'create table shop.log (n serial, t text) engine=innodb; "+
 			"set global innodb_max_dirty_pages_pct = 0.001' && "+
@@ -222,7 +225,7 @@ func TestNewerSystemdSurvivesMigration(t *testing.T) {
 			t.Errorf("after %d migrations the database has the value %s", i, got)
 		}
 		k.migrate(c.Name)
-		k.waitForSystemd(c.Name)
+		k.inside(c.Name, "systemctl is-active dynamic && ! flock -n /run/systemd/dynamic-uid/[0-9]* true")
 		from := k.inside(c.Name, written)
 		k.inside(c.Name,
 			"timeout 60 sh -s <<'END'\nuntil [ $("+written+") -gt $(("+from+" + 500)) ]; do sleep 0.1; done\nEND")
@@ -232,5 +235,8 @@ func TestNewerSystemdSurvivesMigration(t *testing.T) {
 		if got := k.inside(c.Name, "timeout 60 journalctl -f -n 0 -o cat -u ticker | head -n 1"); got != "tick" {
 			t.Errorf("the restarted journal received %q from the service", got)
 		}
+	}
+	if k.inside(c.Name, managerStack) != stack {
+		t.Error("systemd has re-executed itself")
 	}
 }

@@ -130,10 +130,8 @@ type Sleeper interface {
 	// runs. Both are idempotent.
 	StandIn(spec runtime.Spec, ports runtime.OpenPorts) error
 	EndStandIn(ctx context.Context, spec runtime.Spec) error
-	// WaitBooted waits for the end of a container's boot, if its init reports that. WaitForInit waits until an init
-	// that re-executes itself after a wake has done so; see runtime.Sleep.
+	// WaitBooted waits for the end of a container's boot, if its init reports that.
 	WaitBooted(ctx context.Context, spec runtime.Spec) bool
-	WaitForInit(ctx context.Context, id int, stack string)
 	// Deliver passes the frames of a stand-in on another host to a running container.
 	Deliver(spec runtime.Spec, frames [][]byte) error
 	// KeepSuspended turns a sleeping container into a suspended one.

@@ -218,10 +218,6 @@ func processBlockers(p runtime.Process, own map[string]string) func(yield func(w
 			},
 			{p.Headless, "its main thread has exited while other threads still run", orOffline},
 			{
-				p.Sealed, "its first executable mapping is shared memory, as with PHP's JIT",
-				"set opcache.jit_buffer_size=0 in its php.ini and restart it, or migrate the container with --offline",
-			},
-			{
 				p.AtLimit, "it is at its limit of open files, as sshd is while a client authenticates",
 				"try again, or raise its limit with prlimit --nofile",
 			},

@@ -133,9 +133,9 @@ func (c *Checkpointer) ClearImages(ctx context.Context, images string) error {
 	return nil
 }
 
-// CRIU cannot dump a unix connection that is not accepted yet, a line that the journal has not read, or an unread
-// inotify event. Busy servers are often in such a state for a moment, and for longer while the journal restarts. Freeze
-// then thaws the container briefly and tries again.
+// CRIU cannot dump a vfork, a unix connection that is not accepted yet, a line that the journal has not read, or an
+// unread inotify event. Busy servers are often in such a state for a moment, and for longer while the journal restarts.
+// Freeze then thaws the container briefly and tries again.
 const (
 	freezeTries = 60                   // 3.5 s
 	retryDelay  = 2 * time.Millisecond // multiplied by the number of the attempt
@@ -165,7 +165,7 @@ func (c *Checkpointer) Freeze(ctx context.Context, id int) error {
 			return fmt.Errorf("failed to freeze container %d: %w", id, err)
 		}
 		waits.Frozen()
-		if busy := c.connecting(id) || unread(); !busy || try == freezeTries {
+		if busy := c.unsettled(id) || unread(); !busy || try == freezeTries {
 			break // the dump reports whatever still blocks it
 		}
 		if err := c.thaw(ctx, id); err != nil {
@@ -179,19 +179,19 @@ func (c *Checkpointer) Freeze(ctx context.Context, id int) error {
 		return fmt.Errorf("failed to close the port of container %d: %w", id, err)
 	}
 	frozen, _ := c.cgroups.PIDs(id)
-	if err := c.criu.WaitForIO(frozen); err != nil { // before the last copy of its disks
+	if err := c.criu.Quiesce(frozen); err != nil {
 		return fmt.Errorf("failed to freeze container %d: %w", id, err)
 	}
 	return nil
 }
 
-// connecting reports whether the container was frozen in a transient state that cannot be dumped.
-func (c *Checkpointer) connecting(id int) bool {
+// unsettled reports whether the container was frozen in a transient state that cannot be dumped.
+func (c *Checkpointer) unsettled(id int) bool {
 	pids, err := c.cgroups.PIDs(id)
 	if err != nil || len(pids) == 0 {
 		return false
 	}
-	waits, err := c.criu.Connecting(pids[0], pids)
+	waits, err := c.criu.Unsettled(pids[0], pids)
 	return err == nil && waits
 }
 

@@ -40,7 +40,7 @@ type calls struct {
 	left, events int
 }
 
-func (c *calls) Connecting(int, []int) (bool, error) {
+func (c *calls) Unsettled(int, []int) (bool, error) {
 	c.left--
 	return c.left >= 0, nil
 }
@@ -49,7 +49,7 @@ func (c *calls) Watching([]int) func() bool {
 	return func() bool { c.events--; return c.events >= 0 }
 }
 
-func (*calls) WaitForIO([]int) error { return nil }
+func (*calls) Quiesce([]int) error { return nil }
 
 func (*calls) ExecProcesses(int, []int) []runtime.Process { return nil }
 

@@ -1,20 +1,16 @@
 package engine
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
-	"strconv"
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/engine/activity"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
-	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -89,9 +85,6 @@ func (sl *Sleeper) Sleep(ctx context.Context, s runtime.Spec, epoch uint64, idle
 		record.Memory = u.Own
 		record.Ports = a.Ports
 		record.Timer = a.Timer
-		if runtime.SystemdNeedsReexec(proc.SystemdVersion(st.PID)) {
-			record.InitStack = stackOf(st.PID)
-		}
 		if record.Ports.Filters, record.Ports.Redirects, err = activity.OwnRules(st.PID); err != nil {
 			return err
 		}
@@ -171,30 +164,6 @@ func (sl *Sleeper) EndStandIn(ctx context.Context, s runtime.Spec) error {
 // WaitBooted calls Inspector.WaitBooted.
 func (sl *Sleeper) WaitBooted(ctx context.Context, s runtime.Spec) bool {
 	return sl.inspector.WaitBooted(ctx, s)
-}
-
-// WaitForInit waits until a container's systemd has re-executed itself and takes requests again, or ctx ends. stack is
-// that of runtime.Sleep; a new program has its stack at another address.
-func (sl *Sleeper) WaitForInit(ctx context.Context, id int, stack string) {
-	st, _ := sl.oci.Status(id) // without a pid, there is nothing to wait for
-	for st.Running && wait.Sleep(ctx, 10*time.Millisecond) == nil {
-		if stackOf(st.PID) == stack {
-			continue
-		}
-		sockets, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/unix", st.PID))
-		if err != nil || bytes.Contains(sockets, []byte(" /run/systemd/private\n")) {
-			return
-		}
-	}
-}
-
-// stackOf returns "" for a process that has exited.
-func stackOf(pid int) string {
-	stat, err := proc.ReadStat(pid)
-	if err != nil {
-		return ""
-	}
-	return strconv.FormatUint(stat.Stack, 10)
 }
 
 // Deliver passes frames from runtime.StandInEvents.Undelivered to a running container.

@@ -495,11 +495,11 @@ def hold(kind):
     elif kind == "datagram":
         s, sender = socket.socket(AF_UNIX, SOCK_DGRAM), socket.socket(AF_UNIX, SOCK_DGRAM)
         s.bind(""), sender.bind(""), sender.sendto(b"x", s.getsockname())
-    elif kind in ("socket", "lock"):
+    elif kind in ("socket", "sentlease"):
         s, sender = socket.socketpair()
         with socket.socket(AF_UNIX) if kind == "socket" else open(DIR + "/sent", "w") as sent:
-            if kind == "lock":
-                fcntl.flock(sent, fcntl.LOCK_EX)
+            if kind == "sentlease":
+                fcntl.fcntl(sent, fcntl.F_SETLEASE, fcntl.F_WRLCK)
             socket.send_fds(sender, [b"x"], [sent.fileno()])
     elif kind == "mapping":
         fd = os.memfd_create("locked")

@@ -39,8 +39,6 @@ type Asleep struct {
 	Since  time.Time `json:"since"`
 	Timer  time.Time `json:"timer,omitzero"` // as in runtime.Sleep
 	Memory int64     `json:"memory"`
-
-	InitStack string `json:"init_stack,omitempty"` // as in runtime.Sleep
 }
 
 // Current reports whether a has the generation and epoch of c.

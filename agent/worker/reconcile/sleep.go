@@ -121,7 +121,7 @@ func maySleep(host string, c *cluster.Container, l observedState) bool {
 
 func asleep(record *runtime.Sleep) *applied.Asleep {
 	return &applied.Asleep{
-		Since: time.Now().UTC(), Timer: record.Timer, Memory: record.Memory, InitStack: record.InitStack,
+		Since: time.Now().UTC(), Timer: record.Timer, Memory: record.Memory,
 	}
 }
 

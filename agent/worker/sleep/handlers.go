@@ -73,10 +73,6 @@ func (k *Keeper) use(ctx context.Context, id int, cause string) (done func(), er
 	case <-call.done:
 	}
 	switch {
-	case call.err == nil && call.initStack != "":
-		ctx, cancel := context.WithTimeout(ctx, initTimeout)
-		defer cancel()
-		k.Sleeper.WaitForInit(ctx, id, call.initStack)
 	case errors.Is(call.err, errGone):
 		err = api.Errorf(api.CodeConflict, "try again", "%s did not wake here: %v", c.Ref(), errGone)
 	case call.err != nil:
@@ -116,8 +112,6 @@ const (
 	requestTimeout = 2 * time.Second
 	// bootTimeout is how long it waits for a boot, before whose end the services would not wake the container.
 	bootTimeout = 20 * time.Second
-	// initTimeout is how long a session waits for the init of a container that it has woken.
-	initTimeout = 3 * time.Second
 	// holdTime is how long the leader has to begin a migration after handleHold.
 	holdTime = 2 * time.Second
 )

@@ -28,9 +28,8 @@ const (
 
 // wakeCall is a wake in progress, for which any number of requests may wait.
 type wakeCall struct {
-	done      chan struct{}
-	err       error
-	initStack string // as in runtime.Sleep
+	done chan struct{}
+	err  error
 }
 
 // Wanted implements runtime.StandInEvents.
@@ -79,7 +78,6 @@ func (k *Keeper) wake(id int, cause string, planned bool) (call *wakeCall) {
 			if call.err != nil {
 				e.rest = time.Now().Add(restTime)
 			} else if asleep != nil {
-				call.initStack = asleep.InitStack
 				e.woke(since.Sub(asleep.Since), planned)
 			}
 		})

@@ -24,6 +24,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/systemd"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/waits"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/scan"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
@@ -223,8 +224,13 @@ func (c *Criu) Sharing(pids []int, tolerance int64) runtime.Sharing {
 	return scan.Sharing(pids, tolerance, c.HasExtension)
 }
 
-// WaitForIO implements runtime.Checkpointer.
-func (*Criu) WaitForIO(pids []int) error { return process.WaitForIO(pids) }
+// Quiesce implements runtime.Checkpointer.
+func (*Criu) Quiesce(pids []int) error {
+	if err := systemd.ForgetIDs(pids); err != nil {
+		return err
+	}
+	return process.WaitForIO(pids)
+}
 
 // Waits implements runtime.Checkpointer.
 func (*Criu) Waits() runtime.Waits { return waits.NewWaits() }

@@ -1,7 +1,6 @@
 package criu
 
 import (
-	"errors"
 	"fmt"
 	"os"
 
@@ -48,7 +47,7 @@ func restoreSteps() []step[*restore] {
 		{"apply processes", postRestore, postRestore, (*restore).applyProcesses},
 		{"apply connections", postRestore, postRestore, (*restore).applyConnections},
 		{"apply descriptors", postRestoreReply, restoreEnd, (*restore).applyDescriptors},
-		{"freeze", preResume, preResume, (*restore).freeze},
+		{"freeze", preResume, preResume, (*restore).freeze}, // alone in its phase: no failure may skip it
 	}
 }
 
@@ -182,9 +181,4 @@ func (r *restore) applyConnections() error {
 
 func (r *restore) applyDescriptors() error { return descriptors.Restore(r.pids, r.images) }
 
-// freeze includes the signal to systemd, because no failure of an earlier step in this phase may skip the freeze.
-func (r *restore) freeze() error {
-	restored, err := r.ct.PIDs()
-	pids.ReexecSystemd(restored)
-	return errors.Join(err, r.hooks.Restored(r.initPID()))
-}
+func (r *restore) freeze() error { return r.hooks.Restored(r.initPID()) }

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// Connecting postpones the freeze while a process has too few free descriptors.
+// Unsettled postpones the freeze while a process has too few free descriptors.
 func TestAProcessAtItsFileLimit(t *testing.T) {
 	const standardStreams = 3
 	for free, want := range map[int]bool{0: true, parasiteDescriptors - 1: true, parasiteDescriptors: false} {
@@ -31,8 +31,8 @@ func TestAProcessAtItsFileLimit(t *testing.T) {
 			t.Errorf("with %d free descriptors atFileLimit is %v", free, got)
 		}
 		if want {
-			if busy, err := (Scanner{}).Connecting(pid, []int{pid}); !busy || err != nil {
-				t.Errorf("with %d free descriptors Connecting is %v, %v", free, busy, err)
+			if busy, err := (Scanner{}).Unsettled(pid, []int{pid}); !busy || err != nil {
+				t.Errorf("with %d free descriptors Unsettled is %v, %v", free, busy, err)
 			}
 		}
 		stdin.Close()

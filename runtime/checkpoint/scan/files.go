@@ -63,7 +63,7 @@ func (s *reader) files(pid int) ([]runtime.File, error) {
 			seen[target] = !strings.HasSuffix(target, proc.Deleted) // that name is not unique
 		case target == "anon_inode:[eventfd]":
 			f.Counting = proc.FDInfo(pid, n).Int("eventfd-semaphore") == 1
-		case target == "anon_inode:[pidfd]" || strings.HasPrefix(target, "pidfd:"):
+		case proc.Descriptor{Target: target}.IsPidfd():
 			f.Outside = s.unrestorablePidfd(proc.FDInfo(pid, n))
 		case target == proc.Inotify || target == proc.Fanotify:
 			// Reading fdinfo encodes file handles, which can make overlayfs copy a watched directory up. Trigger that

@@ -38,6 +38,7 @@ func Full(init int, pids []int, hasExtension func(name string) bool) (runtime.Sc
 	}
 	s.scan.Queues = messageQueues(init)
 	s.devices(hasExtension)
+	s.sharedCode(hasExtension)
 	s.connections(init)
 	s.waitForTransient()
 	err = s.obstacles()
@@ -117,7 +118,6 @@ func (s *reader) process(pid int) (p runtime.Process, err error) {
 	}
 	maps, err := proc.ReadFile(proc.Path(pid, "maps"))
 	p.Mapped = mapped(maps)
-	p.Sealed = sealed(maps)
 	p.Databases = s.databases.find(pid, maps)
 	return p, err
 }
@@ -179,16 +179,6 @@ func mapped(maps []byte) (out []string) {
 		}
 	}
 	return out
-}
-
-// sealed reports whether the first executable mapping of a process is shared and read-only.
-func sealed(maps []byte) bool {
-	for line := range bytes.Lines(maps) {
-		if m, ok := proc.ParseMapping(string(line)); ok && m.Executable() {
-			return !m.Writable() && m.Shared()
-		}
-	}
-	return false
 }
 
 // waitForTransient checks transient conditions again until they clear or transientTimeout expires.

@@ -8,12 +8,16 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/systemd"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
-// Connecting implements runtime.ProcessScanner.
-func (Scanner) Connecting(init int, pids []int) (bool, error) {
+// Unsettled implements runtime.ProcessScanner.
+func (Scanner) Unsettled(init int, pids []int) (bool, error) {
 	if slices.ContainsFunc(pids, atFileLimit) { // usually sshd, while a client authenticates
+		return true, nil
+	}
+	if process.InVfork(pids) || systemd.MayBeComparing(pids) {
 		return true, nil
 	}
 	unread, err := process.UnreadUnixSockets(init)

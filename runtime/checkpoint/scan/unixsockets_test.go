@@ -13,8 +13,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-// TestConnecting sees a connection over a unix socket from the moment it is made until it is accepted.
-func TestConnecting(t *testing.T) {
+// TestUnsettled sees a connection over a unix socket from the moment it is made until it is accepted.
+func TestUnsettled(t *testing.T) {
 	testenv.NeedRoot(t)
 	done := make(chan struct{})
 	go func() { // the thread ends with it, since it is never unlocked
@@ -33,7 +33,7 @@ func connecting(t *testing.T, thread int) {
 	c := Scanner{}
 	expect := func(want bool, when string) {
 		t.Helper()
-		if got, err := c.Connecting(thread, []int{os.Getpid()}); err != nil || got != want {
+		if got, err := c.Unsettled(thread, []int{os.Getpid()}); err != nil || got != want {
 			t.Errorf("%s: %t, %v", when, got, err)
 		}
 	}

@@ -60,7 +60,9 @@ func memoryTracking(c Config, f Facts) Finding {
 
 // criuExtensionNames lists what our build adds to CRIU.
 func criuExtensionNames() []string {
-	return []string{"counters", "devices", "mounts", "nodev", "omit", "quick", "share", "stage", "streams"}
+	return []string{
+		"counters", "devices", "jit", "mounts", "nodev", "omit", "quick", "share", "stage", "streams", "watches",
+	}
 }
 
 // criuExtensions reports only missing extensions, because they cannot be checked without root or without CRIU.

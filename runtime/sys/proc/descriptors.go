@@ -28,6 +28,11 @@ func (d Descriptor) IsSocket() bool { return strings.HasPrefix(d.Target, "socket
 // IsPipe reports whether the open file is a pipe without a name.
 func (d Descriptor) IsPipe() bool { return strings.HasPrefix(d.Target, "pipe:") }
 
+// IsPidfd reports whether the descriptor refers to a process.
+func (d Descriptor) IsPidfd() bool {
+	return d.Target == "anon_inode:[pidfd]" || strings.HasPrefix(d.Target, "pidfd:")
+}
+
 // Descriptors lists the open files of a process in ascending order. It leaves out those that are closed meanwhile.
 func Descriptors(pid int) (all []Descriptor, err error) {
 	path := Path(pid, "fd")

@@ -1,7 +1,6 @@
 package proc
 
 import (
-	"regexp"
 	"strconv"
 	"strings"
 )
@@ -49,19 +48,3 @@ func (m Mapping) Executable() bool { return strings.Contains(m.Permissions, "x")
 
 // Shared reports whether the mapping was made with MAP_SHARED.
 func (m Mapping) Shared() bool { return strings.Contains(m.Permissions, "s") }
-
-var systemdLibrary = regexp.MustCompile(`/libsystemd-core-(\d+)[^/\n]*\.so`)
-
-// SystemdVersion returns the major version of a process that is systemd. It returns 0 for other processes, and for a
-// systemd that is too old to have libsystemd-core.
-func SystemdVersion(pid int) int {
-	if Name(pid) != "systemd" {
-		return 0
-	}
-	found := systemdLibrary.FindStringSubmatch(Read(pid, "maps"))
-	if found == nil {
-		return 0
-	}
-	version, _ := strconv.Atoi(found[1])
-	return version
-}

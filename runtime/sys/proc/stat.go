@@ -23,7 +23,6 @@ type Stat struct {
 	CPUTicks    uint64 // in user mode and in the kernel
 	Threads     int
 	Started     uint64          // clock ticks since boot
-	Stack       uint64          // address of the start of the stack
 	CPU         int             // on which it ran last
 	ExitStatus  unix.WaitStatus // of a zombie
 }
@@ -74,7 +73,6 @@ func ParseStat(text string) (Stat, bool) {
 		CPUTicks:    number(14) + number(15),
 		Threads:     int(number(20)),
 		Started:     number(22),
-		Stack:       number(28),
 		CPU:         int(number(39)),
 		ExitStatus:  unix.WaitStatus(number(52)),
 	}, true

@@ -19,7 +19,7 @@ func TestParseStat(t *testing.T) {
 	text := numberedStat()
 	want := Stat{
 		Name: "a) Z (b", State: "S", Parent: 4, Session: 6, HasTerminal: true, CPUTicks: 14 + 15, Threads: 20,
-		Started: 22, Stack: 28, CPU: 39, ExitStatus: 52,
+		Started: 22, CPU: 39, ExitStatus: 52,
 	}
 	if got, ok := ParseStat(text); !ok || got != want {
 		t.Errorf("got %+v, want %+v", got, want)

@@ -258,3 +258,9 @@ func run(program *ebpf.Program, t target) ([]byte, error) {
 	defer f.Close()
 	return io.ReadAll(f)
 }
+
+// BlocksParent reports whether the parent of a process waits for it in vfork.
+func (r *Reader) BlocksParent(pid int) bool {
+	v := r.View()
+	return v.followUnlessNull(r.tasks.find(v, pid), "task_struct.vfork_done") != 0
+}

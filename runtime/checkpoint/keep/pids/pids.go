@@ -1,5 +1,4 @@
-// Package pids repairs what depends on process IDs after a restore: the next PID of the namespace, and the kernel IDs
-// by which systemd knows its processes. It stores nothing in the checkpoint.
+// Package pids sets the next PID of a restored PID namespace. It stores nothing in the checkpoint.
 //
 // The one rule for callers: all processes must be restored, and must not run yet.
 package pids

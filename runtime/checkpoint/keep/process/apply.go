@@ -164,6 +164,9 @@ func (w *writer) applyFile(fd int, f file) error {
 			return fmt.Errorf("failed to set the owner: %w", err)
 		}
 	}
+	if err := f.Locks.apply(fd); err != nil {
+		return err
+	}
 	if err := applyOptions(fd, f); err != nil {
 		return err
 	}

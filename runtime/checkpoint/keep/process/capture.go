@@ -220,10 +220,16 @@ func (r *reader) readFile(p *process, d proc.Descriptor, fd int) (err error) {
 		}
 		f.Reset = !s.datagram() && s.shutdown == receiveShutdown|sendShutdown && pollNow(fd)&unix.POLLERR != 0
 	}
+	if s := r.unixSocketOf(d); s != nil && s.unread && !s.listens() {
+		if f.Locks, err = r.checker.readQueuedLocks(fd); err != nil {
+			return err
+		}
+	}
 
 	hasCredentials := f.UID != 0 || f.GID != 0 || f.Peer != nil
 	hasOptions := len(f.Options)+len(f.Interfaces)+len(f.Groups) > 0
-	if hasCredentials || hasOptions || f.Failure != "" {
+	hasPending := f.Failure != "" || len(f.Locks) > 0
+	if hasCredentials || hasOptions || hasPending {
 		p.Files = append(p.Files, f)
 	}
 	return nil

@@ -86,7 +86,7 @@ func (c *checker) ownedByRoot(fd int) bool {
 }
 
 // checkQueue inspects the unread messages of a unix socket. CRIU sends all of them again from one socket of its choice,
-// which matters if anyone may send. Files in transit have no descriptor through which their state could be kept.
+// which matters if anyone may send. Of the state of files in transit, only queuedLocks is kept.
 func (c *checker) checkQueue(h holder, fd int, anyoneMaySend, namedSender bool) error {
 	info, err := proc.ReadFields("/proc/self/fdinfo/" + strconv.Itoa(fd))
 	if err != nil {
@@ -107,9 +107,9 @@ func (c *checker) checkQueue(h holder, fd int, anyoneMaySend, namedSender bool) 
 				c.transient(h.task,
 					"it has not yet received a socket that was sent to it, which would get other credentials")
 			}
-			if info, _ := proc.ReadFields("/proc/self/fdinfo/" + strconv.Itoa(right)); info.Text("lock") != "" {
+			if slices.ContainsFunc(ownLocks(right), lock.isLease) {
 				c.transient(h.task,
-					"it has not yet received a locked file that was sent to it, which would lose the lock")
+					"it has not yet received a leased file that was sent to it, which would lose the lease")
 			}
 		}
 	})
@@ -132,7 +132,9 @@ func (c *checker) peek(fd int, visit func(rights []int, sender string)) (err err
 		}
 		defer func() { err = errors.Join(err, unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PEEK_OFF, offset)) }()
 	}
-	buf := make([]byte, 64<<10)
+	// A read that ends within a message would show its descriptors again in the next one.
+	queued, _ := unix.IoctlGetUint32(fd, unix.SIOCINQ)
+	buf := make([]byte, min(max(queued, 64<<10), 16<<20))
 	for {
 		n, rights, sender, err := receive(fd, buf, unix.MSG_PEEK)
 		if err == unix.EAGAIN || err == unix.ECONNRESET {

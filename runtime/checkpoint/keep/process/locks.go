@@ -22,6 +22,17 @@ type lock struct {
 	Len   int64  `json:"len,omitempty"` // 0: to the end of the file
 }
 
+func (l lock) isLease() bool { return l.Kind == "LEASE" }
+
+// request returns the argument of fcntl that takes the lock.
+func (l lock) request() *unix.Flock_t {
+	request := &unix.Flock_t{Type: unix.F_RDLCK, Start: l.Start, Len: l.Len}
+	if l.Write {
+		request.Type = unix.F_WRLCK
+	}
+	return request
+}
+
 // lockLine is a line of /proc/locks or of an fdinfo file, such as "1: POSIX ADVISORY WRITE 123 08:01:456 0 EOF".
 type lockLine struct {
 	lock
@@ -98,11 +109,7 @@ func restoreLocks(rs *remotes, t *task, locks []lock) error {
 		if err != nil {
 			return err
 		}
-		request := unix.Flock_t{Type: unix.F_RDLCK, Start: l.Start, Len: l.Len}
-		if l.Write {
-			request.Type = unix.F_WRLCK
-		}
-		if err := r.callWith(ptrace.Bytes(&request), unix.SYS_FCNTL, uintptr(l.FD), unix.F_SETLK,
+		if err := r.callWith(ptrace.Bytes(l.request()), unix.SYS_FCNTL, uintptr(l.FD), unix.F_SETLK,
 			r.Scratch()); err != nil {
 			return fmt.Errorf("failed to take the lock on descriptor %d: %w", l.FD, err)
 		}

@@ -72,6 +72,7 @@ func (c *checker) checkQueued() error {
 		return nil
 	}
 	for _, t := range c.tasks {
+		c.checkVfork(t)
 		c.checkWriteErrors(t)
 		c.checkDirectoryWatches(t)
 		if err := c.checkAIO(t); err != nil {

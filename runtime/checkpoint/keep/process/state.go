@@ -61,6 +61,7 @@ type file struct {
 	Peer       *identity         `json:"peer,omitempty"`
 	Failure    tcp.Failure       `json:"failure,omitempty"` // pending on a TCP socket
 	Reset      bool              `json:"reset,omitempty"`   // ECONNRESET is pending on a unix socket
+	Locks      queuedLocks       `json:"locks,omitempty"`
 }
 
 func (s *state) save(images string) error {

@@ -1,0 +1,84 @@
+package engine_test
+
+import (
+	"context"
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
+)
+
+// enterState starts a container that runs testdata/states.c, and returns its root.
+func (h *host) enterState(s runtime.Spec, state string) string {
+	h.Helper()
+	testenv.NeedPrograms(h.T, "gcc")
+	must(h.T, h.Lifecycle.Start(h.Context(), s))
+	root, err := h.Lifecycle.Root(h.Context(), s)
+	must(h.T, err)
+	program := filepath.Join(root, "bin/states")
+	gcc := exec.CommandContext(h.Context(), "gcc", "-static", "-pthread", "-o", program, "testdata/states.c")
+	if out, err := gcc.CombinedOutput(); err != nil {
+		h.Fatalf("%v: %s", err, out)
+	}
+	h.run("setsid states " + state + " </dev/null >/dev/null 2>&1 & " +
+		"until [ -e /ready -o -e /result ]; do usleep 10000; done")
+	return root
+}
+
+// checkStateAfterRestores restores twice, because restored state must be fit for a dump too.
+func (h *host) checkStateAfterRestores(s runtime.Spec) {
+	h.Helper()
+	for range 2 {
+		must(h.T, h.Suspender.Suspend(h.Context(), s))
+		must(h.T, h.Lifecycle.Start(h.Context(), s))
+	}
+	if got := h.run("touch /check; while pidof states >/dev/null; do usleep 10000; done; cat /result"); got != "ok" {
+		h.Errorf("this does not hold: %s", got)
+	}
+}
+
+func TestStatesOfCommonServicesAreKept(t *testing.T) {
+	for _, state := range []string{"shared-code", "watches", "locks-in-datagrams", "locks-in-stream"} {
+		t.Run(state, func(t *testing.T) {
+			h, s := newHost(t)
+			h.enterState(s, state)
+			h.checkStateAfterRestores(s)
+		})
+	}
+}
+
+// markingThaws creates a file at each thaw.
+type markingThaws struct {
+	runtime.Cgroups
+	file string
+}
+
+func (m markingThaws) Thaw(ctx context.Context, id int) error {
+	return errors.Join(os.WriteFile(m.file, nil, 0o644), m.Cgroups.Thaw(ctx, id))
+}
+
+// CRIU cannot stop a thread that waits in vfork. dash, posix_spawn and Go start each program that way.
+func TestFreezeWaitsForTheChildOfVfork(t *testing.T) {
+	h, s := newHost(t)
+	root := h.enterState(s, "vfork")
+	scan, err := h.Migration.Scan(s.ID)
+	must(t, err)
+	if !slices.ContainsFunc(scan.Processes, func(p runtime.Process) bool { return len(p.Obstacles) > 0 }) {
+		t.Error("the scan has missed a vfork that does not end")
+	}
+
+	cgroups := h.cfg.Cgroups
+	h.cfg.Cgroups = markingThaws{cgroups, filepath.Join(root, "thawed")}
+	h.rewire()
+	must(t, h.Suspender.Suspend(t.Context(), s))
+
+	h.cfg.Cgroups = cgroups
+	h.rewire()
+	must(t, h.Lifecycle.Start(t.Context(), s))
+	h.checkStateAfterRestores(s)
+}

@@ -1,0 +1,122 @@
+// Enters the state that its argument names and creates /ready. Once /check exists, it checks that state. It writes
+// "ok" or the failed condition to /result.
+#define _GNU_SOURCE
+#include <fcntl.h>
+#include <pthread.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/file.h>
+#include <sys/inotify.h>
+#include <sys/mman.h>
+#include <sys/mount.h>
+#include <sys/socket.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#define CHECK(condition) ((condition) ? (void)0 : finish(#condition))
+
+static void finish(const char *result) {
+	dprintf(creat("/result", 0644), "%s", result);
+	_exit(0);
+}
+
+static void await_checkpoints(void) {
+	close(creat("/ready", 0644));
+	while (access("/check", F_OK)) usleep(10000);
+}
+
+// The child of vfork exits soon after it was thawed, for which the test creates /thawed.
+static void *spawn(void *unused) {
+	pid_t child = vfork();
+	if (child == 0) {
+		close(creat("/ready", 0644));
+		while (access("/thawed", F_OK)) usleep(1000);
+		_exit(7);
+	}
+	int status;
+	CHECK(waitpid(child, &status, 0) == child && WEXITSTATUS(status) == 7);
+	return NULL;
+}
+
+static void in_vfork(void) {
+	pthread_t thread;
+	pthread_create(&thread, NULL, spawn, NULL);
+	pthread_join(thread, NULL);
+	await_checkpoints();
+}
+
+// Like PHP's JIT buffer, the memory is the first executable mapping, and a worker makes it writable for a moment.
+static void shared_code(void) {
+	char *code = mmap((void *)(1 << 20), 4096, PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS | MAP_FIXED, -1, 0);
+	strcpy(code, "old");
+	CHECK(mprotect(code, 4096, PROT_READ | PROT_EXEC) == 0);
+	if (fork() == 0) {
+		await_checkpoints();
+		mprotect(code, 4096, PROT_READ | PROT_WRITE);
+		strcat(code, " new");
+		_exit(0);
+	}
+	wait(NULL);
+	CHECK(strcmp(code, "old new") == 0);
+}
+
+static void watches(void) {
+	const char *links[] = {"/absolute", "/tmp/dangling", "/bin/vi"}; // the last one is in the template
+	CHECK(mount("tmpfs", "/tmp", "tmpfs", 0, NULL) == 0); // its file handles do not survive a restore
+	CHECK(symlink("/etc/passwd", links[0]) == 0 && symlink("nothing", links[1]) == 0);
+	int queue = inotify_init1(IN_NONBLOCK);
+	for (int i = 0; i < 3; i++) CHECK(inotify_add_watch(queue, links[i], IN_ATTRIB | IN_DONT_FOLLOW | IN_ONESHOT) > 0);
+	await_checkpoints();
+	for (int i = 0; i < 3; i++) {
+		struct inotify_event event;
+		CHECK(lchown(links[i], 1, 1) == 0);
+		CHECK(read(queue, &event, sizeof event) > 0 && event.wd == i + 1 && event.mask == IN_ATTRIB);
+		CHECK(read(queue, &event, sizeof event) > 0 && event.mask == IN_IGNORED);
+	}
+}
+
+static void send_and_close(int socket, int fd) {
+	_Alignas(struct cmsghdr) char control[CMSG_SPACE(sizeof fd)] = {0};
+	struct msghdr message = {
+		.msg_iov = &(struct iovec){"x", 1}, .msg_iovlen = 1, .msg_control = control, .msg_controllen = sizeof control,
+	};
+	struct cmsghdr *header = CMSG_FIRSTHDR(&message);
+	*header = (struct cmsghdr){.cmsg_len = CMSG_LEN(sizeof fd), .cmsg_level = SOL_SOCKET, .cmsg_type = SCM_RIGHTS};
+	memcpy(CMSG_DATA(header), &fd, sizeof fd);
+	CHECK(sendmsg(socket, &message, 0) == 1);
+	close(fd);
+}
+
+static int open_file(const char *name) { return open(name, O_RDWR | O_CREAT, 0644); }
+
+// Only the queue of a socket keeps the locked files open, as with systemd's DynamicUser.
+static void queued_locks(int type) {
+	static char data[70000];
+	int pair[2];
+	CHECK(socketpair(AF_UNIX, type | SOCK_NONBLOCK, 0, pair) == 0);
+	int files[] = {open_file("/exclusive"), open_file("/free"), open_file("/shared"), open_file("/range")};
+	CHECK(flock(files[0], LOCK_EX) == 0 && flock(files[2], LOCK_SH) == 0);
+	CHECK(fcntl(files[3], F_OFD_SETLK, &(struct flock){.l_type = F_WRLCK, .l_start = 5, .l_len = 3}) == 0);
+	CHECK(write(pair[1], data, sizeof data) == sizeof data);
+	for (int i = 0; i < 4; i++) send_and_close(pair[1], files[i]);
+	await_checkpoints();
+
+	struct flock range = {.l_type = F_RDLCK};
+	CHECK(flock(open_file("/exclusive"), LOCK_SH | LOCK_NB) < 0);
+	CHECK(flock(open_file("/free"), LOCK_EX | LOCK_NB) == 0);
+	CHECK(flock(open_file("/shared"), LOCK_EX | LOCK_NB) < 0);
+	CHECK(flock(open_file("/shared"), LOCK_SH | LOCK_NB) == 0);
+	CHECK(fcntl(open_file("/range"), F_OFD_GETLK, &range) == 0 && range.l_start == 5 && range.l_len == 3);
+	while (read(pair[0], data, sizeof data) > 0) continue; // closes the files
+	CHECK(flock(open_file("/exclusive"), LOCK_EX | LOCK_NB) == 0);
+}
+
+int main(int argc, char **argv) {
+	if (!strcmp(argv[1], "vfork")) in_vfork();
+	if (!strcmp(argv[1], "shared-code")) shared_code();
+	if (!strcmp(argv[1], "watches")) watches();
+	if (!strcmp(argv[1], "locks-in-datagrams")) queued_locks(SOCK_DGRAM);
+	if (!strcmp(argv[1], "locks-in-stream")) queued_locks(SOCK_STREAM);
+	finish("ok");
+}

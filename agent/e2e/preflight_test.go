@@ -134,7 +134,7 @@ func TestThePreflightAgreesWithCRIU(t *testing.T) {
 		"log-line": "unix socket", "calling": "",
 		"fuse": "FUSE", "kvm": "device", "loop": "device /dev/loop-control", "block": "device", "secret": "secret",
 		"landlock": "landlock",
-		"traced":   "debugger", "pid-ns": "pid namespace", "uts-ns": "uts namespace", "ipc-ns": "ipc namespace",
+		"traced":   "debugger", "pid-ns": "pid namespace", "uts-ns": "", "ipc-ns": "",
 		"detached": "not mounted in the container",
 		"sealed":   "", "nofile": "limit of open files",
 		"packet-pipe": "packet mode", "thread-file": "single thread",

@@ -10,14 +10,12 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// sandboxSettings has, for each kind of namespace, the change to a systemd service that makes it share the container's.
+// sandboxSettings has, for each kind of namespace that cannot be nested in a checkpoint, the change to a systemd
+// service that makes it share the container's.
 var sandboxSettings = map[string]string{
 	"cgroup": "switch ProtectControlGroups to a plain yes or no",
-	"ipc":    "switch PrivateIPC off",
-	"net":    "switch PrivateNetwork off",
 	"time":   "",
 	"user":   "switch PrivateUsers off",
-	"uts":    "switch ProtectHostname off",
 }
 
 // orOffline is the remedy for most blockers.
@@ -131,12 +129,21 @@ func nestedContainers(all []runtime.Process, own map[string]string) (found []clu
 			what = "it runs in a nested container" // as with --pid=host
 		}
 		if !seen[id] {
-			found = append(found, blockerOf(p, what, "stop the nested container (docker stop, podman stop), "+
-				"or migrate the container with --offline"))
+			found = append(found, blockerOf(p, what, nestedRemedy(p)))
 		}
 		seen[id] = true
 	}
 	return found, rest
+}
+
+// nestedRemedy returns the remedy for a process in a nested container. A service with PrivatePIDs looks like one.
+func nestedRemedy(p runtime.Process) string {
+	const stop = "stop the nested container (docker stop, podman stop), or migrate the container with --offline"
+	isRuntime := slices.Contains([]string{"containerd.service", "docker.service", "podman.service"}, p.Unit)
+	if strings.HasSuffix(p.Unit, ".service") && !isRuntime {
+		return "if its unit asks for that, switch PrivatePIDs off there; otherwise " + stop
+	}
+	return stop
 }
 
 // isContainerScope reports whether Docker or Podman has created the systemd unit for a container.

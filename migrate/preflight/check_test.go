@@ -55,8 +55,8 @@ func TestCheck(t *testing.T) {
 		},
 		{
 			"sandboxed service", runtime.Process{
-				PID: 11, Name: "x", Unit: "x.service", Namespaces: with("uts", "uts:[2]"),
-			}, runtime.Mount{}, "11 x (x.service): it has a uts namespace",
+				PID: 11, Name: "x", Unit: "x.service", Namespaces: with("user", "user:[2]"),
+			}, runtime.Mount{}, "11 x (x.service): it has a user namespace",
 		},
 		{
 			"io_uring",

@@ -153,7 +153,7 @@ func rules() []rule {
 		{
 			"runtime/checkpoint/...", append(system, "runtime/checkpoint", "runtime/checkpoint/imagefile",
 				"runtime/checkpoint/keep/...", "runtime/checkpoint/scan", "runtime/network/packet",
-				"runtime/rootfs/nested"), "only runtime/checkpoint/criu talks to CRIU",
+				"runtime/network/netstate", "runtime/rootfs/nested"), "only runtime/checkpoint/criu talks to CRIU",
 		},
 		{
 			"runtime/network", append(system, "runtime/network/..."),

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -52,6 +53,11 @@ func (p *Process) rebind(pid int) error {
 			paths = append(paths, m.Mountpoint)
 		}
 	}
+	for _, m := range mounts {
+		if strings.Contains(m.Root, "/systemd/inaccessible/") { // InaccessiblePaths must stay in force
+			paths = slices.DeleteFunc(paths, func(path string) bool { return path == m.Mountpoint })
+		}
+	}
 	if len(paths) == 0 {
 		return nil
 	}
@@ -77,6 +83,11 @@ func (p *Process) enterAndMount(pid int, paths []string) error {
 			return fmt.Errorf("failed to open %s: %w", path, err)
 		}
 		trees[path] = fd
+		// As a peer of the host's mount, it would pass the container's mounts on to the host.
+		attributes := unix.MountAttr{Propagation: unix.MS_PRIVATE, Attr_set: unix.MOUNT_ATTR_RDONLY}
+		if err := unix.MountSetattr(fd, "", unix.AT_EMPTY_PATH, &attributes); err != nil {
+			return fmt.Errorf("failed to make the mount of %s private: %w", path, err)
+		}
 	}
 	ns, err := unix.Open(fmt.Sprintf("/proc/%d/ns/mnt", pid), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {

@@ -35,8 +35,11 @@ func Record(pids []int, mounts Mounts) (map[string]Version, error) {
 	if len(mounts) == 0 {
 		return versions, nil
 	}
+	views := newViews(pids, mounts)
 	for _, pid := range pids {
+		view := views.of(pid)
 		for _, path := range pathsOf(pid) {
+			path = view.original(path)
 			if _, known := versions[path]; known {
 				continue
 			}

@@ -176,7 +176,7 @@ func (s *reader) has(pid int) bool {
 	return st == "" || slices.Contains(s.pids, st.Int("PPid")) // if empty, it has been reaped
 }
 
-// connections inspects the sockets in init's network namespace, for the protocols that are in use.
+// connections inspects the sockets of the protocols that are in use.
 func (s *reader) connections(init int) {
 	if s.holds("UNIX") {
 		s.markUnreadUnix()
@@ -204,9 +204,11 @@ func (s *reader) holds(protocol string) bool {
 // unreadNetlink returns the link targets of the netlink sockets that have pending messages.
 func (s *reader) unreadNetlink() map[string]bool {
 	out := map[string]bool{}
-	for line := range strings.Lines(proc.Read(s.scan.Init, "net/netlink")) {
-		if f := strings.Fields(line); len(f) >= 10 && f[4] != "0" && f[4] != "Rmem" {
-			out["socket:["+f[9]+"]"] = true
+	for _, pid := range s.networks {
+		for line := range strings.Lines(proc.Read(pid, "net/netlink")) {
+			if f := strings.Fields(line); len(f) >= 10 && f[4] != "0" && f[4] != "Rmem" {
+				out["socket:["+f[9]+"]"] = true
+			}
 		}
 	}
 	return out

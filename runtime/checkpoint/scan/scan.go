@@ -39,6 +39,8 @@ func Full(init int, pids []int, hasExtension func(name string) bool) (runtime.Sc
 	s.scan.Queues = messageQueues(init)
 	s.devices(hasExtension)
 	s.sharedCode(hasExtension)
+	s.sandboxes(hasExtension)
+	s.networks = networks(init, pids)
 	s.connections(init)
 	s.waitForTransient()
 	err = s.obstacles()
@@ -91,6 +93,7 @@ type reader struct {
 	seen   map[string]bool // mount namespaces that were read
 
 	databases *databaseFinder
+	networks  []int // one process for each network namespace
 }
 
 func (s *reader) process(pid int) (p runtime.Process, err error) {
@@ -186,7 +189,7 @@ func (s *reader) waitForTransient() {
 	for end := time.Now().Add(transientTimeout); s.hasTransient() &&
 		time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
 		unread := s.unreadNetlink()
-		found, _ := process.UnreadUnixSockets(s.scan.Init)
+		found, _ := process.UnreadUnixSockets(s.networks...)
 		for target := range found {
 			unread[target] = true
 		}

@@ -20,7 +20,7 @@ func (Scanner) Unsettled(init int, pids []int) (bool, error) {
 	if process.InVfork(pids) || systemd.MayBeComparing(pids) {
 		return true, nil
 	}
-	unread, err := process.UnreadUnixSockets(init)
+	unread, err := process.UnreadUnixSockets(networks(init, pids)...)
 	if err != nil {
 		return false, fmt.Errorf("failed to list the sockets of process %d: %w", init, err)
 	}
@@ -41,7 +41,7 @@ func (Scanner) Unsettled(init int, pids []int) (bool, error) {
 // markUnreadUnix marks the unix sockets with pending messages that cannot be dumped. systemd also holds the sockets
 // that it created for a service, so a socket is attributed to the newest process that has it.
 func (s *reader) markUnreadUnix() {
-	unread, _ := process.UnreadUnixSockets(s.scan.Init) // on error, the dump reports the problem
+	unread, _ := process.UnreadUnixSockets(s.networks...) // on error, the dump reports the problem
 	if len(unread) == 0 {
 		return
 	}

@@ -61,7 +61,8 @@ func memoryTracking(c Config, f Facts) Finding {
 // criuExtensionNames lists what our build adds to CRIU.
 func criuExtensionNames() []string {
 	return []string{
-		"counters", "devices", "jit", "mounts", "nodev", "omit", "quick", "share", "stage", "streams", "watches",
+		"counters", "devices", "jit", "mounts", "nodev", "omit", "quick", "sandbox",
+		"share", "stage", "streams", "watches",
 	}
 }
 

@@ -1,6 +1,7 @@
 // Package mounts tells a container's own mounts from those of its host at the paths that a checkpoint declares as
 // external. CRIU 4.2.1 takes every mount at such a path for the host's, and restores it as a bind of the host's source.
 // It does so only in the mount namespace of init (try_resolve_ext_mount in criu/mount.c), and derives the others.
+// The package also finds the mounts that CRIU would restore wrongly.
 //
 // The one rule for callers: the result holds only while the container is frozen.
 package mounts
@@ -95,7 +96,7 @@ func statRoot(m proc.Mount) (unix.Statx_t, bool) {
 // stat does not ask the server of a file system, which may be frozen or unreachable.
 func stat(dir int, name string) (st unix.Statx_t, err error) {
 	const flags = unix.AT_EMPTY_PATH | unix.AT_SYMLINK_NOFOLLOW | unix.AT_NO_AUTOMOUNT | unix.AT_STATX_DONT_SYNC
-	err = unix.Statx(dir, name, flags, unix.STATX_INO|unix.STATX_MNT_ID, &st)
+	err = unix.Statx(dir, name, flags, unix.STATX_TYPE|unix.STATX_INO|unix.STATX_MNT_ID, &st)
 	return st, err
 }
 

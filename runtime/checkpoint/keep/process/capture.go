@@ -87,7 +87,8 @@ func (r *reader) begin(c Container) (err error) {
 		return err
 	}
 	r.checker = &checker{inventory: r.inventory, frozen: true}
-	if err := r.checker.run(r.checker.checkUnixSockets, r.checker.checkLeases); err != nil {
+	err = r.checker.run(r.checker.checkUnixSockets, r.checker.checkStoredNamespaces, r.checker.checkLeases)
+	if err != nil {
 		return err
 	}
 	r.options.pidfd = r.init().pidfd
@@ -121,8 +122,13 @@ func (r *reader) finish(images string) (err error) {
 	if r.state.CPUs, err = r.CPUs(); err != nil {
 		return err
 	}
-	if r.groups, err = joinedGroups(r.init()); err != nil {
-		return err
+	for _, t := range r.members("net") {
+		groups, err := joinedGroups(t)
+		if err != nil {
+			return err
+		}
+		groups = slices.DeleteFunc(groups, func(g group) bool { return slices.Contains(r.groups, g) })
+		r.groups = append(r.groups, groups...)
 	}
 	if err := r.eachProcess(r.readProcess); err != nil {
 		return err

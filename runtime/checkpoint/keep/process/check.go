@@ -54,7 +54,7 @@ func checkOnce(container Container) ([]Obstacle, error) {
 	}
 	defer in.close()
 	c := &checker{inventory: in}
-	err = c.run(c.checkUnixSockets, c.checkLeases, c.checkProcesses, c.checkRest)
+	err = c.run(c.checkUnixSockets, c.checkStoredNamespaces, c.checkLeases, c.checkProcesses, c.checkRest)
 	return c.found, err
 }
 
@@ -119,7 +119,7 @@ func (c *checker) run(checks ...func() error) error {
 
 // checkRest runs the checks that a dump does not disturb.
 func (c *checker) checkRest() error {
-	return c.run(c.checkIPSockets, c.checkMappedLocks, c.checkKeys, c.checkQueued)
+	return c.run(c.checkIPSockets, c.checkMappedLocks, c.checkKeys, c.checkQueued, c.checkSandboxes, c.checkMounts)
 }
 
 // checkProcesses finds Landlock domains, System V IPC objects whose creator matters, and unreadable SEM_UNDO state.

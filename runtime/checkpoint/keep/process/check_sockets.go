@@ -161,6 +161,7 @@ func (c *checker) checkIPSockets() error {
 				continue
 			}
 			err := t.withFile(d.FD, func(fd int) error {
+				c.checkSocketNetwork(t, fd)
 				k, err := kindOf(fd)
 				if err == nil && k.hasQueues() {
 					err = c.checkPending(t, d, fd)
@@ -190,13 +191,18 @@ func (c *checker) checkIPSockets() error {
 	if len(extraMemory) == 0 {
 		return nil
 	}
-	signed, err := signedSockets(c.init())
-	for _, link := range signed {
-		if t := extraMemory[link]; t != nil {
-			c.lasting(t, "it has a socket with TCP-MD5 keys, which a checkpoint would drop", offline)
+	for _, member := range c.members("net") {
+		signed, err := signedSockets(member)
+		if err != nil {
+			return err
+		}
+		for _, link := range signed {
+			if t := extraMemory[link]; t != nil {
+				c.lasting(t, "it has a socket with TCP-MD5 keys, which a checkpoint would drop", offline)
+			}
 		}
 	}
-	return err
+	return nil
 }
 
 // checkTCP finds kernel TLS and TCP-AO. It reports whether the socket has memory for options, as MD5 keys need.

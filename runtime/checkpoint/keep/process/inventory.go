@@ -17,6 +17,8 @@ type inventory struct {
 	byPID   map[int]*task       // by the pid in our namespace
 	holders map[string][]holder // of each socket and pipe, by its link
 	unix    unixSockets
+
+	byNamespace map[string][]*task // the results of members
 }
 
 // holder is a descriptor of a process.
@@ -50,8 +52,9 @@ func takeInventory(c Container) (*inventory, error) {
 	if len(in.tasks) == 0 {
 		return nil, fmt.Errorf("the container has no processes: %w", unix.ESRCH)
 	}
+	in.byNamespace = map[string][]*task{}
 	var err error
-	if in.unix, err = listUnixSockets(in.init()); err != nil {
+	if in.unix, err = listUnixSockets(in.members("net")); err != nil {
 		in.close()
 		return nil, err
 	}

@@ -22,7 +22,7 @@ type peerWriter struct {
 	*inventory
 	remotes   *remotes
 	want      map[uint32]identity // by the inode number of the restored socket
-	listeners map[string]listener // temporary ones, by socket type and identity
+	listeners map[string]listener // temporary ones, by socket type, identity and network namespace
 	watches   map[string][]watch  // by the link of the watched socket; nil until needed
 }
 
@@ -148,7 +148,7 @@ func (w *peerWriter) connect(socketType int, a, b identity) (fds []int, err erro
 		}
 		return fds, err
 	}
-	l, err := w.listener(socketType, a)
+	l, err := w.listener(socketType, a, b)
 	if err != nil {
 		return nil, err
 	}
@@ -173,22 +173,23 @@ func (w *peerWriter) connect(socketType int, a, b identity) (fds []int, err erro
 	return append(fds, accepted), nil
 }
 
-// listener returns a listener with an automatic abstract address whose clients see the given identity.
-func (w *peerWriter) listener(socketType int, id identity) (listener, error) {
-	key := fmt.Sprint(socketType, id)
-	if l, ok := w.listeners[key]; ok {
-		return l, nil
-	}
-	r, err := w.remotes.as(id)
+// listener returns a listener with an automatic abstract address whose clients see the identity id. An abstract address
+// belongs to a network namespace, so the client creates the socket.
+func (w *peerWriter) listener(socketType int, id, client identity) (listener, error) {
+	r, err := w.remotes.as(client)
 	if err != nil {
 		return listener{}, err
+	}
+	key := fmt.Sprint(socketType, id, r.task.namespace("net"))
+	if l, ok := w.listeners[key]; ok {
+		return l, nil
 	}
 	n, err := r.Call(unix.SYS_SOCKET, unix.AF_UNIX, uintptr(socketType|unix.SOCK_NONBLOCK))
 	if err != nil {
 		return listener{}, err
 	}
 	var l listener
-	if l.fd, err = unix.PidfdGetfd(r.task.pidfd, int(n), 0); err != nil {
+	if l.fd, err = r.take(n); err != nil {
 		return l, err
 	}
 	w.listeners[key] = l // so that it is closed after an error
@@ -202,10 +203,7 @@ func (w *peerWriter) listener(socketType int, id identity) (listener, error) {
 	family := uint16(unix.AF_UNIX)
 	l.address = slices.Concat(ptrace.Bytes(&family), []byte{0}, []byte(address.(*unix.SockaddrUnix).Name[1:]))
 	w.listeners[key] = l
-	if _, err := r.Call(unix.SYS_LISTEN, n, 1); err != nil {
-		return l, err
-	}
-	return l, r.close(n)
+	return l, w.listenAgain(l.fd, id, 1)
 }
 
 // replace puts a new connection in the place of one whose second end may be closed. The first end reports the peer a.

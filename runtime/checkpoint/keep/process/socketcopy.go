@@ -37,8 +37,11 @@ func receive(fd int, buf []byte, flags int) (n int, rights []int, sender string,
 func moveQueue(from, through int) error {
 	for first := true; ; first = false {
 		size, err := unix.IoctlGetUint32(from, unix.SIOCINQ)
-		if err != nil || size == 0 {
+		if err != nil {
 			return err
+		}
+		if size == 0 && !hasDatagram(from) {
+			return nil
 		}
 		if first { // copySettings sets the final size
 			if err := unix.SetsockoptInt(through, unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, 1<<29); err != nil {
@@ -47,6 +50,9 @@ func moveQueue(from, through int) error {
 		}
 		buf := make([]byte, size)
 		n, rights, _, err := receive(from, buf, 0)
+		if err == unix.EAGAIN {
+			return nil
+		}
 		if err != nil {
 			return err
 		}

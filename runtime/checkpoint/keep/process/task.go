@@ -37,6 +37,9 @@ func openTask(pid int) (t *task, err error) {
 
 func (t *task) path(name string) string { return proc.Path(t.pid, name) }
 
+// namespace returns the link of a namespace, such as "net:[4026531840]", or "" if the process has exited.
+func (t *task) namespace(kind string) string { return proc.Link(t.pid, "ns/"+kind) }
+
 // withFile calls use with a copy of the process's descriptor n.
 func (t *task) withFile(n int, use func(fd int) error) error {
 	fd, err := unix.PidfdGetfd(t.pidfd, n, 0)

@@ -65,7 +65,7 @@ func (s *unixSocket) unaccepted() bool {
 	return established && !closed && s.peer == 0
 }
 
-// unixSockets holds the sockets of a network namespace by inode number.
+// unixSockets holds the sockets of network namespaces by inode number.
 type unixSockets map[uint32]*unixSocket
 
 // paired reports whether the socket and its peer are connected to each other.
@@ -73,7 +73,20 @@ func (all unixSockets) paired(s *unixSocket) bool {
 	return all[s.peer] != nil && all[s.peer].peer == s.inode && s.peer != s.inode
 }
 
-func listUnixSockets(t *task) (unixSockets, error) {
+// listUnixSockets lists the sockets in the network namespaces of processes. All but the first may have exited.
+func listUnixSockets(members []*task) (unixSockets, error) {
+	all := unixSockets{}
+	for i, t := range members {
+		err := all.add(t)
+		exited := err != nil && i > 0 && t.namespace("net") == ""
+		if err != nil && !exited {
+			return nil, fmt.Errorf("failed to list the unix sockets: %w", err)
+		}
+	}
+	return all, nil
+}
+
+func (all unixSockets) add(t *task) error {
 	const (
 		nameAttr, peerAttr, clientsAttr, queueAttr, shutdownAttr = 0, 2, 3, 4, 6
 		header                                                   = 16 // struct unix_diag_msg
@@ -84,9 +97,8 @@ func listUnixSockets(t *task) (unixSockets, error) {
 	binary.NativeEndian.PutUint32(request[12:], 1<<nameAttr|1<<peerAttr|1<<clientsAttr|1<<queueAttr)
 	answers, err := dump(t, unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY, request)
 	if err != nil {
-		return nil, fmt.Errorf("failed to list the unix sockets: %w", err)
+		return err
 	}
-	all := unixSockets{}
 	for _, m := range answers {
 		if len(m.Data) < header {
 			continue
@@ -113,13 +125,17 @@ func listUnixSockets(t *task) (unixSockets, error) {
 			all[s.inode] = s
 		}
 	}
-	return all, nil
+	return nil
 }
 
-// UnreadUnixSockets returns the links of the unix sockets with a non-empty receive queue in the network namespace of a
-// process. The value is true if the queue holds messages, and false if it holds connections.
-func UnreadUnixSockets(pid int) (map[string]bool, error) {
-	all, err := listUnixSockets(&task{pid: pid})
+// UnreadUnixSockets returns the links of the unix sockets with a non-empty receive queue in the network namespaces of
+// processes. The value is true if the queue holds messages, and false if it holds connections.
+func UnreadUnixSockets(pids ...int) (map[string]bool, error) {
+	var members []*task
+	for _, pid := range pids {
+		members = append(members, &task{pid: pid})
+	}
+	all, err := listUnixSockets(members)
 	unread := map[string]bool{}
 	for _, s := range all {
 		if s.unread {

@@ -1,0 +1,46 @@
+package mounts
+
+import (
+	"path"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+)
+
+// Lost describes a mount of one namespace that would show another file after a restore, or returns "". CRIU replaces a
+// deleted file with an empty one, and creates the file of a socket again after it has mounted the old one.
+func Lost(all []proc.Mount) string {
+	served := slices.DeleteFunc(slices.Clone(all), func(m proc.Mount) bool {
+		return !strings.HasPrefix(m.FSType, "fuse")
+	})
+	for _, m := range all {
+		source, deleted := strings.CutSuffix(m.Root, "//deleted")
+		isMask := path.Base(source) == "null" || strings.Contains(source, "/systemd/inaccessible/")
+		if source == "/" || isMask || isKernelView(m, false) {
+			continue
+		}
+		// A lookup would wait for the server, which may be frozen.
+		isAbove := func(s proc.Mount) bool {
+			return strings.HasPrefix(m.Mountpoint, strings.TrimSuffix(s.Mountpoint, "/")+"/")
+		}
+		if slices.ContainsFunc(served, isAbove) {
+			continue
+		}
+		st, visible := statRoot(m)
+		if !visible {
+			continue
+		}
+
+		kind := st.Mode & unix.S_IFMT
+		if kind == unix.S_IFSOCK {
+			return "a unix socket is mounted on its " + m.Mountpoint
+		}
+		if deleted && kind != unix.S_IFDIR {
+			return "a deleted or replaced file is mounted on its " + m.Mountpoint
+		}
+	}
+	return ""
+}

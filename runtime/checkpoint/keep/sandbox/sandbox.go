@@ -1,0 +1,129 @@
+// Package sandbox finds what a checkpoint would lose in the namespaces that a container has created for its services.
+// CRIU's extension "sandbox" restores a further IPC namespace without objects, and a further network namespace with
+// only its loopback interface. That is what systemd creates for PrivateIPC and PrivateNetwork.
+//
+// The one rule for callers: do not pass the IPC or network namespace of init, whose contents are kept.
+package sandbox
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/network/netstate"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+)
+
+// Extension is the extension of CRIU that restores further UTS, IPC and network namespaces.
+const Extension = "sandbox"
+
+// Kind is a kind of namespace that can have contents which a restore would lose.
+type Kind struct {
+	Name   string // in /proc/PID/ns
+	Option string // with which a systemd unit gets its own
+	flag   int
+	find   func() (string, error) // runs in the namespace
+}
+
+// Kinds returns all kinds.
+func Kinds() []Kind {
+	return []Kind{
+		{"ipc", "PrivateIPC", unix.CLONE_NEWIPC, findInIPC},
+		{"net", "PrivateNetwork", unix.CLONE_NEWNET, findInNetwork},
+	}
+}
+
+// Lost describes something that a restore would lose, or returns "". fd is a descriptor of the namespace, or the pidfd
+// of a process in it.
+func (k Kind) Lost(fd int) (what string, err error) {
+	err = osthread.Run(func() (err error) {
+		if err := unix.Setns(fd, k.flag); err != nil {
+			return err
+		}
+		what, err = k.find()
+		return err
+	})
+	if err != nil {
+		return "", fmt.Errorf("failed to inspect a %s namespace: %w", k.Name, err)
+	}
+	return what, nil
+}
+
+func findInIPC() (string, error) {
+	for _, table := range []string{"shm", "msg", "sem"} {
+		found, err := hasRow("/proc/sysvipc/"+table, func([]string) bool { return true })
+		if err != nil || found {
+			return "System V IPC objects", err
+		}
+	}
+	return findMessageQueue()
+}
+
+// findMessageQueue mounts the queues itself, because the container need not have mounted them.
+func findMessageQueue() (string, error) {
+	context, err := unix.Fsopen("mqueue", unix.FSOPEN_CLOEXEC)
+	if err != nil {
+		return "", err
+	}
+	defer unix.Close(context)
+	if err := unix.FsconfigCreate(context); err != nil {
+		return "", err
+	}
+	mount, err := unix.Fsmount(context, unix.FSMOUNT_CLOEXEC, 0)
+	if err != nil {
+		return "", err
+	}
+	defer unix.Close(mount)
+	dir, err := proc.OpenAt(mount, ".", unix.O_RDONLY|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return "", err
+	}
+	defer unix.Close(dir)
+
+	for queue := range proc.DirEntries(dir, make([]byte, 4<<10)) {
+		return "the POSIX message queue /" + queue.Name, nil
+	}
+	return "", nil
+}
+
+func findInNetwork() (string, error) {
+	// Package tcp keeps handshakes, accept queues and closed connections only in the namespace of init.
+	isConnection := func(columns []string) bool {
+		const state, timeWait, listen = 3, "06", "0A"
+		return len(columns) > state && columns[state] != timeWait && columns[state] != listen
+	}
+	for _, table := range []string{"tcp", "tcp6"} {
+		found, err := hasRow("/proc/thread-self/net/"+table, isConnection)
+		if err != nil || found {
+			return "a TCP connection", err
+		}
+	}
+	return netstate.BeyondLoopback()
+}
+
+// hasRow reports whether a table in /proc has a matching row below its header.
+func hasRow(table string, matches func(columns []string) bool) (bool, error) {
+	f, err := os.Open(table)
+	if errors.Is(err, fs.ErrNotExist) { // a kernel may lack IPv6
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	defer f.Close()
+
+	rows := bufio.NewScanner(f)
+	rows.Scan()
+	for rows.Scan() {
+		if matches(strings.Fields(rows.Text())) {
+			return true, nil
+		}
+	}
+	return false, rows.Err()
+}

@@ -1,0 +1,106 @@
+package engine_test
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// serviceFunction defines the shell function "service NAME FLAGS SCRIPT". It runs a script in the namespaces that
+// unshare creates for the flags, and leaves a process in them, whose pid is in /NAME.pid.
+const serviceFunction = `set -e
+	service() {
+		mkfifo /$1.ready
+		setsid unshare $2 sh -ec "trap 'echo >/$1.ready' EXIT; $3
+			echo \$\$ >/$1.pid; echo >/$1.ready; exec sleep 999" </dev/null >/$1.log 2>&1 &
+		cat /$1.ready /$1.log /$1.pid
+	}
+	`
+
+func TestSandboxesAreKept(t *testing.T) {
+	h, s := newHost(t)
+	must(t, h.Lifecycle.Start(t.Context(), s))
+	h.run(serviceFunction + `mount --make-rshared /; mkdir -p /in/a /in/b /incoming /gone /private /later
+		for name in a b; do
+			service $name '-muin --propagation slave' "hostname $name; ip link set lo up
+				mount -t sysfs -o ro,nosuid,nodev,noexec sysfs /sys; mount -t mqueue mqueue /dev/mqueue
+				mount -o bind /gone /private; mount -o bind /etc /etc; mount -o remount,bind,ro,nodev /etc
+				mount -o bind /in/$name /incoming; httpd -p 127.0.0.1:80 -h /in/$name"
+			echo $name >/in/$name/index.html
+		done
+		rmdir /gone; mkdir /gone`)
+	const describe = `for pid in 1 $(cat /a.pid /b.pid); do
+		nsenter -t $pid -m -u -i -n sh -c 'hostname; ls /sys/class/net; wget -qO- 127.0.0.1 2>&1'
+		grep -v ' /proc/fs ' /proc/$pid/mountinfo | cut -d ' ' -f 5- | sed 's/:[0-9]*//g; s/ - .*//' | sort
+	done
+	for kind in mnt uts ipc net; do for p in /proc/[0-9]*; do readlink $p/ns/$kind; done | sort -u | wc -l; done`
+	want := h.run(describe)
+
+	for range 2 {
+		must(t, h.Suspender.Suspend(t.Context(), s))
+		must(t, h.Lifecycle.Start(t.Context(), s))
+	}
+	if got := h.run(describe); got != want {
+		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
+	h.run(`set -ex; a=/proc/$(cat /a.pid)/root
+		mount -o bind /in /later; test -e $a/later/a
+		touch /dev/mqueue/q; test ! -e $a/dev/mqueue/q`)
+}
+
+func TestLostContentsOfSandboxesAreRefused(t *testing.T) {
+	h, s := newHost(t)
+	must(t, h.Lifecycle.Start(t.Context(), s))
+	const up = "ip link set lo up; "
+	cases := []struct{ flags, script, want string }{
+		{"-n", "true", "loopback interface that is down"},
+		{"-n", up + "ip addr add 192.0.2.1/32 dev lo", "addresses or routes if its unit asks for that, switch PrivateN"},
+		{"-n", up + "echo 7 >/proc/sys/net/ipv4/ip_default_ttl", "net.ipv4.ip_default_ttl"},
+		{"-n", up + "httpd -p 80; sleep 999 | nc 127.0.0.1 80 & until netstat -tn | grep -q EST; do :; done", "TCP"},
+		{"-im", "mount -t mqueue mqueue /dev/mqueue; touch /dev/mqueue/q; umount /dev/mqueue", "message queue /q"},
+		{"-m", "touch /f /g; mount -o bind /f /g; rm /f", "replaced file is mounted on its /g"},
+	}
+	for i, c := range cases {
+		h.run(fmt.Sprintf("%s service s%d %s '%s'", serviceFunction, i, c.flags, c.script))
+	}
+
+	scan, err := h.Migration.Scan(s.ID)
+	must(t, err)
+	var found []runtime.Obstacle
+	for _, p := range scan.Processes {
+		found = append(found, p.Obstacles...)
+	}
+	for _, c := range cases {
+		if !strings.Contains(fmt.Sprint(found), c.want) {
+			t.Errorf("no obstacle says %q: %v", c.want, found)
+		}
+	}
+	if err := h.Suspender.Suspend(t.Context(), s); err == nil || !strings.Contains(err.Error(), "PrivateIPC") {
+		t.Errorf("the suspend returned %v", err)
+	}
+}
+
+func TestAChangedFileIsFoundThroughABindOfAService(t *testing.T) {
+	h, s := newHost(t)
+	data := filepath.Join(h.dir, "data")
+	must(t, os.MkdirAll(filepath.Join(data, "db"), 0o755))
+	s.Mounts = []runtime.DirMount{{Source: data, Path: "/data"}}
+	must(t, h.Lifecycle.Start(t.Context(), s))
+	h.run(serviceFunction + "service db -m 'mkdir /state; mount -o bind /data/db /state; exec 3<>/state/f'")
+	must(t, h.Suspender.Suspend(t.Context(), s))
+
+	must(t, os.WriteFile(filepath.Join(data, "db/f"), []byte("newer"), 0o644))
+	images, err := filepath.Glob(h.cfg.Dir + "/101/*/*/vz-open-files.img")
+	if err != nil || len(images) != 1 {
+		t.Fatal(images, err)
+	}
+	err = h.Checkpointer.CheckOpenFiles(t.Context(), s, filepath.Dir(images[0]))
+	if changed, _ := errors.AsType[runtime.ChangedFilesError](err); len(changed) != 1 || changed[0] != "/data/db/f" {
+		t.Errorf("got %v", err)
+	}
+}

@@ -1,0 +1,85 @@
+package netstate
+
+import (
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
+)
+
+// BeyondLoopback describes a difference between the current network namespace and a new one whose loopback interface is
+// up, such as "a firewall". It returns "" if there is none.
+func BeyondLoopback() (string, error) {
+	found, err := Unmigratable(nil)
+	if err != nil {
+		return "", err
+	}
+	if len(found) > 0 {
+		return found[0], nil
+	}
+
+	var firewall Firewall
+	if err := firewall.Read(); err != nil {
+		return "", err
+	}
+	if len(firewall.Rules)+len(firewall.IPSets)+len(firewall.Legacy) > 0 {
+		return "a firewall", nil
+	}
+
+	var have, want configuration
+	if err := have.read(); err != nil {
+		return "", err
+	}
+	if err := osthread.Run(want.readNew); err != nil {
+		return "", fmt.Errorf("failed to read the defaults of a new network namespace: %w", err)
+	}
+	return have.difference(want), nil
+}
+
+// configuration describes a namespace without NICs.
+type configuration struct {
+	Layout
+	sysctls map[string]string
+}
+
+func (c *configuration) read() (err error) {
+	if c.sysctls, err = ReadSysctls(nil); err != nil {
+		return err
+	}
+	return c.Read(nil)
+}
+
+// readNew moves the thread to a new namespace.
+func (c *configuration) readNew() error {
+	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
+		return err
+	}
+	if err := netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "lo"}}); err != nil {
+		return err
+	}
+	return c.read()
+}
+
+func (c *configuration) difference(want configuration) string {
+	if i := slices.IndexFunc(c.Interfaces, iface.createdInside); i >= 0 {
+		return "the interface " + c.Interfaces[i].Name
+	}
+	if !reflect.DeepEqual(c.Interfaces, want.Interfaces) {
+		return "a loopback interface that is down or changed"
+	}
+	if !reflect.DeepEqual(c.Listed, want.Listed) {
+		return "changed addresses or routes"
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.sysctls)) {
+		if c.sysctls[name] != want.sysctls[name] {
+			return "its own value of net." + strings.ReplaceAll(name, "/", ".")
+		}
+	}
+	return ""
+}

@@ -27,7 +27,7 @@ func TestSandboxesAreKept(t *testing.T) {
 	must(t, h.Lifecycle.Start(t.Context(), s))
 	h.run(serviceFunction + `mount --make-rshared /; mkdir -p /in/a /in/b /incoming /gone /private /later
 		for name in a b; do
-			service $name '-muin --propagation slave' "hostname $name; ip link set lo up
+			service $name '-muin --propagation slave' "hostname $name; ip addr add ::1/128 dev lo; ip link set lo up
 				mount -t sysfs -o ro,nosuid,nodev,noexec sysfs /sys; mount -t mqueue mqueue /dev/mqueue
 				mount -o bind /gone /private; mount -o bind /etc /etc; mount -o remount,bind,ro,nodev /etc
 				mount -o bind /in/$name /incoming; httpd -p 127.0.0.1:80 -h /in/$name"

@@ -3,6 +3,7 @@ package netstate
 import (
 	"fmt"
 	"maps"
+	"net"
 	"reflect"
 	"slices"
 	"strings"
@@ -52,7 +53,18 @@ func (c *configuration) read() (err error) {
 	if c.sysctls, err = ReadSysctls(nil); err != nil {
 		return err
 	}
-	return c.Read(nil)
+	if err := c.Read(nil); err != nil {
+		return err
+	}
+	c.Listed["address"] = slices.DeleteFunc(c.Listed["address"], isLocalhost)
+	return nil
+}
+
+// isLocalhost reports whether an address is 127.0.0.1 or ::1. systemd adds them with other flags than the kernel.
+func isLocalhost(message []byte) bool {
+	a, _ := parse(message, unix.SizeofIfAddrmsg)
+	address := net.IP(a.get(unix.IFA_ADDRESS))
+	return address.Equal(net.IPv4(127, 0, 0, 1)) || address.Equal(net.IPv6loopback)
 }
 
 // readNew moves the thread to a new namespace.

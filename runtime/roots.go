@@ -18,8 +18,8 @@ type Roots interface {
 	// MountForBoot is Mount for a container that is about to boot. With Spec.Nesting, it also moves the data
 	// directories of container engines out of the overlay; see package nested.
 	MountForBoot(ctx context.Context, spec Spec, template string) (string, error)
-	// Personalize writes hostname, hosts and resolv.conf to a mounted root, and at the first start the machine-id and
-	// the ssh host keys. It also configures network managers and cloud-init. It never follows a link out of the root.
+	// Personalize writes the boot ID and the files of package guest to a mounted root, and at the first start the
+	// machine-id and the ssh host keys. It never follows a link out of the root.
 	Personalize(spec Spec, root string) error
 	// Unmount unmounts the root and the layer, even if MountOnHost mounted them (idempotent).
 	Unmount(id int) error

@@ -12,6 +12,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -40,6 +41,14 @@ var (
 type UnsupportedError string
 
 func (u UnsupportedError) Error() string { return string(u) }
+
+// BootIDFile holds the ID of a container's last boot, relative to its root. The container sees it in place of the
+// kernel's boot ID.
+const BootIDFile = "dev/.boot_id"
+
+// SpareProc is a second mount of /proc in a container with nesting. The kernel lets a nested user namespace mount /proc
+// only if it has one of which nothing is covered. Docker and podman skip this directory when they list devices.
+const SpareProc = "dev/.lxc/proc"
 
 // MaxBootLog is the number of bytes at the end of a boot log that are kept.
 const MaxBootLog = 1 << 20
@@ -105,6 +114,8 @@ type Spec struct {
 	NotResized func(DiskError) `json:"-"`
 	DNS        []string        // name servers
 	Search     []string        // DNS search domains
+	// DNSSetting describes the name servers and domains that the user has chosen; empty: none.
+	DNSSetting string `json:",omitempty"`
 
 	UserData  string    `json:"-"` // for cloud-init; a secret
 	RootLogin RootLogin `json:"-"` // a boot writes it into files that have not had it
@@ -119,9 +130,9 @@ type Change struct {
 	Devices []string   `json:"devices,omitempty"`
 }
 
-// ResolvConf returns the content of the container's /etc/resolv.conf.
+// ResolvConf returns the host's lines of the container's /etc/resolv.conf.
 func (s Spec) ResolvConf() string {
-	out := "# Written by vzcluster at each start.\n"
+	out := ""
 	if len(s.Search) > 0 {
 		out += "search " + strings.Join(s.Search, " ") + "\n"
 	}
@@ -131,15 +142,14 @@ func (s Spec) ResolvConf() string {
 	return out
 }
 
-// Hosts returns the content of the container's /etc/hosts.
-func (s Spec) Hosts() string {
-	out := "# Written by vzcluster at each start.\n127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n"
+// Addresses returns the addresses of all NICs.
+func (s Spec) Addresses() (all []netip.Addr) {
 	for _, nic := range s.NICs {
 		for _, a := range nic.Addresses {
-			out += a.Addr().String() + "\t" + s.Hostname + "\n"
+			all = append(all, a.Addr())
 		}
 	}
-	return out
+	return all
 }
 
 // DirMount is a volume or a host directory that is mounted in a container.
@@ -344,11 +354,12 @@ type Edits struct {
 	Passwords map[string]string // crypt(5) hashes by user
 	Keys      map[string]string // lines to add to authorized_keys, by user
 	TimeZone  string            // such as "Europe/Berlin"; empty: unchanged
-	// ResolvConf, Hostname and Hosts replace these files in /etc unless they are empty.
-	ResolvConf, Hostname, Hosts string
-	// KnownResolvConf, if set, has all lines that /etc/resolv.conf may have. Any other file is left as it is.
-	KnownResolvConf string
-	Check           bool // only check that the edits are possible
+	// Hostname, unless it is empty, is written to /etc and resolves to Addresses.
+	Hostname  string
+	Addresses []netip.Addr
+	// ResolvConf, unless it is empty, and DNSSetting are those of the Spec.
+	ResolvConf, DNSSetting string
+	Check                  bool // only check that the edits are possible
 	// RootLogin is written before the other edits, unless the files have had it.
 	RootLogin RootLogin
 }

@@ -528,6 +528,12 @@ func (e *Engine) Traffic(int) (runtime.Traffic, error) { return runtime.Traffic{
 
 func (e *Engine) AroundReset(func(int)) {}
 
+// InitMessages implements worker.Execer.
+func (e *Engine) InitMessages(int, uint64) ([]byte, uint64) { return nil, 0 }
+
+// RelaxedUnits implements worker.Stats.
+func (e *Engine) RelaxedUnits(int) map[string][]string { return nil }
+
 // Drops implements worker.Stats. Each container has sent three frames from 192.0.2.7 on eth0.
 func (e *Engine) Drops() (map[int][]runtime.Drop, error) {
 	all := map[int][]runtime.Drop{}

@@ -33,6 +33,8 @@ type Container struct {
 	Progress *cluster.Progress `json:"progress,omitempty"` // of the running migration, if any
 	Awake    string            `json:"awake,omitempty"`    // why it does not sleep although it has sleep_after
 	Dropped  []Drop            `json:"dropped,omitempty"`  // with ?dropped=1, if it runs and its host answers
+	// the sandbox options that are turned off, by unit of systemd; present under the same conditions as dropped
+	RelaxedUnits map[string][]string `json:"relaxed_units,omitempty"`
 }
 
 // NewContainer converts a stored container.

@@ -33,6 +33,8 @@ type Stats struct {
 	// total since its creation, across hosts, restarts and restores
 	Traffic cluster.Traffic `json:"traffic"`
 	Dropped []Drop          `json:"dropped,omitempty"`
+	// with ?ct=: the sandbox options that are turned off, by unit of systemd
+	RelaxedUnits map[string][]string `json:"relaxed_units,omitempty"`
 }
 
 // Drop counts the frames of an interface that the source filter has dropped for one reason, since the container arrived

@@ -300,7 +300,7 @@ func (c *Client) Container(ctx context.Context, ct string) (api.Container, error
 	return call[api.Container](ctx, c, api.RouteContainer.With(ct), nil)
 }
 
-// ContainerWithDrops is like Container, but also asks the container's host for the dropped frames.
+// ContainerWithDrops is like Container, but also asks the container's host for dropped frames and relaxed units.
 func (c *Client) ContainerWithDrops(ctx context.Context, ct string) (api.Container, error) {
 	return call[api.Container](ctx, c, api.RouteContainer.With(ct).Query(url.Values{"dropped": {"1"}}), nil)
 }

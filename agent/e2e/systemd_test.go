@@ -79,16 +79,26 @@ func TestSystemd(t *testing.T) {
 	}
 	k.inside("deb-a", "systemctl stop apart")
 	t.Run("boot log", func(t *testing.T) {
-		if log := k.vz("logs", "deb-a"); !strings.Contains(log, "systemd") {
-			t.Errorf("the output is %q", log)
+		k.inside("deb-a", "echo secret | systemd-cat; ! systemd-run -q --wait -u marker false")
+		if log := k.waitForLog("deb-a", "marker.service: Failed"); strings.Contains(log, "secret") {
+			t.Errorf("a viewer can read the output of services: %q", log)
 		}
+		k.inside("deb-a", "journalctl -b -u marker | grep status=1")
 	})
-	t.Run("identity survives a restart", func(t *testing.T) {
+	t.Run("identity and journal survive a restart", func(t *testing.T) {
 		id := k.inside("deb-b", "cat /etc/machine-id")
+		if out := k.vz("show", "deb-b"); !strings.Contains(out, "redis-server.service: without PrivateUsers") {
+			t.Errorf("show does not name the relaxed unit:\n%s", out)
+		}
+		k.vz("set", "deb-b", "--feature", "full-sandboxes")
 		k.vz("restart", "deb-b")
 		k.waitForSystemd("deb-b")
 		if got := k.inside("deb-b", "cat /etc/machine-id"); got != id {
 			t.Errorf("its machine-id was %s and is %s", id, got)
+		}
+		k.inside("deb-b", "journalctl -b -1 | grep 'Startup finished'")
+		if r := k.try("migrate", "deb-b", "--check-only"); r.code != 7 || !strings.Contains(r.stdout, "redis-server") {
+			t.Errorf("the unit needs no relaxing: %s", r)
 		}
 	})
 }
@@ -110,6 +120,7 @@ func TestRedisMigratesWithClientConnected(t *testing.T) {
 		"\n")
 	k.waitForLines(shell)
 	booted := k.bootTime("redis")
+	bootID := k.inside("redis", "cat /dev/.boot_id")
 	for range sized(2, 4) {
 		r := k.migrate("redis")
 		client.waitForProgress()
@@ -123,6 +134,9 @@ func TestRedisMigratesWithClientConnected(t *testing.T) {
 	shell.waitForExit(128 + int(syscall.SIGTERM))
 	if got := k.inside("redis", "sysctl -n net.ipv4.tcp_keepalive_time"); got != "77" {
 		t.Errorf("the container's sysctl is now %s", got)
+	}
+	if got := k.inside("redis", "cat /proc/sys/kernel/random/boot_id"); got != bootID {
+		t.Errorf("its boot ID was %s and is %s", bootID, got)
 	}
 	if now := k.bootTime("redis"); now < booted || now > booted+10 { // the downtime does not count as uptime
 		t.Errorf("a monitor sees a reboot: it was booted at %d, and then at %d", booted, now)

@@ -194,10 +194,12 @@ func (ca *containerAPI) handleContainer(r *http.Request) (any, error) {
 	}
 	v := ca.views.observed(r.Context(), []api.Container{ca.views.container(ca.Store.State(), c)})[0]
 	if r.URL.Query().Get("dropped") == "1" && v.State == cluster.Running {
-		v.Dropped = ca.dropsOf(r.Context(), c)
+		stats := ca.statsOf(r.Context(), c)
+		v.Dropped = stats.Dropped
+		v.RelaxedUnits = stats.RelaxedUnits
 	}
 	if c.SleepAfter > 0 && v.State == cluster.Running {
-		ctx, cancel := context.WithTimeout(r.Context(), dropsWait)
+		ctx, cancel := context.WithTimeout(r.Context(), statsWait)
 		defer cancel()
 		_ = ca.Peers.Call(ctx, c.Host, api.RoutePeerAwake.With(c.ID), nil, &v.Awake) // the rest is worth showing
 	}

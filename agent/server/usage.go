@@ -32,18 +32,18 @@ func (ca *containerAPI) handleStats(r *http.Request) (any, error) {
 	return out, nil
 }
 
-// dropsWait limits how long a slow host delays the description of its container.
-const dropsWait = 2 * time.Second
+// statsWait limits how long a slow host delays the description of its container.
+const statsWait = 2 * time.Second
 
-// dropsOf returns the dropped frames of a container, or nil if its host does not answer.
-func (ca *containerAPI) dropsOf(ctx context.Context, c *cluster.Container) []api.Drop {
-	ctx, cancel := context.WithTimeout(ctx, dropsWait)
+// statsOf returns the statistics of a container, which are empty if its host does not answer.
+func (ca *containerAPI) statsOf(ctx context.Context, c *cluster.Container) api.Stats {
+	ctx, cancel := context.WithTimeout(ctx, statsWait)
 	defer cancel()
 	route := api.RoutePeerStats.Query(url.Values{"ct": {strconv.Itoa(c.ID)}})
 	for _, st := range peer.FanOut[api.Stats](ctx, ca.Peers, []*cluster.Host{ca.Store.State().Host(c.Host)}, route) {
-		return st.Dropped
+		return st
 	}
-	return nil
+	return api.Stats{}
 }
 
 // hostsToAsk returns all hosts, or the one that ?host= names. With ?ct=, it returns that container's host, and the

@@ -1,7 +1,6 @@
 package spec
 
 import (
-	"net"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -63,16 +62,6 @@ func overlayResolvers(s *state.State, c *cluster.Container) (servers []string) {
 	}
 	slices.Sort(servers)
 	return slices.Compact(servers)
-}
-
-// HostNameServers returns the addresses at which containers on the LAN reach the name servers of all hosts.
-func HostNameServers(s *state.State) (all []string) {
-	for _, h := range s.Workers() {
-		if host, _, err := net.SplitHostPort(h.Address); err == nil {
-			all = append(append(all, host), h.Addresses...)
-		}
-	}
-	return all
 }
 
 // Zone returns what the DNS server shows to a client: the containers of its project. Only the default project also sees

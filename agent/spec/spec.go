@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -59,6 +60,7 @@ func (b Builder) Build(s *state.State, c *cluster.Container) (runtime.Spec, erro
 	if len(c.SearchDomains) > 0 {
 		spec.Search = c.SearchDomains
 	}
+	spec.DNSSetting = strings.Join(slices.Concat(c.NameServers, c.SearchDomains), " ")
 	nics, err := NICs(s, c)
 	spec.NICs = WithRates(nics, spec.Limits.Net)
 	return spec, err

@@ -182,6 +182,8 @@ type Execer interface {
 	EndAbandoned(ctx context.Context, id int) error
 	// Log opens the boot log without following symbolic links. It returns fs.ErrNotExist if there is none.
 	Log(id int) (*os.File, error)
+	// InitMessages returns the lines that systemd has logged to the journal since a cursor, which is 0 at first.
+	InitMessages(id int, cursor uint64) (text []byte, next uint64)
 	// TrimLog frees all but the last runtime.MaxBootLog bytes of the boot log. It must be called periodically.
 	TrimLog(id int) error
 	// Processes lists the processes of a running container.
@@ -251,6 +253,8 @@ type Stats interface {
 	AroundReset(measure func(id int))
 	// Drops returns what the source filter has dropped of all containers, by CTID.
 	Drops() (map[int][]runtime.Drop, error)
+	// RelaxedUnits returns the sandbox options that are turned off, by unit of systemd.
+	RelaxedUnits(id int) map[string][]string
 	// Beans returns the beancounters: the usage of each resource and how often it hit its limit.
 	Beans(id int) ([]runtime.Bean, error)
 	// OpenFiles counts the file descriptors of all processes, and the sockets among them.

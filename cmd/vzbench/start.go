@@ -46,7 +46,7 @@ func createStart(ctx context.Context, b *bench, runs int) ([]result, error) {
 	return []result{compare("create-start", ours, baselines, new(goalCreate))}, nil
 }
 
-// bootedMarker appears in the boot log when systemd has started all units.
+// bootedMarker appears in the journal when systemd has started all units.
 const bootedMarker = "Startup finished"
 
 // systemdBoot measures the time from the request until systemd has finished booting, against plain runc.
@@ -81,7 +81,7 @@ func systemdBoot(ctx context.Context, b *bench, runs int) ([]result, error) {
 // bootOurs creates a container, times its boot and destroys it.
 func (b *bench) bootOurs(ctx context.Context) (time.Duration, error) {
 	r := b.request(b.roles.owner, "debian-12")
-	wait := b.watchBoot(ctx, b.roles.owner, fmt.Sprintf("%s/containers/%d/layer/upper/dev/kmsg", hostData, r.ID))
+	wait := b.watchBoot(ctx, b.roles.owner, fmt.Sprintf("%s/containers/%d/layer/upper", hostData, r.ID))
 	begin := time.Now()
 	c, err := b.createAs(ctx, r)
 	if err != nil {
@@ -102,7 +102,7 @@ func (f *baseline) boot(ctx context.Context) (time.Duration, error) {
 	if _, err := f.do(ctx, "prepare"); err != nil {
 		return 0, err
 	}
-	wait := f.b.watchBoot(ctx, f.host, baselineLog(f.step.Slot))
+	wait := f.b.watchBoot(ctx, f.host, baselineLayer(f.step.Slot))
 	d, err := f.do(ctx, "start")
 	if err != nil {
 		return 0, err
@@ -117,7 +117,7 @@ func (f *baseline) boot(ctx context.Context) (time.Duration, error) {
 	return time.Duration(at - d.Start), nil
 }
 
-// watchBoot starts to watch a boot log on a host. The returned function waits for the end of the boot and returns its
+// watchBoot starts to watch a layer's journal. The returned function waits for the end of the boot and returns its
 // time. The watch times out by itself.
 func (b *bench) watchBoot(ctx context.Context, host, log string) func() (int64, error) {
 	type outcome struct {

@@ -19,8 +19,10 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
 	"github.com/vzcluster/vzcluster/runtime/disk/storage"
+	"github.com/vzcluster/vzcluster/runtime/engine/journal"
 	"github.com/vzcluster/vzcluster/runtime/rootfs"
 	"github.com/vzcluster/vzcluster/runtime/runc"
+	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 )
 
 // stepArg is the argument that makes this program run one step, with JSON on stdin and stdout.
@@ -55,7 +57,7 @@ type step struct {
 	Width  int        `json:"width,omitempty"` // raw: concurrency
 	Args   []string   `json:"args,omitempty"`  // raw: the command
 	Count  int        `json:"count,omitempty"` // raw: number of processes
-	Log    string     `json:"log,omitempty"`   // watch: the file
+	Log    string     `json:"log,omitempty"`   // watch: the layer
 	Text   string     `json:"text,omitempty"`  // watch: the text to wait for
 }
 
@@ -119,13 +121,13 @@ func rootPath(at string) string {
 	return filepath.Join(baselineDir, at, "roots", fmt.Sprint(baselineID), "root")
 }
 
-// baselineLog returns the boot log of a baseline container that has the agent's mounts.
-func baselineLog(at string) string {
-	return filepath.Join(baselineDir, at, "roots", fmt.Sprint(baselineID), "layer", "upper", "dev", "kmsg")
+// baselineLayer returns the private layer of a baseline container that has the agent's mounts.
+func baselineLayer(at string) string {
+	return filepath.Join(baselineDir, at, "roots", fmt.Sprint(baselineID), "layer", "upper")
 }
 
 func specOf(o step) runtime.Spec {
-	return runtime.Spec{ID: baselineID, Name: baselineName, Hostname: baselineName, UIDBase: o.UID}
+	return runtime.Spec{ID: baselineID, Name: baselineName, Hostname: baselineName, UIDBase: o.UID, Systemd: true}
 }
 
 // prepareBaseline writes both bundles, and prepares the step's slot so that only runc remains to be called.
@@ -143,10 +145,14 @@ func prepareBaseline(ctx context.Context, o step) error {
 	if err != nil {
 		return err
 	}
+	if err := resetVolatile(root, int(o.UID)); err != nil {
+		return err
+	}
 	if err := roots.Personalize(specOf(o), root); err != nil {
 		return err
 	}
-	if err := resetVolatile(root, int(o.UID)); err != nil {
+	// Under plain runc, the journal has the boot ID of the host.
+	if err := os.WriteFile(filepath.Join(root, runtime.BootIDFile), []byte(kernel.BootID()), 0o444); err != nil {
 		return err
 	}
 	groups, err := cgroup.New(cgroup.Config{Parent: baselineParent})
@@ -360,13 +366,12 @@ func stopBaseline(ctx context.Context, _ step) error {
 	return errors.Join(append(errs, err, os.RemoveAll(baselineImages))...)
 }
 
-// watch waits until a file contains a text. The file need not exist yet.
+// watch waits until systemd has logged a text to the journal in a layer. The layer need not exist yet.
 func watch(ctx context.Context, o step) error {
+	var cursor uint64
 	return waitUntil(ctx, fmt.Sprintf("%q in %s", o.Text, o.Log), 2*time.Millisecond, func() (bool, error) {
-		text, err := os.ReadFile(o.Log)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return false, err
-		}
+		text, next := journal.Read(os.DirFS(o.Log), cursor)
+		cursor = next
 		return strings.Contains(string(text), o.Text), nil
 	})
 }

@@ -107,7 +107,7 @@ func New(c Config) (e Engine) {
 	c.Cgroups = freezer
 	e.Fencer = &Fencer{leases: c.Leases, network: c.Network, oci: c.OCI, freezer: freezer}
 	e.Inspector = &Inspector{dir: dir, oci: c.OCI, cgroups: freezer, roots: c.Roots, disks: c.Disks, network: c.Network}
-	e.Stats = &Stats{cgroups: c.Cgroups, network: c.Network}
+	e.Stats = &Stats{oci: c.OCI, disks: c.Disks, cgroups: c.Cgroups, network: c.Network}
 	e.Snapshots = &Snapshots{dir: dir, roots: c.Roots}
 	e.RootFS = &RootFS{images: c.Images, roots: c.Roots, disks: c.Disks, oci: c.OCI, openRoot: c.OpenRoot}
 	identities := &identities{dir: dir, images: c.Images, roots: c.Roots}

@@ -49,6 +49,11 @@ func (e *Execer) Log(id int) (*os.File, error) {
 	return f, nil
 }
 
+// InitMessages returns what systemd has logged to a container's journal; see journal.Read.
+func (e *Execer) InitMessages(id int, cursor uint64) (text []byte, next uint64) {
+	return initMessages(e.oci, e.disks, id, cursor)
+}
+
 // TrimLog frees all but the last runtime.MaxBootLog bytes of a boot log. The file keeps its size, so that the offsets
 // of its writers and readers stay valid.
 func (e *Execer) TrimLog(id int) error {

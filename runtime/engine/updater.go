@@ -97,7 +97,7 @@ func (u *Updater) SetHostname(ctx context.Context, s runtime.Spec) error {
 		return fmt.Errorf("failed to set the hostname of container %d: %w", s.ID, err)
 	}
 	return u.rootFS.WithRootFS(ctx, s, func(root runtime.Inside) error {
-		return root.Edit(runtime.Edits{Hostname: s.Hostname, Hosts: s.Hosts()})
+		return root.Edit(runtime.Edits{Hostname: s.Hostname, Addresses: s.Addresses()})
 	})
 }
 

@@ -50,7 +50,7 @@ func (r *Roots) Personalize(spec runtime.Spec, root string) error {
 	host := probeNestingHost()
 	spec.Devices = host.devices(spec)
 	p := personalizer{dir, spec}
-	for _, step := range []func() error{p.network, p.machineID, p.hostKeys, p.devices} {
+	for _, step := range []func() error{p.network, p.bootID, p.machineID, p.hostKeys, p.devices} {
 		if err := step(); err != nil {
 			return fmt.Errorf("failed to personalize container %d: %w", spec.ID, err)
 		}
@@ -84,20 +84,40 @@ type personalizer struct {
 
 // network writes the hostname and resolver files.
 func (p personalizer) network() error {
-	if old, err := p.read(runtime.SysconfigNetwork[1:]); err == nil { // Red Hat 6 and similar
-		content := runtime.SetSysconfig(old, "HOSTNAME", p.spec.Hostname)
-		if err := p.write(runtime.SysconfigNetwork[1:], content, 0o644); err != nil {
+	if target, err := p.Readlink(guest.ResolvConf); err == nil && guest.IsUnservedLink(p.FS(), target) {
+		if err := p.Remove(guest.ResolvConf); err != nil {
 			return err
 		}
 	}
+	resolver := guest.ResolverFiles(p.read, p.spec.ResolvConf(), p.spec.DNSSetting)
+	hostname := guest.HostnameFiles(p.read, p.spec.Hostname, p.spec.Addresses())
+	for _, f := range slices.Concat(resolver, hostname) {
+		if err := p.write(f.Name, []byte(f.Content), f.Mode); err != nil {
+			return err
+		}
+	}
+	return nil
+}
 
-	if err := p.write("etc/hostname", []byte(p.spec.Hostname+"\n"), 0o644); err != nil {
+// bootID writes a random UUID, and with nesting creates the mount point runtime.SpareProc.
+func (p personalizer) bootID() error {
+	var id [16]byte
+	rand.Read(id[:])          // never fails
+	id[6] = id[6]&0x0f | 0x40 // the version
+	id[8] = id[8]&0x3f | 0x80 // the variant
+	text := fmt.Appendf(nil, "%x-%x-%x-%x-%x\n", id[:4], id[4:6], id[6:8], id[8:10], id[10:])
+	if err := p.write(runtime.BootIDFile, text, 0o444); err != nil || !p.spec.Nesting {
 		return err
 	}
-	if err := p.write("etc/hosts", []byte(p.spec.Hosts()), 0o644); err != nil {
+
+	parent := path.Dir(runtime.SpareProc)
+	if err := p.RemoveAll(parent); err != nil { // it may be a link
 		return err
 	}
-	return p.write("etc/resolv.conf", []byte(p.spec.ResolvConf()), 0o644)
+	if err := p.directory(runtime.SpareProc); err != nil {
+		return err
+	}
+	return p.Chmod(parent, 0o700) // a service with ProtectProc must not see other processes there
 }
 
 // writeAll writes as many of the files as it can, and returns the first error.
@@ -220,7 +240,7 @@ func (p personalizer) machineID() error {
 	return p.write("etc/machine-id", []byte(hex.EncodeToString(id[:])+"\n"), 0o444)
 }
 
-// hostKeys creates the missing ssh host keys if an ssh server is installed.
+// hostKeys creates ssh host keys if an ssh server is installed and has none. The owner may have removed some kinds.
 func (p personalizer) hostKeys() error {
 	if _, err := p.Stat("usr/sbin/sshd"); err != nil {
 		return nil
@@ -228,6 +248,12 @@ func (p personalizer) hostKeys() error {
 	if info, err := p.Stat("etc/ssh"); err != nil || !info.IsDir() {
 		return nil
 	}
+	for _, kind := range []string{"ed25519", "ecdsa", "rsa"} {
+		if old, err := p.read("etc/ssh/ssh_host_" + kind + "_key"); err == nil && len(old) > 0 {
+			return nil
+		}
+	}
+
 	_, ed, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		return err
@@ -243,9 +269,6 @@ func (p personalizer) hostKeys() error {
 }
 
 func (p personalizer) hostKey(name string, private, public any) error {
-	if old, err := p.read(name); err == nil && len(old) > 0 {
-		return nil
-	}
 	comment := "root@" + p.spec.Hostname
 	block, err := ssh.MarshalPrivateKey(private, comment)
 	if err != nil {
@@ -263,13 +286,13 @@ func (p personalizer) hostKey(name string, private, public any) error {
 	return p.write(name, pem.EncodeToMemory(block), 0o600)
 }
 
-// read returns at most maxRead bytes of a regular file.
+// read returns a regular file of at most maxRead bytes.
 func (p personalizer) read(name string) ([]byte, error) {
 	info, err := p.Lstat(name)
 	if err != nil {
 		return nil, err
 	}
-	if !info.Mode().IsRegular() {
+	if !info.Mode().IsRegular() || info.Size() > maxRead {
 		return nil, fs.ErrInvalid
 	}
 	f, err := p.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)

@@ -262,6 +262,8 @@ func TestPersonalize(t *testing.T) {
 		return err
 	}))
 	key := read(t, in("etc/ssh/ssh_host_ecdsa_key"))
+	boot := read(t, in(runtime.BootIDFile))
+	must(t, os.Remove(in("etc/ssh/ssh_host_ed25519_key")))
 	migrated := spec(101)
 	migrated.Hostname = "moved"
 	must(t, os.MkdirAll(in("etc/sysconfig"), 0o755))
@@ -270,6 +272,12 @@ func TestPersonalize(t *testing.T) {
 	must(t, r.Personalize(migrated, root))
 	if read(t, in("etc/machine-id")) != id || read(t, in("etc/ssh/ssh_host_ecdsa_key")) != key {
 		t.Error("the container lost its identity")
+	}
+	if _, err := os.Stat(in("etc/ssh/ssh_host_ed25519_key")); err == nil {
+		t.Error("a kind of host key that the owner has removed is back")
+	}
+	if len(boot) != 37 || read(t, in(runtime.BootIDFile)) == boot {
+		t.Errorf("two boots have the ID %q", boot)
 	}
 	if read(t, in("etc/hostname")) != "moved\n" {
 		t.Error("the new hostname was not written")

@@ -169,7 +169,13 @@ func (r *Runc) Create(ctx context.Context, s runtime.Spec, root, cgroup string) 
 		}
 	}
 	created, err := r.record(s.ID)
-	return created.PID, err
+	if err != nil {
+		return 0, err
+	}
+	if err := mountBootID(created.PID, s.Nesting); err != nil {
+		return 0, fmt.Errorf("failed to give container %d its boot ID: %w", s.ID, err)
+	}
+	return created.PID, nil
 }
 
 // createCgroupAs creates a cgroup v2 directory with the owners that it would have if owner had created it. systemd

@@ -135,7 +135,8 @@ func initArgs(s runtime.Spec, unified bool) []string {
 	if !s.Systemd {
 		return args
 	}
-	args = append(args, "systemd.log_target=kmsg", "systemd.show_status=no")
+	// In a container, systemd would write to /dev/console while journald does not run.
+	args = append(args, "systemd.log_target=journal-or-kmsg", "systemd.show_status=no")
 	if !unified {
 		args = append(args, "systemd.unified_cgroup_hierarchy=0", "systemd.legacy_systemd_cgroup_controller=1")
 	}

@@ -42,21 +42,18 @@ func TestPrepareSystemd(t *testing.T) {
 	if !info.Systemd || !slices.Equal(info.Init, []string{"/sbin/init"}) {
 		t.Errorf("systemd %v, init %q", info.Systemd, info.Init)
 	}
-	for _, unit := range []string{
-		"dev-hugepages.mount", "tmp.mount", "systemd-udevd.service", "console-getty.service",
+	for name, want := range map[string]string{
+		"etc/localtime": "/usr/share/zoneinfo/Etc/UTC", "etc/systemd/system/tmp.mount": "/usr/share/systemd/tmp.mount",
 	} {
-		if to, _ := os.Readlink(filepath.Join(tree, "etc/systemd/system", unit)); to != "/dev/null" {
-			t.Errorf("%s points to %q, it is not masked", unit, to)
+		if to, _ := os.Readlink(filepath.Join(tree, name)); to != want {
+			t.Errorf("%s points to %q", name, to)
 		}
 	}
-	if _, err := os.Lstat(filepath.Join(tree, "etc/systemd/system/systemd-modules-load.service")); err == nil {
-		t.Error("a unit that is not installed was masked")
-	}
-	if st := stat(t, filepath.Join(tree, "etc/localtime")); st.Mode&unix.S_IFMT != unix.S_IFREG {
-		t.Error("/etc/localtime is still a link")
+	if got, _ := filepath.Glob(filepath.Join(tree, "etc/systemd/*/*")); len(got) != 1 {
+		t.Errorf("/etc/systemd holds %v", got)
 	}
 	for name, want := range map[string]string{
-		"etc/localtime": "TZif2", "etc/machine-id": "", "etc/ssh/sshd_config": "UsePAM yes",
+		"etc/machine-id": "", "etc/ssh/sshd_config": "UsePAM yes",
 	} {
 		if got, err := os.ReadFile(filepath.Join(tree, name)); err != nil || string(got) != want {
 			t.Errorf("%s holds %q (%v), want %q", name, got, err, want)
@@ -70,17 +67,6 @@ func TestPrepareSystemd(t *testing.T) {
 	}
 	if got := entries(t, filepath.Join(tree, "var/lib/cloud")); len(got) > 0 {
 		t.Errorf("/var/lib/cloud holds %v", got)
-	}
-	drop, err := os.ReadFile(filepath.Join(tree, "etc/systemd/system/service.d/zz-vzcluster.conf"))
-	if err != nil || !strings.Contains(string(drop), "\nPrivateTmp=no\n") ||
-		!strings.Contains(string(drop), "\nReadWritePaths=\n") {
-		t.Errorf("the drop-in holds %q (%v)", drop, err)
-	}
-	for _, manager := range []string{"system", "user"} {
-		conf, err := os.ReadFile(filepath.Join(tree, "etc/systemd", manager+".conf.d/vzcluster.conf"))
-		if err != nil || !strings.Contains(string(conf), "\nDefaultMemoryAccounting=no\n") {
-			t.Errorf("the %s manager's configuration holds %q (%v)", manager, conf, err)
-		}
 	}
 	for _, s := range info.Prepared {
 		if !strings.HasSuffix(s, ".") || strings.Contains(s, "\n") {
@@ -136,18 +122,6 @@ func TestPrepareSysvinit(t *testing.T) {
 			st.Mode&0o777 != 0o666 {
 			t.Errorf("/dev/%s is %d:%d with mode %o, %v", name, unix.Major(st.Rdev), unix.Minor(st.Rdev), st.Mode, err)
 		}
-	}
-}
-
-func TestDanglingLocaltime(t *testing.T) {
-	needRoot(t)
-	_, tree := mustImport(t, open(t), templatetest.Tar(
-		templatetest.Dir("./"), templatetest.Symlink("./sbin/init", "/lib/systemd/systemd"),
-		templatetest.File("./lib/systemd/systemd", "elf"),
-		templatetest.Symlink("./etc/localtime", "../../../../etc/hostname"),
-	))
-	if _, err := os.Lstat(filepath.Join(tree, "etc/localtime")); err == nil {
-		t.Error("a link that points outside still exists")
 	}
 }
 

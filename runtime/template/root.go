@@ -61,7 +61,7 @@ func prepareRoot(tree string, info *Info) error {
 			return err
 		}
 	}
-	p.record("/etc/hostname, /etc/hosts and /etc/resolv.conf are written at every start.")
+	p.record("The first start writes /etc/hostname and /etc/resolv.conf, and the new addresses to /etc/hosts.")
 	if err := p.run(nil); err != nil {
 		return err
 	}

@@ -1,15 +1,12 @@
 package local
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"net/http"
-	"os"
 	"path/filepath"
 	"strconv"
 	"time"
@@ -63,18 +60,18 @@ func (ca *ContainerAPI) handleLogs(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer f.Close()
-	if err := cmp.Or(seekTail(f, r.URL.Query().Get("tail")), seekOffset(f, offset)); err != nil {
+	log := &bootLog{file: f, journal: func(at uint64) ([]byte, uint64) { return ca.Execer.InitMessages(id, at) }}
+	if err := cmp.Or(log.seekTail(r.URL.Query().Get("tail")), log.seek(offset)); err != nil {
 		rpc.Respond(w, nil, rpc.FilterError(r.Context(), err))
 		return
 	}
 	for {
 		st, statusErr := ca.Inspector.Status(id) // before the copy, so that the final output is not missed
-		if err := copyLog(w, f); err != nil {
+		if err := log.copyTo(w); err != nil {
 			return
 		}
 		if !follow || statusErr != nil || !st.Running {
-			at, _ := f.Seek(0, io.SeekCurrent) // copyLog has just set it
-			offset = strconv.FormatInt(at, 10)
+			offset = log.offset()
 			moved()
 			return
 		}
@@ -83,81 +80,6 @@ func (ca *ContainerAPI) handleLogs(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-}
-
-// seekOffset moves to a byte of a boot log. It does nothing if offset is empty.
-func seekOffset(f *os.File, offset string) error {
-	if offset == "" {
-		return nil
-	}
-	at, err := strconv.ParseUint(offset, 10, 63)
-	if err == nil {
-		_, err = f.Seek(int64(at), io.SeekStart)
-	}
-	if err != nil {
-		return api.Errorf(api.CodeUsage, "use a number of bytes", "invalid offset %q", offset)
-	}
-	return nil
-}
-
-// seekTail moves to the start of the last lines of a boot log. It does nothing if lines is empty.
-func seekTail(f *os.File, lines string) error {
-	if lines == "" {
-		return nil
-	}
-	n, err := strconv.Atoi(lines)
-	if err != nil || n < 0 {
-		return api.Errorf(api.CodeUsage, "use a number of lines", "invalid tail %q", lines)
-	}
-	st, err := f.Stat()
-	if err != nil {
-		return err
-	}
-	from := max(st.Size()-runtime.MaxBootLog, 0)
-	text, err := io.ReadAll(io.NewSectionReader(f, from, st.Size()-from))
-	if err != nil {
-		return err
-	}
-	start := len(text)
-	for ; n > 0 && start > 0; n-- {
-		start = bytes.LastIndexByte(text[:start-1], '\n') + 1
-	}
-	_, err = f.Seek(from+int64(start), io.SeekStart)
-	return err
-}
-
-// copyLog copies a boot log from its offset to its current end, but at most the last runtime.MaxBootLog bytes.
-func copyLog(w io.Writer, f *os.File) error {
-	st, err := f.Stat()
-	if err != nil {
-		return err
-	}
-	from, err := f.Seek(0, io.SeekCurrent)
-	if err != nil {
-		return err
-	}
-	if from > st.Size() { // the container has truncated it
-		from = 0
-	}
-	buf := make([]byte, 32<<10)
-	for end := st.Size(); err == nil; {
-		from = max(from, st.Size()-runtime.MaxBootLog)
-		if from >= end {
-			_, err = f.Seek(from, io.SeekStart)
-			break
-		}
-		var n int
-		if n, err = f.ReadAt(buf[:min(int64(len(buf)), end-from)], from); err == io.EOF {
-			end = from + int64(n)
-		} else if err != nil {
-			break
-		}
-		if _, err = w.Write(buf[:n]); err == nil {
-			from += int64(n)
-			st, err = f.Stat() // the log may have been trimmed while a slow client was reading
-		}
-	}
-	return err
 }
 
 func (ca *ContainerAPI) handleProcesses(r *http.Request) (any, error) {

@@ -258,6 +258,9 @@ func (ut *UsageTracker) handleStats(r *http.Request) (any, error) {
 			UsualCPU: use.Mean, PeakCPU: use.Peak, PeakRAM: use.PeakRAM,
 			Traffic: ut.Traffic(c), Dropped: describeDrops(s, c, drops[c.ID]),
 		})
+		if only != "" {
+			out[0].RelaxedUnits = ut.Stats.RelaxedUnits(c.ID)
+		}
 	}
 	return out, nil
 }

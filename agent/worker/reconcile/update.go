@@ -110,13 +110,8 @@ func (rc *Reconciler) updateResolver(ctx context.Context, c *cluster.Container, 
 	if err != nil {
 		return err
 	}
-	edits := runtime.Edits{ResolvConf: want.ResolvConf()}
-	fingerprint := spec.ResolverFingerprint(c)
-	if a.DNS == migratedDNS && fingerprint == "" { // nobody has asked for a change, so the user's own edits stay
-		want.DNS = append(spec.HostNameServers(rc.Store.State()), want.DNS...)
-		edits.KnownResolvConf = want.ResolvConf()
-	}
-	a.DNS = fingerprint
+	edits := runtime.Edits{ResolvConf: want.ResolvConf(), DNSSetting: want.DNSSetting}
+	a.DNS = spec.ResolverFingerprint(c)
 	a.DNSError = ""
 	err = rc.RootFS.WithRootFS(ctx, want, func(root runtime.Inside) error { return root.Edit(edits) })
 	if ctx.Err() != nil {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/files/fstree"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/guest"
 )
 
 // account is an entry of the container's /etc/passwd.
@@ -65,41 +66,13 @@ func (r *Root) Edit(e runtime.Edits) error {
 			return err
 		}
 	}
-	if e.Hostname != "" {
-		if err := r.setSysconfig(runtime.SysconfigNetwork, "HOSTNAME", e.Hostname); err != nil {
-			return err
-		}
-		e.Hostname += "\n"
-	}
-	if e.KnownResolvConf != "" && !r.hasOnlyLines("/etc/resolv.conf", e.KnownResolvConf) {
-		e.ResolvConf = ""
-	}
-	for _, f := range [][2]string{
-		{"/etc/resolv.conf", e.ResolvConf}, {"/etc/hostname", e.Hostname}, {"/etc/hosts", e.Hosts},
-	} {
-		name := f[0]
-		content := f[1]
-		if content == "" {
-			continue
-		}
-		old, _, err := r.read(name)
-		if err == nil && string(old) == content {
-			continue
-		}
-
-		// The file keeps its inode if possible: a resumed container gets the name servers of its new host this way.
-		if err == nil && r.overwrite(name, content) == nil {
-			continue
-		}
-		if err := r.replace(name, []byte(content), 0o644, 0, 0); err != nil {
-			return err
-		}
+	if err := r.setNames(e); err != nil {
+		return err
 	}
 	if zone == nil {
 		return nil
 	}
-	// Write a copy, not a link: CRIU may fail to restore systemd's watch on the link.
-	if err := r.replace("/etc/localtime", zone, 0o644, 0, 0); err != nil {
+	if err := r.setLocaltime(e.TimeZone, zone); err != nil {
 		return err
 	}
 	if err := r.replace("/etc/timezone", []byte(e.TimeZone+"\n"), 0o644, 0, 0); err != nil {
@@ -108,11 +81,52 @@ func (r *Root) Edit(e runtime.Edits) error {
 	return r.setSysconfig(runtime.SysconfigClock, "ZONE", e.TimeZone)
 }
 
-// hasOnlyLines reports whether a file can be read, and has no line that known lacks.
-func (r *Root) hasOnlyLines(file, known string) bool {
-	text, _, err := r.read(file)
-	unknown := func(line string) bool { return !slices.Contains(strings.Split(known, "\n"), line) }
-	return err == nil && !slices.ContainsFunc(strings.Split(string(text), "\n"), unknown)
+// setNames writes the hostname and the name servers.
+func (r *Root) setNames(e runtime.Edits) error {
+	read := func(name string) ([]byte, error) {
+		content, _, err := r.read(name)
+		return content, err
+	}
+	var files []guest.File
+	if e.ResolvConf != "" {
+		files = guest.ResolverFiles(read, e.ResolvConf, e.DNSSetting)
+	}
+	if e.Hostname != "" {
+		files = append(files, guest.HostnameFiles(read, e.Hostname, e.Addresses)...)
+	}
+
+	for _, f := range files {
+		// The file keeps its inode if possible: a resumed container gets the name servers of its new host this way.
+		if r.overwrite(f.Name, f.Content) == nil {
+			continue
+		}
+		if err := r.replace(f.Name, []byte(f.Content), f.Mode, 0, 0); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// setLocaltime links /etc/localtime to a zone, as timedatectl does. A container that lacks the zone gets its content.
+func (r *Root) setLocaltime(name string, content []byte) error {
+	if r.Find(zoneDir+name) != nil {
+		return r.replace("/etc/localtime", content, 0o644, 0, 0)
+	}
+	etc, err := r.writer().OpenDir("etc")
+	if err != nil {
+		return err
+	}
+	defer etc.Close()
+	err = fstree.Replace(etc, "localtime", func(tmp string) error {
+		if err := unix.Symlinkat(zoneDir+name, int(etc.Fd()), tmp); err != nil {
+			return err
+		}
+		return unix.Fchownat(int(etc.Fd()), tmp, r.ids.Host(0), r.ids.Host(0), unix.AT_SYMLINK_NOFOLLOW)
+	})
+	if err != nil {
+		return fmt.Errorf("failed to link /etc/localtime: %w", err)
+	}
+	return nil
 }
 
 // loginRecord names the runtime.RootLogin that the files have had. It is one of those files, so it is also right for a

@@ -77,11 +77,10 @@ func TestFamilies(t *testing.T) {
 			must(t, r.Edit(runtime.Edits{
 				Passwords: map[string]string{"root": "$6$hash", "ann": "$6$other"},
 				Keys:      map[string]string{"ann": "ssh-ed25519 AAAA"}, TimeZone: "Asia/Tokyo",
-				Hostname: "web", Hosts: "127.0.0.1 localhost\n", ResolvConf: "nameserver 10.0.0.1\n",
+				Hostname: "web", ResolvConf: "nameserver 10.0.0.1\n",
 			}))
 			want := map[string]string{
-				"etc/hostname": "web\n", "etc/resolv.conf": "nameserver 10.0.0.1\n",
-				"etc/hosts": "127.0.0.1 localhost\n", "etc/timezone": "Asia/Tokyo\n",
+				"etc/hostname": "web\n", "etc/timezone": "Asia/Tokyo\n",
 				"home/ann/.ssh/authorized_keys": "ssh-ed25519 AAAA\n",
 			}
 			for file, text := range f.want {
@@ -92,13 +91,21 @@ func TestFamilies(t *testing.T) {
 					t.Errorf("%s has %q, want %q", file, got, text)
 				}
 			}
-			for _, file := range []string{"etc/localtime", "etc/resolv.conf", "etc/shadow"} {
+			for _, file := range []string{"etc/resolv.conf", "etc/shadow"} {
 				if st, err := os.Lstat(at(file)); err != nil || !st.Mode().IsRegular() ||
 					file == "etc/shadow" && st.Mode().Perm() != f.shadow {
 					t.Errorf("%s is %v: %v", file, st, err)
 				}
 			}
-			if got := content(t, at("etc/localtime")); !strings.HasPrefix(got, "TZif2") ||
+			if got := content(t, at("etc/resolv.conf")); !strings.HasSuffix(got, "\nnameserver 10.0.0.1\n") {
+				t.Errorf("resolv.conf has %q", got)
+			}
+			zone := "etc/localtime"
+			if _, err := os.Stat(at(zoneDir + "Asia/Tokyo")); err == nil {
+				zone, err = os.Readlink(at(zone))
+				must(t, err)
+			}
+			if got := content(t, at(zone)); !strings.HasPrefix(got, "TZif2") ||
 				strings.Contains(got, "NY") || strings.Contains(got, "UTC") {
 				t.Errorf("the time zone is %q", got)
 			}

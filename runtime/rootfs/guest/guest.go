@@ -1,5 +1,6 @@
-// Package guest decides which files a container needs at a boot, so that its network managers leave the interfaces of
-// the host alone and cloud-init finds its user data. It only reads the container's root, and trusts nothing in it.
+// Package guest decides which files a container needs at a boot, so that it knows its names, its network managers leave
+// the interfaces of the host alone, its services can migrate, and cloud-init finds its user data. It only reads the
+// container's root, and trusts nothing in it.
 //
 // The one rule for callers: write the files after /run was emptied and before init starts.
 package guest

@@ -28,7 +28,7 @@ func NetworkFiles(root fs.FS, s runtime.Spec) []File {
 	}
 	files := slices.Concat(ifupdown(root, nics), ifcfg(root, nics), dhcpcd(root, nics))
 	if s.Systemd {
-		files = append(files, systemd(nics, s.DNS)...)
+		files = append(files, systemd(nics, s.DNS, s.Search)...)
 	}
 	if s.Systemd || exists(root, "etc/init.d") || exists(root, "etc/NetworkManager") {
 		files = append(files, networkManager(nics))
@@ -59,7 +59,7 @@ func (nics interfaces) patterns() []string {
 }
 
 // systemd returns the files for systemd-networkd, which netplan uses too, and for the units of other managers.
-func systemd(nics interfaces, nameServers []string) []File {
+func systemd(nics interfaces, nameServers, domains []string) []File {
 	const unmanaged = "\n[Link]\nUnmanaged=yes\n"
 	dropIn := func(unit, content string) File {
 		return File{"run/systemd/system/" + unit + ".service.d/zz-vzcluster.conf", header + content, 0o644}
@@ -89,8 +89,9 @@ func systemd(nics interfaces, nameServers []string) []File {
 		},
 		// Installing systemd-resolved replaces /etc/resolv.conf, from which it would otherwise read the name servers.
 		{
-			"run/systemd/resolved.conf.d/zz-vzcluster.conf",
-			header + "[Resolve]\nFallbackDNS=\nFallbackDNS=" + strings.Join(nameServers, " ") + "\n", 0o644,
+			"run/systemd/resolved.conf.d/0-vzcluster.conf",
+			header + "[Resolve]\nFallbackDNS=\nFallbackDNS=" + strings.Join(nameServers, " ") +
+				"\nDomains=" + strings.Join(domains, " ") + "\n", 0o644,
 		},
 		dropIn("networking", "[Service]\nEnvironment=\"EXCLUDE_INTERFACES="+strings.Join(excluded, " ")+"\"\n"),
 	}

@@ -149,7 +149,7 @@ func Container(c api.Container, wide bool) View {
 		"other interfaces", extraNICs(c), "published", publishedPorts(c), "name servers",
 		strings.Join(c.NameServers, ", "), "search domains", strings.Join(c.SearchDomains, ", "), "mounts", mounts(c),
 		"allowed sources", strings.Join(c.AllowedSources, ", "), "filter off", strings.Join(c.FilterOff, ", "),
-		"dropped frames", droppedFrames(c),
+		"dropped frames", droppedFrames(c), "relaxed units", relaxedUnits(c),
 		"features", features(c), "uid base", strconv.FormatUint(uint64(c.UIDBase), 10),
 	}, applicationPairs(c.Application), haPairs(&c), limitPairs(&c.Spec), []string{
 		"user data", map[bool]string{true: "yes"}[c.UserDataDigest != ""],
@@ -167,6 +167,19 @@ func mounts(c api.Container) string {
 		parts = append(parts, m.String())
 	}
 	return strings.Join(parts, ", ")
+}
+
+// relaxedUnits lists the units of systemd that run without a part of their sandbox.
+func relaxedUnits(c api.Container) string {
+	if len(c.RelaxedUnits) == 0 {
+		return ""
+	}
+	var lines []string
+	for _, unit := range slices.Sorted(maps.Keys(c.RelaxedUnits)) {
+		lines = append(lines, unit+": without "+strings.Join(c.RelaxedUnits[unit], ", "))
+	}
+	remedy := "these options block live migration; --feature " + cluster.FeatureFullSandboxes + " leaves them on"
+	return strings.Join(append(lines, remedy), "\n")
 }
 
 // features lists a container's features with their drawbacks.

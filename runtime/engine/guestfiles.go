@@ -1,0 +1,69 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/engine/journal"
+)
+
+// guestFiles is an fs.FS for a directory that a container may change at any time.
+type guestFiles struct{ dir *os.File }
+
+// openGuestFiles opens the root of a running container, and the private layer of any other.
+func openGuestFiles(oci runtime.OCI, disks Disks, id int) (guestFiles, error) {
+	st, err := oci.Status(id)
+	if err != nil {
+		return guestFiles{}, err
+	}
+	if !st.Running {
+		layer, err := disks.OpenLayer(id)
+		return guestFiles{layer}, err
+	}
+
+	root, err := os.OpenFile(fmt.Sprintf("/proc/%d/root", st.PID), unix.O_PATH|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return guestFiles{}, err
+	}
+	if now, err := oci.Status(id); err != nil || now.PID != st.PID { // the pid may have been reused
+		return guestFiles{}, errors.Join(runtime.ErrNotRunning, err, root.Close())
+	}
+	return guestFiles{root}, nil
+}
+
+// Open implements fs.FS. It follows no link, and opens only directories and regular files that are not empty. That
+// excludes the files of /proc, which the host could read with more rights than the container.
+func (g guestFiles) Open(name string) (fs.File, error) {
+	fd, err := unix.Openat2(int(g.dir.Fd()), name, &unix.OpenHow{
+		Flags: unix.O_PATH | unix.O_CLOEXEC, Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS,
+	})
+	if err != nil {
+		return nil, err
+	}
+	defer unix.Close(fd)
+	var st unix.Stat_t
+	if err := unix.Fstat(fd, &st); err != nil {
+		return nil, err
+	}
+	hasData := st.Mode&unix.S_IFMT == unix.S_IFREG && st.Blocks > 0
+	if !hasData && st.Mode&unix.S_IFMT != unix.S_IFDIR {
+		return nil, fs.ErrInvalid
+	}
+	// A lease must not block it.
+	return os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", fd), os.O_RDONLY|unix.O_NONBLOCK|unix.O_NOATIME, 0)
+}
+
+// initMessages calls journal.Read for a container. One whose files cannot be opened has no messages.
+func initMessages(oci runtime.OCI, disks Disks, id int, cursor uint64) (text []byte, next uint64) {
+	files, err := openGuestFiles(oci, disks, id)
+	if err != nil {
+		return nil, cursor
+	}
+	defer files.dir.Close()
+	return journal.Read(files, cursor)
+}

@@ -158,6 +158,9 @@ type Process struct {
 	Stuck      bool              // in uninterruptible sleep
 	AtLimit    bool              // its RLIMIT_NOFILE leaves too few file descriptors for a dump
 	New        bool              // started within the last seconds, so its state may be transient
+
+	// StartTimeLibrary names a library that it uses and that identifies processes by their start time, if any.
+	StartTimeLibrary string
 }
 
 // Obstacle describes, for a user, state of a process that a checkpoint cannot keep.

@@ -40,6 +40,8 @@ type PreflightResult struct {
 	To       string    `json:"to,omitempty"`
 	Blockers []Blocker `json:"blockers"`
 	RAM      int64     `json:"ram,omitempty"` // bytes of memory in use
+	// programs that can migrate, but may fail afterwards
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // Blocker is a reason why a container cannot be migrated live.

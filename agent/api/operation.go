@@ -9,6 +9,8 @@ type Operation struct {
 	cluster.Operation
 	// migration, backup, restore: only on request, while its host has it
 	Progress *cluster.Progress `json:"progress,omitempty"`
+	// migration: those of the preflight, only in the reply that starts it
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // NewOperation converts a stored operation.

@@ -16,7 +16,7 @@ import (
 // harmless maps the first column of the table "Harmless differences" in docs/migration-compatibility.md to the
 // properties of testdata/selfstate.py that the row covers.
 var harmless = map[string]string{
-	"Start times and CPU clocks": `/(start time|CPU time goes on)$`,
+	"CPU clocks": `/CPU time goes on$`,
 	// The device and inode numbers of regular files belong to the tests of the storage.
 	"Kernel identifiers":          `/(inode|link ns/.*|option 1:(57|71)|status FDSize)$`,
 	"Measurements of a TCP path":  `connection/option (6:(2|10|21)|0:(14|33)|41:(17|18|24|26|61))$`,
@@ -69,7 +69,8 @@ func TestProcessStateIsKept(t *testing.T) {
 			t.Errorf("docs/migration-compatibility.md has no row %q", row)
 		}
 	}
-	allowed := regexp.MustCompile(strings.Join(slices.Collect(maps.Values(harmless)), "|"))
+	const lost = `/start time$|` // see "Start times" in that document
+	allowed := regexp.MustCompile(lost + strings.Join(slices.Collect(maps.Values(harmless)), "|"))
 
 	k := debianLab(t)
 	c := k.runSelfState("selfstate", "--feature", "tun")

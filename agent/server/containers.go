@@ -158,7 +158,11 @@ func (ca *containerAPI) handleMigrate(r *http.Request, req api.MigrateRequest) (
 	if req.CheckOnly {
 		return ca.Migrations.Check(r.Context(), r.PathValue("ct"), req)
 	}
-	return toWire(api.NewOperation)(ca.Migrations.Migrate(r.Context(), r.PathValue("ct"), req))
+	op, err := ca.Migrations.Migrate(r.Context(), r.PathValue("ct"), req)
+	if err != nil {
+		return nil, err
+	}
+	return *op, nil
 }
 
 func (ca *containerAPI) handleContainers(r *http.Request) (any, error) {

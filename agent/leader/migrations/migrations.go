@@ -93,7 +93,7 @@ func errNoDowntimeLimit(c *cluster.Container, mode string) error {
 }
 
 // Migrate starts the migration of the container with the CTID or name ct, unless something blocks it.
-func (mc *Controller) Migrate(ctx context.Context, ct string, req api.MigrateRequest) (*cluster.Operation, error) {
+func (mc *Controller) Migrate(ctx context.Context, ct string, req api.MigrateRequest) (*api.Operation, error) {
 	c, to, err := mc.resolve(ctx, ct, req)
 	if err != nil {
 		return nil, err
@@ -115,18 +115,26 @@ func (mc *Controller) Migrate(ctx context.Context, ct string, req api.MigrateReq
 	if req.Mode, err = mc.chooseMode(ctx, c, to, req, inactive); err != nil {
 		return nil, err
 	}
-	if err := mc.refuseBlocked(ctx, c, to, req); err != nil {
+	checked, err := mc.check(ctx, c, to, req.Mode)
+	if err != nil {
+		return nil, err
+	}
+	if err := refuseBlocked(c, checked, req); err != nil {
 		return nil, err
 	}
 	if inactive {
 		req.MaxDowntimeMS = 0 // a container that is not running has no downtime
 	}
-	return mc.Begin(ctx, c,
+	op, err := mc.Begin(ctx, c,
 		cluster.Operation{
 			ID: store.NewID(), Migration: cluster.Migration{
 				To: to, Mode: req.Mode, Force: req.Force, MaxDowntimeMS: req.MaxDowntimeMS,
 			},
 		})
+	if err != nil {
+		return nil, err
+	}
+	return &api.Operation{Operation: *op, Warnings: checked.Warnings}, nil
 }
 
 // isInactive reports whether c is in a state in which it migrates without running processes.

@@ -45,13 +45,7 @@ func remainingBlockers(v api.PreflightResult, req api.MigrateRequest) []api.Bloc
 }
 
 // refuseBlocked returns an error for the first blocker, if any. Both hosts check again before copying or freezing.
-func (mc *Controller) refuseBlocked(
-	ctx context.Context, c *cluster.Container, to string, req api.MigrateRequest,
-) error {
-	v, err := mc.check(ctx, c, to, req.Mode)
-	if err != nil {
-		return err
-	}
+func refuseBlocked(c *cluster.Container, v api.PreflightResult, req api.MigrateRequest) error {
 	// The cause of an earlier failure may be gone.
 	v.Blockers = slices.DeleteFunc(v.Blockers, func(b api.Blocker) bool { return b.Failed })
 	if v.Blockers = remainingBlockers(v, req); len(v.Blockers) == 0 {

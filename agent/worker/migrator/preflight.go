@@ -125,12 +125,19 @@ func (mv *manager) Check(ctx context.Context, id int, keeps runtime.KeepsIdentit
 		want.Mounts = spec.Mounts(c)
 		want.Nesting = slices.Contains(c.Features, cluster.FeatureNesting)
 	}
-	found, err := preflight.Run(ctx, func() (runtime.Scan, error) { return mv.engine.Containers.Scan(id) }, want, keeps)
+	var warnings []string
+	scan := func() (runtime.Scan, error) {
+		s, err := mv.engine.Containers.Scan(id)
+		warnings = preflight.Warnings(s)
+		return s, err
+	}
+	found, err := preflight.Run(ctx, scan, want, keeps)
 	if errors.Is(err, runtime.ErrNotRunning) {
 		return api.PreflightResult{OK: true, Blockers: []api.Blocker{}}, nil // nothing blocks a stopped container
 	}
 	if err != nil {
 		return api.PreflightResult{}, err
 	}
-	return api.PreflightResult{OK: len(found) == 0, Blockers: append([]api.Blocker{}, found...)}, nil
+	blockers := append([]api.Blocker{}, found...)
+	return api.PreflightResult{OK: len(found) == 0, Blockers: blockers, Warnings: warnings}, nil
 }

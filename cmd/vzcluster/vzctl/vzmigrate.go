@@ -133,6 +133,9 @@ func (t *tool) checkMigration(ctx context.Context, c api.Container, r api.Migrat
 	if err != nil {
 		return classifyMigrateError(err)
 	}
+	for _, w := range v.Warnings {
+		t.warn("%s", w)
+	}
 	if v.OK {
 		t.printf("CT %d can be migrated to %s", c.ID, r.To)
 		return nil

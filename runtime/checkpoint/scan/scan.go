@@ -121,6 +121,7 @@ func (s *reader) process(pid int) (p runtime.Process, err error) {
 	}
 	maps, err := proc.ReadFile(proc.Path(pid, "maps"))
 	p.Mapped = mapped(maps)
+	p.StartTimeLibrary = startTimeLibrary(maps, func() bool { return s.hasChildren(pid) })
 	p.Databases = s.databases.find(pid, maps)
 	return p, err
 }

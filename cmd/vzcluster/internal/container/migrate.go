@@ -97,6 +97,7 @@ func runMigration(
 ) (api.Operation, error) {
 	op, err := cl.Migrate(ctx, ct, r)
 	if err == nil {
+		printPreflightWarnings(e, op.Warnings)
 		op, err = operation.FollowMigration(ctx, e, c, cl, ct, op)
 	}
 	if err != nil {
@@ -231,6 +232,7 @@ func migrationSummary(ct string, r cluster.MoveResult) string {
 
 // showPreflight prints a preflight result. It returns a refusal if the container cannot be live-migrated.
 func showPreflight(e *command.Env, c *cli.Context, ct string, v api.PreflightResult) error {
+	printPreflightWarnings(e, v.Warnings)
 	out := view.View{Header: []string{"PROCESS", "UNIT", "BLOCKER", "FIX"}, Names: []string{v.To}}
 	for _, b := range v.Blockers {
 		out.Rows = append(out.Rows, []string{view.Dash(b.Process), view.Dash(b.Unit), b.What, view.Dash(b.Remedy)})
@@ -256,6 +258,12 @@ func showPreflight(e *command.Env, c *cli.Context, ct string, v api.PreflightRes
 			view.Count(len(v.Blockers), "blocker"))
 	}
 	return nil
+}
+
+func printPreflightWarnings(e *command.Env, warnings []string) {
+	for _, w := range warnings {
+		e.Progressf("warning: %s", w)
+	}
 }
 
 // blockerText formats a blocker and its fix as one line.

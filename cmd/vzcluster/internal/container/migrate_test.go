@@ -191,6 +191,22 @@ func TestMigrateFails(t *testing.T) {
 	}
 }
 
+func TestMigratePrintsTheWarningsOfThePreflight(t *testing.T) {
+	warnings := []string{"it uses psutil"}
+	done := cluster.Operation{ID: "op1", Status: cluster.OpDone}
+	done.Result = &cluster.MoveResult{}
+	for argument, reply := range map[string]any{
+		"--check-only": api.PreflightResult{OK: true, Warnings: warnings},
+		"host2":        api.Operation{Operation: done, Warnings: warnings},
+	} {
+		f := newAgent(t, map[api.Route]any{api.RouteMigrate: reply, api.RouteOperation: done})
+		r := f.Run("migrate", "web", argument)
+		if r.Code != 0 || !strings.Contains(r.Stderr, "warning: it uses psutil") {
+			t.Errorf("%s: %+v", argument, r)
+		}
+	}
+}
+
 func TestMigrateCheck(t *testing.T) {
 	f := newAgent(t, map[api.Route]any{api.RouteMigrate: clitest.Sequence(api.PreflightResult{OK: true, To: "host1"},
 		api.PreflightResult{Blockers: []api.Blocker{{Process: "1234 dockerd", What: "it mounts", Remedy: "stop it"}}})})

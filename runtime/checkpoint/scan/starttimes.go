@@ -1,0 +1,27 @@
+package scan
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+)
+
+// startTimeLibrary names a library in /proc/PID/maps that identifies processes by their start time, or returns "". A
+// restore changes that time, and no system call sets it.
+func startTimeLibrary(maps []byte, hasChildren func() bool) string {
+	switch {
+	case bytes.Contains(maps, []byte("/_psutil_linux.")):
+		return "Python's psutil"
+	case bytes.Contains(maps, []byte("/libjvm.so")) && hasChildren():
+		return "Java's ProcessHandle"
+	}
+	return ""
+}
+
+func (s *reader) hasChildren(parent int) bool {
+	return slices.ContainsFunc(s.pids, func(pid int) bool {
+		stat, _ := proc.ReadStat(pid) // it may have exited
+		return stat.Parent == parent
+	})
+}

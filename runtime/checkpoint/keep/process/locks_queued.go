@@ -17,7 +17,8 @@ type queuedLocks [][]lock
 
 // readQueuedLocks returns nil if no file in the queue is locked.
 func (c *checker) readQueuedLocks(socket int) (all queuedLocks, err error) {
-	if proc.FDInfo(os.Getpid(), socket).Int("scm_fds") <= 0 {
+	files := proc.FDInfo(os.Getpid(), socket).Int("scm_fds")
+	if files <= 0 {
 		return nil, nil
 	}
 	locked := false
@@ -28,6 +29,9 @@ func (c *checker) readQueuedLocks(socket int) (all queuedLocks, err error) {
 			all = append(all, locks)
 		}
 	})
+	if err == nil && len(all) < files { // the kernel shows an empty datagram only to the first peek
+		return nil, errors.New("its queue has empty messages and file descriptors, which would be lost; " + offline)
+	}
 	if !locked {
 		return nil, err
 	}

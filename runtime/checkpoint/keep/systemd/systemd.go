@@ -160,19 +160,29 @@ func (s *search) clearArea(memory *os.File, a area, pidfds map[int]target) error
 // cachedIDs returns the offset of the ID of each PidRef in memory. All three members must match one of the pidfds.
 func cachedIDs(memory []byte, pidfds map[int]target) (offsets []int) {
 	const alignment = 4
-	const maxPID = 1 << 22
-	for at := 0; at+refSize <= len(memory); at += alignment {
-		pid := int(binary.NativeEndian.Uint32(memory[at:]))
-		if pid == 0 || pid > maxPID {
-			continue
-		}
-		t, isPidfd := pidfds[int(binary.NativeEndian.Uint32(memory[at+fdOffset:]))]
-		if !isPidfd || t.id != binary.NativeEndian.Uint64(memory[at+idOffset:]) {
-			continue
-		}
-		if reaped := t.pid <= 0; reaped || t.pid == pid {
-			offsets = append(offsets, at+idOffset)
+	var maybeID [1 << 16]bool // by the low bits; a lookup in pidfds for each word would add to the downtime
+	for _, t := range pidfds {
+		maybeID[uint16(t.id)] = true
+	}
+	for rest := memory; len(rest) >= refSize; rest = rest[alignment:] {
+		id := binary.NativeEndian.Uint64(rest[idOffset:])
+		if maybeID[uint16(id)] && isReference(rest, pidfds) {
+			offsets = append(offsets, len(memory)-len(rest)+idOffset)
 		}
 	}
 	return offsets
+}
+
+func isReference(ref []byte, pidfds map[int]target) bool {
+	const maxPID = 1 << 22
+	pid := int(binary.NativeEndian.Uint32(ref))
+	fd := int(binary.NativeEndian.Uint32(ref[fdOffset:]))
+	t, isPidfd := pidfds[fd]
+	if !isPidfd || t.id != binary.NativeEndian.Uint64(ref[idOffset:]) {
+		return false
+	}
+	if reaped := t.pid <= 0; reaped {
+		return pid > 0 && pid <= maxPID
+	}
+	return pid == t.pid
 }

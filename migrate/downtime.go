@@ -64,6 +64,7 @@ func (m *outgoing) predict(context.Context) error {
 		m.predicted.avoided = m.predicted.memory
 		m.predicted.memory = 0
 	}
+	m.predicted.memory += m.tmpfsTime // post-copy does not avoid it
 	if budget := m.maxDowntime(); budget > 0 && m.predicted.total() > budget {
 		return fmt.Errorf("%w: the predicted downtime is about %s (%s for the memory, and %s for %d processes with "+
 			"%d threads), "+

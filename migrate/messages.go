@@ -29,6 +29,7 @@ const (
 	msgPages                               // source: the requested pages
 	msgComplete                            // target: post-copy has fetched all memory
 	msgReconnect                           // source: reconnectMsg; a new connection for post-copy
+	msgTmpfs                               // source: the chunks of one round over the tmpfs mounts follow
 )
 
 type helloMsg struct {

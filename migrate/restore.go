@@ -18,10 +18,13 @@ func (a *incoming) openStage() (err error) {
 	return nil
 }
 
-// closeStage frees staged memory that no restore has taken over.
+// closeStage frees the staged memory and tmpfs files that no restore has taken over.
 func (a *incoming) closeStage() {
 	if a.stage != nil {
 		a.stage.Close()
+	}
+	if a.Tmpfs != nil {
+		a.Tmpfs.ReleaseTmpfs(a.images)
 	}
 }
 

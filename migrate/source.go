@@ -24,6 +24,7 @@ import (
 // Source runs migrations away from this host.
 type Source struct {
 	Host        SourceHost
+	Tmpfs       TmpfsHost // may be nil
 	Coordinator Coordinator
 	Copy        Copier
 	Disk        Disk
@@ -88,6 +89,7 @@ type outgoing struct {
 
 	progress  *progress
 	need      runtime.Requirements // as sent to the target
+	tmpfsTime time.Duration        // the expected downtime for the files in tmpfs mounts
 	predicted prediction
 	deadline  deadline
 	oom       *oomWatch
@@ -183,7 +185,9 @@ func (m *outgoing) runUntilAllowed(ctx context.Context) error {
 		{FailpointSourcePreflight, "preflight", m.preflight},
 		{"", "", m.copyDisks}, // retries, and has its own failpoints
 		{FailpointSourcePrepare, "prepare", m.prepare},
+		{"", "", m.copyTmpfs},
 		{FailpointSourceMemory, "memory", m.copyMemory},
+		{"", "", m.catchUpTmpfs},
 		{"", "catch-up", m.catchUp},
 		{FailpointSourcePredict, "", m.predict},
 		{FailpointSourceFreeze, "freeze", m.freeze},

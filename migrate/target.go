@@ -22,6 +22,7 @@ import (
 type Target struct {
 	Name        string // of this host
 	Host        TargetHost
+	Tmpfs       TmpfsHost // may be nil
 	Coordinator Coordinator
 	Copy        Copier
 	// Memory opens the page store in an images directory. The store calls charge before it uses disk space, and stops
@@ -80,6 +81,7 @@ type incoming struct {
 	// The root is mounted and the last disk pass is synced while the checkpoint arrives.
 	root, synced errgroup.Group
 
+	tmpfsRounds int   // received so far
 	sharedPages int64 // bytes by which the checkpoint exceeds the memory in use; Check has found disk space for them
 }
 
@@ -267,6 +269,8 @@ func (a *incoming) receive(ctx context.Context) error {
 			err = a.s.Send(msgClock, clockMsg{time.Now().UnixNano()})
 		case msgMemory:
 			err = a.receiveMemory(body, &limit)
+		case msgTmpfs:
+			err = a.receiveTmpfs()
 		case msgSnapshots:
 			err = a.receiveSnapshots(ctx)
 		case msgPrepare:

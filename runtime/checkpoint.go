@@ -74,6 +74,7 @@ type StepTime struct {
 type Checkpointer interface {
 	ProcessScanner
 	Stager
+	TmpfsCopier
 	// Dump writes a checkpoint of the frozen process tree under pid to the images directory and leaves the processes
 	// unchanged. It calls ready once the images are complete, some time before it returns. The caller must check
 	// afterwards that the container is still frozen. ErrBroken means that the container cannot resume.

@@ -78,3 +78,9 @@ func (c Container) MemoryTime(m Memory) time.Duration {
 	staged := min(max(m.Staged, 0), all) // the target reports it
 	return dump + c.scale(time.Duration((all-staged)>>20)*perMiB+time.Duration(staged>>20)*perStaged)
 }
+
+// TmpfsTime returns the part of the downtime that depends on the files in tmpfs mounts. The dump repeats the work of
+// the last round, and also copies the bytes that the rounds have left out.
+func TmpfsTime(lastRound time.Duration, left int64) time.Duration {
+	return lastRound + time.Duration(float64(left)/minRate*float64(time.Second))
+}

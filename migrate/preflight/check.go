@@ -307,7 +307,7 @@ func dumpableDevice(f runtime.File) bool {
 }
 
 // undumpableFS lists file systems that CRIU cannot dump. Types that start with "fuse." count too.
-var undumpableFS = []string{"fuse", "fuseblk", "nfs", "nfs4", "cifs", "smb3", "9p", "ceph", "hugetlbfs", "ramfs", "bpf"}
+var undumpableFS = []string{"fuse", "fuseblk", "nfs", "nfs4", "cifs", "smb3", "9p", "ceph", "hugetlbfs", "bpf"}
 
 // isProcFS reports whether m is one of the files that show a container its own limits. The target mounts them again.
 func isProcFS(m runtime.Mount) bool {

@@ -18,7 +18,7 @@ func TestRunRescansNewBlockers(t *testing.T) {
 	scanOf := func(p runtime.Process, mounts ...runtime.Mount) runtime.Scan {
 		return runtime.Scan{Init: 1, Processes: []runtime.Process{initial, p}, Mounts: mounts}
 	}
-	ramfs := runtime.Mount{Path: "/run/credentials/x", Type: "ramfs", New: true}
+	bpf := runtime.Mount{Path: "/run/x", Type: "bpf", New: true}
 	started := starting
 	started.Namespaces = own
 	for name, tt := range map[string]struct {
@@ -28,7 +28,7 @@ func TestRunRescansNewBlockers(t *testing.T) {
 	}{
 		"nothing":                 {scanOf(started), scanOf(started), "", 0},
 		"a service that starts":   {scanOf(starting), scanOf(started), "", 300 * time.Millisecond},
-		"its credentials":         {scanOf(started, ramfs), scanOf(started), "", 300 * time.Millisecond},
+		"its mounts":              {scanOf(started, bpf), scanOf(started), "", 300 * time.Millisecond},
 		"one that stays as it is": {scanOf(starting), scanOf(starting), "user namespace", rescanTimeout},
 		"one that has long been so": {
 			scanOf(runtime.Process{PID: 7, Namespaces: other}), scanOf(started), "user namespace", 0,

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"io"
 	"path/filepath"
 	"time"
 
@@ -98,6 +99,25 @@ func (m *Migration) Stage(s runtime.Spec, images string) (runtime.Stage, error) 
 	}
 	return m.criu.Stage(m.resources.describe(s, filepath.Join(m.dir.container(s.ID), "root")), images, limit)
 }
+
+// SendTmpfs writes a round of runtime.TmpfsCopier.
+func (m *Migration) SendTmpfs(
+	ctx context.Context, s runtime.Spec, images string, w io.Writer,
+) (runtime.TmpfsRound, error) {
+	ct, pid, err := m.checkpointer.describeRunning(s, filepath.Join(m.dir.container(s.ID), "root"), nil, false)
+	if err != nil {
+		return runtime.TmpfsRound{}, err
+	}
+	return m.criu.SendTmpfs(ctx, ct, pid, images, w)
+}
+
+// ReceiveTmpfs takes a round for the restore that PrepareRestore has prepared.
+func (m *Migration) ReceiveTmpfs(s runtime.Spec, images string, r io.Reader) error {
+	return m.criu.ReceiveTmpfs(m.resources.describe(s, filepath.Join(m.dir.container(s.ID), "root")), images, r)
+}
+
+// ReleaseTmpfs calls runtime.TmpfsCopier.ReleaseTmpfs.
+func (m *Migration) ReleaseTmpfs(images string) { m.criu.ReleaseTmpfs(images) }
 
 // RestoreLazily is like Restore, but the listener in the images directory supplies the memory on demand.
 func (m *Migration) RestoreLazily(ctx context.Context, s runtime.Spec, images string) ([]runtime.StepTime, error) {

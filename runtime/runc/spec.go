@@ -143,17 +143,32 @@ func initArgs(s runtime.Spec, unified bool) []string {
 	return args
 }
 
-// mounts avoids tmpfs, which costs 6 to 20 ms per mount at a checkpoint and again at a restore. Where systemd needs a
-// mount point, a directory of the root is bound over itself. On cgroup v1 hosts the container sees only its part of
-// systemd's hierarchy, and with nesting of runtime.DevicesCgroup. systemd insists on a tmpfs above them, so all
-// containers share a read-only one.
+// minRunSize is the smallest size of /run in bytes. systemd refuses to reload with less than 16 MiB free there.
+const minRunSize = 64 << 20
+
+// memoryMount returns a tmpfs of a size in bytes. Size 0 leaves the kernel's default, half of the host's memory.
+func memoryMount(path string, size int64, options ...string) specs.Mount {
+	options = append(options, "nosuid", "nodev")
+	if size > 0 {
+		options = append(options, fmt.Sprintf("size=%d", size))
+	}
+	return specs.Mount{Destination: path, Type: "tmpfs", Source: "tmpfs", Options: options}
+}
+
+// mounts returns the mounts that every container has. Each tmpfs has the size that systemd would give it. /run begins
+// as a copy of the root's directory, which the host fills before a boot.
+//
+// On cgroup v1 hosts the container sees only its part of systemd's hierarchy, and with nesting of
+// runtime.DevicesCgroup. systemd insists on a tmpfs above them, so all containers share a read-only one.
 func (r *Runc) mounts(s runtime.Spec, root, cgroup string) []specs.Mount {
 	safe := []string{"nosuid", "noexec", "nodev"}
-	bind := func(dest, source string, options ...string) specs.Mount {
-		return specs.Mount{
-			Destination: dest, Type: "bind", Source: filepath.Join(root, source),
-			Options: append([]string{"bind"}, options...),
-		}
+	runSize := s.Limits.RAM / 5
+	if runSize > 0 {
+		runSize = max(runSize, minRunSize)
+	}
+	lockOptions := []string{"mode=1777", "noexec"}
+	if s.Application != nil { // its image may have directories there
+		lockOptions = append(lockOptions, "tmpcopyup")
 	}
 	ms := []specs.Mount{
 		{Destination: "/proc", Type: "proc", Source: "proc", Options: safe},
@@ -162,10 +177,10 @@ func (r *Runc) mounts(s runtime.Spec, root, cgroup string) []specs.Mount {
 			Destination: "/dev/pts", Type: "bind", Source: r.terminalsDir(s.ID),
 			Options: []string{"bind", "nosuid", "noexec"},
 		},
-		bind("/dev/shm", "dev/shm", safe...),
+		memoryMount("/dev/shm", s.Limits.RAM/2, "mode=1777"),
 		{Destination: "/dev/mqueue", Type: "mqueue", Source: "mqueue", Options: safe},
-		bind("/run", "run", "nosuid", "nodev"),
-		bind("/run/lock", "run/lock", safe...),
+		memoryMount("/run", runSize, "mode=755", "tmpcopyup"),
+		memoryMount("/run/lock", 5<<20, lockOptions...),
 		{Destination: "/sys", Type: "sysfs", Source: "sysfs", Options: append(slices.Clone(safe), "ro")},
 	}
 	top := nested.MountPoint(root)
@@ -243,7 +258,7 @@ func (r *Runc) procBinds(s runtime.Spec) (bs []runtime.Bind) {
 	return bs
 }
 
-// Volatile implements runtime.OCI. These directories replace the usual tmpfs mounts.
+// Volatile implements runtime.OCI. A tmpfs is mounted on each of these directories.
 func (r *Runc) Volatile() []runtime.Dir {
 	return []runtime.Dir{
 		{Path: "run", Mode: 0o755}, {Path: "run/lock", Mode: 0o755}, {Path: "dev/shm", Mode: 0o777 | os.ModeSticky},
@@ -267,6 +282,9 @@ func (r *Runc) Checkpoint(s runtime.Spec, root, cgroup string) ([]runtime.Bind, 
 		if m.Type == "bind" {
 			binds = append(binds, runtime.Bind{Path: m.Destination, Source: m.Source})
 		}
+	}
+	for _, d := range r.Volatile() { // in a container that an earlier version has booted
+		binds = append(binds, runtime.Bind{Path: "/" + d.Path, Source: filepath.Join(root, d.Path)})
 	}
 	for i, f := range s.Mounts {
 		binds = append(binds, runtime.Bind{Path: f.Path, Source: runtime.MountPoint(root, i)})

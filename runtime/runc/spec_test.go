@@ -68,8 +68,8 @@ func TestSecureByDefault(t *testing.T) {
 	}
 }
 
-// TestMountsCheckpointFast checks that a container has no tmpfs of its own, and that CRIU knows every bind mount.
-func TestMountsCheckpointFast(t *testing.T) {
+// TestExternalMounts checks that CRIU knows every bind mount.
+func TestExternalMounts(t *testing.T) {
 	for _, unified := range []bool{false, true} {
 		r := New(Config{Bundles: "/ct", Unified: unified})
 		binds, masked := r.Checkpoint(runtime.Spec{}, "/ct/101/root", "/vz/101")
@@ -78,9 +78,6 @@ func TestMountsCheckpointFast(t *testing.T) {
 			known[b.Path] = b.Source
 		}
 		for _, m := range r.mounts(runtime.Spec{}, "/ct/101/root", "/vz/101") {
-			if m.Type == "tmpfs" {
-				t.Errorf("%s is a tmpfs", m.Destination)
-			}
 			if m.Type == "bind" && known[m.Destination] != m.Source {
 				t.Errorf("CRIU is not told of the bind on %s", m.Destination)
 			}

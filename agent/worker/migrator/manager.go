@@ -36,6 +36,7 @@ type Engine struct {
 type Containers interface {
 	migrate.SourceHost
 	migrate.TargetHost
+	migrate.TmpfsHost
 	migrate.BootWaiter
 	migrate.PacketBuffer
 	migrate.PacketReplayer
@@ -87,7 +88,7 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 	source := &migrate.Source{
 		Host: scripted{engine.Containers, h}, Coordinator: metered{coordinator, h},
 		Copy: migrate.BlockCopier{Host: engine.Disks},
-		Disk: disk, Dir: dir, Hook: hook, Log: h.Log,
+		Disk: disk, Dir: dir, Hook: hook, Log: h.Log, Tmpfs: engine.Containers,
 		Dial: mv.dial, Spec: h.Spec, Before: h.beforeMigration, KeepsIdentity: h.keepsIdentity, Describe: mv.SourceInfo,
 		Progress: mv.progress, Cache: cache, EndSessions: h.Suspender.EndSessions,
 		Memory: func() migrate.Memory { return memory.NewReader(engine.Tracer) },
@@ -99,7 +100,7 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 	}
 	target := &migrate.Target{
 		Host: scripted{engine.Containers, h}, Coordinator: coordinator, Copy: migrate.BlockCopier{Host: engine.Disks},
-		Disk: disk, Dir: dir, Hook: hook, Log: h.Log,
+		Disk: disk, Dir: dir, Hook: hook, Log: h.Log, Tmpfs: engine.Containers,
 		Name: cfg.Name, Memory: openPages, MemoryComplete: memory.Complete, Spec: mv.spec, Record: h.receive,
 		Seed: h.Keeper.SeedMigration, NewPageFetcher: mv.newPageFetcher, Cache: cache, Check: mv.admit,
 		FetchSize: func(c *cluster.Container) int64 { return h.Templates.FetchSize(c.Digest) },

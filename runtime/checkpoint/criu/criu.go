@@ -43,6 +43,9 @@ type Criu struct {
 	mu      sync.Mutex
 	version map[string]version  // by the binary's path, time and size
 	ready   map[string]*session // by images directory: started by Ready and not used yet
+
+	// By images directory, from the first round of runtime.TmpfsCopier to the dump or the restore.
+	savers, builders sync.Map
 }
 
 // failpoint runs the failpoint of a named step.
@@ -133,6 +136,7 @@ func (c *Criu) startFor(images string, j job) (*session, error) {
 // WaitForCRIU implements runtime.Checkpointer. If CRIU's caller has died, CRIU finds its socket closed at the next
 // notification and rolls back.
 func (c *Criu) WaitForCRIU(ctx context.Context, images string) error {
+	c.ReleaseTmpfs(images)
 	if s := c.take(images); s != nil {
 		s.close()
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tmpfs"
 )
 
 // dump holds what the steps of one dump share.
@@ -24,6 +25,8 @@ type dump struct {
 	ready      func()      // may be nil
 
 	ownMounts   []string // as external resources
+	tmpfs       *tmpfs.Saver
+	tmpfsKeys   []string // external resources
 	capture     process.Capture
 	inspectOnce sync.Once
 	inspectErr  error
@@ -46,6 +49,7 @@ func (c *Criu) Dump(ct runtime.Checkpoint, pid int, images string, ready func())
 	}
 
 	d := &dump{session: s, ct: ct, init: pid, images: images, namespaces: namespaces, ready: ready}
+	d.tmpfs = c.takeSaver(images)
 	d.steps = newRunner(d, dumpSteps())
 	err = d.run()
 	err = d.end(err)
@@ -96,6 +100,7 @@ func (d *dump) end(err error) error {
 	s := d.session
 	_ = d.steps.wait() // after a failure of CRIU, steps may still write to the images directory
 	d.capture.Close()
+	go d.tmpfs.Close()
 	s.files.Release()
 	s.end(err)
 

@@ -1,13 +1,15 @@
 package criu
 
 import (
-	"fmt"
+	"errors"
+	"slices"
 
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/cgroups"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/descriptors"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/mounts"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tmpfs"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -24,6 +26,7 @@ func dumpSteps() []step[*dump] {
 	return []step[*dump]{
 		{"inspect files", dumpStart, queryExtFiles, (*dump).inspectFiles},
 		{"inspect mounts", dumpStart, queryExtFiles, (*dump).inspectMounts},
+		{"open tmpfs", dumpStart, queryExtFiles, (*dump).openTmpfs},
 		{"declare external files", queryExtFiles, queryExtFiles, (*dump).declareExternalFiles},
 		{"save descriptors", dumpStart, queryExtFiles, (*dump).saveDescriptors},
 		{"save cgroups", dumpStart, queryExtFiles, (*dump).saveCgroups},
@@ -33,6 +36,8 @@ func dumpSteps() []step[*dump] {
 		{"save connections", dumpStart, queryExtFiles, (*dump).saveConnections},
 		{"check AIO", postDump, postDump, (*dump).checkAIO},
 		{"save deleted files", dumpStart, postDump, (*dump).saveDeletedFiles},
+		{"save tmpfs", queryExtFiles, postDump, (*dump).saveTmpfs}, // not earlier: reading causes inotify events
+		{"finish tmpfs", postDump, postDump, (*dump).finishTmpfs},
 		{"edit images", postDump, postDump, (*dump).editImages},
 		{"release images", postDump, postDump, (*dump).releaseImages}, // last: a migration then sends the images
 	}
@@ -43,6 +48,11 @@ func (d *dump) notified(script string, _ int) error {
 	switch script {
 	case "query-ext-files":
 		return d.steps.reach(queryExtFiles)
+	case tmpfs.Extension:
+		if len(d.session.passed) != 1 {
+			return errors.New("criu has passed no descriptor of a covered tmpfs")
+		}
+		return d.tmpfs.SaveCovered(d.images, d.session.passed[0])
 	case "post-dump":
 		return d.steps.reach(postDump)
 	}
@@ -55,26 +65,31 @@ func (d *dump) inspectFiles() error {
 	return d.inspectErr
 }
 
-// mountsExtension lets CRIU dump a container's own mount at an external path.
-const mountsExtension = "mounts"
-
 func (d *dump) inspectMounts() error {
 	all, err := proc.Mounts(d.init)
 	if err != nil {
 		return err
 	}
 	for _, m := range mounts.Own(d.ct, all) {
-		if !d.session.criu.HasExtension(mountsExtension) {
-			return fmt.Errorf("this CRIU would lose the %s that the container has mounted on %s; "+
-				"unmount it, or use the CRIU that comes with vzcluster", m.FSType, m.Mountpoint)
-		}
 		d.ownMounts = append(d.ownMounts, mounts.Exemption(m))
 	}
 	return nil
 }
 
+func (d *dump) openTmpfs() (err error) {
+	if err := d.session.criu.checkTmpfsExtension(); err != nil {
+		return err
+	}
+	d.tmpfsKeys, err = d.tmpfs.Open(d.ct, d.init, d.pids)
+	return err
+}
+
+func (d *dump) saveTmpfs() error { return d.tmpfs.Save(d.images) }
+
+func (d *dump) finishTmpfs() error { return d.tmpfs.Finish(d.images) }
+
 func (d *dump) declareExternalFiles() error {
-	d.session.external = append(d.session.files.External(), d.ownMounts...)
+	d.session.external = slices.Concat(d.session.files.External(), d.ownMounts, d.tmpfsKeys)
 	return nil
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/files"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tmpfs"
 )
 
 // restore holds what the steps of one restore share.
@@ -30,6 +31,7 @@ type restore struct {
 	options      *rpc.CriuOpts
 	limitsMemory bool         // a cgroup inside the container limits memory
 	setLimits    func() error // of the cgroups inside the container
+	tmpfs        *tmpfs.Builder
 	deleted      *files.Deleted
 	processes    process.Saved
 	connections  *tcp.Restore
@@ -73,6 +75,9 @@ func (r *restore) run() (int, error) {
 func (r *restore) end(err error) error {
 	_ = r.steps.wait() // after a failure of CRIU, steps may still run
 	r.connections.Close()
+	if r.tmpfs != nil {
+		r.tmpfs.Close()
+	}
 	if r.deleted != nil {
 		err = errors.Join(err, r.deleted.Finish(err == nil))
 	}

@@ -31,6 +31,7 @@ func restoreSteps() []step[*restore] {
 	return []step[*restore]{
 		{"adapt images", restoreStart, restoreStart, (*restore).adaptImages},
 		{"bind root", restoreStart, restoreStart, (*restore).bindRoot},
+		{"build tmpfs", restoreStart, restoreStart, (*restore).buildTmpfs},
 		{"create cgroups", restoreStart, restoreStart, (*restore).createCgroups},
 		{"edit images", restoreStart, restoreStart, (*restore).editImages},
 		{"configure CRIU", restoreStart, restoreStart, (*restore).configureCRIU},
@@ -89,6 +90,16 @@ func (r *restore) bindRoot() (err error) {
 	}
 	r.options, err = restoreOptions(r.ct, r.dir)
 	return err
+}
+
+// buildTmpfs comes before createCgroups, because a cgroup v2 that enables controllers cannot hold the builder.
+func (r *restore) buildTmpfs() (err error) {
+	if r.tmpfs, err = r.session.criu.takeBuilder(r.ct, r.images); err != nil {
+		return err
+	}
+	external, err := r.tmpfs.Finish()
+	r.options.External = append(r.options.External, external...)
+	return markFailure(runtime.ErrRestoreFailed, err)
 }
 
 func (r *restore) createCgroups() (err error) {

@@ -43,6 +43,7 @@ type session struct {
 	failed   bool       // CRIU reported a failure that we did not cause
 	files    files.Dump // of a dump
 	external []string   // keys of external files, sent with the reply to the next notification
+	passed   []int      // descriptors that came with the current notification
 }
 
 // niceValue is the priority of CRIU.
@@ -65,8 +66,6 @@ func (c *Criu) start(j job) (_ *session, err error) {
 	// Bind symbols at startup, before the downtime; otherwise each fork of CRIU would bind them again. In a CRIU that
 	// is built with gnutls, each fork would also tear that down.
 	cmd.Env = append(os.Environ(), "CRIU_CONFIG_FILE=/dev/null", "LD_BIND_NOW=1", "GNUTLS_NO_IMPLICIT_INIT=1")
-	// CRIU copies each tmpfs with tar, which by default drops ACLs and other extended attributes.
-	cmd.Env = append(cmd.Env, "TAR_OPTIONS=--xattrs --xattrs-include=*")
 	var owner *os.File
 	defer func() {
 		if err != nil {
@@ -210,6 +209,7 @@ func (s *session) follow(t rpc.CriuReqType, resp *rpc.CriuResp, notify notifyFun
 		// A failpoint must not skip notify: CRIU ignores some refusals, and the copy must be frozen even then.
 		injected := s.criu.failpoint(step)
 		handled := notify(n.GetScript(), int(n.GetPid()))
+		s.closePassed()
 		if err := errors.Join(injected, handled); err != nil {
 			refused = err
 		}
@@ -253,7 +253,7 @@ func (s *session) receive() (*rpc.CriuResp, error) {
 	if n == 0 {
 		return nil, errors.New("criu exited without a response")
 	}
-	closeRights(oob[:oobn])
+	s.passed = parseRights(oob[:oobn])
 	resp := new(rpc.CriuResp)
 	if err := resp.UnmarshalVT(buf[:n]); err != nil {
 		return nil, fmt.Errorf("failed to decode the response of criu: %w", err)
@@ -261,19 +261,25 @@ func (s *session) receive() (*rpc.CriuResp, error) {
 	return resp, nil
 }
 
-// closeRights closes the descriptors that arrived with a message. We use none.
-func closeRights(oob []byte) {
+// parseRights returns the descriptors that arrived with a message.
+func parseRights(oob []byte) (all []int) {
 	msgs, err := unix.ParseSocketControlMessage(oob)
 	if err != nil {
-		return
+		return nil
 	}
 	for i := range msgs {
 		if fds, err := unix.ParseUnixRights(&msgs[i]); err == nil {
-			for _, fd := range fds {
-				unix.Close(fd)
-			}
+			all = append(all, fds...)
 		}
 	}
+	return all
+}
+
+func (s *session) closePassed() {
+	for _, fd := range s.passed {
+		unix.Close(fd)
+	}
+	s.passed = nil
 }
 
 // close closes the connection and waits for CRIU to exit. A running page server stops by itself.

@@ -155,12 +155,17 @@ func (st *stage) countWritten(bytes int) {
 	}
 }
 
+// memoryHierarchy returns the mount point of the cgroup hierarchy that limits memory.
+func memoryHierarchy(ct runtime.Checkpoint) string {
+	if checkpoint.Unified(ct) {
+		return ct.Hierarchy()
+	}
+	return filepath.Join(filepath.Dir(ct.Hierarchy()), "memory")
+}
+
 // Charge moves CRIU, because the kernel charges a page to the process that maps it, not to the one that writes it.
 func (st *stage) Charge(on bool) error {
-	top := st.ct.Hierarchy()
-	if !checkpoint.Unified(st.ct) {
-		top = filepath.Join(filepath.Dir(top), "memory")
-	}
+	top := memoryHierarchy(st.ct)
 	procs, err := proc.OwnCgroupProcs(top)
 	if err == nil {
 		if on {

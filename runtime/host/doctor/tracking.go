@@ -62,7 +62,7 @@ func memoryTracking(c Config, f Facts) Finding {
 func criuExtensionNames() []string {
 	return []string{
 		"counters", "devices", "jit", "mounts", "nodev", "omit", "quick", "sandbox",
-		"share", "stage", "streams", "watches",
+		"share", "stage", "streams", "tmpfs", "watches",
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/files/fstree"
 	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 )
 
 // Find implements runtime.Inside. It does not follow a link in the last element.
@@ -59,6 +60,10 @@ func (r *Root) Pack(name string, w io.Writer) error {
 // the ACLs that it has in the archive, and its times, user attributes and capabilities. tarfile.Policy decides what
 // is dropped.
 func (r *Root) Unpack(name string, archive io.Reader, o runtime.UnpackOptions) error {
+	return osthread.RunAsOwner(uint32(r.ids), func() error { return r.unpack(name, archive, o) })
+}
+
+func (r *Root) unpack(name string, archive io.Reader, o runtime.UnpackOptions) error {
 	top := path.Join("/", name)
 	rename := ""
 	dir, err := r.openDir(top)

@@ -174,7 +174,7 @@ func (o oci) Create(ctx context.Context, s runtime.Spec, root, cgroup string) (i
 	}
 	pid, err := o.OCI.Create(ctx, s, root, cgroup)
 	if err == nil {
-		err = o.mark.put(root, s)
+		err = o.mark.put(pid, s)
 	}
 	return pid, o.in.done("runc.create", err)
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 )
 
 // Mark is a file in a container's root that identifies the copy by host and generation. It is written before the copy
@@ -38,11 +39,16 @@ func (m *mark) restored(id, pid int) error {
 	if !ok {
 		return fmt.Errorf("mark the copy of container %d: it was not prepared here", id)
 	}
-	return m.put(fmt.Sprintf("/proc/%d/root", pid), s)
+	return m.put(pid, s)
 }
 
-// put replaces the mark in a root. It follows no link out of the root.
-func (m *mark) put(path string, s runtime.Spec) error {
+// put replaces the mark in the root of a process.
+func (m *mark) put(pid int, s runtime.Spec) error {
+	return osthread.RunAsOwner(s.UIDBase, func() error { return m.write(fmt.Sprintf("/proc/%d/root", pid), s) })
+}
+
+// write follows no link out of the root.
+func (m *mark) write(path string, s runtime.Spec) error {
 	root, err := os.OpenRoot(path)
 	if err != nil {
 		return fmt.Errorf("failed to mark the copy of container %d: %w", s.ID, err)
@@ -54,9 +60,6 @@ func (m *mark) put(path string, s runtime.Spec) error {
 	}
 	if err == nil {
 		err = root.Chmod(Mark, 0o644)
-	}
-	if err == nil {
-		err = root.Lchown(Mark, int(s.UIDBase), int(s.UIDBase))
 	}
 	if err != nil {
 		return fmt.Errorf("failed to mark the copy of container %d: %w", s.ID, err)

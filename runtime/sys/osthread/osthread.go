@@ -5,6 +5,7 @@
 package osthread
 
 import (
+	"errors"
 	"runtime"
 
 	"golang.org/x/sys/unix"
@@ -31,9 +32,11 @@ func run(f func() error, done chan<- error) {
 	done <- err
 }
 
+const noSetuidFixup = 1 << 2 // SECBIT_NO_SETUID_FIXUP
+
 // RunAsUser runs f on a thread that has this effective uid and keeps its capabilities.
 func RunAsUser(uid uint32, f func() error) error {
-	const noSetuidFixup, unchanged = 1 << 2, ^uintptr(0) // SECBIT_NO_SETUID_FIXUP
+	const unchanged = ^uintptr(0)
 	return Run(func() error {
 		if err := unix.Prctl(unix.PR_SET_SECUREBITS, noSetuidFixup, 0, 0, 0); err != nil {
 			return err
@@ -41,6 +44,23 @@ func RunAsUser(uid uint32, f func() error) error {
 		// unix.Setresuid would change every thread.
 		if _, _, errno := unix.RawSyscall(unix.SYS_SETRESUID, unchanged, uintptr(uid), unchanged); errno != 0 {
 			return errno
+		}
+		return f()
+	})
+}
+
+// RunAsOwner runs f on a thread that creates files with this uid and gid, and keeps its capabilities. A file system
+// that a container has mounted lets only the container's ids create or rename files.
+func RunAsOwner(id uint32, f func() error) error {
+	if unix.Geteuid() != 0 {
+		return f()
+	}
+	return Run(func() error {
+		if err := unix.Prctl(unix.PR_SET_SECUREBITS, noSetuidFixup, 0, 0, 0); err != nil {
+			return err
+		}
+		if err := errors.Join(unix.Setfsgid(int(id)), unix.Setfsuid(int(id))); err != nil {
+			return err
 		}
 		return f()
 	})

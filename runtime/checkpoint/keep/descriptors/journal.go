@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -42,6 +43,17 @@ func renameStreams(pid int, all []journalStream) {
 		return // it has exited
 	}
 	defer root.Close()
+	owner, err := proc.NamespaceOwner(pid)
+	if err != nil {
+		return
+	}
+	_ = osthread.RunAsOwner(owner, func() error { // the agent has the capabilities for that
+		renameIn(root, pid, all)
+		return nil
+	})
+}
+
+func renameIn(root *os.Root, pid int, all []journalStream) {
 	var moved []string
 	for _, s := range all {
 		name := streamName(pid, s.FD)

@@ -48,6 +48,20 @@ func Own(ct runtime.Checkpoint, all []proc.Mount) []proc.Mount {
 	return own
 }
 
+// HostDevices returns the devices of the host's mounts among the mounts of init, encoded as by proc.Mount.Device.
+func HostDevices(ct runtime.Checkpoint, all []proc.Mount) map[uint64]bool {
+	own := Own(ct, all)
+	devices := map[uint64]bool{}
+	for _, m := range all {
+		bound := slices.ContainsFunc(ct.Binds, func(b runtime.Bind) bool { return b.Path == m.Mountpoint })
+		external := bound || slices.Contains(ct.Masked, m.Mountpoint)
+		if external && !slices.Contains(own, m) {
+			devices[m.Device()] = true
+		}
+	}
+	return devices
+}
+
 // Exemption returns the external resource with which CRIU's extension "mounts" dumps m like any other mount.
 func Exemption(m proc.Mount) string { return fmt.Sprintf("own-mnt[%d]", m.ID) }
 

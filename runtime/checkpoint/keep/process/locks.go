@@ -135,9 +135,9 @@ func (t *task) mappedFiles(except uint64) map[string]string {
 	return out
 }
 
-// checkLeases finds write leases that a dump would break: CRIU opens each file that is long enough to be an ELF file.
+// checkLeases finds write leases that a dump would break: it reads the files of a tmpfs, and CRIU looks for
+// ELF headers.
 func (c *checker) checkLeases() (err error) {
-	const elfMagicSize = 4
 	c.locks = map[*task][]lockLine{}
 	for _, t := range c.tasks {
 		if c.locks[t], err = t.locks(); err != nil && !c.gone(err) {
@@ -147,7 +147,7 @@ func (c *checker) checkLeases() (err error) {
 			var st unix.Statx_t
 			path := t.path("fd/" + strconv.Itoa(l.FD))
 			if l.writeLease && unix.Statx(unix.AT_FDCWD, path, unix.AT_STATX_DONT_SYNC, unix.STATX_SIZE, &st) == nil &&
-				st.Size > elfMagicSize {
+				st.Size > 0 {
 				name, _ := os.Readlink(path)
 				c.lasting(t, "it holds a write lease on "+name+", which a checkpoint would break", offline)
 			}

@@ -1,0 +1,69 @@
+package criu
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"path/filepath"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tmpfs"
+)
+
+// SendTmpfs implements runtime.TmpfsCopier.
+func (c *Criu) SendTmpfs(
+	ctx context.Context, ct runtime.Checkpoint, pid int, images string, w io.Writer,
+) (runtime.TmpfsRound, error) {
+	if err := c.checkTmpfsExtension(); err != nil {
+		return runtime.TmpfsRound{}, err
+	}
+	saver := c.takeSaver(images)
+	defer c.savers.Store(images, saver)
+	return saver.Round(ctx, ct, pid, w)
+}
+
+// ReceiveTmpfs implements runtime.TmpfsCopier.
+func (c *Criu) ReceiveTmpfs(ct runtime.Checkpoint, images string, r io.Reader) error {
+	builder, err := c.takeBuilder(ct, images)
+	if err != nil {
+		return err
+	}
+	defer c.builders.Store(images, builder)
+	return builder.Receive(r)
+}
+
+// ReleaseTmpfs implements runtime.TmpfsCopier.
+func (c *Criu) ReleaseTmpfs(images string) {
+	if saver, ok := c.savers.LoadAndDelete(images); ok {
+		saver.(*tmpfs.Saver).Close()
+	}
+	if builder, ok := c.builders.LoadAndDelete(images); ok {
+		builder.(*tmpfs.Builder).Close()
+	}
+}
+
+// takeSaver returns the saver of the rounds so far, or a new one.
+func (c *Criu) takeSaver(images string) *tmpfs.Saver {
+	if saver, ok := c.savers.LoadAndDelete(images); ok {
+		return saver.(*tmpfs.Saver)
+	}
+	return tmpfs.NewSaver()
+}
+
+// takeBuilder returns the builder of the rounds so far, or a new one.
+func (c *Criu) takeBuilder(ct runtime.Checkpoint, images string) (*tmpfs.Builder, error) {
+	if builder, ok := c.builders.LoadAndDelete(images); ok {
+		return builder.(*tmpfs.Builder), nil
+	}
+	if err := c.checkTmpfsExtension(); err != nil {
+		return nil, err
+	}
+	return tmpfs.StartBuilder(c.Binary, images, ct.UID, filepath.Join(memoryHierarchy(ct), ct.Cgroup, "cgroup.procs"))
+}
+
+func (c *Criu) checkTmpfsExtension() error {
+	if !c.HasExtension(tmpfs.Extension) {
+		return fmt.Errorf("%s cannot keep the files in /run; use the CRIU that comes with vzcluster", c.Binary)
+	}
+	return nil
+}

@@ -1,0 +1,183 @@
+package tmpfs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+
+	"golang.org/x/sys/unix"
+)
+
+// maxFilledHoles is how many bytes of holes in a ramfs a pass may read as zeros. That fills them with memory.
+const maxFilledHoles = 16 << 20
+
+// pass writes one pass.
+type pass struct {
+	*Saver
+	ctx     context.Context
+	out     *script
+	frozen  bool
+	written map[fileID]bool // see findWritten
+	buffer  []byte
+
+	room   int   // see walker
+	filled int64 // bytes of holes that were read
+	left   int64 // see runtime.TmpfsRound
+}
+
+func (s *Saver) newPass(ctx context.Context, w io.Writer, frozen bool) *pass {
+	s.passes++
+	p := &pass{Saver: s, ctx: ctx, out: newScript(w), frozen: frozen, buffer: make([]byte, maxData), room: maxListing}
+	if !frozen && len(s.watcher.quiet) > 0 {
+		p.written = findWritten(s.pids)
+	}
+	return p
+}
+
+// write deletes files in all file systems before it writes to any, because they share the container's memory limit.
+func (p *pass) write(systems []*fileSystem) error {
+	for _, device := range p.unmounted {
+		p.out.add(opUnmount, "", nil, int64(device))
+	}
+	p.unmounted = nil
+
+	failed := func(fs *fileSystem, err error) error {
+		return fmt.Errorf("failed to save the %s on %s: %w", fs.mount.FSType, fs.mount.Mountpoint, err)
+	}
+	trees := map[*fileSystem]*tree{}
+	for _, fs := range systems {
+		now, err := p.list(fs)
+		if err != nil {
+			return failed(fs, err)
+		}
+		trees[fs] = now
+		p.writeNames(fs, now)
+	}
+	for fs, now := range trees {
+		if err := p.writeFiles(fs, now); err != nil {
+			return failed(fs, err)
+		}
+		fs.sent = now
+	}
+	return p.out.end()
+}
+
+// list walks a running container's file system twice. The builder must create inodes in the order of their numbers, and
+// a single walk could find a new file but miss an older one.
+func (p *pass) list(fs *fileSystem) (*tree, error) {
+	w := walker{ctx: p.ctx, uid: p.uid, earlier: fs.sent, highest: math.MaxUint64, room: p.room, buffer: p.buffer}
+	defer func() { p.room = w.room }()
+	if w.earlier == nil {
+		w.earlier = newTree()
+	}
+	first, err := w.walk(fs.views)
+	if err != nil || p.frozen {
+		return first, err
+	}
+
+	w.earlier = first
+	w.highest = first.highest(madeUp - 1)
+	w.room = p.room
+	second, err := w.walk(fs.views)
+	if err != nil {
+		return nil, err
+	}
+	second.keepMissing(first, p.prefix)
+	return second, nil
+}
+
+func (p *pass) writeNames(fs *fileSystem, now *tree) {
+	device := int64(fs.mount.Device())
+	if fs.sent != nil && fs.isTmpfs() {
+		created := now.createdSince(fs.sent)
+		if len(created) > 0 && created[0] <= fs.counter { // such as a file from O_TMPFILE that has got a name
+			p.out.add(opUnmount, "", nil, device)
+			fs.sent = nil
+		}
+	}
+	if fs.sent == nil {
+		p.out.add(opMount, fs.mount.FSType, []byte(fs.options), device)
+		fs.sent = newTree()
+		fs.counter = 0
+	}
+
+	p.out.add(opSelect, "", nil, device)
+	treeChange{out: p.out, old: fs.sent, now: now, prefix: p.prefix, numbered: fs.isTmpfs()}.write()
+	fs.counter = max(fs.counter, now.highest(maxKeptInode))
+}
+
+func (p *pass) writeFiles(fs *fileSystem, now *tree) error {
+	device := int64(fs.mount.Device())
+	p.out.add(opSelect, "", nil, device)
+	var usage unix.Statfs_t
+	if err := unix.Fstatfs(fs.views[0].fd, &usage); err != nil {
+		return err
+	}
+	unnamed := int64(usage.Blocks-usage.Bfree) * usage.Bsize
+
+	for inode, f := range now.files {
+		old := fs.sent.files[inode]
+		if old != nil {
+			f.sent = old.sent
+		}
+		if f.is(unix.S_IFREG) {
+			if err := p.writeContents(fs, inode, f); err != nil {
+				return fmt.Errorf("%s: %w", f.path, err)
+			}
+		}
+		f.writeAttributes(p.out, old)
+		unnamed -= f.used
+	}
+	p.left += max(unnamed, 0)
+
+	if p.frozen && fs.isTmpfs() {
+		limits := fmt.Appendf(nil, "nr_blocks=%d\x00nr_inodes=%d", usage.Blocks, usage.Files)
+		p.out.add(opConfigure, "", limits, device)
+	}
+	return p.out.err
+}
+
+func (p *pass) writeContents(fs *fileSystem, inode uint64, f *file) (err error) {
+	change := contentsChange{out: p.out, seed: p.seed, buffer: p.buffer, file: f, dense: !fs.isTmpfs()}
+	if f.size == 0 {
+		f.sent.watch = 0
+		return change.write(p.ctx)
+	}
+
+	change.fd, err = f.view.open(f.path, inode, unix.O_NONBLOCK)
+	if err != nil {
+		if !p.frozen {
+			return nil // the last pass reports a lasting error
+		}
+		return err
+	}
+	defer unix.Close(change.fd)
+
+	if p.isUnchanged(fileID{fs.mount.Device(), inode}, f, change.fd) {
+		return nil
+	}
+	if change.dense {
+		holes := max(f.size-f.used, 0)
+		if holes > maxFilledHoles-p.filled {
+			return errors.New("a ramfs does not tell where the holes of a file are; move the file to a tmpfs")
+		}
+		p.filled += holes
+	}
+	if !p.frozen && f.used >= minWatched {
+		f.sent.watch = p.watcher.watch(change.fd, f.sent.watch)
+	}
+	return change.write(p.ctx)
+}
+
+// isUnchanged asks for writers first, because the kernel reports a close before it forgets the writer.
+func (p *pass) isUnchanged(id fileID, f *file, fd int) bool {
+	if f.sent.watch == 0 || f.sent.size != f.size || p.written[id] {
+		return false
+	}
+	if p.frozen && hasWriter(fd) {
+		return false
+	}
+	return p.watcher.isQuiet(f.sent.watch)
+}

@@ -1,0 +1,48 @@
+// Package tmpfs keeps the files of every tmpfs and ramfs of a container. CRIU only restores their mounts.
+//
+// A Saver describes the file systems in passes. Each pass lists the system calls that turn the result of the previous
+// pass into the current state. A migration sends passes while the container runs, and every dump adds the last ones. A
+// Builder executes the passes in new file systems. All passes stay in the checkpoint, so a restore can be repeated.
+//
+// The one rule for callers: only a pass over a frozen container is exact.
+package tmpfs
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
+)
+
+// Extension is the extension of CRIU that this package needs; see vz-tmpfs.c in runtime/checkpoint/criu/patches. It is
+// also the name of the notification with which CRIU passes a covered file system.
+const Extension = "tmpfs"
+
+// maxFileSystems is how many file systems a container may have. The builder has the same limit.
+const maxFileSystems = 1000
+
+// passCount holds the number of passes of a checkpoint.
+var passCount = checkpoint.File[int]{
+	Name:     "vz-tmpfs.img",
+	Limit:    64,
+	Required: true,
+	Encoding: checkpoint.JSON[int](),
+}
+
+func readPassCount(images string) (int, error) {
+	count, err := passCount.Read(images)
+	if errors.Is(err, fs.ErrNotExist) {
+		return 0, fmt.Errorf("the memory is incomplete, or an earlier version of vzcluster has saved it; "+
+			"start the container from its disk: %w", err)
+	}
+	return count, err
+}
+
+func passPath(images string, pass int) string {
+	return filepath.Join(images, fmt.Sprintf("vz-tmpfs-%d.img", pass))
+}
+
+// externalKey returns the name by which CRIU knows a file system. The device is encoded as by proc.Mount.Device.
+func externalKey(device uint64) string { return fmt.Sprintf("tmpfs[%d]", device) }

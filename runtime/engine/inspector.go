@@ -106,6 +106,14 @@ func (i *Inspector) ExitReasonFromLog(id int) (runtime.ExitReason, error) {
 		defer f.Close()
 		return supervisor.ReadStatus(f).Exit, nil
 	}
+	// systemd-shutdown opens the boot log again, and so writes to its start.
+	if f, err := openLayerFile(i.disks, id, bootLog); err == nil {
+		defer f.Close()
+		head, _ := io.ReadAll(io.LimitReader(f, tailSize)) // tail reports an error
+		if end := parseExitReason(head); end != "" {
+			return end, nil
+		}
+	}
 	for _, in := range []struct {
 		path string
 		says func([]byte) runtime.ExitReason

@@ -23,7 +23,8 @@ func TestBootLogContinuesInTheJournal(t *testing.T) {
 	for tail, want := range map[string]string{"0": "e\n", "1": "d\ne\n", "3": "b\nc\nd\ne\n"} {
 		var got strings.Builder
 		source, target := open("c\nd\n"), open("c\nd\ne\n")
-		err := errors.Join(source.seekTail(tail), source.copyTo(&got), target.seek(source.offset()), target.copyTo(&got))
+		err := errors.Join(source.seekTail(tail), source.copyTo(&got),
+			target.seek(source.offset()), target.copyTo(&got))
 		if err != nil || got.String() != want {
 			t.Errorf("the last %s lines and the next are %q, %v", tail, got.String(), err)
 		}

@@ -107,7 +107,7 @@ func rules() []rule {
 	system := []string{"runtime", "runtime/sys/..."}
 	libraries := slices.Clip(append(system, "runtime/files/fstree", "runtime/files/rootdir", "runtime/files/tarfile",
 		"runtime/disk/anondev", "runtime/disk/blockcopy", "runtime/disk/blocktrace", "runtime/disk/loop",
-		"runtime/rootfs/guest", "runtime/rootfs/idmap", "runtime/rootfs/nested"))
+		"runtime/rootfs/guest", "runtime/rootfs/idmap", "runtime/rootfs/nested", "runtime/template/legacy"))
 	const cliDir = "cmd/vzcluster/internal"
 	shared := []string{
 		"agent/api", "agent/config", "agent/rpc", "agent/peer", "agent/store", "cluster", "cluster/state",
@@ -167,7 +167,8 @@ func rules() []rule {
 		},
 		{
 			"runtime/engine/...", append(system, "runtime/engine/...", "runtime/checkpoint",
-				"runtime/checkpoint/openfiles", "runtime/files/rootdir", "runtime/rootfs/nested"),
+				"runtime/checkpoint/openfiles", "runtime/files/rootdir", "runtime/rootfs/nested",
+				"runtime/rootfs/guest"),
 			"the engine knows adapters only through interfaces",
 		},
 		{"runtime/...", libraries, adapter},

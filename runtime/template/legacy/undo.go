@@ -24,7 +24,10 @@ func Undo(root *os.Root, owner int) error {
 	if len(unedited) == 0 {
 		return nil
 	}
-	if err := errors.Join(u.unmask(), u.linkLocaltime()); err != nil {
+	if err := u.unmask(); err != nil {
+		return err
+	}
+	if err := u.linkLocaltime(); err != nil {
 		return err
 	}
 

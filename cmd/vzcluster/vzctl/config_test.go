@@ -32,6 +32,9 @@ func FuzzConfig(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, content string) {
+		if _, err := ReadConfig(content); err != nil {
+			t.Errorf("it stops an import: %v", err)
+		}
 		p, err := readConfig(content)
 		if err != nil {
 			if err.Error() == "" {

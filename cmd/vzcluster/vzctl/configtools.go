@@ -13,7 +13,6 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/api"
-	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // Exit codes of vzsplit, vzcfgscale and vzcfgvalidate.
@@ -118,7 +117,10 @@ func scaleLine(line string, by map[string]float64) string {
 	}
 	parts := strings.Split(strings.Trim(value, `"'%`), ":")
 	for i, part := range parts {
-		// Otherwise it is unlimited, or validate rejects it.
+		if unlimitedInFile(part) {
+			continue
+		}
+		// Otherwise validate rejects it.
 		if n, err := parseSize(part, amount.unit); err == nil && n > 0 {
 			parts[i] = fmt.Sprintf("%.0f", max(1, float64(n)*factor/float64(amount.unit)))
 		}
@@ -147,11 +149,7 @@ func (t *tool) validate(conf string) error {
 	p, err := readConfig(conf)
 	t.warnAll(p.warnings)
 	if err == nil {
-		var spec cluster.Spec
-		spec, err = p.set.Apply(cluster.Spec{
-			Limits: cluster.Limits{RAM: cluster.MinRAM, CPUUnits: cluster.MinCPUUnits},
-		})
-		err = cmp.Or(err, spec.Limits.Check())
+		err = p.checkLimits()
 	}
 	if err != nil {
 		return fail(codeInvalid, "Error: %v", err)

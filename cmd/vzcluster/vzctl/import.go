@@ -11,8 +11,6 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/api"
-	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/cluster/setting"
 )
 
 // importCT creates a container from an OpenVZ private area, an archive of one, or a vzdump archive.
@@ -109,24 +107,4 @@ func hostConfig(dir, source string) string {
 		return ""
 	}
 	return file
-}
-
-// ReadConfig returns the settings in the OpenVZ configuration of a container, and describes those that have no
-// equivalent. A limit that the configuration does not set is zero.
-func ReadConfig(content string) (r api.CreateRequest, ignored []string, err error) {
-	p, err := readConfig(content)
-	if err != nil {
-		return r, nil, err
-	}
-	if p.set["ram"] == nil && p.privVMBytes > 0 { // configurations older than VSwap have no RAM limit
-		_ = p.put("ram", p.privVMBytes)
-		p.warnings = slices.DeleteFunc(p.warnings, func(n string) bool { return strings.Contains(n, "--privvmpages ") })
-	}
-	r.Limits = cluster.Limits{CPUUnits: setting.Defaults().Limits.CPUUnits}
-	err = p.applyTo(&r)
-	for _, w := range p.warnings {
-		key, why, _ := strings.Cut(strings.TrimPrefix(w, "Warning: "), " ")
-		ignored = append(ignored, strings.ToUpper(strings.TrimPrefix(key, "--"))+" "+why)
-	}
-	return r, ignored, err
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"net"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -21,6 +22,7 @@ type params struct {
 	ipAdd, ipDel []string
 	passwords    map[string]string // by user; only for `set`, and never stored
 	privVMBytes  int64             // PRIVVMPAGES in bytes; only import uses it
+	slmBytes     int64             // SLMMEMORYLIMIT; only import uses it
 	warnings     []string          // warnings about unsupported options
 }
 
@@ -240,14 +242,38 @@ func parseNumber(v string, least, most int64) (int64, error) {
 // parseAddresses appends the space-separated addresses in v.
 func parseAddresses(v string, to *[]string) error {
 	for _, word := range strings.Fields(v) {
-		if _, err := netip.ParseAddr(word); err != nil {
-			if _, err := netip.ParsePrefix(word); err != nil {
-				return fail(codeBadIP, "%s is not an IP address", word)
-			}
+		address, err := ParseAddress(word)
+		if err != nil {
+			return err
 		}
-		*to = append(*to, word)
+		if address != "" && !slices.Contains(*to, address) {
+			*to = append(*to, address)
+		}
 	}
 	return nil
+}
+
+// ParseAddress returns an address in its usual form, with a prefix length in place of a dotted netmask. It returns ""
+// for 0.0.0.0 and ::, which OpenVZ skips.
+func ParseAddress(word string) (string, error) {
+	text, mask, hasMask := strings.Cut(word, "/")
+	address, err := netip.ParseAddr(text)
+	switch {
+	case err != nil:
+		return "", fail(codeBadIP, "%s is not an IP address", word)
+	case address.IsUnspecified():
+		return "", nil
+	case !hasMask:
+		return address.String(), nil
+	}
+	if ones, size := net.IPMask(net.ParseIP(mask).To4()).Size(); size == address.BitLen() {
+		mask = strconv.Itoa(ones)
+	}
+	prefix, err := netip.ParsePrefix(text + "/" + mask)
+	if err != nil {
+		return "", fail(codeBadIP, "%s is not an IP address with a valid netmask", word)
+	}
+	return prefix.String(), nil
 }
 
 func parseIPDel(v string, to *[]string) error {

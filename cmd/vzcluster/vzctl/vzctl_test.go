@@ -89,7 +89,8 @@ func importConfig(
 	ctx context.Context, cl *client.Client, source, config string, change func(*api.CreateRequest) error,
 ) (api.Container, error) {
 	text, _ := os.ReadFile(cmp.Or(config, filepath.Join(source, "etc/vzdump/vps.conf")))
-	r, notes, err := ReadConfig(string(text))
+	read, err := ReadConfig(string(text))
+	r := read.Request
 	if err != nil {
 		return api.Container{}, api.Errorf(api.CodeUsage, "", "%v", err)
 	}
@@ -97,7 +98,7 @@ func importConfig(
 		return api.Container{}, err
 	}
 	c, err := cl.Create(ctx, r)
-	c.Notes = notes
+	c.Notes = read.Ignored
 	return c, err
 }
 

@@ -135,12 +135,12 @@ func applyFlags(c *cli.Context, r *api.CreateRequest) error {
 }
 
 func showPlan(e *command.Env, c *cli.Context, p *plan) error {
-	for _, note := range p.notes {
+	for _, note := range p.allNotes() {
 		e.Progressf("%s", note)
 	}
 	r := p.request
 	l := p.request.Limits
-	return e.Show(c, map[string]any{"container": r, "notes": p.notes},
+	return e.Show(c, map[string]any{"container": r, "notes": p.allNotes()},
 		view.View{Names: []string{r.Name}, Fields: []string{
 			"name", r.Name, "hostname", r.Hostname, "ram", cluster.Bytes(l.RAM), "swap", cluster.Bytes(l.Swap), "cpus",
 			cluster.Cores(int64(l.MilliCPU)),

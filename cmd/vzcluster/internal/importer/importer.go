@@ -73,6 +73,7 @@ func newPlan(ctx context.Context, cl *client.Client, o Options) (*plan, error) {
 	if err != nil {
 		return nil, cmp.Or(ctx.Err(), error(api.Errorf(api.CodeUsage, "", "cannot import %s: %v", o.Source, err)))
 	}
+	p.dropInvalidDNS()
 	p.notes = append(p.notes, p.dump.losses()...)
 	p.request.Template = p.dump.template
 	addressNotes := p.connect(usableNetworks(networks, cl.SelectedProject()), o.Network, o.ExactAddresses)
@@ -92,6 +93,7 @@ func newPlan(ctx context.Context, cl *client.Client, o Options) (*plan, error) {
 	p.request.ID = cmp.Or(p.request.ID, p.oldID)
 	p.completeLimits(p.dump, p.request.Limits.Disk == old.Limits.Disk,
 		func(flag string) bool { return o.Unlimited != nil && o.Unlimited(flag) })
+	p.dropUnfitDiskLimits(p.dump, old.Limits)
 	return p, nil
 }
 
@@ -145,11 +147,18 @@ func (p *plan) run(ctx context.Context, cl *client.Client) (api.Container, error
 	for _, change := range reply.Prepared {
 		p.Progressf("prepared: %s", change)
 	}
-	ct.Notes = append(ct.Notes, p.notes...)
-	if slices.Contains(p.request.Features, cluster.FeatureNesting) { // Proxmox turns it on by default
-		ct.Notes = append(ct.Notes, "nesting is on, as before: "+cluster.FeatureWarning(cluster.FeatureNesting))
-	}
+	ct.Notes = append(ct.Notes, p.allNotes()...)
 	return ct, nil
+}
+
+// allNotes returns the notes, with those that depend on what the cluster has accepted so far.
+func (p *plan) allNotes() []string {
+	if !slices.Contains(p.request.Features, cluster.FeatureNesting) {
+		return p.notes
+	}
+	// Proxmox turns it on by default, because systemd needs it there.
+	return append(slices.Clip(p.notes), "nesting is on, as before: "+cluster.FeatureWarning(cluster.FeatureNesting)+
+		"; unless it runs containers, use --feature nesting=off")
 }
 
 // create creates the container. It gives up the old CTID, features, settings and addresses that the cluster refuses.
@@ -168,7 +177,7 @@ func (p *plan) create(ctx context.Context, cl *client.Client) (api.Container, er
 			refusal.Message += " with --name"
 			return ct, refusal
 		case refusal.Code == api.CodeConflict && strings.Contains(refusal.Message, "the MAC address "):
-			refusal.Hint = "to import a copy, use --mac auto"
+			refusal.Hint = "to import a copy, use 'vzcluster import' with --mac auto"
 			return ct, refusal
 		case refusal.Code == api.CodeDenied && p.dropRefused(refusal.Message):
 		case p.ExactAddresses || !p.replaceRefusedAddress(refusal.Message):

@@ -75,8 +75,11 @@ func (s *settings) connect(all []api.Network, chosen string, exact bool) (notes 
 	}
 	for i, n := range s.nics {
 		w, found := n.network(all)
-		usableAsExtra := found && n.name != "eth0"
-		if i > 0 && !usableAsExtra {
+		if len(r.NICs)+1 == cluster.MaxNICs {
+			s.unmapped("the interface "+n.name, fmt.Sprintf("a container has at most %d", cluster.MaxNICs))
+			continue
+		}
+		if i > 0 && !found {
 			s.unmapped(strings.TrimSpace("the interface "+n.name+" "+strings.Join(n.addresses, " ")),
 				"no network of the cluster matches it; add it with 'vzcluster set --nic-add'")
 			continue
@@ -88,7 +91,7 @@ func (s *settings) connect(all []api.Network, chosen string, exact bool) (notes 
 		if i > 0 {
 			addresses, about := n.request(w, false)
 			r.NICs = append(r.NICs,
-				cluster.NIC{Name: n.name, Network: w.Name, MAC: mac, Addresses: addresses})
+				cluster.NIC{Name: s.extraName(n.name), Network: w.Name, MAC: mac, Addresses: addresses})
 			s.notes = append(s.notes, about...)
 			continue
 		}
@@ -116,6 +119,25 @@ func (s *settings) connect(all []api.Network, chosen string, exact bool) (notes 
 	return notes
 }
 
+// extraName returns the name for an interface other than the first: the old one, unless that is invalid or taken.
+func (s *settings) extraName(old string) string {
+	taken := func(name string) bool {
+		return slices.ContainsFunc(s.request.NICs, func(n cluster.NIC) bool { return n.Name == name })
+	}
+	valid := len(old) <= cluster.MaxLinkName && !strings.ContainsAny(old, "/ :.")
+	reserved := slices.Contains([]string{"", "lo", "eth0"}, old)
+	if valid && !reserved && !taken(old) {
+		return old
+	}
+	for i := 1; ; i++ {
+		name := fmt.Sprintf("eth%d", i)
+		if !taken(name) && !slices.ContainsFunc(s.nics, func(n nic) bool { return n.name == name }) {
+			s.unmapped("the interface name "+old, "it is taken or not valid here, so the name is "+name)
+			return name
+		}
+	}
+}
+
 // request returns the addresses to request for an interface on a network. None means one from each pool.
 func (n nic) request(w api.Network, exact bool) (addresses, notes []string) {
 	needsIPv4 := n.dynamic
@@ -125,6 +147,9 @@ func (n nic) request(w api.Network, exact bool) (addresses, notes []string) {
 			needsIPv4 = needsIPv4 || !strings.Contains(old, ":")
 			notes = append(notes, fmt.Sprintf("%sthe address %s: no pool of the network %s has it; "+
 				"create a network for it, and change the address with 'vzcluster set --ip'", notMapped, old, w.Name))
+			continue
+		}
+		if slices.Contains(addresses, bare(old)) {
 			continue
 		}
 		addresses = append(addresses, bare(old))
@@ -138,7 +163,7 @@ func (n nic) request(w api.Network, exact bool) (addresses, notes []string) {
 				gateway, w.Name))
 		}
 	}
-	if n.dhcp && (&cluster.Network{Kind: w.Kind}).Bridged() {
+	if n.dhcp && n.dynamic && (&cluster.Network{Kind: w.Kind}).Bridged() {
 		return append([]string{cluster.DHCP}, addresses...), notes
 	}
 	if n.dynamic {

@@ -3,8 +3,10 @@ package importer
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"maps"
 	"net/url"
+	"path"
 	"regexp"
 	"slices"
 	"strconv"
@@ -14,20 +16,43 @@ import (
 )
 
 // isProxmox reports whether a configuration has the syntax of Proxmox, and not that of OpenVZ.
-func isProxmox(text string) bool { return regexp.MustCompile(`(?m)^[a-z]+\d*: `).MatchString(text) }
+func isProxmox(text string) bool {
+	firstKey := regexp.MustCompile(`(?m)^\s*(?:[a-z][\w.]*:|[A-Z]\w*=)`).FindString(text)
+	return strings.HasSuffix(firstKey, ":")
+}
 
 // readProxmox translates the configuration of a Proxmox container; see pct.conf(5).
 func readProxmox(text string) *settings {
 	s := newSettings()
-	l := &s.request.Limits
-	l.RAM = 512 << 20 // the default of Proxmox
+	s.request.Limits.RAM = 512 << 20 // the default of Proxmox
+	all := s.readProxmoxLines(text)
+	byNumber := func(a, b string) int { return cmp.Or(len(a)-len(b), cmp.Compare(a, b)) } // net2 before net10
+	cores := int64(0)
+	for _, key := range slices.SortedFunc(maps.Keys(all), byNumber) {
+		s.try(key, all[key], func() error {
+			if key == "cores" {
+				return scaled(all[key], 1, &cores)
+			}
+			return s.setProxmox(key, all[key])
+		})
+	}
+	s.setCores(min(cores, cluster.MaxCPUCount))
+	if !isTrue(all["unprivileged"]) { // Proxmox omits the key for a privileged container
+		s.unmapped("the privileged mode", errPrivileged.Error())
+	}
+	return s
+}
+
+// readProxmoxLines translates the description and the keys of LXC, which can be repeated. It returns the last value of
+// each other key.
+func (s *settings) readProxmoxLines(text string) map[string]string {
+	all := map[string]string{}
 	var description []string
 	inSection := false
-	cores := int64(0)
-	setting := regexp.MustCompile(`^([a-z0-9_.-]+)\s*[:=]\s*(.*)$`)
+	assignment := regexp.MustCompile(`^([a-z0-9_.-]+)\s*[:=]\s*(.*)$`)
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
-		switch m := setting.FindStringSubmatch(line); {
+		switch m := assignment.FindStringSubmatch(line); {
 		case strings.HasPrefix(line, "["):
 			inSection = true
 			s.unmapped(line, "the archive has no snapshots or pending changes")
@@ -38,15 +63,54 @@ func readProxmox(text string) *settings {
 			s.unmapped(line, "it is not a setting")
 		case m[1] == "description":
 			description = append(description, unescape(m[2]))
-		case m[1] == "cores":
-			s.try(m[1], m[2], func() error { return scaled(m[2], 1, &cores) })
+		case strings.HasPrefix(m[1], "lxc."):
+			s.try(m[1], m[2], func() error { return s.setLXC(m[1], strings.Fields(m[2])) })
 		default:
-			s.try(m[1], m[2], func() error { return s.setProxmox(m[1], m[2]) })
+			all[m[1]] = m[2]
 		}
 	}
-	s.setCores(cores)
 	s.request.Text = strings.TrimSpace(strings.Join(description, "\n"))
-	return s
+	return all
+}
+
+// setLXC translates the keys of LXC that pass a device or a directory to the container.
+func (s *settings) setLXC(key string, words []string) error {
+	if len(words) < 2 {
+		return errNoEquivalent
+	}
+	switch key {
+	case "lxc.cgroup.devices.allow", "lxc.cgroup2.devices.allow":
+		files := map[string]string{"c 10:200": "/dev/net/tun", "c 10:229": "/dev/fuse"}
+		return s.setDevice(files[words[0]+" "+words[1]])
+	case "lxc.mount.entry":
+		switch source := path.Clean(words[0]); {
+		case source == "/dev/net":
+			return s.setDevice("/dev/net/tun")
+		case strings.HasPrefix(source, "/dev/"):
+			return s.setDevice(source)
+		case path.IsAbs(source):
+			return errHostDirectory
+		}
+	}
+	return errNoEquivalent
+}
+
+// setProxmoxWeight translates cpuunits. The normal value is 100 with cgroup v2, and was 1024 before Proxmox VE 7.
+func (s *settings) setProxmoxWeight(value string) error {
+	const normalV1, maxV2 = 1024, 10000
+	var weight int64
+	if err := scaled(value, 1, &weight); err != nil {
+		return err
+	}
+	units := &s.request.Limits.CPUUnits
+	if weight == normalV1 || weight > maxV2 {
+		return scaled(value, 1, units)
+	}
+	if weight >= normalV1/2 {
+		s.notef("cpuunits=%d is taken as relative to 100; if it is from before Proxmox VE 7, use --cpuunits %[1]d",
+			weight)
+	}
+	return scaled(value, 10.24, units)
 }
 
 // setCores limits the container to a number of CPUs, unless that is zero. A lower limit of CPU time stays.
@@ -61,10 +125,10 @@ func (s *settings) setCores(cores int64) {
 }
 
 func unescape(text string) string {
-	if plain, err := url.PathUnescape(text); err == nil {
+	return regexp.MustCompile(`%[[:xdigit:]]{2}`).ReplaceAllStringFunc(text, func(code string) string {
+		plain, _ := url.PathUnescape(code) // the pattern admits only valid ones
 		return plain
-	}
-	return text
+	})
 }
 
 // properties parses a list such as "local:vm-1-disk-0,size=8G". A value without a key gets the key first.
@@ -90,9 +154,9 @@ func (s *settings) eachProperty(of string, all map[string]string, set func(key, 
 func (s *settings) setProxmox(key, value string) error {
 	r := &s.request
 	l := &s.request.Limits
-	words := strings.FieldsFunc(value, func(c rune) bool { return strings.ContainsRune(" ,;", c) })
+	words := strings.FieldsFunc(value, func(c rune) bool { return strings.ContainsRune(" \t,;", c) })
 	switch strings.TrimRight(key, "0123456789") {
-	case "ostype", "digest", "lock", "parent": // they only describe the container
+	case "ostype", "digest", "lock", "parent", "snaptime": // they only describe the container
 	case "arch":
 		s.checkArchitecture(value)
 	case "hostname":
@@ -103,10 +167,8 @@ func (s *settings) setProxmox(key, value string) error {
 		return scaled(value, 1<<20, &l.Swap)
 	case "cpulimit":
 		return scaled(value, 1000, &l.MilliCPU)
-	case "cpuunits": // 100 is normal since Proxmox 7, and 1024 was before
-		if value != "1024" {
-			return scaled(value, 10.24, &l.CPUUnits)
-		}
+	case "cpuunits":
+		return s.setProxmoxWeight(value)
 	case "onboot":
 		r.OnBoot = onBoot(isTrue(value))
 	case "startup":
@@ -120,20 +182,18 @@ func (s *settings) setProxmox(key, value string) error {
 			return nil
 		})
 	case "nameserver":
-		r.NameServers = words[:min(len(words), 3)]
-		if len(words) > 3 {
-			return errors.New("only the first three are used")
-		}
+		r.NameServers = words
 	case "searchdomain":
 		r.SearchDomains = words
 	case "tags":
 		for _, tag := range words {
 			r.Labels[tag] = "true"
 		}
-	case "unprivileged":
-		if !isTrue(value) {
-			return errPrivileged
-		}
+	case "unprivileged": // readProxmox notes it
+	case "hookscript":
+		return errors.New("set action scripts with 'vzcluster script'")
+	case "entrypoint", "env":
+		return fmt.Errorf("set it with 'vzcluster set --%s'", key)
 	case "features":
 		s.eachProperty(key, properties(value, ""), func(key, value string) error {
 			if key == cluster.FeatureNesting || key == cluster.FeatureFUSE {
@@ -165,7 +225,7 @@ func (s *settings) setProxmoxRoot(all map[string]string) {
 	s.eachProperty("rootfs", all, func(key, value string) error {
 		switch key {
 		case "volume":
-			if m := regexp.MustCompile(`(?:vm|subvol)-(\d+)-disk`).FindStringSubmatch(value); m != nil {
+			if m := regexp.MustCompile(`(?:vm|subvol|base|basevol)-(\d+)-disk[^/]*$`).FindStringSubmatch(value); m != nil {
 				s.setOldID(m[1])
 			}
 		case "size":
@@ -179,7 +239,7 @@ func (s *settings) setProxmoxRoot(all map[string]string) {
 }
 
 func (s *settings) addDisk(size string) error {
-	n, err := cluster.ParseBytes(size)
+	n, err := cluster.ParseBytesIn(size, 1)
 	s.request.Limits.Disk += n
 	return err
 }
@@ -195,6 +255,11 @@ func (s *settings) setProxmoxMount(all map[string]string) error {
 		return err
 	}
 	s.unmapped("the mount point "+all["mp"], "its files and its size are now part of the container's own disk")
+	for _, option := range []string{"ro", "mountoptions", "quota", "idmap"} {
+		if value := all[option]; value != "" && value != "0" {
+			s.unmapped(option+"="+value+" of "+all["mp"], "it is no longer a mount point")
+		}
+	}
 	return nil
 }
 
@@ -203,7 +268,7 @@ func (s *settings) addProxmoxNIC(name string, all map[string]string) {
 	l := &s.request.Limits
 	s.eachProperty(name, all, func(key, value string) error {
 		switch key {
-		case "type":
+		case "type", "host-managed": // the host configures every interface
 		case "name":
 			n.name = value
 		case "bridge":
@@ -215,10 +280,13 @@ func (s *settings) addProxmoxNIC(name string, all map[string]string) {
 		case "gw", "gw6":
 			n.gateways = append(n.gateways, value)
 		case "ip", "ip6":
-			if key == "ip" && value == "dhcp" {
+			switch key + "=" + value {
+			case "ip=manual", "ip6=manual":
+			case "ip=dhcp":
 				n.dhcp = true
-			}
-			if !slices.Contains([]string{"dhcp", "auto", "manual"}, value) {
+			case "ip6=dhcp", "ip6=auto":
+				return errDynamicIPv6
+			default:
 				return n.addAddress(value)
 			}
 		case "rate": // mebibytes per second
@@ -228,7 +296,7 @@ func (s *settings) addProxmoxNIC(name string, all map[string]string) {
 			return cmp.Or(scaled(value, 8<<20, &l.NetIn), scaled(value, 8<<20, &l.NetOut))
 		case "firewall":
 			if isTrue(value) {
-				return errors.New("all traffic is allowed; set rules with 'vzcluster firewall'")
+				return errFirewall
 			}
 		default:
 			return errNoEquivalent

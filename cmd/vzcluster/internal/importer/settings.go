@@ -24,6 +24,8 @@ var (
 	errNoEquivalent  = errors.New("vzcluster has no such setting")
 	errPrivileged    = errors.New("every container is unprivileged")
 	errOneRate       = errors.New("only the bandwidth limit of the first interface is kept")
+	errFirewall      = errors.New("all traffic is allowed; set rules with 'vzcluster firewall'")
+	errDynamicIPv6   = errors.New("IPv6 addresses come from a pool; add one with 'vzcluster set --ip-add auto6'")
 	errHostDirectory = errors.New(
 		"its data is not in the archive; mount a directory of a host with 'vzcluster set --bind'",
 	)
@@ -89,13 +91,35 @@ func (s *settings) setName(old string) {
 
 // setHostname sets the host name, and names the container after its first part.
 func (s *settings) setHostname(hostname string) error {
-	if err := cluster.CheckName("host", strings.ToLower(hostname)); err != nil {
-		return err
-	}
+	hostname = strings.TrimSuffix(hostname, ".")
 	first, _, _ := strings.Cut(hostname, ".")
 	s.setName(strings.ToLower(first))
+	if err := cluster.CheckHostname(hostname); err != nil {
+		return err
+	}
 	s.request.Hostname = hostname
 	return nil
+}
+
+// dropInvalidDNS gives up the name servers and search domains that the cluster would refuse.
+func (s *settings) dropInvalidDNS() {
+	var kept cluster.Container
+	keep := func(what string, old []string, list *[]string) []string {
+		for _, word := range old {
+			if word == cluster.DefaultDNS { // OpenVZ's "inherit"
+				continue
+			}
+			before := *list
+			*list = append(before, strings.TrimSuffix(strings.ToLower(word), "."))
+			if err := kept.CheckDNS(); err != nil {
+				s.unmapped(what+" "+word, err.Error())
+				*list = before
+			}
+		}
+		return *list
+	}
+	s.request.NameServers = keep("the name server", s.request.NameServers, &kept.NameServers)
+	s.request.SearchDomains = keep("the search domain", s.request.SearchDomains, &kept.SearchDomains)
 }
 
 func (s *settings) setOldID(text string) {
@@ -190,5 +214,30 @@ func (s *settings) completeLimits(d *dump, mayGrow bool, chosen func(flag string
 	}
 	if len(given) > 0 {
 		s.notef("limits that it did not have before: %s; change them with 'vzcluster set'", strings.Join(given, ", "))
+	}
+}
+
+// dropUnfitDiskLimits gives up the old limits that do not suit the files or the final size of the disk.
+func (s *settings) dropUnfitDiskLimits(d *dump, old cluster.Limits) {
+	l := &s.request.Limits
+	aboveSize := l.Disk > 0 && l.SoftDisk > l.Disk
+	if aboveSize && l.SoftDisk == old.SoftDisk {
+		s.unmapped("the soft disk limit "+cluster.Bytes(l.SoftDisk), "it is above the size of the disk")
+		l.SoftDisk = 0
+	}
+	if l.Files == 0 || l.Files != old.Files {
+		return
+	}
+	alone := setting.Defaults().Limits
+	alone.Disk = l.Disk
+	alone.Files = l.Files
+	err := alone.Check()
+	if l.Files < d.entries+d.entries/8 { // ploop does not enforce DISKINODES
+		err = errors.New("it is too low for the files")
+	}
+	if err != nil {
+		s.unmapped(fmt.Sprintf("the limit of %d inodes", l.Files), err.Error())
+		l.Files = 0
+		l.SoftFiles = 0
 	}
 }

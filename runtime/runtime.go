@@ -84,6 +84,7 @@ type Spec struct {
 	Generation uint64 // of the commit that makes this copy the container
 	Name       string
 	Hostname   string
+	FQDN       string   `json:"-"` // the fully qualified name from the user data; may be empty
 	Template   string   // digest of the template
 	Init       []string // PID 1 and its arguments
 	Systemd    bool     // PID 1 is systemd

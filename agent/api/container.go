@@ -133,7 +133,7 @@ type CreateRequest struct {
 	ID      int    `json:"id,omitempty"`      // 0: the next free one
 	Project string `json:"project,omitempty"` // empty: the selected project
 	Host    string `json:"host,omitempty"`    // empty: the scheduler chooses
-	// text for cloud-init, which the template must have; no response includes it
+	// text or base64 (also of gzip) for cloud-init, which the template must have; no response includes it
 	UserData   string `json:"user_data,omitempty"`
 	RootAccess        // is in place before the first boot
 	Start      bool   `json:"-"`

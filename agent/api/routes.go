@@ -146,6 +146,7 @@ const (
 // Containers.
 const (
 	RoutePlace             Route = "POST /v1/place"
+	RouteDryRun            Route = "POST /v1/dry-run"
 	RouteCapacity          Route = "POST /v1/capacity"
 	RouteContainerSettings Route = "GET /v1/container-settings"
 	RouteContainers        Route = "GET /v1/containers"
@@ -546,6 +547,11 @@ func Routes() []RouteInfo {
 		},
 		{RouteContainers, "List containers", ByLeader, ProjectViewer, nil, []Container{}},
 		{RouteList, "List container summaries", ByLeader, ProjectViewer, nil, []ContainerSummary{}},
+		{
+			RouteDryRun, "Check whether a creation would succeed, and change nothing", ByLeader, ProjectOperator,
+			DryRunRequest{},
+			nil,
+		},
 		{RouteCreate, "Create a container", ByLeader, ProjectOperator, CreateRequest{}, Container{}},
 		{
 			RouteCreateMany, "Create several containers; all are created or none", ByLeader, ProjectOperator,

@@ -275,6 +275,11 @@ func (c *Client) Place(ctx context.Context, r api.CreateRequest) (api.PlaceReply
 	return call[api.PlaceReply](ctx, c, api.RoutePlace, r)
 }
 
+// DryRun returns the error that a step would cause after other steps. It changes nothing.
+func (c *Client) DryRun(ctx context.Context, r api.DryRunRequest) error {
+	return c.Call(ctx, api.RouteDryRun, r, nil)
+}
+
 // Capacity counts how many more containers like r fit.
 func (c *Client) Capacity(ctx context.Context, r api.CreateRequest) (api.CapacityReply, error) {
 	return call[api.CapacityReply](ctx, c, api.RouteCapacity, r)

@@ -102,6 +102,7 @@ func newWorkspace(t *testing.T) *workspace {
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build the provider: %v: %s", err, out)
 	}
+	t.Cleanup(func() { os.Remove(w.dir + "/terraform.tfstate") })
 	w.write("tofurc", fmt.Sprintf(
 		"provider_installation {\n dev_overrides {\n \"vzcluster.local/vzcluster/vzcluster\" = %q\n }\n}\n",
 		w.dir+"/bin"))
@@ -269,8 +270,11 @@ func TestTerraform(t *testing.T) {
 	w.edit(`"192M"`, `"+1G"`)
 	w.checkText(w.tofu(1, "plan"), "ram: give the size without + or -")
 	w.edit(`"+1G"`, `"192M"`, `template = "busybox"`, `template = "other"`)
+	w.checkText(w.tofu(1, "plan"), `template "other" not found`)
+	w.vz("template", "build", "other", "--suite", "busybox")
 	w.checkText(w.plan("delete+create container.web"), "does not get the files")
 	w.edit(`template = "other"`, `template = "busybox"`)
+	w.checkPlans()
 
 	t.Log("import")
 	if err := os.Remove(w.dir + "/terraform.tfstate"); err != nil {
@@ -304,9 +308,88 @@ func TestTerraform(t *testing.T) {
 	w.vz("user", "rm", "ann")
 
 	t.Log("destroy")
+	w.edit(`template = "busybox"`, `template = "typo"`)
 	w.tofu(0, "destroy", "-auto-approve")
 	if containers, projects := vzJSON[[]api.Container](w.kit, "ls"), w.vz("project", "ls"); len(containers) > 0 ||
 		strings.Contains(projects, "acme") {
 		t.Errorf("left: %v\n%s", containers, projects)
 	}
+}
+
+// checkPlans checks that a plan fails exactly if a creation in it would.
+func (w *workspace) checkPlans() {
+	const web, end = "vzcluster_container.web", `output "addresses"`
+	another := func(attributes string) string {
+		return `resource "vzcluster_container" "new" {
+			name = "new"
+			project = vzcluster_project.acme.name
+			template = "busybox"
+			disk = "64M"
+			cpus = 0.1
+			` + attributes + "\n}\n" + end
+	}
+	original := w.config
+	for _, c := range []struct {
+		refusal string
+		edits   []string
+	}{
+		{"does not run cloud-init", []string{"pids ", "user_data = base64gzip(\"#!/bin/sh\")\n pids "}},
+		{"invalid YAML", []string{"pids ", "user_data = \"#cloud-config\\na: [\"\n pids "}},
+		{"typo", []string{`"busybox"`, `"typo"`, `"192M"`, `"${length(uuid())}M"`}},
+		{"too small", []string{`"96M"`, `"1K"`, `name    = "data"`, `name = "more"`}},
+		{"is taken", []string{end, another("count = 2")}},
+		{"20080", []string{end, another(`publish = ["20080:80"]`)}},
+		{"", []string{`"20080:80/tcp"`, "", end, another("publish = [\"20080:80\"]\n depends_on = [" + web + "]")}},
+		{"quota", []string{`"3G"`, `"256M"`, end, another("")}},
+		{"", []string{`"1024M"`, `"1100M"`, end, another(`ram = "1100M"`)}},
+		{"", []string{`"96M"`, `"${length(uuid())}M"`, `name    = "data"`, `name = "more"`, `"busybox"`, `"other"`}},
+		{"", []string{`"10.9.0.0/24"`, `"10.9.0.0/23"`, `"busybox"`, `"other"`}},
+	} {
+		w.edit(c.edits...)
+		w.checkText(w.tofu(min(len(c.refusal), 1), "plan"), c.refusal)
+		w.config = original
+	}
+	w.edit(`name     = "web"`, `name = "www"`)
+	w.tofu(0, "plan", "-replace="+web)
+	w.edit(`name = "www"`, `name = "web"`)
+	w.tofu(0, "taint", web)
+	w.apply("delete+create container.web")
+}
+
+func TestTerraformCloudInit(t *testing.T) {
+	testenv.NeedLong(t)
+	w := newWorkspace(t)
+	w.vz("template", "build", "debian-13-cloud")
+	w.config = `resource "vzcluster_container" "web" {
+  name      = "web"
+  template  = "debian-13-cloud"
+  cpus      = 0
+  wait      = true
+  user_data = base64gzip("#cloud-config\n${yamlencode({
+    hostname = "shop", fqdn = "shop.example.org", manage_etc_hosts = true, runcmd = ["touch /ran"]
+  })}")
+}
+`
+	checkNames := func(hostname, fqdn string) {
+		t.Helper()
+		got := w.inside("web", "ls /ran; hostname; cat /etc/hostname; hostname -f") + " " + w.show("web").Hostname
+		if !slices.Equal(strings.Fields(got), []string{"/ran", hostname, hostname, fqdn, hostname}) {
+			t.Errorf("want %s and %s, got %q", hostname, fqdn, got)
+		}
+		if hosts := w.inside("web", "cat /etc/hosts"); strings.Contains(hosts, "shop") != (hostname == "shop") {
+			t.Errorf("/etc/hosts of %s has:\n%s", hostname, hosts)
+		}
+	}
+	w.edit()
+	w.apply("create container.web")
+	checkNames("shop", "shop.example.org")
+
+	w.vz("stop", "web")
+	w.edit("wait ", "state = \"running\"\n hostname = \"store\"\n wait ")
+	w.apply("update container.web")
+	checkNames("store", "store")
+
+	w.edit(`hostname = "store"`, "", "manage_etc_hosts = true,", "", `"touch /ran"`, `"touch /ran", "false"`)
+	w.checkText(w.tofu(1, "apply", "-auto-approve"), "cloud-init has failed")
+	checkNames("shop", "shop.example.org")
 }

@@ -34,6 +34,7 @@ func (ca *containerAPI) handlers() rpc.Handlers {
 		api.RouteCreateMany:        rpc.WithBody(ca.handleCreateMany),
 		api.RouteImport:            rpc.WithBody(ca.handleImport),
 		api.RoutePlace:             rpc.WithBody(ca.handlePlace),
+		api.RouteDryRun:            rpc.WithBody(ca.handleDryRun),
 		api.RouteAction:            rpc.WithBody(ca.handleAction),
 		api.RouteDestroy:           rpc.JSON(ca.handleDestroy),
 		api.RouteSet:               rpc.WithBody(ca.handleSet),
@@ -211,9 +212,8 @@ func (ca *containerAPI) handleContainer(r *http.Request) (any, error) {
 }
 
 // chooseProject sets the project of a request for new containers, in its stored form, and adds the project's defaults.
-func (ca *containerAPI) chooseProject(r *http.Request, req *api.CreateRequest) (err error) {
+func chooseProject(r *http.Request, s *state.State, req *api.CreateRequest) (err error) {
 	req.Project, req.Name, err = rpc.CallerOf(r.Context()).NewName(req.Project, req.Name)
-	s := ca.Store.State()
 	*req = req.WithDefaults(s.RulesOf(req.Project))
 	if p := s.Project(req.Project); p != nil && err == nil { // before placement, which would blame the capacity
 		err = p.AdmitLimits(nil, &cluster.Container{Spec: req.Spec})
@@ -222,7 +222,7 @@ func (ca *containerAPI) chooseProject(r *http.Request, req *api.CreateRequest) (
 }
 
 func (ca *containerAPI) handlePlace(r *http.Request, req api.CreateRequest) (any, error) {
-	if err := ca.chooseProject(r, &req); err != nil {
+	if err := chooseProject(r, ca.Store.State(), &req); err != nil {
 		return nil, err
 	}
 	return ca.Placement.Explain(req)
@@ -258,7 +258,7 @@ func (ca *containerAPI) create(r *http.Request, req api.CreateRequest) (any, err
 		return nil, api.Errorf(api.CodeUsage, "use "+string(api.RouteCreateMany),
 			"this route creates one container, but count is %d", req.Count)
 	}
-	if err := ca.chooseProject(r, &req); err != nil {
+	if err := chooseProject(r, ca.Store.State(), &req); err != nil {
 		return nil, err
 	}
 	created, err := ca.Placement.Create(rpc.IdempotencyKey(r.Context()), req.WaitForCapacity, req)
@@ -285,7 +285,7 @@ func (ca *containerAPI) create(r *http.Request, req api.CreateRequest) (any, err
 func (ca *containerAPI) handleCreateMany(r *http.Request, req api.CreateManyRequest) (any, error) {
 	for i := range req.Containers {
 		if err := cmp.Or(containers.CheckHasFiles(req.Containers[i].Template),
-			ca.chooseProject(r, &req.Containers[i])); err != nil {
+			chooseProject(r, ca.Store.State(), &req.Containers[i])); err != nil {
 			return nil, err
 		}
 	}

@@ -24,15 +24,9 @@ func (ra *resourceAPI) network(n *cluster.Network) api.Network {
 }
 
 func (ra *resourceAPI) handleNetworkCreate(r *http.Request, req api.Network) (any, error) {
-	var err error
-	if req.Project, req.Name, err = rpc.CallerOf(r.Context()).NewName(req.Project, req.Name); err != nil {
+	n, err := newNetwork(r, req)
+	if err != nil {
 		return nil, err
-	}
-	n := req.Record()
-	for i := range n.Pools {
-		if err := fillPool(&n.Pools[i], &n); err != nil {
-			return nil, err
-		}
 	}
 	add := state.AddNetwork{Network: n}
 	float := state.SetFloating{Network: n.Key()}
@@ -47,6 +41,20 @@ func (ra *resourceAPI) handleNetworkCreate(r *http.Request, req api.Network) (an
 		return ra.setFloating(r.Context(), float)
 	}
 	return toWire(ra.network)(created, err)
+}
+
+// newNetwork returns the record for a request.
+func newNetwork(r *http.Request, req api.Network) (n cluster.Network, err error) {
+	if req.Project, req.Name, err = rpc.CallerOf(r.Context()).NewName(req.Project, req.Name); err != nil {
+		return n, err
+	}
+	n = req.Record()
+	for i := range n.Pools {
+		if err := fillPool(&n.Pools[i], &n); err != nil {
+			return n, err
+		}
+	}
+	return n, nil
 }
 
 func (ra *resourceAPI) handleNetworkFloating(r *http.Request, req api.FloatingRequest) (any, error) {

@@ -71,10 +71,19 @@ func (pa *projectAPI) find(r *http.Request) (*cluster.Project, error) {
 func (pa *projectAPI) get(r *http.Request) (any, error) { return toWire(pa.detail)(pa.find(r)) }
 
 func (pa *projectAPI) create(r *http.Request, req api.ProjectRequest) (any, error) {
-	if _, err := req.WithSizes(cluster.Quota{}); err != nil { // a new project has no quota to add to
+	p, err := newProject(pa.Store.State(), req)
+	if err != nil {
 		return nil, err
 	}
-	p := cluster.Project{Name: req.Name, Quota: req.Change().Over(cluster.Quota{}), Created: time.Now().UTC()}
+	return toWire(pa.view)(store.CommitAs[*cluster.Project](r.Context(), pa.Store, state.AddProject{Project: p}))
+}
+
+// newProject returns the record for a request.
+func newProject(s *state.State, req api.ProjectRequest) (p cluster.Project, err error) {
+	if _, err := req.WithSizes(cluster.Quota{}); err != nil { // a new project has no quota to add to
+		return p, err
+	}
+	p = cluster.Project{Name: req.Name, Quota: req.Change().Over(cluster.Quota{}), Created: time.Now().UTC()}
 	if req.Ports != nil {
 		p.Ports = *req.Ports
 	}
@@ -82,11 +91,10 @@ func (pa *projectAPI) create(r *http.Request, req api.ProjectRequest) (any, erro
 		p.Backups = *req.Backups
 	}
 	p.Nesting = req.Nesting != nil && *req.Nesting
-	var err error
-	if p.ProjectRules, err = changeRules(pa.Store.State(), &p, req.QuotaRequest); err != nil {
-		return nil, err
+	if p.ProjectRules, err = changeRules(s, &p, req.QuotaRequest); err != nil {
+		return p, err
 	}
-	return toWire(pa.view)(store.CommitAs[*cluster.Project](r.Context(), pa.Store, state.AddProject{Project: p}))
+	return p, nil
 }
 
 func (pa *projectAPI) set(r *http.Request, req api.QuotaRequest) (any, error) {
@@ -99,17 +107,24 @@ func (pa *projectAPI) set(r *http.Request, req api.QuotaRequest) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if req, err = req.WithSizes(p.Quota); err != nil {
-		return nil, err
-	}
-	rules, err := changeRules(pa.Store.State(), p, req)
+	set, err := changeProject(pa.Store.State(), p, req)
 	if err != nil {
 		return nil, err
 	}
-	return toWire(pa.detail)(store.CommitAs[*cluster.Project](r.Context(), pa.Store, state.SetQuota{
-		Project: r.PathValue("name"), Change: req.Change(), Ports: req.Ports, Backups: req.Backups,
+	return toWire(pa.detail)(store.CommitAs[*cluster.Project](r.Context(), pa.Store, set))
+}
+
+// changeProject returns the command for a request.
+func changeProject(s *state.State, p *cluster.Project, req api.QuotaRequest) (state.SetQuota, error) {
+	req, err := req.WithSizes(p.Quota)
+	if err != nil {
+		return state.SetQuota{}, err
+	}
+	rules, err := changeRules(s, p, req)
+	return state.SetQuota{
+		Project: cluster.ProjectName(p.Name), Change: req.Change(), Ports: req.Ports, Backups: req.Backups,
 		Nesting: req.Nesting, Rules: &rules,
-	}))
+	}, err
 }
 
 func (pa *projectAPI) remove(r *http.Request) (any, error) {

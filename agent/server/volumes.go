@@ -20,28 +20,36 @@ func (ra *resourceAPI) handleVolumes(r *http.Request) (any, error) {
 }
 
 func (ra *resourceAPI) handleVolumeCreate(r *http.Request, req api.VolumeRequest) (any, error) {
-	v := cluster.Volume{
+	v, err := newVolume(r, req)
+	if err != nil {
+		return nil, err
+	}
+	created, err := store.CommitAs[*cluster.Volume](r.Context(), ra.Store, state.AddVolume{Volume: v})
+	return toWire(api.NewVolume)(created, err)
+}
+
+// newVolume returns the record for a request.
+func newVolume(r *http.Request, req api.VolumeRequest) (v cluster.Volume, err error) {
+	v = cluster.Volume{
 		Name: req.Name, Project: req.Project, Source: req.Source, Host: req.Host, MultiWriter: req.MultiWriter,
 		Size: req.Size,
 	}
 	if v.Source != "" && v.Managed() { // it could name the data of another volume
-		return nil, api.Errorf(api.CodeUsage,
+		return v, api.Errorf(api.CodeUsage,
 			"use an absolute path such as /srv/data, or omit it to let the cluster manage the data",
 			"invalid volume directory %q", v.Source)
 	}
 	if err := placement.CheckDiskSize("a volume", v.Size); err != nil {
-		return nil, err
+		return v, err
 	}
-	var err error
 	if v.Project, v.Name, err = rpc.CallerOf(r.Context()).NewName(v.Project, v.Name); err != nil {
-		return nil, err
+		return v, err
 	}
 	if v.Source == "" { // must be unique: an offline host may still have the files of an earlier volume
 		v.Source = v.Name + "." + store.NewID()
 		v.Created = time.Now().UTC()
 	}
-	created, err := store.CommitAs[*cluster.Volume](r.Context(), ra.Store, state.AddVolume{Volume: v})
-	return toWire(api.NewVolume)(created, err)
+	return v, nil
 }
 
 func (ra *resourceAPI) handleVolumeResize(r *http.Request, req api.VolumeResizeRequest) (any, error) {

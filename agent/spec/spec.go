@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/cluster/userdata"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -38,6 +39,7 @@ func (b Builder) Build(s *state.State, c *cluster.Container) (runtime.Spec, erro
 	}
 	spec.FullSandboxes = slices.Contains(c.Features, cluster.FeatureFullSandboxes)
 	spec.UserData = c.UserData
+	spec.FQDN = userdata.FQDN(c.UserData, c.Hostname)
 	spec.MaxSavedMemory = s.MaxSavedMemory(c)
 	spec.RootLogin = runtime.RootLogin(c.RootLogin)
 	app := c.Application.Over(t.Image)

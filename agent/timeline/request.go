@@ -65,6 +65,8 @@ func kindOf(route api.RouteInfo) cluster.EventType {
 		api.RouteAccountTokenRevoke,
 	}, route.Route):
 		return cluster.TypeRequestChange
+	case route.Route == api.RouteDryRun:
+		return ""
 	case route.Route == "", route.Route.Method() == http.MethodGet, least == cluster.RoleViewer,
 		route.Access == api.Public, route.Access == api.PeersOnly, route.Access == api.HostCertificate:
 		return ""

@@ -117,3 +117,24 @@ func (c RestoreContainer) apply(s *State) (any, error) {
 	s.putContainer(&ct)
 	return &ct, nil
 }
+
+// AfterDestroy returns the state in which a container is gone or in the trash, for a dry run. Unlike the commands, it
+// waits neither for an operation nor for the container's host.
+func (s *State) AfterDestroy(id int, trash bool) *State {
+	old := s.Container(id)
+	if old == nil {
+		return s
+	}
+	next := *s
+	if trash && !old.Waiting() {
+		ct := *old
+		ct.Trashed = time.Unix(1, 0) // any time but zero
+		ct.Desired = cluster.WantStopped
+		next.putContainer(&ct)
+	} else {
+		next.remove(old)
+	}
+	next.changed = false
+	next.writes = nil
+	return &next
+}

@@ -13,20 +13,25 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/setting"
+	"github.com/vzcluster/vzcluster/cluster/userdata"
+	"github.com/vzcluster/vzcluster/cmd/internal/boot"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // actionWait bounds a start or a stop. A first start may have to fetch the template.
 const actionWait = api.Duration(10 * time.Minute)
 
+// bootWait bounds a boot, in which cloud-init may install packages.
+const bootWait = 15 * time.Minute
+
 func containerKind() kind {
 	addresses := define("addresses", asList, output, "the addresses of all interfaces, without prefix lengths")
 	addresses.follows = []string{"ip", "nic", "mac", "state"}
 
-	userData := fixed("user_data", asText, chosen, "text for cloud-init; after an import, the state has its digest")
+	userData := fixed("user_data", asText, chosen,
+		"text for cloud-init, also from base64gzip; after an import, the state has its digest")
 	userData.sensitive = true
-	userData.accepts = func(has, wanted []string) bool {
-		return has[0] == api.HiddenDigest || has[0] == cluster.UserDataDigest(wanted[0])
-	}
+	userData.accepts = sameUserData
 
 	keys := define("ssh_keys", asList, optional, "public keys to add to the authorized keys of root")
 	keys.onlyAdd = "the key can still log in; delete it from /root/.ssh/authorized_keys in the container"
@@ -41,6 +46,7 @@ func containerKind() kind {
 			define("host", asText, output, "the container's host at the last refresh"),
 			define("state", asText, chosen, "running or stopped; a sleeping container is running"),
 			define("restart_on_change", asBool, optional, "restart the container if a change needs that"),
+			define("wait", asBool, optional, "after a start, wait for the boot and for cloud-init"),
 			define("trash", asBool, optional, "move the container to the trash instead of deleting it"),
 		),
 		check: checkContainer, create: createContainer, read: readContainer, update: updateContainer,
@@ -48,6 +54,13 @@ func containerKind() kind {
 			_, err := s.cl.Action(s, o.text("id"), "destroy", api.ActionRequest{Now: !o.on("trash"), Wait: actionWait})
 			return err
 		},
+
+		creation: containerCreation, change: containerChange,
+		removal: func(o object) api.DryRunStep {
+			return api.DryRunStep{RemoveContainer: o.text("id"), Trash: o.on("trash")}
+		},
+		omissible: strings.Fields("name hostname description labels env user_data ssh_keys password publish " +
+			"firewall nameserver searchdomain volume bind restart_on_change trash wait"),
 	}
 }
 
@@ -83,12 +96,30 @@ func settingsOf(o object) object {
 	return o
 }
 
-func newSpec(o object) (cluster.Spec, error) {
+func createRequest(o object) (api.CreateRequest, error) {
+	req := api.CreateRequest{Project: o.text("project"), RootAccess: rootAccess(o)}
 	patch, err := parse.All(settingsOf(o))
 	if err != nil {
-		return cluster.Spec{}, err
+		return req, err
 	}
-	return patch.Apply(setting.Defaults())
+	req.Chosen = patch.UsualLimits()
+	if req.Spec, err = patch.Apply(setting.Defaults()); err != nil {
+		return req, err
+	}
+	if data := o.text("user_data"); data != "" {
+		req.UserData, err = userdata.Read(strings.NewReader(data))
+	}
+	return req, err
+}
+
+// sameUserData reports whether the state has the wanted text in any encoding, or its digest.
+func sameUserData(has, wanted []string) bool {
+	text, err := userdata.Unpack(wanted[0])
+	if err != nil {
+		return false
+	}
+	old, _ := userdata.Unpack(has[0]) // the cluster has accepted it
+	return old == text || has[0] == api.HiddenDigest || has[0] == cluster.UserDataDigest(text)
 }
 
 func checkContainer(o object) error {
@@ -98,22 +129,38 @@ func checkContainer(o object) error {
 	case state == "running" && o.on("disabled"):
 		return errors.New("a disabled container cannot be running")
 	}
-	_, errSpec := newSpec(o)
+	_, errRequest := createRequest(o)
 	_, errAccess := rootAccess(o).Login()
-	return errors.Join(errSpec, errAccess)
+	return errors.Join(errRequest, errAccess)
+}
+
+// containerCreation describes the creation and the first start for a dry run.
+func containerCreation(o object) (api.DryRunStep, error) {
+	req, err := createRequest(o)
+	req.Start = o.text("state") != "stopped" && !req.Disabled
+	return api.DryRunStep{Container: &req}, err
+}
+
+// containerChange describes a change for a dry run as a replacement, which frees and takes the same resources.
+func containerChange(has, o, changes object) (api.DryRunStep, error) {
+	next := settingsOf(o)
+	next["project"] = o["project"]
+	for _, key := range []string{"ip", "nic", "ram", "cpus", "disk"} { // the cluster may have chosen them
+		if !changes.has(key) {
+			next[key] = has[key]
+		}
+	}
+	req, err := createRequest(next)
+	return api.DryRunStep{RemoveContainer: o.text("id"), Container: &req}, err
 }
 
 // createContainer leaves the container stopped, so that Terraform knows it even if its start fails.
 func createContainer(s step, o object) (object, error) {
-	spec, err := newSpec(o)
+	req, err := createRequest(o)
 	if err != nil {
 		return nil, err
 	}
-	patch, _ := parse.All(settingsOf(o)) // newSpec has accepted them
-	ct, err := s.cl.Create(s, api.CreateRequest{
-		Spec: spec, Chosen: patch.UsualLimits(), Project: o.text("project"), UserData: o.text("user_data"),
-		RootAccess: rootAccess(o),
-	})
+	ct, err := s.cl.Create(s, req)
 	if err != nil {
 		return nil, err
 	}
@@ -262,17 +309,35 @@ func updateContainer(s step, o, changes object) error {
 
 	down := !running || ct.State == cluster.Failed
 	needsStart := err == nil && changes.text("state") == "running" && down
-	if restart || needsStart {
+	started := restart || needsStart
+	if started {
 		err = errors.Join(err, act("start")) // a refused change must not leave it stopped
 	}
 	if err != nil {
 		return err
 	}
 
+	if started && o.on("wait") {
+		if err := waitBooted(s, ct); err != nil {
+			return err
+		}
+	}
 	if access := rootAccess(changes); len(access.SSHKeys) > 0 || access.Password != "" {
 		return s.cl.Customize(s, id, api.CustomizeRequest{RootAccess: access})
 	}
 	return nil
+}
+
+// waitBooted waits for the boot of a container, and for cloud-init if it has user data.
+func waitBooted(s step, ct api.Container) error {
+	w := boot.Waiter{Client: s.cl, Sleep: wait.Sleep, Warnf: func(format string, args ...any) {
+		s.warn(ct.Ref(), fmt.Sprintf(format, args...))
+	}}
+	id := strconv.Itoa(ct.ID)
+	if err := w.Booted(s, id, bootWait); err != nil || ct.UserDataDigest == "" {
+		return err
+	}
+	return w.CloudInit(s, id)
 }
 
 func rootAccess(o object) api.RootAccess {

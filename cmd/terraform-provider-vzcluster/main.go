@@ -50,6 +50,9 @@ func (clusterProvider) Schema(_ context.Context, _ provider.SchemaRequest, resp 
 		"token":    text("the API token for the endpoint", true),
 		"ca":       text("the cluster's CA certificate for the token, as PEM or as the name of a file", false),
 		"context":  text("the name of a context that 'vzcluster login' has stored, instead of an endpoint", false),
+		"check_plan": schema.BoolAttribute{
+			Optional: true, Description: "let the cluster check each creation during the plan (default: true)",
+		},
 	}
 }
 
@@ -59,12 +62,15 @@ func (clusterProvider) Configure(_ context.Context, req provider.ConfigureReques
 			"the provider's configuration depends on a resource that does not exist yet; apply that resource first")
 		return
 	}
-	cl, err := connect(split(req.Config.Raw).object(), os.Getenv)
+	config := split(req.Config.Raw).object()
+	cl, err := connect(config, os.Getenv)
 	if err != nil {
 		resp.Diagnostics.AddError("Cannot choose a cluster", err.Error())
 		return
 	}
-	resp.ResourceData = cl
+	checker := &planChecker{unplanned: map[string]object{}}
+	checker.off.Store(config.text("check_plan") == "false")
+	resp.ResourceData = session{cl, checker}
 }
 
 // connect chooses the cluster as the command line does. The configuration takes precedence over the environment.

@@ -46,6 +46,12 @@ func networkKind() kind {
 			return networkObject(n), err
 		},
 		remove: func(s step, o object) error { return s.cl.DeleteNetwork(s, o.text("id")) },
+
+		creation: func(o object) (api.DryRunStep, error) { return api.DryRunStep{Network: new(networkOf(o))}, nil },
+		change: func(_, o, _ object) (api.DryRunStep, error) {
+			return api.DryRunStep{Network: new(networkOf(o)), Update: true}, nil
+		},
+		removal: func(o object) api.DryRunStep { return api.DryRunStep{RemoveNetwork: o.text("id")} },
 	}
 }
 
@@ -96,6 +102,13 @@ func checkNetwork(o object) error {
 
 // createNetwork leaves the floating address to updateNetwork.
 func createNetwork(s step, o object) (object, error) {
+	n := networkOf(o)
+	n.Floating = nil
+	n, err := s.cl.CreateNetwork(s, n)
+	return networkObject(n), err
+}
+
+func networkOf(o object) api.Network {
 	n := api.Network{
 		Name: o.text("name"), Project: o.text("project"), Kind: cluster.NetworkKind(o.text("kind")),
 		Bridge: o.text("bridge"), NAT: o.on("nat"), Encrypted: o.on("encrypted"),
@@ -107,8 +120,10 @@ func createNetwork(s step, o object) (object, error) {
 			n.Pools = append(n.Pools, p)
 		}
 	}
-	n, err := s.cl.CreateNetwork(s, n)
-	return networkObject(n), err
+	if len(o["floating"]) > 0 {
+		n.Floating = &api.Floating{Addresses: o["floating"]}
+	}
+	return n
 }
 
 func updateNetwork(s step, o, changes object) error {

@@ -88,7 +88,18 @@ func projectKind() kind {
 			return err
 		},
 		remove: func(s step, o object) error { return s.cl.DeleteProject(s, o.text("id")) },
+
+		creation: func(o object) (api.DryRunStep, error) { return projectStep(fresh, o, o) },
+		change:   projectStep,
+		removal:  func(o object) api.DryRunStep { return api.DryRunStep{RemoveProject: o.text("id")} },
 	}
+}
+
+// projectStep describes a change of a project for a dry run, or its creation if has lacks an id.
+func projectStep(has, o, changes object) (api.DryRunStep, error) {
+	quotas, err := quotaRequest(has, changes)
+	req := api.ProjectRequest{Name: o.text("name"), QuotaRequest: quotas}
+	return api.DryRunStep{Project: &req, Update: has.has("id")}, err
 }
 
 // quotaRequest returns the request that makes the changes to a project that has the attributes has.

@@ -27,13 +27,15 @@ const stepTimeout = 20 * time.Minute
 // errGone means that the object of a resource does not exist.
 var errGone = errors.New("it does not exist")
 
+var errExists = errors.New("it already exists; import it, or choose another name")
+
 // kind is a type of resource. Its functions get the attributes that are known and not null as o.
 type kind struct {
 	name       string
 	attributes []attribute
 	holdsFiles bool // a replacement deletes data
 
-	check func(o object) error // of a whole configuration; may be nil
+	check func(o object) error // of a configuration for which isComplete holds; may be nil
 	// create returns the attributes of the new object. update follows with o as the changes, so create may edit o.
 	create func(s step, o object) (object, error)
 	// read returns the current attributes that it can know, or errGone. For an import, o has only id.
@@ -41,6 +43,12 @@ type kind struct {
 	// update applies the attributes that the plan changes. A removed one has its default. It may be repeated.
 	update func(s step, o, changes object) error
 	remove func(s step, o object) error
+
+	// These describe create, update and remove for a dry run. has is the result of read.
+	creation  func(o object) (api.DryRunStep, error)
+	change    func(has, o, changes object) (api.DryRunStep, error)
+	removal   func(o object) api.DryRunStep
+	omissible []string // the attributes whose omission never causes a refusal
 }
 
 // step is one request of Terraform.
@@ -139,7 +147,13 @@ func (k kind) changes(prior, planned values) object {
 // clusterResource connects a kind to the framework.
 type clusterResource struct {
 	kind
-	cl *client.Client
+	session
+}
+
+// session is what the resources of one provider share.
+type session struct {
+	cl      *client.Client
+	checker *planChecker
 }
 
 func (r *clusterResource) Metadata(_ context.Context, req resource.MetadataRequest, resp *resource.MetadataResponse) {
@@ -154,7 +168,7 @@ func (r *clusterResource) Schema(_ context.Context, _ resource.SchemaRequest, re
 }
 
 func (r *clusterResource) Configure(_ context.Context, req resource.ConfigureRequest, _ *resource.ConfigureResponse) {
-	r.cl, _ = req.ProviderData.(*client.Client)
+	r.session, _ = req.ProviderData.(session)
 }
 
 func (r *clusterResource) ValidateConfig(
@@ -177,7 +191,7 @@ func (r *clusterResource) ValidateConfig(
 			resp.Diagnostics.AddAttributeError(path.Root(a.Key), "Invalid value", err.Error())
 		}
 	}
-	if r.check != nil && req.Config.Raw.IsFullyKnown() && !resp.Diagnostics.HasError() {
+	if r.check != nil && r.isComplete(split(req.Config.Raw)) && !resp.Diagnostics.HasError() {
 		if err := r.check(o); err != nil {
 			resp.Diagnostics.AddError("Invalid "+r.name, err.Error())
 		}
@@ -185,9 +199,10 @@ func (r *clusterResource) ValidateConfig(
 }
 
 func (r *clusterResource) ModifyPlan(
-	_ context.Context, req resource.ModifyPlanRequest, resp *resource.ModifyPlanResponse,
+	ctx context.Context, req resource.ModifyPlanRequest, resp *resource.ModifyPlanResponse,
 ) {
 	if req.Plan.Raw.IsNull() {
+		r.checkPlan(ctx, req, resp)
 		return
 	}
 	prior := split(req.State.Raw)
@@ -211,6 +226,7 @@ func (r *clusterResource) ModifyPlan(
 			resp.Diagnostics.AddAttributeWarning(path.Root(a.Key), "The removal has no effect", a.onlyAdd)
 		}
 	}
+	r.checkPlan(ctx, req, resp)
 }
 
 // join returns an object of the same type as like.
@@ -265,6 +281,7 @@ func (r *clusterResource) apply(s step, o, changes object, planned values) (valu
 }
 
 func (r *clusterResource) Create(ctx context.Context, req resource.CreateRequest, resp *resource.CreateResponse) {
+	r.checker.off.Store(true)
 	planned := split(req.Plan.Raw)
 	o := planned.object()
 	var made object
@@ -272,7 +289,7 @@ func (r *clusterResource) Create(ctx context.Context, req resource.CreateRequest
 		if made == nil {
 			// The API accepts some repeated requests. A later destroy would then remove an object of someone else.
 			if _, err := r.current(s, o); err == nil {
-				return errors.New("it already exists; import it, or choose another name")
+				return errExists
 			} else if !errors.Is(err, errGone) {
 				return err
 			}
@@ -306,11 +323,13 @@ func (r *clusterResource) Read(ctx context.Context, req resource.ReadRequest, re
 			}
 		}
 		resp.State.Raw = join(req.State.Raw, state)
+		r.checker.refreshed(r.kind, state.object())
 		return err
 	})
 }
 
 func (r *clusterResource) Update(ctx context.Context, req resource.UpdateRequest, resp *resource.UpdateResponse) {
+	r.checker.off.Store(true)
 	planned := split(req.Plan.Raw)
 	o := planned.object()
 	r.run(ctx, &resp.Diagnostics, "change", o, func(s step) error {
@@ -323,6 +342,7 @@ func (r *clusterResource) Update(ctx context.Context, req resource.UpdateRequest
 }
 
 func (r *clusterResource) Delete(ctx context.Context, req resource.DeleteRequest, resp *resource.DeleteResponse) {
+	r.checker.off.Store(true)
 	o := split(req.State.Raw).object()
 	r.run(ctx, &resp.Diagnostics, "destroy", o, func(s step) error {
 		has, err := r.current(s, o)

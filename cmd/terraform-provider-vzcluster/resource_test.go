@@ -79,6 +79,7 @@ func TestPlan(t *testing.T) {
 		"a rename":                {container, one("name", "a"), one("name", "b"), one("name", "b"), nil},
 		"the default is named":    {container, nil, one("network", "default"), one("network", "default"), nil},
 		"imported user data":      {container, one("user_data", sha256OfA), one("user_data", "a"), nil, nil},
+		"encoded user data":       {container, one("user_data", "a"), one("user_data", "YQ=="), nil, nil},
 		"other user data": {
 			container, one("user_data", sha256OfA), one("user_data", "b"), one("user_data", "b"), []string{"user_data"},
 		},

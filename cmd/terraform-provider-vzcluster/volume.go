@@ -27,11 +27,7 @@ func volumeKind() kind {
 			return nil
 		},
 		create: func(s step, o object) (object, error) {
-			size, _ := cluster.ParseSize(o.text("size")) // an omitted one is 0
-			v, err := s.cl.CreateVolume(s, api.VolumeRequest{
-				Name: o.text("name"), Project: o.text("project"), Source: o.text("source"), Host: o.text("host"),
-				MultiWriter: o.on("many"), Size: size,
-			})
+			v, err := s.cl.CreateVolume(s, volumeRequest(o))
 			return volumeObject(v), err
 		},
 		read: func(s step, o object) (object, error) {
@@ -47,6 +43,20 @@ func volumeKind() kind {
 			return err
 		},
 		remove: func(s step, o object) error { return s.cl.DeleteVolume(s, o.text("id")) },
+
+		creation: func(o object) (api.DryRunStep, error) { return api.DryRunStep{Volume: new(volumeRequest(o))}, nil },
+		change: func(_, o, _ object) (api.DryRunStep, error) {
+			return api.DryRunStep{Volume: new(volumeRequest(o)), Update: true}, nil
+		},
+		removal: func(o object) api.DryRunStep { return api.DryRunStep{RemoveVolume: o.text("id")} },
+	}
+}
+
+func volumeRequest(o object) api.VolumeRequest {
+	size, _ := cluster.ParseSize(o.text("size")) // an omitted one is 0
+	return api.VolumeRequest{
+		Name: o.text("name"), Project: o.text("project"), Source: o.text("source"), Host: o.text("host"),
+		MultiWriter: o.on("many"), Size: size,
 	}
 }
 

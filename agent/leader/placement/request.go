@@ -10,6 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/cluster/userdata"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
@@ -51,10 +52,7 @@ func (ps *Service) Create(key *cluster.IdempotencyKey, waits bool, reqs ...api.C
 	for again := false; ; again = true {
 		o := &createRequest{key: key, waits: waits}
 		for _, req := range reqs {
-			if err := CheckDiskSize("--disk", req.Limits.Disk); err != nil {
-				return nil, err
-			}
-			if err := ps.addContainers(o, req); err != nil {
+			if err := o.addContainers(ps.Store.State(), req); err != nil {
 				return nil, err
 			}
 		}
@@ -67,24 +65,27 @@ func (ps *Service) Create(key *cluster.IdempotencyKey, waits bool, reqs ...api.C
 }
 
 // addContainers validates req and adds its containers to o.
-func (ps *Service) addContainers(o *createRequest, req api.CreateRequest) error {
+func (o *createRequest) addContainers(s *state.State, req api.CreateRequest) error {
+	if err := CheckDiskSize("--disk", req.Limits.Disk); err != nil {
+		return err
+	}
 	if req.Template == "" {
 		return api.Errorf(api.CodeUsage, "see 'vzcluster template ls'", "template is required to create a container")
 	}
-	if ps.Store.State().Project(req.Project) == nil {
+	if s.Project(req.Project) == nil {
 		return cluster.ErrNoProject(req.Project)
 	}
-	t := ps.Store.State().TemplateFor(req.Project, req.Template)
+	t := s.TemplateFor(req.Project, req.Template)
 	if t == nil {
 		return api.Errorf(api.CodeNotFound, "", "%v", cluster.ErrNoTemplate(req.Template))
 	}
-	if err := checkUserData(req, t); err != nil {
+	if err := cmp.Or(checkUserData(req, t), adoptUserData(&req)); err != nil {
 		return err
 	}
-	if req.Host != "" && ps.Store.State().Host(req.Host) == nil {
+	if req.Host != "" && s.Host(req.Host) == nil {
 		return rpc.NotFound("host", req.Host, "vzcluster host ls")
 	}
-	if err := ps.Store.State().CheckRunsContainers(cmp.Or(req.Host, req.Rules.Pinned)); err != nil {
+	if err := s.CheckRunsContainers(cmp.Or(req.Host, req.Rules.Pinned)); err != nil {
 		return err
 	}
 	n := max(req.Count, 1)
@@ -105,16 +106,16 @@ func (ps *Service) addContainers(o *createRequest, req api.CreateRequest) error 
 	if want.RootLogin, err = req.Login(); err != nil {
 		return err
 	}
-	if err := ps.Store.State().CheckApplication(&want, cluster.Application{}); err != nil {
+	if err := s.CheckApplication(&want, cluster.Application{}); err != nil {
 		return err
 	}
-	if err := ps.Store.State().MountVolumes(&want); err != nil {
+	if err := s.MountVolumes(&want); err != nil {
 		return err
 	}
 	if want.HighlyAvailable() { // otherwise the scheduler would report these faults as a lack of capacity
 		placed := want
 		placed.Host = req.Host
-		if err := ps.Store.State().CheckHA(&placed); err != nil {
+		if err := s.CheckHA(&placed); err != nil {
 			return err
 		}
 		if n > 1 && len(want.ReplicatedVolumes()) > 0 {
@@ -125,7 +126,7 @@ func (ps *Service) addContainers(o *createRequest, req api.CreateRequest) error 
 	for i := range n {
 		item := state.NewContainer{
 			Spec: spec, ID: req.ID, Name: req.Name, Hostname: req.Hostname, IP: req.IP(),
-			Host: cmp.Or(req.Host, ps.Store.State().VolumesAt(&want)),
+			Host: cmp.Or(req.Host, s.VolumesAt(&want)),
 		}
 		if n > 1 && req.Name != "" {
 			item.Name = fmt.Sprintf("%s-%d", req.Name, i+1)
@@ -153,6 +154,47 @@ func checkUserData(req api.CreateRequest, t *cluster.Template) error {
 	return nil
 }
 
+// adoptUserData unpacks the user data of req. A single container without a hostname gets the one in that data.
+func adoptUserData(req *api.CreateRequest) (err error) {
+	if req.UserData == "" {
+		return nil
+	}
+	if req.UserData, err = userdata.Unpack(req.UserData); err != nil {
+		return err
+	}
+	if err := cluster.CheckUserData(req.UserData); err != nil {
+		return err
+	}
+	if req.Hostname != "" || req.Count > 1 {
+		return nil
+	}
+	req.Hostname, _ = userdata.Names(req.UserData)
+	if req.Hostname != "" && cluster.CheckHostname(req.Hostname) != nil {
+		return api.Errorf(api.CodeUsage, "use at most 63 letters, digits, '-' and '.', or override it with --hostname",
+			"the hostname in the user data is not valid")
+	}
+	return nil
+}
+
+// Simulate returns s with the container that Create would add to it, or the error of Create. It commits nothing.
+func (ps *Service) Simulate(s *state.State, req api.CreateRequest) (*state.State, error) {
+	o := &createRequest{waits: req.WaitForCapacity}
+	if err := o.addContainers(s, req); err != nil {
+		return s, err
+	}
+	ps.Usage.CPUByHost(ps.Store.State()) // fills its cache, so that real placements do not get the sums of s
+	fresh := func() *scheduler.Preempter { return scheduler.NewPreempter(ps.snapshotOf(s, "")) }
+	o.place(s, scheduler.NewPlacer(ps.snapshotOf(s, "")), fresh, ps.noFitHint)
+	if o.err != nil {
+		return s, o.err
+	}
+	next, result, err := s.Apply(state.CreateContainers{Specs: o.specs, Items: o.placed, Parts: []int{len(o.placed)}})
+	if err != nil {
+		return s, err
+	}
+	return next, result.([]state.Created)[0].Err
+}
+
 // dryRun returns the error that creating the container on host would cause.
 func (ps *Service) dryRun(req api.CreateRequest, host string) error {
 	s := ps.Store.State()
@@ -165,6 +207,9 @@ func (ps *Service) dryRun(req api.CreateRequest, host string) error {
 	}
 	if host == "" || req.Template == "" {
 		return nil
+	}
+	if err := adoptUserData(&req); err != nil {
+		return err
 	}
 	c := newRecord(req, s.TemplateFor(req.Project, req.Template))
 	c.ID = req.ID

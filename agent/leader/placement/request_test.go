@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"encoding/base64"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -38,6 +39,17 @@ func TestUserDataNeedsAnInit(t *testing.T) {
 			&cluster.Template{CloudInit: true, Image: c.image})
 		if (err != nil) != c.refused {
 			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}
+
+func TestHostnameFromUserData(t *testing.T) {
+	for want, req := range map[string]api.CreateRequest{
+		"shop": {}, "own": {Spec: cluster.Spec{Hostname: "own"}}, "": {Count: 2},
+	} {
+		req.UserData = base64.StdEncoding.EncodeToString([]byte("#cloud-config\nhostname: shop\n"))
+		if err := adoptUserData(&req); err != nil || req.Hostname != want {
+			t.Errorf("got %q, %v; want %q", req.Hostname, err, want)
 		}
 	}
 }

@@ -36,6 +36,12 @@ func requestFields() map[reflect.Type]fields {
 			operators: map[string]string{"ID": ctid, "Host": "choose a host"},
 		},
 
+		reflect.TypeFor[api.DryRunRequest](): {anyone: "Assume Check"},
+		reflect.TypeFor[api.DryRunStep](): {
+			anyone: "RemoveContainer Trash RemoveVolume Container Volume Update",
+			admins: all("change networks or projects", "RemoveNetwork RemoveProject Network Project"),
+		},
+
 		reflect.TypeFor[api.MountFields](): {anyone: "Bind Volume"},
 		// The state overwrites the last four.
 		reflect.TypeFor[cluster.Mount](): {anyone: "Volume Path ReadOnly Source Shared Size Device"},

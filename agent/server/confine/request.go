@@ -25,6 +25,11 @@ func (p *policy) CheckRequest(body any) error {
 				return err
 			}
 		}
+	case *api.DryRunRequest:
+		if len(req.Assume) <= api.MaxAssumed { // otherwise the handler refuses the request
+			req.Assume = slices.DeleteFunc(req.Assume, func(s api.DryRunStep) bool { return p.checkStep(s) != nil })
+		}
+		return p.checkStep(req.Check)
 	case *api.SetRequest:
 		return p.checkSet(setting.Patch(*req))
 	case *api.CloneRequest:
@@ -70,6 +75,22 @@ func (p *policy) CheckRequest(body any) error {
 		}
 	}
 	return p.checkFields(body, reflect.Zero(reflect.TypeOf(body)).Interface())
+}
+
+// checkStep applies the checks of the real requests to a step of a dry run.
+func (p *policy) checkStep(step api.DryRunStep) error {
+	if step.Container != nil {
+		if err := p.checkCreate(*step.Container); err != nil {
+			return err
+		}
+		step.Container = nil
+	}
+	if step.Volume != nil {
+		if err := p.CheckRequest(step.Volume); err != nil {
+			return err
+		}
+	}
+	return p.checkFields(step, api.DryRunStep{})
 }
 
 func (p *policy) checkCreate(req api.CreateRequest) error {

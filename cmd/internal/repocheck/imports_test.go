@@ -113,7 +113,7 @@ func rules() []rule {
 		"agent/api", "agent/config", "agent/rpc", "agent/peer", "agent/store", "cluster", "cluster/state",
 		"cluster/lease", "cluster/billing", "scheduler", "runtime",
 	}
-	client := []string{"agent/api", "agent/client", "cluster", "cluster/setting"}
+	client := []string{"agent/api", "agent/client", "cluster", "cluster/setting", "cluster/userdata"}
 	commands := slices.Clip(append(client, cliDir+"/...", "cmd/internal/..."))
 	return []rule{
 		{"cluster", nil, "every client links the records, so they know nothing of the state or a host"},
@@ -124,6 +124,7 @@ func rules() []rule {
 			"replaying the log depends on nothing but the records",
 		},
 		{"cluster/setting", []string{"cluster"}, "every client links the table, so it knows nothing of the state"},
+		{"cluster/userdata", []string{"cluster"}, "every client links it, so it knows nothing of the state"},
 		{"cluster/connlimit", nil, "it is a library for every port of the agent"},
 		{
 			"cluster/...",
@@ -249,14 +250,15 @@ func rules() []rule {
 		},
 		{
 			"agent/spec",
-			[]string{"agent/config", "cluster", "cluster/state", "runtime"},
+			[]string{"agent/config", "cluster", "cluster/state", "cluster/userdata", "runtime"},
 			"it is a pure translation",
 		},
 		{"agent/defaultnetwork", []string{"agent/api", "agent/config", "cluster", "runtime"}, "it is a pure decision"},
 		{"agent/hooks", []string{"agent/api", "cluster", "runtime"}, "it only runs programs"},
 		{
 			"agent/leader/...", append(shared, "agent/leader/...", "cluster/setting", "agent/hooks", "agent/spec",
-				"migrate", "cluster/raftstore"), "the leader reaches the workers only through the store and peers",
+				"migrate", "cluster/raftstore", "cluster/userdata"),
+			"the leader reaches the workers only through the store and peers",
 		},
 		{
 			"agent/worker/tasks", append(shared, "agent/worker/...", "agent/ownership", "runtime/disk/blockcopy",

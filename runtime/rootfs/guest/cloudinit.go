@@ -1,6 +1,8 @@
 package guest
 
 import (
+	"cmp"
+	"fmt"
 	"io/fs"
 	"regexp"
 	"strconv"
@@ -37,9 +39,22 @@ func CloudInitFiles(root fs.FS, s runtime.Spec) []File {
 	if !regexp.MustCompile(`^vzcluster-\d{1,20}$`).MatchString(id) {
 		id = "vzcluster-" + strconv.Itoa(s.ID)
 	}
-	return []File{
+	return append(hostnameFiles(s), []File{
 		{config, header + cloudConfig + "datasource_list: [ NoCloud, None ]\n", 0o644},
 		{seed + "user-data", s.UserData, 0o600},
 		{seed + "meta-data", "instance-id: " + id + "\nlocal-hostname: " + strconv.Quote(s.Hostname) + "\n", 0o600},
+	}...)
+}
+
+// hostnameFiles makes cloud-init use the container's current hostname. With manage_etc_hosts, it would otherwise write
+// the name in the user data at each boot, also in a clone. Only the file that CLOUD_CFG names overrides user data.
+func hostnameFiles(s runtime.Spec) []File {
+	const config = "run/vzcluster-cloud-init.cfg"
+	short, _, _ := strings.Cut(s.Hostname, ".")
+	names := fmt.Sprintf("preserve_hostname: true\nhostname: %q\nfqdn: %q\n", short, cmp.Or(s.FQDN, s.Hostname))
+	environment := "[Service]\nEnvironment=CLOUD_CFG=/" + config + "\n"
+	return []File{
+		{config, header + names, 0o644},
+		{"run/systemd/system/cloud-.service.d/vzcluster.conf", header + environment, 0o644},
 	}
 }

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
-	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -13,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cmd/internal/boot"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
@@ -81,62 +80,9 @@ func start(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clien
 	return nil
 }
 
-// bootStateScript prints "starting" while OpenRC, sysvinit or Upstart has not reached or finished its final runlevel.
-const bootStateScript = `starting() { echo starting; exit; }
-if [ -x /sbin/openrc ]; then
-	case $(cat /run/openrc/softlevel) in ''|sysinit|boot) starting;; esac
-	[ -e /run/openrc/rc.starting ] && starting
-elif [ -x /etc/init.d/rc ] || [ -x /etc/rc.d/rc ]; then
-	case $(runlevel) in *[2-5]) ;; *) starting;; esac
-	for comm in /proc/[0-9]*/comm; do
-		read -r name <$comm && [ "$name" = rc ] && starting
-	done
-fi`
-
 // WaitBooted waits at most wait for a running container to finish booting.
 func WaitBooted(ctx context.Context, e *command.Env, cl *client.Client, name string, wait time.Duration) error {
-	ct, err := cl.Container(ctx, name)
-	if err != nil {
-		return err
-	}
-	t, err := cl.Template(ctx, cl.NameOf(ct.Project, ct.Template))
-	if err != nil {
-		return err
-	}
-	if len(ct.Over(t.Image).Args()) > 0 { // an application has no boot
-		return nil
-	}
-	ask := []string{"systemctl", "is-system-running"}
-	if !t.Systemd {
-		ask = []string{"/bin/sh", "-c", bootStateScript}
-	}
-	waiting, cancel := context.WithTimeout(ctx, wait)
-	defer cancel()
-	for {
-		var output strings.Builder
-		_, err := cl.Exec(waiting, name, api.Exec{Args: ask}, client.Streams{Stdout: &output, Stderr: io.Discard})
-		state := strings.TrimSpace(output.String())
-		booted := state == "running"
-		if !t.Systemd {
-			booted = state != "starting"
-		}
-		switch {
-		case err == nil && booted:
-			return nil
-		case err == nil && state == "degraded":
-			e.Progressf("%s has booted, but some services failed; "+
-				"list them with 'vzcluster exec %s systemctl --failed'", name, name)
-			return nil
-		case api.CodeOf(err).DeniesAccess():
-			return err
-		case waiting.Err() != nil && ctx.Err() == nil:
-			return api.Errorf(api.CodeTimeout, "see 'vzcluster logs "+name+"'", "%s is still %s after %s", name,
-				view.Dash(state), wait)
-		}
-		if err := e.Sleep(waiting, 200*time.Millisecond); err != nil && ctx.Err() != nil {
-			return err
-		}
-	}
+	return boot.Waiter{Client: cl, Sleep: e.Sleep, Warnf: e.Progressf}.Booted(ctx, name, wait)
 }
 
 func stopCommand() *cli.Command {

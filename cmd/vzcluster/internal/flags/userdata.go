@@ -2,17 +2,13 @@ package flags
 
 import (
 	"errors"
-	"fmt"
-	"io"
 	"os"
 	"strings"
 
-	"github.com/goccy/go-yaml"
-	"github.com/goccy/go-yaml/parser"
 	"github.com/urfave/cli/v2"
 
-	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/setting"
+	"github.com/vzcluster/vzcluster/cluster/userdata"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 )
 
@@ -32,7 +28,7 @@ func readUserDataFlag(c *cli.Context) (data string, err error) {
 	switch file := c.String("user-data"); {
 	case !c.IsSet("user-data"):
 	case file == "-":
-		data, err = ReadUserData(c.App.Reader)
+		data, err = userdata.Read(c.App.Reader)
 	default:
 		data, err = ReadUserDataFile(file)
 	}
@@ -42,7 +38,7 @@ func readUserDataFlag(c *cli.Context) (data string, err error) {
 	return data, nil
 }
 
-// ReadUserDataFile is ReadUserData for a file.
+// ReadUserDataFile is userdata.Read for a file.
 func ReadUserDataFile(file string) (string, error) {
 	if strings.Contains(file, "\n") { // the error of Open would repeat the secret
 		return "", errors.New("give the name of a file, not its content")
@@ -52,29 +48,5 @@ func ReadUserDataFile(file string) (string, error) {
 		return "", err
 	}
 	defer f.Close()
-	return ReadUserData(f)
-}
-
-// ReadUserData reads and checks user data. It also checks the syntax of a cloud-config, because cloud-init boots
-// without one that it cannot parse. An error never quotes the data.
-func ReadUserData(r io.Reader) (string, error) {
-	b, err := io.ReadAll(io.LimitReader(r, cluster.MaxUserData+1))
-	if err != nil {
-		return "", err
-	}
-	data := string(b)
-	if err := cluster.CheckUserData(data); err != nil {
-		return "", err
-	}
-	if first, _, _ := strings.Cut(strings.TrimSpace(data), "\n"); strings.TrimSpace(first) != "#cloud-config" {
-		return data, nil
-	}
-	if _, err := parser.ParseBytes([]byte(data), 0, parser.AllowDuplicateMapKey()); err != nil {
-		where := ""
-		if syntax, ok := errors.AsType[yaml.Error](err); ok && syntax.GetToken() != nil {
-			where = fmt.Sprintf(" in line %d", syntax.GetToken().Position.Line)
-		}
-		return "", fmt.Errorf("the cloud-config has invalid YAML%s", where)
-	}
-	return data, nil
+	return userdata.Read(f)
 }

@@ -16,7 +16,7 @@ func TestConfigurationGrammar(t *testing.T) {
 	a := newAgent(t)
 	source := archive(t, "sbin/init", "x")
 	for _, c := range []struct{ config, want, notes string }{ // | separates the elements of want and of notes
-		{"  PHYSPAGES=\"0:1.5g\" # a \"b\"\r\nCPUS=2 # c\nNAME='web'\nIOPRIO= # d", "ram=1536M|cpu_count=2|name=web", ""},
+		{"  PHYSPAGES=\"0:1.5g\" # a \"b\"\r\nCPUS=2 # c\nNAME='w'\nIOPRIO= # d", "ram=1536M|cpu_count=2|name=w", ""},
 		{"NAMESERVER=\"\"\nCPULIMIT=\"\"\nDEVNODES=\nNETIF=\"\"\nVE_ROOT=\"/vz/root/$VEID\"", "ip=none", ""},
 		{"CPUS=1\nCPUS=2\nsecret\nNAME=\"x", "cpu_count=2", "CPUS in line 1|line 3|line 4"},
 		{"DISKSPACE=much\nNUMPROC=1\nIOLIMIT=10\nCPUS=2", "cpu_count=2", "DISKSPACE|NUMPROC|IOLIMIT"},

@@ -214,6 +214,7 @@ func (p *plan) dropRefusedSetting(refusal string) bool {
 	}{
 		{"the boot order", "boot order", resetter(&r.BootOrder, p.old.BootOrder, 0)},
 		{"DISABLED", "disable or enable", resetter(&r.Disabled, p.old.Disabled, false)},
+		{"the description", "description", resetter(&r.Text, p.old.Text, "")},
 		{"the CPU mask", "CPU mask", resetter(&l.CPUMask, p.old.Limits.CPUMask, usual.CPUMask)},
 		{"the NUMA nodes", "NUMA nodes", resetter(&l.NUMANodes, p.old.Limits.NUMANodes, usual.NUMANodes)},
 		{"the CPU weight", "CPU weight", resetter(&l.CPUUnits, p.old.Limits.CPUUnits, usual.CPUUnits)},

@@ -225,7 +225,8 @@ func (s *settings) setProxmoxRoot(all map[string]string) {
 	s.eachProperty("rootfs", all, func(key, value string) error {
 		switch key {
 		case "volume":
-			if m := regexp.MustCompile(`(?:vm|subvol|base|basevol)-(\d+)-disk[^/]*$`).FindStringSubmatch(value); m != nil {
+			diskName := regexp.MustCompile(`(?:vm|subvol|base|basevol)-(\d+)-disk[^/]*$`)
+			if m := diskName.FindStringSubmatch(value); m != nil {
 				s.setOldID(m[1])
 			}
 		case "size":

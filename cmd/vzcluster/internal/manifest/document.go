@@ -17,6 +17,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/setting"
+	"github.com/vzcluster/vzcluster/cluster/userdata"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
@@ -74,7 +75,7 @@ func readUserData(value, dir string) (data string, err error) {
 	switch {
 	case value == "":
 	case strings.Contains(value, "\n") || strings.HasPrefix(value, "#"):
-		data, err = flags.ReadUserData(strings.NewReader(value))
+		data, err = userdata.Read(strings.NewReader(value))
 	case filepath.IsAbs(value):
 		data, err = flags.ReadUserDataFile(value)
 	default:

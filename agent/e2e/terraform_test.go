@@ -308,7 +308,6 @@ func TestTerraform(t *testing.T) {
 	w.vz("user", "rm", "ann")
 
 	t.Log("destroy")
-	w.edit(`template = "busybox"`, `template = "typo"`)
 	w.tofu(0, "destroy", "-auto-approve")
 	if containers, projects := vzJSON[[]api.Container](w.kit, "ls"), w.vz("project", "ls"); len(containers) > 0 ||
 		strings.Contains(projects, "acme") {
@@ -392,4 +391,7 @@ func TestTerraformCloudInit(t *testing.T) {
 	w.edit(`hostname = "store"`, "", "manage_etc_hosts = true,", "", `"touch /ran"`, `"touch /ran", "false"`)
 	w.checkText(w.tofu(1, "apply", "-auto-approve"), "cloud-init has failed")
 	checkNames("shop", "shop.example.org")
+
+	w.edit(`"debian-13-cloud"`, `"typo"`)
+	w.tofu(0, "destroy", "-auto-approve", "-refresh=false")
 }

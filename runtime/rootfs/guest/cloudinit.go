@@ -12,7 +12,7 @@ import (
 )
 
 // cloudConfig disables the work of cloud-init that the host does, or that fails in a container. User data can override
-// all but the network setting.
+// all but the network and the hostname.
 const cloudConfig = `network: {config: disabled}
 preserve_hostname: true
 ssh_deletekeys: false
@@ -39,17 +39,23 @@ func CloudInitFiles(root fs.FS, s runtime.Spec) []File {
 	if !regexp.MustCompile(`^vzcluster-\d{1,20}$`).MatchString(id) {
 		id = "vzcluster-" + strconv.Itoa(s.ID)
 	}
-	return append(hostnameFiles(s), []File{
+	return append(cloudHostnameFiles(root, s), []File{
 		{config, header + cloudConfig + "datasource_list: [ NoCloud, None ]\n", 0o644},
 		{seed + "user-data", s.UserData, 0o600},
 		{seed + "meta-data", "instance-id: " + id + "\nlocal-hostname: " + strconv.Quote(s.Hostname) + "\n", 0o600},
 	}...)
 }
 
-// hostnameFiles makes cloud-init use the container's current hostname. With manage_etc_hosts, it would otherwise write
+// cloudHostnameFiles makes cloud-init use the current hostname. With manage_etc_hosts, it would otherwise write
 // the name in the user data at each boot, also in a clone. Only the file that CLOUD_CFG names overrides user data.
-func hostnameFiles(s runtime.Spec) []File {
+func cloudHostnameFiles(root fs.FS, s runtime.Spec) []File {
 	const config = "run/vzcluster-cloud-init.cfg"
+	current, _ := read(root, hostnameFile)
+	current = strings.TrimSpace(current)
+	if current != s.Hostname && validHostname.MatchString(current) { // the owner has renamed it inside
+		s.Hostname = current
+		s.FQDN = ""
+	}
 	short, _, _ := strings.Cut(s.Hostname, ".")
 	names := fmt.Sprintf("preserve_hostname: true\nhostname: %q\nfqdn: %q\n", short, cmp.Or(s.FQDN, s.Hostname))
 	environment := "[Service]\nEnvironment=CLOUD_CFG=/" + config + "\n"

@@ -1,6 +1,7 @@
 package guest
 
 import (
+	"fmt"
 	"io/fs"
 	"maps"
 	"slices"
@@ -109,6 +110,19 @@ func TestInstanceID(t *testing.T) {
 		got := contents(CloudInitFiles(root, spec))["var/lib/cloud/seed/nocloud/meta-data"]
 		if !strings.HasPrefix(got, "instance-id: "+want+"\n") {
 			t.Errorf("after the instance %q, meta-data is %q", recorded, got)
+		}
+	}
+}
+
+func TestCloudInitUsesCurrentHostname(t *testing.T) {
+	spec := runtime.Spec{Hostname: "shop", FQDN: "shop.a.org", UserData: "#cloud-config\n"}
+	for current, fqdn := range map[string]string{"shop": "shop.a.org", "own": "own"} {
+		root := tree(map[string]string{"etc/cloud/cloud.cfg": "", hostnameFile: current, hostnameRecord: "shop\n"})
+		got := contents(CloudInitFiles(root, spec))["run/vzcluster-cloud-init.cfg"]
+		hosts := contents(HostnameFiles(root.ReadFile, spec.Hostname, spec.FQDN, nil))[hostsFile]
+		want := fmt.Sprintf("hostname: %q\nfqdn: %q\n", current, fqdn)
+		if !strings.HasSuffix(got, want) || !strings.Contains(hosts, "\t"+fqdn+" shop") {
+			t.Errorf("for %s, cloud-init gets %q, and /etc/hosts has %q", current, got, hosts)
 		}
 	}
 }

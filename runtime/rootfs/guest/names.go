@@ -1,6 +1,7 @@
 package guest
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"net/netip"
@@ -52,7 +53,8 @@ func (r Reader) replace(name, content string) []File {
 var validHostname = regexp.MustCompile(`^\w[\w.-]{0,252}$`)
 
 // HostnameFiles returns the files to write, in this order, for a hostname and the addresses to which it resolves.
-func HostnameFiles(r Reader, hostname string, addresses []netip.Addr) (files []File) {
+// fqdn may be empty.
+func HostnameFiles(r Reader, hostname, fqdn string, addresses []netip.Addr) (files []File) {
 	recorded := r.text(hostnameRecord)
 	current := strings.TrimSpace(r.text(hostnameFile))
 	changed := recorded != hostname+"\n"
@@ -64,8 +66,9 @@ func HostnameFiles(r Reader, hostname string, addresses []netip.Addr) (files []F
 		files = append(files, r.replace(runtime.SysconfigNetwork[1:], string(content))...)
 	}
 
-	names := withShortName(nil, hostname)
-	if !changed && validHostname.MatchString(current) {
+	names := withShortName(withShortName(nil, cmp.Or(fqdn, hostname)), hostname)
+	renamedInside := !changed && current != hostname
+	if renamedInside && validHostname.MatchString(current) {
 		names = withShortName(withShortName(nil, current), hostname)
 	}
 	if old, err := r(hostsFile); err == nil || errors.Is(err, fs.ErrNotExist) {

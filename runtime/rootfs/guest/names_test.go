@@ -14,7 +14,7 @@ type disk map[string]string
 func (d disk) boot(hostname, address, resolver, setting string) {
 	r := tree(d).ReadFile
 	maps.Copy(d, contents(ResolverFiles(r, resolver, setting)))
-	maps.Copy(d, contents(HostnameFiles(r, hostname, []netip.Addr{netip.MustParseAddr(address)})))
+	maps.Copy(d, contents(HostnameFiles(r, hostname, "", []netip.Addr{netip.MustParseAddr(address)})))
 }
 
 func (d disk) want(t *testing.T, name, want string) {

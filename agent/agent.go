@@ -75,6 +75,9 @@ type Deps struct {
 
 	// CoverDevices reserves the device numbers of all containers up to a device index. It may be nil.
 	CoverDevices func(index int) error
+
+	// KernelLacks names the features of newer kernels that the host does not have.
+	KernelLacks cluster.KernelFeatures
 }
 
 // Agent is the daemon of one host.

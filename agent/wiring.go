@@ -267,6 +267,9 @@ func (a *Agent) wireMigrator(n *node) {
 	n.checker = &migrator.PreflightChecker{
 		Host: host, Store: n.store, Timing: a.deps.Timing, Log: a.log, Preflight: preflight,
 		Execer: rt.Execer, Stats: rt.Stats,
+		Kernel: &migrator.KernelReporter{
+			Host: a.cfg.Name, Lacks: a.deps.KernelLacks, Store: n.store, Peers: n.peers, Checkpointer: rt.Checkpointer,
+		},
 	}
 	n.migrator = &migrator.Service{
 		Host: host, Store: n.store, Log: a.log, Runner: runner, Preflight: preflight, Stats: rt.Stats,

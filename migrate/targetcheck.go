@@ -78,10 +78,7 @@ func CheckTarget(o SourceInfo, p TargetInfo) []Blocker {
 			"the container has %s, for which the kernel of %s has no driver", lacks, p.Host)
 	}
 	out = append(out, checkCPU(o, p)...)
-	if o.Need.Droppable && p.Facts.NoDroppable {
-		add("choose another host, or discard the memory with 'vzcluster stop --force'",
-			"its saved processes need Linux 6.11 or later (MAP_DROPPABLE), and %s has an older kernel", p.Host)
-	}
+	out = append(out, checkKernel(o, p)...)
 	if !o.Live {
 		return out
 	}
@@ -150,6 +147,25 @@ func checkCPU(o SourceInfo, p TargetInfo) []Blocker {
 		What: fmt.Sprintf("%s CPU class %s, and %s has %s (%s)", whose, class.Name(), p.Host,
 			p.Facts.CPU.Name(), what),
 		Remedy: "choose a host of the same class ('vzcluster host ls'), or " + remedy,
+	}}
+}
+
+// checkKernel refuses a target whose kernel lacks a feature that the container's processes use, running or suspended.
+func checkKernel(o SourceInfo, p TargetInfo) []Blocker {
+	remedy := "migrate the container with --offline, which restarts it"
+	if o.Need.SavedCPU != nil {
+		remedy = "discard the memory with 'vzcluster stop --force'"
+	} else if !o.Live {
+		return nil
+	}
+	available := without(o.Need.KernelNeeds, p.Facts.KernelLacks)
+	missing := without(o.Need.KernelNeeds, available)
+	if len(missing) == 0 {
+		return nil
+	}
+	return []Blocker{{
+		What:   fmt.Sprintf("its processes use %s, which the kernel of %s lacks", strings.Join(missing, ", "), p.Host),
+		Remedy: "choose a host with a newer kernel, or " + remedy,
 	}}
 }
 

@@ -104,8 +104,15 @@ func TestCheckTarget(t *testing.T) {
 			o.Live, o.Need.SavedCPU = false, &runtime.CPUClass{Kind: "intel"}
 		}, "its memory was saved on CPU class intel-", false},
 		{"suspended on a newer kernel", func(o *SourceInfo, p *TargetInfo) {
-			o.Live, o.Need.Droppable, p.Facts.NoDroppable = false, true, true
-		}, "need Linux 6.11", false},
+			o.Live, o.Need.SavedCPU = false, &class
+			o.Need.KernelNeeds, p.Facts.KernelLacks = []string{"mseal"}, []string{"mseal"}
+		}, "use mseal, which the kernel", false},
+		{"running on a newer kernel", func(o *SourceInfo, p *TargetInfo) {
+			o.Need.KernelNeeds, p.Facts.KernelLacks = []string{"MAP_DROPPABLE", "mseal"}, []string{"MAP_DROPPABLE"}
+		}, "use MAP_DROPPABLE, which the kernel", true},
+		{"an older kernel that has all it uses", func(o *SourceInfo, p *TargetInfo) {
+			o.Need.KernelNeeds, p.Facts.KernelLacks = []string{"mseal"}, []string{"MAP_DROPPABLE"}
+		}, "", false},
 		{"suspended before its host's CPU changed", func(o *SourceInfo, _ *TargetInfo) {
 			o.Facts.CPU, o.Need.SavedCPU = runtime.CPUClass{Kind: "intel"}, &class
 		}, "", false},

@@ -90,8 +90,6 @@ type Checkpointer interface {
 	Ready(images string, pid int) error
 	// WaitForCRIU waits until no Dump or Restore uses these images, including one that a dead agent started.
 	WaitForCRIU(ctx context.Context, images string) error
-	// HasDroppable reports whether a checkpoint has a mapping with MAP_DROPPABLE, which needs Linux 6.11.
-	HasDroppable(images string) bool
 	// Warm probes the kernel's features in advance, so that no migration waits for that.
 	Warm(ctx context.Context) error
 	// Version returns CRIU's version as 10000*major + 100*minor + patch, or an error if CRIU is unusable.
@@ -106,6 +104,8 @@ type ProcessScanner interface {
 	Infected(pids []int) bool
 	// Scan reads the state that a checkpoint would have to save. The processes must not be frozen.
 	Scan(init int, pids []int) (Scan, error)
+	// KernelNeeds returns the sorted features of newer kernels that the processes use, such as "MAP_DROPPABLE".
+	KernelNeeds(pids []int) ([]string, error)
 	// Inventory is the cheap part of Scan: the processes with their files, and the mounts.
 	Inventory(init int, pids []int) (Scan, error)
 	// ExecProcesses returns the processes that were started from outside, which a checkpoint would silently lose. It is
@@ -183,12 +183,13 @@ type File struct {
 
 // Scan describes the state of a container that a checkpoint has to save.
 type Scan struct {
-	Init      int // pid
-	Processes []Process
-	Mounts    []Mount  // of all its mount namespaces
-	Network   []string // network objects that cannot be migrated
-	Memory    Footprint
-	Queues    []string // names of its POSIX message queues
+	Init        int // pid
+	Processes   []Process
+	Mounts      []Mount  // of all its mount namespaces
+	Network     []string // network objects that cannot be migrated
+	Memory      Footprint
+	Queues      []string // names of its POSIX message queues
+	KernelNeeds []string // see ProcessScanner.KernelNeeds
 }
 
 // Mount is a file system mounted inside a container.

@@ -59,7 +59,7 @@ func (c CPUClass) XSave() string {
 	return fmt.Sprintf("%d bytes with mask %#x", c.XSaveSize, c.XSaveMask)
 }
 
-// CPUClassError says why saved processes cannot continue on this host's CPU.
-type CPUClassError string
+// WrongHostError says why saved processes cannot continue on this host's CPU or kernel.
+type WrongHostError string
 
-func (e CPUClassError) Error() string { return string(e) }
+func (e WrongHostError) Error() string { return string(e) }

@@ -10,8 +10,8 @@ type Facts struct {
 	// Userfault reports whether userfaultfd is allowed in user namespaces, which post-copy migration needs.
 	Userfault bool `json:"userfault,omitempty"`
 	Time      bool `json:"time"` // the kernel has time namespaces
-	// NoDroppable reports that the kernel lacks MAP_DROPPABLE, which getrandom in the vDSO needs.
-	NoDroppable bool `json:"no_droppable,omitempty"`
+	// KernelLacks lists the features of newer kernels that this one does not have.
+	KernelLacks []string `json:"kernel_lacks,omitempty"`
 	// Devices and FileSystems list the kernel's drivers, including modules that load on demand. A device is "char
 	// 10:229 fuse", or "char 5 /dev/tty" if the driver has a whole major number. Empty means unknown.
 	Devices     []string `json:"devices"`
@@ -31,7 +31,7 @@ type Requirements struct {
 	Saved       int64     `json:"saved,omitempty"`        // bytes of Disk that are snapshots and suspended memory
 	Shared      int64     `json:"shared,omitempty"`       // bytes of Saved that are not needed if blocks are shared
 	SavedCPU    *CPUClass `json:"saved_cpu,omitempty"`    // of its suspended memory
-	Droppable   bool      `json:"droppable,omitempty"`    // its suspended memory needs MAP_DROPPABLE
+	KernelNeeds []string  `json:"kernel_needs,omitempty"` // of its running or suspended processes
 	Identity    *Identity `json:"identity,omitempty"`     // of a running container
 	Devices     []Device  `json:"devices,omitempty"`      // in its private layer, or open
 	FileSystems []string  `json:"file_systems,omitempty"` // mounted in the container

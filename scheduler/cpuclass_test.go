@@ -150,3 +150,36 @@ func TestPlansNeverMoveProcessesAcrossCPUClasses(t *testing.T) {
 		t.Errorf("the clusters are too easy: %v, %d restarts", moved, restarted)
 	}
 }
+
+func TestPlansAvoidOlderKernels(t *testing.T) {
+	for _, tt := range []struct {
+		state      cluster.ContainerState
+		needs      cluster.KernelFeatures
+		mayRestart bool
+		want, why  string
+	}{
+		{cluster.Running, "mseal,MAP_DROPPABLE", false, "", "restart for the older kernel"},
+		{cluster.Running, "MAP_DROPPABLE", true, "web>host2!", ""},
+		{cluster.Running, "mseal", true, "web>host2", ""},
+		{cluster.Sleeping, "MAP_DROPPABLE", true, "", "can go to the older kernel"},
+		{cluster.Stopped, "MAP_DROPPABLE", false, "web>host2", ""},
+	} {
+		s := withClasses(snapshot(three[:2], ct(1, "web", "host1", res(1, 2, 1))), "aa")
+		s.Hosts[1].KernelLacks = "MAP_DROPPABLE,SO_PASSRIGHTS"
+		s.Containers[0].State, s.MayRestart = tt.state, tt.mayRestart
+		s.KernelNeeds = map[int]cluster.KernelFeatures{1: tt.needs}
+		if p := Drain(s, "host1"); routes(p.Moves) != tt.want || !strings.Contains(p.Why, tt.why) {
+			t.Errorf("%+v: %s: %s", tt, routes(p.Moves), p.Why)
+		}
+	}
+
+	s := withClasses(snapshot(three, ct(1, "web", "host1", res(1, 1, 1)), ct(2, "db", "host3", res(1, 5, 1))), "aaa")
+	s.KernelNeeds, s.Hosts[1].KernelLacks = map[int]cluster.KernelFeatures{1: "mseal"}, "mseal"
+	if d := Place(s, Request{ID: 1, Need: s.Containers[0].Need(), Exclude: "host1"}); d.Host != "host3" {
+		t.Errorf("a migration without a target: %s", d.Why)
+	}
+	s.Hosts[2].KernelLacks = "mseal"
+	if p := Consolidate(s, 100); strings.Contains(routes(p.Moves), "web") {
+		t.Errorf("a consolidation: %s", routes(p.Moves))
+	}
+}

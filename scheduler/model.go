@@ -20,6 +20,7 @@ type Model struct {
 	cost        hostCosts
 	use         []int64  // measured CPU use per host, in millicores
 	unavailable []string // why a host accepts nothing; empty: it is available
+	kernelLacks []cluster.KernelFeatures
 	zone        []int
 	rank        []int32 // tie-breaker; the lower rank wins
 	hostItems   [][]int32
@@ -72,7 +73,8 @@ func NewModel(hosts []*cluster.Host, policy cluster.Policy, seed uint64) *Model 
 		hosts: hosts, capacity: make([]cluster.Resources, n), free: make([]cluster.Resources, n),
 		invCapacity: make([]inverse, n),
 		use:         make([]int64, n), unavailable: make([]string, n), zone: make([]int, n), rank: make([]int32, n),
-		hostItems: make([][]int32, n), waste: make([]float64, n),
+		kernelLacks: make([]cluster.KernelFeatures, len(hosts)),
+		hostItems:   make([][]int32, n), waste: make([]float64, n),
 		index: make(map[string]int, n), groups: map[string]*groupTally{}, allowed: map[string][]bool{}, policy: policy,
 		cost: newHostCosts(hosts),
 	}
@@ -339,7 +341,7 @@ func (m *Model) Check(item, host int) string {
 	}
 	why := cluster.Admit(site, it.Rules, it.Need)
 	if why == "" && !m.classAllows(it, host) { // last, because it tells the user that a restart would help
-		return it.class.refusal()
+		return it.class.refusal(m.classOf(host))
 	}
 	return why
 }

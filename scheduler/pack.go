@@ -68,8 +68,8 @@ func (p *packing) candidates(item int) (cs []scoredHost) {
 	need := &p.model.items[item].Need
 	for _, h := range p.hosts {
 		same := func(c scoredHost) bool {
-			return m.free[c.host] == m.free[h] && m.capacity[c.host] == m.capacity[h] &&
-				m.hosts[c.host].CPUClass == m.hosts[h].CPUClass
+			sameClass := m.classOf(c.host) == m.classOf(h)
+			return sameClass && m.free[c.host] == m.free[h] && m.capacity[c.host] == m.capacity[h]
 		}
 		if m.unavailable[h] != "" || !m.free[h].Fits(*need) {
 			continue

@@ -144,8 +144,7 @@ func bestHost(m *Model, item int, hosts []HostReason) (best *HostReason, fitting
 
 // advantage describes why the chosen host is better than the others.
 func advantage(m *Model, req *Request) string {
-	otherClass := func(h *cluster.Host) bool { return req.class.name != "" && h.CPUClass != req.class.name }
-	classMatters := req.class.mayLeave && slices.ContainsFunc(m.hosts, otherClass)
+	classMatters := req.class.mayLeave && m.excludesAny(req.class)
 	if len(req.Rules.Affinities) > 0 || req.adjust != nil || classMatters {
 		return "is the best match"
 	}
@@ -200,7 +199,7 @@ func evaluateHost(m *Model, item, host int, h HostView, req Request) HostReason 
 		}
 		if m.leavesClass(&m.items[item], host) {
 			r.Score -= restartPenalty
-			r.Reason += ", has another CPU class"
+			r.Reason += ", has " + m.items[item].class.difference(m.classOf(host))
 		}
 		if h.HasTemplate {
 			bonus := templateBonus

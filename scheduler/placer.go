@@ -128,7 +128,7 @@ func sameHost(a, b HostView) bool {
 		return false
 	}
 	samePower := a.Power == b.Power && a.Watts == b.Watts
-	sameHardware := a.CPUClass == b.CPUClass && a.Capacity == b.Capacity
+	sameHardware := a.CPUClass == b.CPUClass && a.Capacity == b.Capacity && a.KernelLacks == b.KernelLacks
 	return samePower && sameHardware && maps.Equal(a.Labels, b.Labels)
 }
 

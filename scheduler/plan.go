@@ -70,7 +70,8 @@ func drain(snap Snapshot, host string) Plan {
 	case len(plan.Unplaced) > 0:
 		plan.Why = fmt.Sprintf("%s cannot be emptied: %s must stay: %s", host, plural(len(plan.Unplaced), "container"),
 			describeUnplaced(plan.Unplaced))
-		if slices.ContainsFunc(plan.Unplaced, func(u Unplaced) bool { return strings.Contains(u.Why, NeedsRestart) }) {
+		needsRestart := func(u Unplaced) bool { return strings.Contains(u.Why, needsRestartFor) }
+		if slices.ContainsFunc(plan.Unplaced, needsRestart) {
 			plan.Why += "; --offline allows restarts"
 		}
 	case plan.Empty():

@@ -20,6 +20,7 @@ type HostView struct {
 	DiskFull       bool // accepts nothing, but its containers can be migrated
 	Labels         map[string]string
 	CPUClass       string
+	KernelLacks    cluster.KernelFeatures
 	WireGuardKey   string // empty: it cannot carry encrypted networks
 	Power          cluster.PowerMethod
 	Watts          int64             // power draw; 0: not given
@@ -65,9 +66,11 @@ type Snapshot struct {
 	Policy     cluster.Policy
 	Seed       uint64        // breaks ties between hosts; 0: by name
 	Uses       map[int]Use   // measured use by CTID; a missing container counts as idle
-	MayRestart bool          // a plan may restart containers to move them to another CPU class, as a last resort
+	MayRestart bool          // as a last resort, a plan may restart containers for another CPU class or kernel
 	cores      map[int]int64 // original cores of the containers whose limits atPeak raised
 	keepApart  bool          // see Model.keepApart
+
+	KernelNeeds map[int]cluster.KernelFeatures // of running and saved processes, by CTID
 
 	// The remaining fields apply to optional plans, which are all plans except drains.
 	Now       time.Time                   // for migration windows; zero: all are open
@@ -121,6 +124,7 @@ func (s Snapshot) model() (*Model, []cluster.Container) {
 	for i, v := range views {
 		m.setCapacity(i, v.Capacity)
 		m.unavailable[i] = v.unavailable()
+		m.kernelLacks[i] = v.KernelLacks
 	}
 	m.wasteTable = newWasteTable(m.capacity)
 	cs := slices.Clone(s.Containers)

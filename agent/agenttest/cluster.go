@@ -39,10 +39,11 @@ type Cluster struct {
 	T     *testing.T
 	Hosts []*Host // in the order of AddHost
 
-	RAM        int64             // of each host, in bytes; zero means 1 GiB
-	HooksDir   string            // of each host
-	CPUClasses map[string]string // by host
-	NoRuntime  map[string]bool   // the hosts that cannot run containers
+	RAM         int64                             // of each host, in bytes; zero means 1 GiB
+	HooksDir    string                            // of each host
+	CPUClasses  map[string]string                 // by host
+	KernelLacks map[string]cluster.KernelFeatures // by host; every running container uses mseal
+	NoRuntime   map[string]bool                   // the hosts that cannot run containers
 
 	RealTiming        bool          // use production timing, so that a slow machine causes no elections
 	RestartDelay      time.Duration // zero means so long that no container is restarted by policy

@@ -497,6 +497,9 @@ func (e *Engine) Sessions() (n int) {
 
 func (e *Engine) TrimLog(int) error { return nil }
 
+// ProtectInit does nothing.
+func (e *Engine) ProtectInit(int) error { return nil }
+
 func (e *Engine) Log(id int) (*os.File, error) { return os.Open(e.log(id)) }
 func (e *Engine) log(id int) string            { return filepath.Join(e.Dir, fmt.Sprintf("%d.log", id)) }
 

@@ -55,7 +55,7 @@ func (h *Host) deps() agent.Deps {
 	}
 	deps := agent.Deps{
 		Runtime: h.Engine.Runtime(), Connector: h.Connector, Images: h.Images, Version: "test", Level: h.Level,
-		CPUClass: l.CPUClasses[name], WireGuard: &h.WireGuard,
+		CPUClass: l.CPUClasses[name], KernelLacks: l.KernelLacks[name], WireGuard: &h.WireGuard,
 		Migrator: func(a *migrator.Host) (migrator.Runner, migrator.Preflight) {
 			f := migrations
 			f.a = a

@@ -155,7 +155,7 @@ func (f *fakeMigrator) Logs(operation string) (map[string][]byte, error) {
 }
 
 func (f *fakeMigrator) Check(_ context.Context, id int, _ runtime.KeepsIdentity) (api.PreflightResult, error) {
-	v := api.PreflightResult{OK: id%2 == 1, Blockers: []api.Blocker{}}
+	v := api.PreflightResult{OK: id%2 == 1, Blockers: []api.Blocker{}, KernelNeeds: "mseal"}
 	if f.sourceBlockers != nil {
 		v.Blockers = f.sourceBlockers(id)
 		v.OK = len(v.Blockers) == 0

@@ -42,7 +42,7 @@ func invalidRequest(err error, key string) error {
 func (r Route) Tolerant() bool {
 	switch r {
 	case RouteEnroll, RoutePeerAddresses, RoutePeerLeaseGrant, RoutePeerFloatingGrant, RoutePeerUsageReport,
-		RoutePeerCheckTarget:
+		RoutePeerCheckTarget, RoutePeerKernelReport:
 		return true
 	}
 	return false

@@ -26,10 +26,13 @@ type Host struct {
 	Key           string            `json:"key"` // SHA-256 of the host's pinned public key
 	Joined        time.Time         `json:"joined"`
 	Version       string            `json:"version,omitempty"`
-	Level         cluster.Level     `json:"level"`               // the feature level of Version
-	CPUClass      string            `json:"cpu_class,omitempty"` // live migration needs the same class on both hosts
-	Boot          string            `json:"boot,omitempty"`      // changes when the host boots
-	Orphans       int               `json:"orphans,omitempty"`   // number last reported
+	Level         cluster.Level     `json:"level"` // the feature level of Version
+	// KernelLacks names the features of newer kernels that the host does not have, separated by commas.
+	KernelLacks cluster.KernelFeatures `json:"kernel_lacks,omitempty"`
+
+	CPUClass string `json:"cpu_class,omitempty"` // live migration needs the same class on both hosts
+	Boot     string `json:"boot,omitempty"`      // changes when the host boots
+	Orphans  int    `json:"orphans,omitempty"`   // number last reported
 
 	// Restarting is set from 'upgrade prepare' until the agent has restarted. No operation begins on it meanwhile.
 	Restarting bool `json:"restarting,omitempty"`

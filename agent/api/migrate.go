@@ -42,6 +42,9 @@ type PreflightResult struct {
 	RAM      int64     `json:"ram,omitempty"` // bytes of memory in use
 	// programs that can migrate, but may fail afterwards
 	Warnings []string `json:"warnings,omitempty"`
+
+	// KernelNeeds names the features of newer kernels that the processes use.
+	KernelNeeds cluster.KernelFeatures `json:"kernel_needs,omitempty"`
 }
 
 // Blocker is a reason why a container cannot be migrated live.

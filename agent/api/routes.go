@@ -294,6 +294,7 @@ const (
 	RoutePeerLeaseRead      Route = "POST /v1/read/leases"
 	RoutePeerOwnership      Route = "POST /v1/read/ownership"
 	RoutePeerUsageReport    Route = "POST /v1/local/usage"
+	RoutePeerKernelReport   Route = "POST /v1/local/kernel"
 	RoutePeerMembership     Route = "GET /v1/membership"
 	RoutePeerReleaseVolumes Route = "POST /v1/membership"
 )
@@ -838,6 +839,7 @@ func Routes() []RouteInfo {
 		{RoutePeerLeaseRead, "Renew leases with the quorum, by a read after a barrier", ByMember, PeersOnly, nil, nil},
 		{RoutePeerOwnership, "Check ownership stamps on the leader, after a barrier", ByMember, PeersOnly, nil, nil},
 		{RoutePeerUsageReport, "Report container usage to the leader", ByMember, PeersOnly, nil, nil},
+		{RoutePeerKernelReport, "Report kernel features to the leader", ByMember, PeersOnly, nil, nil},
 		{
 			RoutePeerMembership, "Ask whether the caller was removed from the cluster", ByMember, HostCertificate,
 			nil, nil,

@@ -181,6 +181,11 @@ func (k *kit) checkProcShowsLimits(name string) {
 		"free -m | awk '/^Mem/ {print $2}'; nproc; top -b -n 1 | grep -c 'MiB Mem :    256.0'"); got != "256\n1\n1" {
 		k.t.Errorf("free, nproc and top say %q", got)
 	}
+	// A service is killed before systemd from its start, and so is a command.
+	if got := k.inside(name, "cat /proc/1/oom_score_adj /proc/self/oom_score_adj; "+
+		"systemctl show -P DefaultOOMScoreAdjust"); !strings.HasSuffix(got, "\n99\n99") {
+		k.t.Errorf("init, a command and a service have the OOM scores %q", got)
+	}
 	// procps 4.0.2 can report 130 years for a process that is younger than one clock tick: see
 	// findings/procps-age-wraps-after-boot.sh. The shell measures its own age, because a busy host may delay ps.
 	var age, waited int

@@ -86,3 +86,9 @@ type WakeRequest struct {
 	Cause  string   `json:"cause"`
 	Frames [][]byte `json:"frames,omitempty"` // that its former host has held
 }
+
+// KernelReport tells the leader which features of newer kernels a host lacks, and which its containers use.
+type KernelReport struct {
+	Lacks cluster.KernelFeatures         `json:"lacks"`
+	Needs map[int]cluster.KernelFeatures `json:"needs"` // by CTID
+}

@@ -41,6 +41,7 @@ func (ha *hostAPI) handlers() rpc.Handlers {
 		api.RoutePeerMembership:     ha.handleMembership,
 		api.RoutePeerReleaseVolumes: ha.handleMembership,
 		api.RoutePeerUsageReport:    rpc.WithBody(ha.handleUsage),
+		api.RoutePeerKernelReport:   rpc.WithBody(ha.handleKernel),
 	}
 }
 
@@ -219,5 +220,11 @@ func (ha *hostAPI) handleWhatIf(r *http.Request) (any, error) {
 // handleUsage records a host's usage report.
 func (ha *hostAPI) handleUsage(r *http.Request, report peer.UsageReport) (any, error) {
 	ha.Placement.Usage.Record(ha.Store.State(), rpc.Peer(r), report, time.Now())
+	return struct{}{}, nil
+}
+
+// handleKernel records a host's report of kernel features.
+func (ha *hostAPI) handleKernel(r *http.Request, report peer.KernelReport) (any, error) {
+	ha.Placement.Kernels.Record(ha.Store.State(), rpc.Peer(r), report)
 	return struct{}{}, nil
 }

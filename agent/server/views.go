@@ -76,6 +76,7 @@ func (vw *views) host(s *state.State, h *cluster.Host) api.Host {
 	v.OfferedDisk = offer.Disk
 	v.UsedCPU = vw.Placement.Usage.CPUByHost(s)[h.Name]
 	v.Pressure = vw.Placement.Usage.Pressure(h.Name)
+	v.KernelLacks = vw.Placement.Kernels.Lacks(h.Name)
 	return v
 }
 

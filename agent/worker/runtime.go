@@ -87,6 +87,8 @@ type Updater interface {
 	Update(id int, l runtime.Limits) error
 	// Connect sets the network interfaces. It is idempotent, and keeps the changes made before an error.
 	Connect(id int, nics []runtime.NIC) error
+	// ProtectInit makes the OOM killer choose init last. It must be called periodically.
+	ProtectInit(id int) error
 	// SetHostname sets the hostname to that of spec.
 	SetHostname(ctx context.Context, spec runtime.Spec) error
 }
@@ -152,7 +154,7 @@ type Checkpointer interface {
 	// CheckOpenFiles returns a runtime.ChangedFilesError if saved processes have files open in volumes or host
 	// directories that have changed since. It may leave the root mounted.
 	CheckOpenFiles(ctx context.Context, spec runtime.Spec, images string) error
-	// CheckRestore returns formatversion.ErrNewer or a runtime.CPUClassError for saved processes that cannot continue
+	// CheckRestore returns formatversion.ErrNewer or a runtime.WrongHostError for saved processes that cannot continue
 	// here.
 	CheckRestore(images string) error
 	// ClearImages deletes a directory of saved memory once it is no longer in use. It is idempotent.

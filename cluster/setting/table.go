@@ -29,7 +29,7 @@ const (
 )
 
 // DefaultTemplate is the template that the command line chooses, unless the cluster has exactly one other.
-const DefaultTemplate = "debian-12"
+const DefaultTemplate = "debian-13"
 
 var table = sync.OnceValue(func() []*Setting {
 	const (

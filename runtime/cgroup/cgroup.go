@@ -28,15 +28,18 @@ type Config struct {
 	Disk   string // directory of the private layers, whose disk gets the I/O limits; empty: I/O cannot be limited
 	// Mounts returns the mount points of a container's own disks, which are loop devices on Disk. May be nil.
 	Mounts func(id int) []string
+	// Created is called when the cgroup of a container exists, before it has processes. May be nil.
+	Created func()
 }
 
 // Manager implements runtime.Cgroups. Its methods may be called concurrently for different containers.
 type Manager struct {
-	tree   Tree
-	parent string
-	disk   string
-	mounts func(id int) []string
-	times  fdCache // open CPU time files
+	tree    Tree
+	parent  string
+	disk    string
+	mounts  func(id int) []string
+	created func()
+	times   fdCache // open CPU time files
 	control
 
 	expected sync.Map // CTID to the context.CancelFunc of its Expect
@@ -73,7 +76,7 @@ func New(c Config) (*Manager, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &Manager{tree: tree, parent: c.Parent, disk: c.Disk, mounts: c.Mounts}
+	m := &Manager{tree: tree, parent: c.Parent, disk: c.Disk, mounts: c.Mounts, created: c.Created}
 	if tree.v2 {
 		m.control, err = newV2(tree.root)
 	} else {
@@ -103,6 +106,9 @@ func (m *Manager) Create(id int, l runtime.Limits, uid uint32) (err error) {
 	}
 	if err := m.setLimits(id, l); err != nil {
 		return fmt.Errorf("cannot set the limits of cgroup %s: %w", path, err)
+	}
+	if m.created != nil {
+		m.created()
 	}
 	return m.Delegate(id, uid)
 }

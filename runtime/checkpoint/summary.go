@@ -2,6 +2,7 @@ package checkpoint
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -21,6 +22,14 @@ var Footprint = File[runtime.Footprint]{
 	Encoding: JSON[runtime.Footprint](),
 }
 
+// KernelNeeds holds the features of newer kernels that the saved processes use. The checkpoint of a live migration has
+// none.
+var KernelNeeds = File[[]string]{
+	Name:     "kernel.json",
+	Limit:    4 << 10,
+	Encoding: JSON[[]string](),
+}
+
 // DroppedDatagrams holds how many datagrams were queued in the container and are not part of the checkpoint.
 var DroppedDatagrams = File[int64]{
 	Name:     "vz-dropped.img",
@@ -28,17 +37,28 @@ var DroppedDatagrams = File[int64]{
 	Encoding: JSON[int64](),
 }
 
-// CheckCPUClass returns a runtime.CPUClassError unless the saved processes are known to be of the host's class.
+// CheckCPUClass returns a runtime.WrongHostError unless the saved processes are known to be of the host's class.
 func CheckCPUClass(images string, host runtime.CPUClass) error {
 	saved, err := CPUClass.Read(images)
 	if err != nil {
-		return runtime.CPUClassError("the CPU class of the saved memory is unknown: " + err.Error())
+		return runtime.WrongHostError("the CPU class of the saved memory is unknown: " + err.Error())
 	}
 	if what := saved.Differences(host); what != "" {
-		return runtime.CPUClassError(fmt.Sprintf("the memory was saved on CPU class %s, and the host has %s (%s)",
+		return runtime.WrongHostError(fmt.Sprintf("the memory was saved on CPU class %s, and the host has %s (%s)",
 			saved.Name(), host.Name(), what))
 	}
 	return nil
+}
+
+// CheckKernel returns a runtime.WrongHostError if the saved processes use a feature that the host's kernel lacks.
+func CheckKernel(images string, lacks []string) error {
+	needs, err := KernelNeeds.Read(images)
+	for _, name := range needs {
+		if slices.Contains(lacks, name) {
+			return runtime.WrongHostError("the saved processes use " + name + ", which needs a newer kernel")
+		}
+	}
+	return err
 }
 
 // LoadFootprint returns the footprint of a checkpoint under a new memory limit. It is empty if none was saved.

@@ -12,7 +12,7 @@ import (
 func TestCPUClassesMustBeEqual(t *testing.T) {
 	base := runtime.CPUClass{Kind: "amd-x86-64-v3", Features: []string{"aes", "avx2"}, XSaveSize: 832, XSaveMask: 7}
 	images := t.TempDir()
-	if err := CheckCPUClass(images, base); !errors.As(err, new(runtime.CPUClassError)) {
+	if err := CheckCPUClass(images, base); !errors.As(err, new(runtime.WrongHostError)) {
 		t.Errorf("a checkpoint without a class: %v", err)
 	}
 	if err := errors.Join(CPUClass.Write(images, base), CheckCPUClass(images, base)); err != nil {
@@ -31,12 +31,24 @@ func TestCPUClassesMustBeEqual(t *testing.T) {
 	} {
 		other := base
 		change(&other)
-		if err := CheckCPUClass(images, other); !errors.As(err, new(runtime.CPUClassError)) ||
+		if err := CheckCPUClass(images, other); !errors.As(err, new(runtime.WrongHostError)) ||
 			!strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 		if other.Name() == base.Name() || other.Differences(base) == "" {
 			t.Errorf("%+v passes for %+v", other, base)
+		}
+	}
+}
+
+func TestCheckKernel(t *testing.T) {
+	images := t.TempDir()
+	if err := KernelNeeds.Write(images, []string{"mseal"}); err != nil {
+		t.Fatal(err)
+	}
+	for lacks, refused := range map[string]bool{"mseal": true, "MAP_DROPPABLE": false} {
+		if err := CheckKernel(images, []string{lacks}); errors.As(err, new(runtime.WrongHostError)) != refused {
+			t.Errorf("on a kernel without %s: %v", lacks, err)
 		}
 	}
 }

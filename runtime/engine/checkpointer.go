@@ -31,7 +31,7 @@ type Checkpointer struct {
 	rootFS     *RootFS
 	resources  *resources
 	sessions   *session.Manager
-	cpu        runtime.CPUClass
+	machine    machine
 	waits      *sync.Map // CTID -> runtime.Waits, from Freeze to Thaw
 
 	pauses  mutexes
@@ -81,6 +81,9 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 	if err := checkpoint.Footprint.Write(images, footprint); err != nil {
 		return fmt.Errorf("failed to record the memory use of a checkpoint: %w", err)
 	}
+	if err := c.saveKernelNeeds(s.ID, images); err != nil {
+		return err
+	}
 	if err := c.identities.save(s, images, len(found) > 0); err != nil {
 		return err
 	}
@@ -103,20 +106,29 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 // the container as suspended.
 func (c *Checkpointer) MemoryDir(id int) string { return filepath.Join(c.dir.saved(id), memory) }
 
-// CheckRestore returns formatversion.ErrNewer for a checkpoint of a newer version, and a runtime.CPUClassError unless
-// its processes can continue on this host's CPU. It returns nil if there is no such checkpoint.
+// CheckRestore returns formatversion.ErrNewer for a checkpoint of a newer version, and a runtime.WrongHostError unless
+// its processes can continue on this host. It returns nil if there is no such checkpoint.
 func (c *Checkpointer) CheckRestore(images string) error {
 	if !exists(images) {
 		return nil
 	}
-	return checkRestore(c.cpu, images)
+	return c.machine.checkRestore(images)
 }
 
-func checkRestore(cpu runtime.CPUClass, images string) error {
+// machine holds the properties of this host on which saved processes depend.
+type machine struct {
+	cpu         runtime.CPUClass
+	kernelLacks []string
+}
+
+func (m machine) checkRestore(images string) error {
 	if err := formatversion.Checkpoint.CheckDir(images); err != nil {
 		return err
 	}
-	return checkpoint.CheckCPUClass(images, cpu)
+	if err := checkpoint.CheckKernel(images, m.kernelLacks); err != nil {
+		return err
+	}
+	return checkpoint.CheckCPUClass(images, m.cpu)
 }
 
 // ClearImages deletes a checkpoint directory once CRIU no longer uses it (idempotent).
@@ -273,6 +285,14 @@ func (c *Checkpointer) dump(
 	return times, errors.Join(err, edited, saved())
 }
 
+func (c *Checkpointer) saveKernelNeeds(id int, images string) error {
+	needs, err := c.scanner.kernelNeeds(id)
+	if err != nil || len(needs) == 0 {
+		return err
+	}
+	return checkpoint.KernelNeeds.Write(images, needs)
+}
+
 // saveEnvironment adds to a checkpoint what the engine checks or sets up for a restore, outside of CRIU.
 func (c *Checkpointer) saveEnvironment(s runtime.Spec, pid int, images string) error {
 	if err := c.saveNetworkState(s, pid, images); err != nil {
@@ -281,7 +301,7 @@ func (c *Checkpointer) saveEnvironment(s runtime.Spec, pid int, images string) e
 	if err := c.identities.save(s, images, false); err != nil {
 		return err
 	}
-	if err := checkpoint.CPUClass.Write(images, c.cpu); err != nil {
+	if err := checkpoint.CPUClass.Write(images, c.machine.cpu); err != nil {
 		return err
 	}
 	return formatversion.Checkpoint.RaiseNoSync(images, formatversion.First)

@@ -30,6 +30,7 @@ type Config struct {
 	OCI         runtime.OCI
 	Checkpoints runtime.Checkpointer
 	CPU         runtime.CPUClass
+	KernelLacks []string // as in runtime.Facts
 	OpenRoot    func(root string, uidBase uint32) (runtime.Inside, error)
 }
 
@@ -102,6 +103,7 @@ type Engine struct {
 // New connects the roles to the adapters and to each other. Call Host.Setup before starting a container.
 func New(c Config) (e Engine) {
 	dir := dataDir(c.Dir)
+	machine := machine{cpu: c.CPU, kernelLacks: c.KernelLacks}
 	waits := new(sync.Map)
 	freezer := &sharedFreezer{Cgroups: c.Cgroups, dir: dir}
 	c.Cgroups = freezer
@@ -113,6 +115,9 @@ func New(c Config) (e Engine) {
 	identities := &identities{dir: dir, images: c.Images, roots: c.Roots}
 	scanner := &scanner{oci: c.OCI, cgroups: c.Cgroups, network: c.Network, criu: c.Checkpoints}
 	sessions := session.NewManager(c.OCI, c.Cgroups, scanner.ExecProcesses)
+	sessions.BeforeCommand = func(id, init, command int) {
+		_ = oomScores(c.Cgroups, id, init).AddCommand(command) // Updater.ProtectInit tries again
+	}
 	e.Execer = &Execer{dir: dir, oci: c.OCI, cgroups: freezer, disks: c.Disks, sessions: sessions}
 	e.Updater = &Updater{oci: c.OCI, cgroups: c.Cgroups, network: c.Network, disks: c.Disks, rootFS: e.RootFS}
 	resources := &resources{
@@ -126,11 +131,11 @@ func New(c Config) (e Engine) {
 	e.Checkpointer = &Checkpointer{
 		dir: dir, oci: c.OCI, cgroups: freezer, network: c.Network, criu: c.Checkpoints, inspector: e.Inspector,
 		scanner: scanner, identities: identities, rootFS: e.RootFS, resources: resources, sessions: sessions,
-		waits: waits, cpu: c.CPU,
+		waits: waits, machine: machine,
 	}
 	restorer := &restorer{
 		oci: c.OCI, cgroups: c.Cgroups, network: c.Network, criu: c.Checkpoints, rootFS: e.RootFS,
-		resources: resources, cpu: c.CPU,
+		resources: resources, machine: machine,
 	}
 	e.Suspender = &Suspender{
 		dir: dir, disks: c.Disks, criu: c.Checkpoints, snapshots: e.Snapshots, rootFS: e.RootFS,
@@ -142,7 +147,7 @@ func New(c Config) (e Engine) {
 	}
 	e.Preflight = &Preflight{
 		dir: dir, images: c.Images, roots: c.Roots, disks: c.Disks, volumes: c.Volumes, cgroups: c.Cgroups,
-		network: c.Network, criu: c.Checkpoints, scanner: scanner, identities: identities, cpu: c.CPU,
+		network: c.Network, criu: c.Checkpoints, scanner: scanner, identities: identities, machine: machine,
 	}
 	e.Sleeper = &Sleeper{
 		dir: dir, oci: c.OCI, cgroups: c.Cgroups, network: c.Network, standIns: c.StandIns, suspender: e.Suspender,

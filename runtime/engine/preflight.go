@@ -30,7 +30,7 @@ type Preflight struct {
 	criu       runtime.Checkpointer
 	scanner    *scanner
 	identities *identities
-	cpu        runtime.CPUClass
+	machine    machine
 }
 
 // Requirements returns what a container needs on a target: space for its layer and the given volumes, and drivers for
@@ -73,7 +73,7 @@ func (p *Preflight) Requirements(s runtime.Spec, volumes ...string) (n runtime.R
 		images := filepath.Join(p.dir.saved(id), memory)
 		if saved, err := checkpoint.CPUClass.Read(images); err == nil {
 			n.SavedCPU = &saved
-			n.Droppable = p.criu.HasDroppable(images)
+			n.KernelNeeds, _ = checkpoint.KernelNeeds.Read(images) // the restore reports damage
 		}
 		return n, nil
 	}
@@ -96,6 +96,7 @@ func (p *Preflight) Requirements(s runtime.Spec, volumes ...string) (n runtime.R
 			n.FileSystems = append(n.FileSystems, kind)
 		}
 	}
+	n.KernelNeeds, _ = p.scanner.kernelNeeds(id) // only a live migration depends on it, and its scan reports an error
 	identity, err := p.identities.read(s)
 	if err != nil {
 		return n, err
@@ -156,7 +157,7 @@ func diskUsage(dir string) (n int64, err error) {
 
 // Facts returns the properties of this host that a migration compares.
 func (p *Preflight) Facts() (runtime.Facts, error) {
-	f := runtime.Facts{Kernel: kernel.BootID(), CPU: p.cpu}
+	f := runtime.Facts{Kernel: kernel.BootID(), CPU: p.machine.cpu, KernelLacks: p.machine.kernelLacks}
 	groups, err := os.ReadFile("/proc/self/cgroup")
 	if err != nil {
 		return f, fmt.Errorf("failed to read the cgroup hierarchies: %w", err)
@@ -166,11 +167,6 @@ func (p *Preflight) Facts() (runtime.Facts, error) {
 	f.Time = err == nil
 	allowed, err := os.ReadFile("/proc/sys/vm/unprivileged_userfaultfd")
 	f.Userfault = err == nil && strings.TrimSpace(string(allowed)) == "1"
-	page, err := unix.Mmap(-1, 0, os.Getpagesize(), unix.PROT_NONE, unix.MAP_DROPPABLE|unix.MAP_ANONYMOUS)
-	f.NoDroppable = errors.Is(err, unix.EINVAL)
-	if err == nil {
-		_ = unix.Munmap(page) // cannot fail for a whole mapping
-	}
 	f.Devices, f.FileSystems = drivers("/proc", modulesDir())
 	if f.CRIU, err = p.criu.Version(); err != nil {
 		f.CRIU = 0

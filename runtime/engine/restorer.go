@@ -20,13 +20,13 @@ type restorer struct {
 	criu      runtime.Checkpointer
 	rootFS    *RootFS
 	resources *resources
-	cpu       runtime.CPUClass
+	machine   machine
 }
 
 func (r *restorer) restore(
 	ctx context.Context, s runtime.Spec, images string, opts restoreOptions,
 ) (_ []runtime.StepTime, err error) {
-	if err := checkRestore(r.cpu, images); err != nil { // callers check earlier, but every restore passes here
+	if err := r.machine.checkRestore(images); err != nil { // callers check earlier, but every restore passes here
 		return nil, err
 	}
 	var plug errgroup.Group

@@ -25,7 +25,18 @@ func (s *scanner) Scan(id int) (runtime.Scan, error) {
 	if err == nil {
 		scan.Memory, err = s.Footprint(id)
 	}
+	if err == nil {
+		scan.KernelNeeds, err = s.kernelNeeds(id)
+	}
 	return scan, err
+}
+
+func (s *scanner) kernelNeeds(id int) ([]string, error) {
+	pids, err := s.cgroups.PIDs(id)
+	if err != nil {
+		return nil, err
+	}
+	return s.criu.KernelNeeds(pids)
 }
 
 // processes reads the processes of a running container. It also returns the pid of its init.

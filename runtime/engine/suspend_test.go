@@ -260,7 +260,7 @@ func TestResumeOfUnusableMemory(t *testing.T) {
 	for _, err := range []error{
 		h.Lifecycle.Start(ctx, s), errorOf(h.Migration.Restore(ctx, s, h.Checkpointer.MemoryDir(s.ID))),
 	} {
-		if !errors.As(err, new(runtime.CPUClassError)) || h.running() || h.suspension() != runtime.Suspended {
+		if !errors.As(err, new(runtime.WrongHostError)) || h.running() || h.suspension() != runtime.Suspended {
 			t.Errorf("the restore returns %v; it runs: %v, is kept: %q", err, h.running(), h.suspension())
 		}
 	}

@@ -96,7 +96,7 @@ func (su *Suspender) resume(ctx context.Context, s runtime.Spec) error {
 	}
 	if err != nil {
 		failed := runtime.ResumeError{Err: err}
-		if errors.As(err, new(runtime.ChangedFilesError)) || errors.As(err, new(runtime.CPUClassError)) {
+		if errors.As(err, new(runtime.ChangedFilesError)) || errors.As(err, new(runtime.WrongHostError)) {
 			failed.Remedy = fmt.Sprintf("discard the memory with 'vzcluster stop --force %d'", s.ID)
 		}
 		return failed

@@ -71,6 +71,9 @@ func (r *Roots) Personalize(spec runtime.Spec, root string) error {
 	if err := p.writeAll(guest.UnitFiles(dir.FS(), spec)); err != nil {
 		r.log.Warn("failed to configure systemd in a container", "container", spec.ID, "error", err)
 	}
+	if err := p.writeAll(guest.OOMFiles(spec)); err != nil {
+		r.log.Warn("failed to set the OOM score of the services of a container", "container", spec.ID, "error", err)
+	}
 	if err := p.podman(host); err != nil {
 		r.log.Warn("failed to configure podman in a container", "container", spec.ID, "error", err)
 	}

@@ -96,6 +96,16 @@ func (r *Runc) mountCovers() error {
 			return fmt.Errorf("failed to mount a tmpfs on %s: %w", dir, err)
 		}
 	}
+	if err := r.fillCovers(); err != nil {
+		return fmt.Errorf("failed to fill %s: %w", dir, err)
+	}
+	if err := r.addLimitPaths(); err != nil {
+		return fmt.Errorf("failed to create the mount points for cgroups in %s: %w", dir, err)
+	}
+	return nil
+}
+
+func (r *Runc) fillCovers() error {
 	if _, err := os.Stat(r.cover(emptyFile)); !errors.Is(err, fs.ErrNotExist) { // it is written last
 		return err
 	}
@@ -114,8 +124,5 @@ func (r *Runc) mountCovers() error {
 	if err == nil {
 		err = atomicfile.WriteFileNoSync(r.cover(emptyFile), nil, 0o444)
 	}
-	if err != nil {
-		return fmt.Errorf("failed to fill %s: %w", dir, err)
-	}
-	return nil
+	return err
 }

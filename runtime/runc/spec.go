@@ -63,6 +63,9 @@ func (r *Runc) spec(s runtime.Spec, root, cgroup string) (*specs.Spec, error) {
 	if !s.Nesting {
 		spec.Linux.MaskedPaths = append(spec.Linux.MaskedPaths, procFSDir)
 	}
+	if !runsDocker(s, root) {
+		spec.Mounts = append(spec.Mounts, r.limitMounts(s, cgroup)...)
+	}
 	setInit(spec, s, r.cfg.Unified)
 	profile, err := seccomp.GetDefaultProfile(spec)
 	if err != nil {
@@ -278,7 +281,7 @@ func masked(s runtime.Spec) []string {
 // Checkpoint implements runtime.OCI.
 func (r *Runc) Checkpoint(s runtime.Spec, root, cgroup string) ([]runtime.Bind, []string) {
 	binds := []runtime.Bind{{Path: procFSDir, Source: r.cover(emptyDir)}}
-	for _, m := range r.mounts(s, root, cgroup) {
+	for _, m := range slices.Concat(r.mounts(s, root, cgroup), r.limitMounts(s, cgroup)) {
 		if m.Type == "bind" {
 			binds = append(binds, runtime.Bind{Path: m.Destination, Source: m.Source})
 		}

@@ -96,7 +96,7 @@ func imagePackages(t *testing.T, deb string) []string {
 
 // boot starts the machines. They reach no mirror, so this machine builds the default template for their cache.
 func boot(t *testing.T, deb string) *scenario {
-	debian, err := template.Build(t.Context(), "debian-12", template.BuildOptions{})
+	debian, err := template.Build(t.Context(), "debian-13", template.BuildOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}

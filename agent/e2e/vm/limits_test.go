@@ -100,3 +100,27 @@ func TestDiskLimitHolds(t *testing.T) {
 		t.Errorf("with a larger limit: %v", err)
 	}
 }
+
+// Java and .NET find no limit in the cgroup of a service, and then ask sysinfo(2), as BusyBox's free does.
+func TestSysinfoShowsTheMemoryLimit(t *testing.T) {
+	testenv.NeedLong(t)
+	k := sharedLab(t)
+	k.run("sized", "busybox")
+	const total = `free -m | awk '/^Mem/ && $4 > 0 && $4 <= $2 { print $2 }'`
+	check := func(when, want string) {
+		t.Helper()
+		got := k.inside("sized", total+`
+			mkdir -p /sys/fs/cgroup/slice/service && echo $$ >/sys/fs/cgroup/slice/service/cgroup.procs && `+total)
+		if got != want+"\n"+want {
+			t.Errorf("%s, a command and a service see %q MiB of %s", when, got, want)
+		}
+	}
+	check("at first", "128")
+	k.vz("set", "sized", "--ram", "192M")
+	check("after a resize", "192")
+	k.migrate("sized")
+	check("after a migration", "192")
+
+	// An agent with CAP_SYS_RESOURCE must not make its score the lowest that a process may set.
+	k.inside("sized", "! grep -qx 0 /proc/self/oom_score_adj && echo 0 >/proc/self/oom_score_adj")
+}

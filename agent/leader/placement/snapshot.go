@@ -27,6 +27,7 @@ type Service struct {
 	Peers   *peer.Client
 	Log     *slog.Logger
 	Usage   UsageCache
+	Kernels KernelCache
 
 	queueMu sync.Mutex
 	queue   []*createRequest // requests that wait for mu
@@ -63,6 +64,7 @@ func (ps *Service) snapshotOf(s *state.State, digest string) scheduler.Snapshot 
 	}
 	t := s.TemplateByDigest(digest)
 	snap.Hosts = ps.hostViews(s)
+	snap.KernelNeeds = ps.Kernels.allNeeds()
 	snap.Uses = map[int]scheduler.Use{}
 	used := map[string]int64{} // not the cached sums: plans compare these with snap.Uses
 	ps.Usage.each(s, func(c *cluster.Container, use scheduler.Use) {
@@ -105,7 +107,7 @@ func (ps *Service) hostViews(s *state.State) (views []scheduler.HostView) {
 			Alive: ps.Peers.Alive(h.Name), Capacity: s.Policy().Offer(h),
 			Reserved: s.Reserved(h.Name).Add(reserved[h.Name]), Use: used[h.Name],
 			Unhealthy: !ps.Peers.Follows(h.Name), DiskFull: ps.Peers.Fault(h.Name).Follows, CPUClass: h.CPUClass,
-			WireGuardKey: h.WireGuard.Key,
+			WireGuardKey: h.WireGuard.Key, KernelLacks: ps.Kernels.Lacks(h.Name),
 		})
 	}
 	return views

@@ -42,3 +42,20 @@ func TestMaintenanceWithCPUClasses(t *testing.T) {
 		t.Errorf("the maintenance is %s (%s): %+v", op.Status, op.Error, s)
 	}
 }
+
+// The hosts' reports of kernel features reach the plans.
+func TestDrainAvoidsAnOlderKernel(t *testing.T) {
+	t.Parallel()
+	l := &agenttest.Cluster{T: t, KernelLacks: map[string]cluster.KernelFeatures{"host1": "mseal"}}
+	l.CPUClasses = map[string]string{"host1": "same", "host2": "same"}
+	l.Grow(2)
+	h := l.Hosts[0]
+	h.RunOn("host2", "web", 64<<20)
+	agenttest.Eventually(t, "the plan keeps the container", func() error {
+		plan, err := h.Drain(t.Context(), "host2", api.PlanRequest{DryRun: true})
+		if text := fmt.Sprint(plan, err); !strings.Contains(text, "needs a restart for the older kernel on host1") {
+			return fmt.Errorf("the plan is %s", text)
+		}
+		return nil
+	})
+}

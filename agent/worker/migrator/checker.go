@@ -26,6 +26,7 @@ type PreflightChecker struct {
 	Log       *slog.Logger
 	Host      *Host
 	Preflight Preflight
+	Kernel    *KernelReporter
 
 	states map[int]*checkState
 }
@@ -35,6 +36,7 @@ func (pc *PreflightChecker) Run(ctx context.Context) error {
 	for {
 		changed := pc.Store.Changed()
 		next := time.NewTimer(pc.checkDue(ctx))
+		pc.Kernel.report(ctx, pc.kernelNeeds())
 		select {
 		case <-ctx.Done():
 		case <-changed:
@@ -114,6 +116,7 @@ func (pc *PreflightChecker) check(ctx context.Context, c *cluster.Container, l *
 		pc.Log.Debug("preflight check failed", "container", c.ID, "error", err)
 		return pc.confirmDelay()
 	}
+	l.kernelNeeds = &found.KernelNeeds
 	now := cluster.NewPreflightResult(found.Blockers)
 	known := cluster.PreflightResult{}
 	if c.Preflight != nil {
@@ -140,6 +143,17 @@ func (pc *PreflightChecker) check(ctx context.Context, c *cluster.Container, l *
 	return delay
 }
 
+// kernelNeeds returns the kernel features that the running containers used at their last scans, by CTID.
+func (pc *PreflightChecker) kernelNeeds() map[int]cluster.KernelFeatures {
+	needs := map[int]cluster.KernelFeatures{}
+	for id, l := range pc.states {
+		if l.kernelNeeds != nil {
+			needs[id] = *l.kernelNeeds
+		}
+	}
+	return needs
+}
+
 // confirmDelay is the time until a new blocker is checked again.
 func (pc *PreflightChecker) confirmDelay() time.Duration {
 	return min(pc.Timing.Survey/12, 2500*time.Millisecond)
@@ -162,6 +176,7 @@ func (pc *PreflightChecker) nextUrgent() int {
 // checkState holds the results of a container's previous checks.
 type checkState struct {
 	due         time.Time
+	kernelNeeds *cluster.KernelFeatures  // nil before the first scan
 	unconfirmed *cluster.PreflightResult // found once, not yet confirmed
 	cpu         int64                    // CPU time at the last full scan
 	last        time.Time                // time of that scan; zero if the container changed since

@@ -126,9 +126,11 @@ func (mv *manager) Check(ctx context.Context, id int, keeps runtime.KeepsIdentit
 		want.Nesting = slices.Contains(c.Features, cluster.FeatureNesting)
 	}
 	var warnings []string
+	var needs cluster.KernelFeatures
 	scan := func() (runtime.Scan, error) {
 		s, err := mv.engine.Containers.Scan(id)
 		warnings = preflight.Warnings(s)
+		needs = cluster.NewKernelFeatures(s.KernelNeeds)
 		return s, err
 	}
 	found, err := preflight.Run(ctx, scan, want, keeps)
@@ -139,5 +141,5 @@ func (mv *manager) Check(ctx context.Context, id int, keeps runtime.KeepsIdentit
 		return api.PreflightResult{}, err
 	}
 	blockers := append([]api.Blocker{}, found...)
-	return api.PreflightResult{OK: len(found) == 0, Blockers: blockers, Warnings: warnings}, nil
+	return api.PreflightResult{OK: len(found) == 0, Blockers: blockers, Warnings: warnings, KernelNeeds: needs}, nil
 }

@@ -96,7 +96,8 @@ func (lw *LimitWatcher) poll(now time.Time) {
 		if sameRun && old.cpu == cpu {
 			continue // an idle container hits no limit
 		}
-		if c.Operation == "" { // an operation may be copying the layer
+		_ = lw.Updater.ProtectInit(c.ID) // the next poll tries again
+		if c.Operation == "" {           // an operation may be copying the layer
 			_ = lw.Execer.TrimLog(c.ID) // the container can make it fail, and then only fills its own disk
 		}
 		if beans, err := lw.Stats.Beans(c.ID); err == nil {

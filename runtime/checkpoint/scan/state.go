@@ -46,3 +46,13 @@ func unsettled(init int, pids []int) (bool, error) {
 	}
 	return process.Unsettled(c)
 }
+
+// KernelNeeds implements runtime.ProcessScanner. It tries again, because a process that exits can cause an error.
+func (Scanner) KernelNeeds(pids []int) (needs []string, err error) {
+	for range 3 {
+		if needs, err = process.KernelNeeds(pids); err == nil {
+			return needs, nil
+		}
+	}
+	return nil, fmt.Errorf("failed to find the kernel features that the processes use: %w", err)
+}

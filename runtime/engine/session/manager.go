@@ -37,6 +37,9 @@ type Cgroups interface {
 
 // Manager runs the exec sessions of one host. It is safe for concurrent use.
 type Manager struct {
+	// BeforeCommand is called with the pids of init and of a new command, before that runs its program. May be nil.
+	BeforeCommand func(id, init, command int)
+
 	oci      OCI
 	cgroups  Cgroups
 	external func(id int) ([]runtime.Process, error)
@@ -159,6 +162,9 @@ func (m *Manager) start(ctx context.Context, id, init int, o runtime.ExecOptions
 	}
 	if err != nil {
 		return nil, err
+	}
+	if m.BeforeCommand != nil {
+		m.BeforeCommand(id, init, command)
 	}
 	s, err := m.newSession(id, command, o)
 	if err != nil {

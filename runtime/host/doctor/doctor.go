@@ -23,15 +23,17 @@ type Config struct {
 	DataDir string
 	Storage Storage
 	Inspect func() error // returns why process state cannot be read; may be nil
-	Runc    string       // path
-	CRIU    string       // path
-	Restic  string       // path
-	Bridge  string
-	Uplink  string // empty: none
-	NoLAN   bool   // the default network is an overlay, or is not chosen yet
-	NAT     bool
-	Group   string // of the local socket
-	CPU     runtime.CPUClass
+	// SysinfoFailed reports that the kernel has refused the program that corrects sysinfo(2) in containers.
+	SysinfoFailed bool
+	Runc          string // path
+	CRIU          string // path
+	Restic        string // path
+	Bridge        string
+	Uplink        string // empty: none
+	NoLAN         bool   // the default network is an overlay, or is not chosen yet
+	NAT           bool
+	Group         string // of the local socket
+	CPU           runtime.CPUClass
 
 	Tunnel        Tunnel // may be nil
 	WireGuardPort int
@@ -145,6 +147,7 @@ func Evaluate(c Config, f Facts) []Finding {
 	all = append(all, programs(f)...)
 	all = append(all, cgroups(f), runDir(f), dataDir(c, f), storage(c, f), blockSharing(c, f),
 		fileIdentity(c), writeTracing(f), inspection(f), group(c, f))
+	all = append(all, sysinfo(c)...)
 	all = append(all, sysctls(f)...)
 	all = append(all, network(c, f)...)
 	return append(all, wireGuard(c, f.WireGuard)...)

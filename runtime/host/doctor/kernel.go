@@ -192,3 +192,12 @@ func inspection(f Facts) Finding {
 	}
 	return good(name, "BPF task iterators show Landlock domains and SEM_UNDO")
 }
+
+func sysinfo(c Config) []Finding {
+	if !c.SysinfoFailed {
+		return nil
+	}
+	return []Finding{warn("sysinfo", "the kernel has refused the BPF program for sysinfo(2); the agent's log says why",
+		"Java and .NET in containers may size their heaps by the host's memory",
+		"boot without kernel lockdown, which Secure Boot turns on, or set -Xmx and DOTNET_GCHeapHardLimit")}
+}

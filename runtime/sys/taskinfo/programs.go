@@ -71,6 +71,13 @@ func (k *kernel) offset(structure, name string) int32 {
 	return int32(k.member(structure, name).Offset.Bytes())
 }
 
+// MemberOffset returns the position of a member in a kernel structure, in bytes.
+func MemberOffset(types *btf.Spec, structure, name string) (int32, error) {
+	k := kernel{spec: types}
+	offset := k.offset(structure, name)
+	return offset, k.err
+}
+
 // load links the parts behind a prologue that sets seq and object, and skips the last call, which has no object.
 func (k *kernel) load(iterator string, objectOffset int16, parts ...asm.Instructions) (*ebpf.Program, error) {
 	if k.err != nil {
@@ -231,8 +238,8 @@ func (r *Reader) loadUndo(k *kernel) (err error) {
 	return err
 }
 
-// sealedProgram writes a Range for each mapping that has the given bit in its flags.
-func (k *kernel) sealedProgram(bit int) (*ebpf.Program, error) {
+// mappingsProgram writes a Range for each mapping that has the given bit in its flags.
+func (k *kernel) mappingsProgram(bit int) (*ebpf.Program, error) {
 	const start, end = word - 16, word - 8
 	return k.load("task_vma", 16,
 		follow(other, object, k.offset("vm_area_struct", "vm_flags")),
@@ -254,7 +261,7 @@ func (r *Reader) loadSealed(k *kernel) error {
 	}
 	address := uint64(uintptr(unsafe.Pointer(&page[0])))
 	for _, bit := range []int{42, 63} {
-		if r.sealed, err = k.sealedProgram(bit); err != nil {
+		if r.sealed, err = k.mappingsProgram(bit); err != nil {
 			return err
 		}
 		ranges, err := r.Sealed(os.Getpid())

@@ -25,6 +25,7 @@ import (
 // Reader reads processes. Its methods may be called concurrently.
 type Reader struct {
 	threads, undo, sealed *ebpf.Program // sealed is nil if the kernel has no mseal
+	droppable             *ebpf.Program
 	tasks                 tasks
 
 	mu    sync.Mutex // for the maps, which only undo uses
@@ -64,6 +65,9 @@ func open() (*Reader, error) {
 		return nil, err
 	}
 	if err := r.tasks.load(k, r.View()); err != nil {
+		return nil, err
+	}
+	if r.droppable, err = k.mappingsProgram(vmDroppableBit); err != nil {
 		return nil, err
 	}
 	return r, r.loadSealed(k)
@@ -219,6 +223,14 @@ func (r *Reader) Sealed(pid int) ([]Range, error) {
 		return nil, nil
 	}
 	return iterate[Range](r.sealed, target{tid: uint32(pid)})
+}
+
+// vmDroppableBit is the position of VM_DROPPABLE, which older kernels do not use.
+const vmDroppableBit = 40
+
+// Droppable returns the mappings that a process has made with MAP_DROPPABLE.
+func (r *Reader) Droppable(pid int) ([]Range, error) {
+	return iterate[Range](r.droppable, target{tid: uint32(pid)})
 }
 
 // target selects one thread or all threads of a process: the member "task" of union bpf_iter_link_info.

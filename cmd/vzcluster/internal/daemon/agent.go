@@ -32,6 +32,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
 	"github.com/vzcluster/vzcluster/runtime/cgroup/procview"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/criu"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/disk/anondev"
 	"github.com/vzcluster/vzcluster/runtime/disk/storage"
 	"github.com/vzcluster/vzcluster/runtime/engine"
@@ -240,13 +241,14 @@ func hostDeps(
 	if err != nil {
 		return agent.Deps{}, err
 	}
-	cgroups, err := cgroup.New(cgroup.Config{
-		Parent: cfg.Runtime.CgroupParent, Disk: containers, Mounts: roots.DiskMounts,
-	})
+	tree, err := cgroup.OpenTree("")
 	if err != nil {
 		return agent.Deps{}, err
 	}
-	tree, err := cgroup.OpenTree("")
+	cgroups, err := cgroup.New(cgroup.Config{
+		Parent: cfg.Runtime.CgroupParent, Disk: containers, Mounts: roots.DiskMounts,
+		Created: sysinfoAttacher(cfg, tree, log),
+	})
 	if err != nil {
 		return agent.Deps{}, err
 	}
@@ -265,8 +267,10 @@ func hostDeps(
 		Checkpoints: &criu.Criu{Binary: cfg.Runtime.CRIU},
 		OpenRoot:    func(root string, uids uint32) (runtime.Inside, error) { return access.Open(root, uids) },
 		CPU:         class,
+		KernelLacks: process.KernelLacks(),
 	}
 	deps := agent.Deps{Connector: nics, Images: images, CPUClass: class.Name(), WireGuard: nics.WireGuard()}
+	deps.KernelLacks = cluster.NewKernelFeatures(c.KernelLacks)
 	deps.Resolver = resolver(cfg, fillers.sockets, log)
 	fillers.network = nics
 	var hook migrate.Hook

@@ -110,6 +110,7 @@ func hostDoctor(cfg config.Config, file string, witness bool) func(context.Conte
 		at, lan := agent.Connection(cfg)
 		c.Bridge = at.Bridge
 		c.Uplink = at.Uplink
+		c.SysinfoFailed = sysinfoFailed(cfg)
 		c.NoLAN = !lan
 		found := []api.Finding{}
 		evaluate := doctor.Evaluate

@@ -95,7 +95,7 @@ func Chosen(c *cli.Context) []string {
 	return p.UsualLimits()
 }
 
-// chooseTemplate returns the template that has the container's name, the cluster's only template, or the default one if
+// chooseTemplate returns the template that has the container's name, the cluster's only template, or a default one if
 // the cluster has it or has none. With --user-data, only templates with cloud-init count.
 func chooseTemplate(ctx context.Context, c *cli.Context, cl *client.Client, name string) (string, error) {
 	ts, err := cl.TemplatesFor(ctx, name)
@@ -105,17 +105,39 @@ func chooseTemplate(ctx context.Context, c *cli.Context, cl *client.Client, name
 	if slices.ContainsFunc(ts, func(t api.Template) bool { return t.Name == name }) { // as in 'incus launch IMAGE'
 		return name, nil
 	}
-	usual := setting.DefaultTemplate
+	suffix := ""
 	if c.IsSet("user-data") {
-		usual = cloudTemplate
+		suffix = cloudSuffix
 		ts = slices.DeleteFunc(ts, func(t api.Template) bool { return !t.CloudInit })
 	}
-	switch {
-	case len(ts) == 1:
+	if len(ts) == 1 {
 		return ts[0].Name, nil
-	case len(ts) == 0, slices.ContainsFunc(ts, func(t api.Template) bool { return t.Name == usual }):
-		return usual, nil
+	}
+	for _, usual := range defaultTemplates(ctx, cl) {
+		exists := slices.ContainsFunc(ts, func(t api.Template) bool { return t.Name == usual+suffix })
+		if exists || len(ts) == 0 {
+			return usual + suffix, nil
+		}
 	}
 	return "", command.Usagef(c, "missing flag --template; choose one of: %s",
 		strings.Join(view.Templates(ts).Names, ", "))
+}
+
+// portableTemplate uses no feature that a supported kernel lacks.
+const portableTemplate = "debian-12"
+
+// defaultTemplates returns the default templates, the better one first. Debian 13 uses features of newer kernels where
+// it finds them, and then cannot migrate live to a host that lacks them.
+func defaultTemplates(ctx context.Context, cl *client.Client) []string {
+	hosts, _ := cl.Hosts(ctx) // the users of a project may not list them
+	hosts = slices.DeleteFunc(hosts, func(h api.Host) bool { return h.Witness || !h.Alive })
+	for _, feature := range []cluster.KernelFeatures{"MAP_DROPPABLE", "PR_SET_MDWE", "SO_PASSPIDFD"} {
+		differs := func(h api.Host) bool {
+			return h.KernelLacks.Overlaps(feature) != hosts[0].KernelLacks.Overlaps(feature)
+		}
+		if slices.ContainsFunc(hosts, differs) {
+			return []string{portableTemplate, setting.DefaultTemplate}
+		}
+	}
+	return []string{setting.DefaultTemplate, portableTemplate}
 }

@@ -16,12 +16,12 @@ func userDataFlag() cli.Flag {
 	return &cli.StringFlag{
 		Name: "user-data", TakesFile: true,
 		Usage: "let cloud-init apply `FILE` (- for standard input) at the first boot; the default template is then " +
-			cloudTemplate,
+			setting.DefaultTemplate + cloudSuffix,
 	}
 }
 
-// cloudTemplate replaces DefaultTemplate for a container with user data.
-const cloudTemplate = setting.DefaultTemplate + "-cloud"
+// cloudSuffix ends the name of the default template for a container with user data.
+const cloudSuffix = "-cloud"
 
 // readUserDataFlag returns the content of the file that --user-data names, or "" without the flag.
 func readUserDataFlag(c *cli.Context) (data string, err error) {

@@ -125,6 +125,7 @@ func Host(h api.Host) View {
 		"name", h.Name, "state", hostState(h), "health", cmp.Or(h.Unhealthy, health), "role", role(h),
 		"address", h.Address, "gossip", h.Gossip, "version", h.Version,
 		"feature level", strconv.Itoa(int(h.Level.OrFirst())), "cpu class", h.CPUClass,
+		"kernel lacks", strings.ReplaceAll(string(h.KernelLacks), ",", ", "),
 		"containers", strconv.Itoa(h.Containers),
 		"cpus", cluster.Cores(r.MilliCPU) + "/" + cluster.Cores(c.MilliCPU), "ram",
 		cluster.Bytes(r.RAM) + "/" + cluster.Bytes(c.RAM),

@@ -72,7 +72,8 @@ type defaultValue struct {
 
 // optionReader reads the options in which the sockets of one network namespace differ from new ones.
 type optionReader struct {
-	pidfd    int // of a process in that namespace
+	pidfd    int  // of a process in that namespace
+	onlyNew  bool // it reads only newOptions
 	defaults map[kind][]defaultValue
 	buf      [maxOptionSize]byte
 }
@@ -105,6 +106,9 @@ func (r *optionReader) defaultsOf(k kind) ([]defaultValue, error) {
 		defer unix.Close(fd)
 		for _, o := range options {
 			if !k.has(o.level) {
+				continue
+			}
+			if _, isNew := newOptions[o.name]; r.onlyNew && !isNew {
 				continue
 			}
 			if o.scope == datagrams && k.isTCP() {

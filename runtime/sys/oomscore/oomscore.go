@@ -1,0 +1,132 @@
+// Package oomscore makes the OOM killer choose a container's init last. The kernel kills the process with the most
+// memory, and adds a thousandth of the memory limit for each point of its oom_score_adj. Init keeps the score 0, and
+// all other processes get a higher one.
+//
+// The one rule for callers: never give a container a negative score, which would protect it at the expense of the host.
+package oomscore
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+)
+
+const (
+	systemdSize = 24 << 20 // bytes; about twice of what systemd usually has
+	usualScore  = 99       // systemd gives user managers 100, which must stay above services
+	maxScore    = 900      // a process can still ask to be killed first
+)
+
+// Service returns the score of a systemd unit without OOMScoreAdjust, for a memory limit in bytes. 0 is no limit.
+func Service(ram int64) int { return min(max(usualScore, points(systemdSize, ram)), maxScore) }
+
+// lowest returns the least score with which a process is killed before an init of this size. A unit that asks for a
+// negative score has it, and is therefore killed after other units.
+func lowest(initSize, ram int64) int { return min(points(initSize+initSize/4, ram), Service(ram)-1) }
+
+// points returns the score that outweighs a number of bytes.
+func points(size, ram int64) int {
+	if ram <= 0 {
+		return 1
+	}
+	return int(size*1000/ram) + 1
+}
+
+// Container is a running container.
+type Container struct {
+	Init int   // pid
+	RAM  int64 // memory limit in bytes; 0: none
+	PIDs func() ([]int, error)
+}
+
+// ProtectInit raises the scores that are too low, such as those that processes have inherited from init.
+func (c Container) ProtectInit() error {
+	pids, err := c.PIDs()
+	if err != nil {
+		return err
+	}
+	return c.raise(pids, c.lowest())
+}
+
+// AddCommand gives a process that was started from outside the score of the container's own processes.
+func (c Container) AddCommand(pid int) error {
+	if proc.Name(c.Init) == "systemd" {
+		return c.raise([]int{pid}, Service(c.RAM))
+	}
+	return c.raise([]int{pid}, c.lowest())
+}
+
+// lowest takes a small init for a constant size, so that the scores do not follow each of its page faults.
+func (c Container) lowest() int {
+	const smallInit = 3 << 20
+	status := proc.Status(c.Init)
+	size := status.Bytes("VmRSS") + status.Bytes("VmSwap")
+	return lowest(max(size, smallInit), c.RAM)
+}
+
+// maxOpen is the most processes that one call of raise changes. The next call of ProtectInit continues.
+const maxOpen = 512
+
+// raise gives processes at least a score. It skips init, and processes that exit meanwhile.
+func (c Container) raise(pids []int, score int) error {
+	files := map[int]*os.File{}
+	for _, pid := range pids {
+		if pid == c.Init || len(files) == maxOpen || !isBelow(pid, score) {
+			continue
+		}
+		if f, err := os.OpenFile(proc.Path(pid, "oom_score_adj"), os.O_WRONLY, 0); err == nil {
+			defer f.Close()
+			files[pid] = f
+		}
+	}
+	if len(files) == 0 {
+		return nil
+	}
+
+	// An open file stays with its process. This list proves that no process of the host had reused the pid.
+	members, err := c.PIDs()
+	if err != nil {
+		return err
+	}
+	return withoutSysResource(func() error {
+		for pid, f := range files {
+			if !slices.Contains(members, pid) || !isBelow(pid, score) {
+				continue
+			}
+			if _, err := f.WriteString(strconv.Itoa(score)); err != nil && !errors.Is(err, unix.ESRCH) {
+				return fmt.Errorf("failed to raise the OOM score of process %d: %w", pid, err)
+			}
+		}
+		return nil
+	})
+}
+
+func isBelow(pid, score int) bool {
+	current, err := strconv.Atoi(strings.TrimSpace(proc.Read(pid, "oom_score_adj")))
+	return err == nil && current < score
+}
+
+// withoutSysResource runs f without CAP_SYS_RESOURCE. With it, a new score would also become the lowest that the
+// process may set, and a nested runc fails if it cannot set 0.
+func withoutSysResource(f func() error) error {
+	return osthread.Run(func() error {
+		header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
+		var sets [2]unix.CapUserData
+		if err := unix.Capget(&header, &sets[0]); err != nil {
+			return fmt.Errorf("failed to read the capabilities: %w", err)
+		}
+		sets[0].Effective &^= 1 << unix.CAP_SYS_RESOURCE
+		if err := unix.Capset(&header, &sets[0]); err != nil {
+			return fmt.Errorf("failed to drop CAP_SYS_RESOURCE: %w", err)
+		}
+		return f()
+	})
+}

@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"path"
 	"regexp"
+	"strconv"
 	"strings"
 
 	"github.com/vzcluster/vzcluster/runtime"
@@ -38,7 +39,23 @@ func UnitFiles(root fs.FS, s runtime.Spec) (files []File) {
 		const condition = header + "[Unit]\nConditionPathExists=/dev/%I\n"
 		files = append(files, File{"run/systemd/system/getty@.service.d/0-vzcluster.conf", condition, 0o644})
 	}
-	return files
+	return append(files, tmpSize(root, s.Limits.RAM)...)
+}
+
+// tmpSize makes the size=50% of the distribution's tmp.mount refer to the container's memory. The kernel would take
+// the host's, so filling /tmp would kill processes.
+func tmpSize(root fs.FS, ram int64) []File {
+	unit, _ := read(root, "usr/lib/systemd/system/tmp.mount")
+	options := regexp.MustCompile(`(?m)^(Options=.*\bsize=)50%%?(.*)$`).FindStringSubmatch(unit)
+	fstab, _ := read(root, "etc/fstab")
+	inFstab := regexp.MustCompile(`(?m)^\s*[^#\s]+\s+/tmp/?\s`).MatchString(fstab)
+	_, err := fs.Lstat(root, "etc/systemd/system/tmp.mount")
+	ownerDefinesIt := inFstab || err == nil
+	if options == nil || ram == 0 || ownerDefinesIt {
+		return nil
+	}
+	content := header + "[Mount]\n" + options[1] + strconv.FormatInt(ram/2, 10) + options[2] + "\n"
+	return []File{{"run/systemd/system/tmp.mount.d/0-vzcluster.conf", content, 0o644}}
 }
 
 // serviceDir matches the drop-in directory of a service. The name is shown on a terminal.

@@ -55,3 +55,15 @@ func TestFullSandboxesChangeNoStockUnit(t *testing.T) {
 		t.Error("the getty of an LXC image gets no condition")
 	}
 }
+
+func TestStockTmpGetsHalfOfTheMemory(t *testing.T) {
+	files := map[string]string{"usr/lib/systemd/system/tmp.mount": "[Mount]\nOptions=nodev,size=50%%,nr_inodes=1m\n"}
+	const want = header + "[Mount]\nOptions=nodev,size=500,nr_inodes=1m\n"
+	if got := tmpSize(tree(files), 1000); len(got) != 1 || got[0].Content != want {
+		t.Errorf("got %v", got)
+	}
+	files["etc/fstab"] = "tmpfs /tmp tmpfs noexec 0 0\n"
+	if got := tmpSize(tree(files), 1000); got != nil {
+		t.Errorf("the owner's options are replaced by %v", got)
+	}
+}

@@ -119,6 +119,7 @@ func TestRedisMigratesWithClientConnected(t *testing.T) {
 	shell.write(`sleep 1000 & perl -e '$| = 1; for (1 .. 1e9) { print "n $_\n"; select undef, undef, undef, 0.01 }'` +
 		"\n")
 	k.waitForLines(shell)
+	checkSandboxes := k.startSandboxes("redis")
 	booted := k.bootTime("redis")
 	bootID := k.inside("redis", "cat /dev/.boot_id")
 	for range sized(2, 4) {
@@ -129,6 +130,7 @@ func TestRedisMigratesWithClientConnected(t *testing.T) {
 		k.checkProcShowsLimits("redis")
 		t.Logf("%s -> %s: downtime %.0f ms, total %.0f ms", r.From, r.To, r.DowntimeMS, r.TotalMS)
 	}
+	checkSandboxes()
 	k.interruptAndResize(shell)
 	shell.write("kill %1; wait %1; exit $?\n")
 	shell.waitForExit(128 + int(syscall.SIGTERM))
@@ -225,6 +227,7 @@ func TestNewerSystemdSurvivesMigration(t *testing.T) {
 			"insert into shop.sold values (0)'")
 	k.inside(c.Name, "systemd-run -q -u ticker sh -c 'while sleep 0.1; do echo tick; done'")
 	k.inside(c.Name, "systemd-run -q -u dynamic -p Type=exec -p DynamicUser=yes sleep infinity")
+	checkSandboxes := k.startSandboxes(c.Name)
 	const managerStack = "cut -d ' ' -f 28 /proc/1/stat" // a re-execution moves it
 	stack := k.inside(c.Name, managerStack)
 	k.inside(c.Name,
@@ -255,6 +258,7 @@ func TestNewerSystemdSurvivesMigration(t *testing.T) {
 			t.Errorf("the restarted journal received %q from the service", got)
 		}
 	}
+	checkSandboxes()
 	if k.inside(c.Name, managerStack) != stack {
 		t.Error("systemd has re-executed itself")
 	}

@@ -14,6 +14,19 @@ func files(targets ...string) (out []runtime.File) {
 	return out
 }
 
+func TestASandboxOptionIsNamed(t *testing.T) {
+	options := map[string]string{"cgroup": "ProtectControlGroups", "pid": "PrivatePIDs", "user": "PrivateUsers"}
+	for kind, option := range options {
+		got := Check(runtime.Scan{Init: 1, Processes: []runtime.Process{
+			{PID: 1, Namespaces: map[string]string{kind: "1"}},
+			{PID: 2, Unit: "job.service", Namespaces: map[string]string{kind: "2"}},
+		}})
+		if len(got) != 1 || got[0].Unit != "job.service" || !strings.Contains(got[0].Remedy, option) {
+			t.Errorf("%s: got %v", option, got)
+		}
+	}
+}
+
 func TestCheck(t *testing.T) {
 	own := map[string]string{
 		"pid": "pid:[1]", "uts": "uts:[1]", "ipc": "ipc:[1]", "user": "user:[1]", "net": "net:[1]", "time": "time:[1]",

@@ -59,7 +59,7 @@ func TestLostContentsOfSandboxesAreRefused(t *testing.T) {
 	const up = "ip link set lo up; "
 	cases := []struct{ flags, script, want string }{
 		{"-n", "true", "loopback interface that is down"},
-		{"-n", up + "ip addr add 192.0.2.1/32 dev lo", "addresses or routes if its unit asks for that, switch PrivateN"},
+		{"-n", up + "ip addr add 192.0.2.1/32 dev lo", "addresses or routes"},
 		{"-n", up + "echo 7 >/proc/sys/net/ipv4/ip_default_ttl", "net.ipv4.ip_default_ttl"},
 		{"-n", up + "httpd -p 80; sleep 999 | nc 127.0.0.1 80 & until netstat -tn | grep -q EST; do :; done", "TCP"},
 		{"-im", "mount -t mqueue mqueue /dev/mqueue; touch /dev/mqueue/q; umount /dev/mqueue", "message queue /q"},

@@ -175,6 +175,12 @@ func (r *Runc) Create(ctx context.Context, s runtime.Spec, root, cgroup string) 
 	if err := mountBootID(created.PID, s.Nesting); err != nil {
 		return 0, fmt.Errorf("failed to give container %d its boot ID: %w", s.ID, err)
 	}
+	if !s.Systemd {
+		return created.PID, nil
+	}
+	if err := shareMounts(created.PID); err != nil {
+		return 0, fmt.Errorf("failed to make the mounts of container %d shared: %w", s.ID, err)
+	}
 	return created.PID, nil
 }
 

@@ -162,8 +162,8 @@ func (c *checker) checkMounts() error {
 			return err
 		}
 		if what := mounts.Lost(all); what != "" {
-			c.lasting(t, what, "unmount it, or remove it from BindPaths, ReadOnlyPaths and similar options of its unit; "+
-				"otherwise "+offline)
+			c.lasting(t, what, "unmount it, or remove it from BindPaths, ReadOnlyPaths and similar options "+
+				"of its unit; otherwise "+offline)
 		}
 	}
 	return nil

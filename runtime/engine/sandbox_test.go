@@ -25,19 +25,21 @@ const serviceFunction = `set -e
 func TestSandboxesAreKept(t *testing.T) {
 	h, s := newHost(t)
 	must(t, h.Lifecycle.Start(t.Context(), s))
-	h.run(serviceFunction + `mount --make-rshared /; mkdir -p /in/a /in/b /incoming /gone /private /later
+	h.run(serviceFunction + `mount --make-rshared /; mkdir -p /in/a /in/b /incoming /gone/tmp /private /later
 		for name in a b; do
 			service $name '-muin --propagation slave' "hostname $name; ip addr add ::1/128 dev lo; ip link set lo up
 				mount -t sysfs -o ro,nosuid,nodev,noexec sysfs /sys; mount -t mqueue mqueue /dev/mqueue
-				mount -o bind /gone /private; mount -o bind /etc /etc; mount -o remount,bind,ro,nodev /etc
-				mount -o bind /in/$name /incoming; httpd -p 127.0.0.1:80 -h /in/$name"
+				mount -o bind /gone/tmp /private; mount -o bind /etc /etc; mount -o remount,bind,ro,nodev /etc
+				mount -o bind /in/$name /incoming; httpd -p 127.0.0.1:80 -h /in/$name
+				echo deleted >/incoming/f; exec 3</incoming/f; rm /incoming/f"
 			echo $name >/in/$name/index.html
 		done
-		rmdir /gone; mkdir /gone`)
+		rm -r /gone`)
 	const describe = `for pid in 1 $(cat /a.pid /b.pid); do
 		nsenter -t $pid -m -u -i -n sh -c 'hostname; ls /sys/class/net; wget -qO- 127.0.0.1 2>&1'
 		grep -v ' /proc/fs ' /proc/$pid/mountinfo | cut -d ' ' -f 5- | sed 's/:[0-9]*//g; s/ - .*//' | sort
 	done
+	cat /proc/$(cat /a.pid)/fd/3
 	for kind in mnt uts ipc net; do for p in /proc/[0-9]*; do readlink $p/ns/$kind; done | sort -u | wc -l; done`
 	want := h.run(describe)
 

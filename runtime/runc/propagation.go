@@ -1,8 +1,6 @@
 package runc
 
 import (
-	"fmt"
-
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
@@ -14,21 +12,11 @@ import (
 //
 // runc's rootfsPropagation would put all binds from one mount of the host into one peer group.
 func shareMounts(pid int) error {
-	path := proc.Path(pid, "ns/mnt")
-	namespace, err := unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return fmt.Errorf("failed to open %s: %w", path, err)
-	}
-	defer unix.Close(namespace)
-	if proc.Status(pid).InnerPID() != 1 { // init has exited, and another process may have its pid
+	if proc.Status(pid).InnerPID() != 1 { // init has exited, and a process of the host may have its pid
 		return unix.ESRCH
 	}
-
 	return osthread.Run(func() error {
-		if err := unix.Unshare(unix.CLONE_FS); err != nil { // setns requires it
-			return err
-		}
-		if err := unix.Setns(namespace, unix.CLONE_NEWNS); err != nil {
+		if err := enterMounts(pid); err != nil {
 			return err
 		}
 		if err := unix.Mount("", "/", "", unix.MS_PRIVATE|unix.MS_REC, ""); err != nil {

@@ -77,6 +77,9 @@ func (d *deletedDump) add(l procLink, byInode map[inodeID][]deletedFile) error {
 	if !mounted || !holdsFiles(m) || !supported {
 		return nil
 	}
+	if strings.HasSuffix(m.Root, "//deleted") {
+		return fmt.Errorf("the source of the mount %s was deleted; restart the program that uses it", m.Mountpoint)
+	}
 	rel, ok := relativeTo(m.Mountpoint, strings.TrimSuffix(l.target, proc.Deleted))
 	if !ok || rel == "." {
 		return nil

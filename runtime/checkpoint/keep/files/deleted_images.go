@@ -45,6 +45,8 @@ func (d *deletedDump) editFiles(files, remaps *entryImage) (err error) {
 				if uint32(regular.Varint(regularMode)) != ext.mode {
 					err = fmt.Errorf("two files in the mount of %s have the inode number %d", ext.name, ext.inode)
 				}
+				// CRIU saves no mount for an external file, and would open it in the mount namespace of init.
+				regular = regular.WithVarint(regularMount, protowire.EncodeZigZag(int64(ext.mount)))
 				return regular.Without(regularExternal).WithBytes(regularName, ext.name)
 			}
 			if ghost, ok := ghosts[regular.Varint(regularID)]; ok {

@@ -26,8 +26,10 @@ func TestSandboxesAreKept(t *testing.T) {
 	h, s := newHost(t)
 	must(t, h.Lifecycle.Start(t.Context(), s))
 	h.run(serviceFunction + `mount --make-rshared /; mkdir -p /in/a /in/b /incoming /gone/tmp /private /later
+		group=$(ls -d /sys/fs/cgroup/systemd || echo /sys/fs/cgroup)/unit; mkdir $group
 		for name in a b; do
 			service $name '-muin --propagation slave' "hostname $name; ip addr add ::1/128 dev lo; ip link set lo up
+				touch /procs; mount -o bind $group/cgroup.procs /procs
 				mount -t sysfs -o ro,nosuid,nodev,noexec sysfs /sys; mount -t mqueue mqueue /dev/mqueue
 				mount -o bind /gone/tmp /private; mount -o bind /etc /etc; mount -o remount,bind,ro,nodev /etc
 				mount -o bind /in/$name /incoming; httpd -p 127.0.0.1:80 -h /in/$name
@@ -39,7 +41,7 @@ func TestSandboxesAreKept(t *testing.T) {
 		nsenter -t $pid -m -u -i -n sh -c 'hostname; ls /sys/class/net; wget -qO- 127.0.0.1 2>&1'
 		grep -v ' /proc/fs ' /proc/$pid/mountinfo | cut -d ' ' -f 5- | sed 's/:[0-9]*//g; s/ - .*//' | sort
 	done
-	cat /proc/$(cat /a.pid)/fd/3
+	cat /proc/$(cat /a.pid)/fd/3; grep -o /unit/cgroup.procs /proc/$(cat /a.pid)/mountinfo
 	for kind in mnt uts ipc net; do for p in /proc/[0-9]*; do readlink $p/ns/$kind; done | sort -u | wc -l; done`
 	want := h.run(describe)
 

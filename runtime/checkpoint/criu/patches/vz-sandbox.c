@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 OR GPL-2.0-only */
 /*
- * Restores the namespaces of services with ProtectHostname, PrivateIPC and PrivateNetwork.
+ * Restores the namespaces of services with ProtectHostname, PrivateIPC and PrivateNetwork, and their mounts.
  *
  * Init creates all of them, and each process joins its own, because the members of a namespace need not be related.
  * The agent has checked that such an IPC namespace has no objects, and such a network namespace only its loopback.
@@ -161,4 +161,35 @@ int vz_sandbox_mount(struct mount_info *mi, const char *source, const char *type
 		return -1;
 	ret = do_simple_mount(mi, source, type, flags);
 	return restore_ns(previous, kind) ? -1 : ret;
+}
+
+/* Returns the real root of a cgroup mount, which cgroup_parse has replaced with "/", or NULL for any other mount. */
+static char *cgroup_root(struct mount_info *mi)
+{
+	bool is_cgroup = mi->fstype->code == FSTYPE__CGROUP || mi->fstype->code == FSTYPE__CGROUP2;
+
+	return is_cgroup ? mi->private : NULL;
+}
+
+void vz_sandbox_find_cgroup_binds(void)
+{
+	struct mount_info *mi, *other;
+
+	for (mi = mntinfo; mi; mi = mi->next) {
+		char *root = cgroup_root(mi), *widest = root;
+
+		if (!root)
+			continue;
+		for (other = mntinfo; other; other = other->next)
+			if (other->s_dev == mi->s_dev && cgroup_root(other) && issubpath(widest, cgroup_root(other)))
+				widest = cgroup_root(other);
+		if (!strcmp(root, widest))
+			continue;
+
+		if (strcmp(widest, "/"))
+			memmove(root, root + strlen(widest), strlen(root) - strlen(widest) + 1);
+		xfree(mi->root);
+		mi->root = root;
+		mi->private = widest;
+	}
 }

@@ -52,6 +52,8 @@ type Bind struct {
 
 // RestoreHooks are called at the stages of a restore. An error from a hook kills the partly restored copy.
 type RestoreHooks struct {
+	// Tmpfs is called just before the tmpfs file systems are created. It must free their reserved device numbers.
+	Tmpfs func()
 	// Namespaces is called once the namespaces exist, so that the NICs can be plugged in while CRIU creates processes
 	// and mounts.
 	Namespaces func(pid int) error

@@ -79,5 +79,8 @@ type Identities interface {
 	// CheckIdentity returns why Mount could not provide an identity now. An empty template is not checked.
 	CheckIdentity(want Identity, template string) error
 	// ReserveIdentity keeps the root's device number free while the container is not mounted, until it is removed.
-	ReserveIdentity(id int, identity Identity)
+	// It also tries to keep the minor numbers of tmpfs file systems.
+	ReserveIdentity(id int, identity Identity, tmpfs ...uint32)
+	// YieldMinors lets the next mounts take the numbers of a container's tmpfs file systems.
+	YieldMinors(id int)
 }

@@ -16,6 +16,8 @@ type TmpfsCopier interface {
 	// ReleaseTmpfs frees what the rounds hold, if no Dump or Restore has taken it over. It is idempotent, and a part of
 	// WaitForCRIU.
 	ReleaseTmpfs(images string)
+	// TmpfsMinors returns the minor device numbers that a restore of a checkpoint uses again if they are free.
+	TmpfsMinors(images string) []uint32
 }
 
 // TmpfsRound is the result of a round. Sizes are in bytes.

@@ -170,9 +170,9 @@ func TestGuestNetworkManagers(t *testing.T) {
 		}
 		k.inside("old", `systemctl -q add-wants multi-user.target network-online.target; mkdir /etc/vzdump
 			printf 'hostname: guest\nmemory: 512\nrootfs: a:b,size=2G\nnet0: name=eth0,ip=192.0.2.9/24\n' >/etc/vzdump/pct.conf
-			tar cf /dev/shm/dump.tar --one-file-system --numeric-owner --exclude './run/*' --exclude './dev/*' -C / ./etc/vzdump/pct.conf ./`)
+			tar cf /dev/dump.tar --one-file-system --numeric-owner --exclude './run/*' --exclude './dev/*' -C / ./etc/vzdump/pct.conf ./`)
 		dump := filepath.Join(t.TempDir(), "dump.tar")
-		k.vz("cp", "old:/dev/shm/dump.tar", dump)
+		k.vz("cp", "old:/dev/dump.tar", dump)
 		k.destroyAfter("guest")
 		c := vzJSON[api.Container](k, "import", dump, "--host", "host1")
 		k.vz("set", "guest", "--nic-add", "back,network=inner")

@@ -87,13 +87,13 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 	if err := c.identities.save(s, images, len(found) > 0); err != nil {
 		return err
 	}
-	if err := c.identities.reserve(s.ID, images); err != nil {
-		return err
-	}
 	if err := c.writeOpenFiles(s, root, images); err != nil {
 		return err
 	}
 	if _, err := c.dump(s, root, images, nil, false, nil); err != nil {
+		return err
+	}
+	if err := c.identities.reserve(s.ID, images); err != nil {
 		return err
 	}
 	if thawed, err := c.AssertFrozen(ctx, s.ID); err != nil || thawed {

@@ -112,7 +112,7 @@ func New(c Config) (e Engine) {
 	e.Stats = &Stats{oci: c.OCI, disks: c.Disks, cgroups: c.Cgroups, network: c.Network}
 	e.Snapshots = &Snapshots{dir: dir, roots: c.Roots}
 	e.RootFS = &RootFS{images: c.Images, roots: c.Roots, disks: c.Disks, oci: c.OCI, openRoot: c.OpenRoot}
-	identities := &identities{dir: dir, images: c.Images, roots: c.Roots}
+	identities := &identities{tmpfs: c.Checkpoints, dir: dir, images: c.Images, roots: c.Roots}
 	scanner := &scanner{oci: c.OCI, cgroups: c.Cgroups, network: c.Network, criu: c.Checkpoints}
 	sessions := session.NewManager(c.OCI, c.Cgroups, scanner.ExecProcesses)
 	sessions.BeforeCommand = func(id, init, command int) {

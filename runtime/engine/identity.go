@@ -15,6 +15,7 @@ type identities struct {
 	dir    dataDir
 	images runtime.Images
 	roots  runtime.Identities
+	tmpfs  runtime.TmpfsCopier
 }
 
 // identityImage is the file of a checkpoint that holds the runtime.Identity which its processes rely on.
@@ -57,7 +58,7 @@ func readIdentity(images string) (*runtime.Identity, error) {
 func (i *identities) reserve(id int, images string) error {
 	identity, err := readIdentity(images)
 	if err == nil {
-		i.roots.ReserveIdentity(id, *identity)
+		i.roots.ReserveIdentity(id, *identity, i.tmpfs.TmpfsMinors(images)...)
 	}
 	return err
 }

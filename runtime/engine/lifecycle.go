@@ -172,7 +172,7 @@ func (l *Lifecycle) resetVolatile(s runtime.Spec, path string) error {
 			return fmt.Errorf("failed to empty /%s: %w", d.Path, err)
 		}
 	}
-	_ = session.InstallHelper(path) // so that exec works on a full disk; Exec retries it
+	_, _ = session.InstallHelper(path) // so that exec works on a full disk; Exec retries it
 	if s.Application != nil {
 		return prepareApplication(root, owner)
 	}

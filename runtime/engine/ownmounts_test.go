@@ -3,6 +3,7 @@ package engine_test
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/runtime"
@@ -17,9 +18,10 @@ func TestOwnMountsAtExternalPathsAreKept(t *testing.T) {
 		`
 	for _, c := range []struct{ name, mount, read, want string }{
 		{
-			"on top", "echo below >/dev/shm/f; fill /dev/shm /run /run/lock /data /sys/block /proc/fs",
-			"cat /dev/shm/f /run/f /run/lock/f /data/f /sys/block/f /proc/fs/f; umount /dev/shm; cat /dev/shm/f",
-			"/dev/shm /run /run/lock /data /sys/block /proc/fs below",
+			"on top", "echo below | tee /data/f >/dev/shm/f; fill /dev/shm /run /run/lock /data /sys/block /proc/fs",
+			"cat /dev/shm/f /run/f /run/lock/f /data/f /sys/block/f /proc/fs/f; " +
+				"umount /dev/shm /data; cat /dev/shm/f /data/f",
+			"/dev/shm /run /run/lock /data /sys/block /proc/fs below below",
 		},
 		{
 			"in their place", `umount /dev/shm /data; fill /dev/shm /data; echo deleted >/dev/shm/g
@@ -34,6 +36,12 @@ func TestOwnMountsAtExternalPathsAreKept(t *testing.T) {
 			"binds", `mkdir /a /data/b; echo a >/a/f; echo b >/data/b/f; umount /run/lock
 				mount -o bind /a /run/lock; mount -o bind /data/b /data; mount -o bind /a/f /proc/keys`,
 			"cat /run/lock/f /data/f /proc/keys", "a b a",
+		},
+		{
+			"read-only or covered, in their place", `umount /sys/block /proc/fs /data; fill /sys/block /proc/fs
+				mount -o remount,ro tmpfs /sys/block; mount -o remount,ro tmpfs /proc/fs
+				mkdir /a; echo a >/a/f; mount -o bind /a /data; mount --make-private /data; fill /data`,
+			"umount /data; cat /sys/block/f /proc/fs/f /data/f", "/sys/block /proc/fs a",
 		},
 		{
 			"in another namespace", `fill /dev/shm
@@ -58,5 +66,36 @@ func TestOwnMountsAtExternalPathsAreKept(t *testing.T) {
 				t.Errorf("got %q, want %q", got, c.want)
 			}
 		})
+	}
+}
+
+// Exec must work whatever is mounted on /dev.
+func TestScanFindsCoveredFiles(t *testing.T) {
+	h, s := newHost(t)
+	must(t, h.Lifecycle.Start(t.Context(), s))
+	h.run(`set -e; mkdir /open /cwd /exe /free; touch /open/f; cp /bin/busybox /exe/sleep
+		start() { setsid "$@" 999 </dev/null >/dev/null 2>&1 & until grep -q sleep /proc/$!/comm; do :; done; }
+		start sleep 3</open/f; start /exe/sleep; cd /cwd; start sleep`)
+	for _, c := range []struct{ dir, options, want string }{
+		{"/free", "rw", ""},
+		{"/open", "rw", "uses /open/f,"},
+		{"/cwd", "rw", "uses /cwd,"},
+		{"/exe", "rw", "uses /exe/sleep,"},
+		{"/dev", "rw", "uses /dev/null,"},
+		{"/dev", "noexec", "uses /dev/null,"},
+	} {
+		h.run("mount -t tmpfs -o " + c.options + " tmpfs " + c.dir)
+		scan, err := h.Migration.Scan(s.ID)
+		must(t, err)
+		found := ""
+		for _, p := range scan.Processes {
+			for _, o := range p.Obstacles {
+				found += o.What
+			}
+		}
+		if !strings.Contains(found, c.want) || (found == "") != (c.want == "") {
+			t.Errorf("with a mount on %s, the scan has found %q", c.dir, found)
+		}
+		h.run("umount -l " + c.dir)
 	}
 }

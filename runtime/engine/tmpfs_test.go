@@ -213,6 +213,20 @@ func TestKindsOfTmpfsAreKept(t *testing.T) {
 	}
 }
 
+func TestOpenFilesInTmpfsAreKept(t *testing.T) {
+	h, s := newHost(t)
+	h.enterState(s, "tmpfs")
+	h.checkStateAfterRestores(s)
+}
+
+func TestPartlyListedTmpfsIsRefused(t *testing.T) {
+	h, s := newHost(t)
+	h.enterState(s, "listing")
+	if err := h.Suspender.Suspend(t.Context(), s); err == nil || !strings.Contains(err.Error(), "is listing /run") {
+		t.Errorf("got %v", err)
+	}
+}
+
 // Only the container's own ids may create files in its tmpfs.
 func TestHostWritesIntoTmpfs(t *testing.T) {
 	h, s := newHost(t)

@@ -74,9 +74,13 @@ func (r *Roots) CheckIdentity(want runtime.Identity, template string) error {
 
 // ReserveIdentity implements runtime.Identities. The numbers of volumes need no reservation: the kernel never chooses
 // them.
-func (r *Roots) ReserveIdentity(id int, identity runtime.Identity) {
+func (r *Roots) ReserveIdentity(id int, identity runtime.Identity, tmpfs ...uint32) {
 	r.devices.Reserve(id, identity.Root)
+	r.devices.Wish(id, tmpfs)
 }
+
+// YieldMinors implements runtime.Identities.
+func (r *Roots) YieldMinors(id int) { r.devices.Yield(id) }
 
 func checkTemplate(want runtime.Identity, template string) error {
 	have, err := numbering(template)

@@ -12,7 +12,7 @@ import (
 
 // The kernel charges the inotify instances, inotify watches and namespaces of a user namespace to its owner, which is
 // the effective uid of its creator. If runc created the namespace, all containers would share the limits of the host's
-// root. Each namespace is therefore owned by the first uid of its container. Package criu does the same in a restore.
+// root. Each namespace is therefore owned by the first uid of its container. Package tmpfs does the same in a restore.
 
 // userNamespace creates the user namespace of a container. The path is valid until release is called.
 func userNamespace(base uint32) (path string, release func(), err error) {

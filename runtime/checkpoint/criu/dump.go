@@ -100,7 +100,7 @@ func (d *dump) end(err error) error {
 	s := d.session
 	_ = d.steps.wait() // after a failure of CRIU, steps may still write to the images directory
 	d.capture.Close()
-	go d.tmpfs.Close()
+	d.tmpfs.Close()
 	s.files.Release()
 	s.end(err)
 

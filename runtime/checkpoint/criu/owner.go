@@ -1,7 +1,6 @@
 package criu
 
 import (
-	"encoding/binary"
 	"fmt"
 
 	"golang.org/x/sys/unix"
@@ -11,16 +10,7 @@ import (
 )
 
 // A container's user namespace must be owned by its first uid, because the kernel charges inotify objects to the owner.
-// CRIU has no option for that. The library in exitkill/exitkill.c reads the uid from a pipe, and makes it CRIU's
-// effective uid while CRIU creates the namespace.
-
-// setOwner sends the uid to the library. Call it once, before the restore request.
-func (s *session) setOwner(uid uint32) error {
-	if _, err := s.owner.Write(binary.NativeEndian.AppendUint32(nil, uid)); err != nil {
-		return fmt.Errorf("failed to send the owner of the user namespace to criu: %w", err)
-	}
-	return nil
-}
+// tmpfs.Builder creates that namespace.
 
 // checkOwner verifies that uid owns the user namespace of a process.
 func checkOwner(pid int, uid uint32) error {

@@ -97,6 +97,7 @@ func (r *restore) buildTmpfs() (err error) {
 	if r.tmpfs, err = r.session.criu.takeBuilder(r.ct, r.images); err != nil {
 		return err
 	}
+	r.hooks.Tmpfs()
 	external, err := r.tmpfs.Finish()
 	r.options.External = append(r.options.External, external...)
 	return markFailure(runtime.ErrRestoreFailed, err)
@@ -116,9 +117,6 @@ func (r *restore) editImages() error {
 
 // configureCRIU passes what a request cannot express.
 func (r *restore) configureCRIU() error {
-	if err := r.session.setOwner(r.ct.UID); err != nil {
-		return err
-	}
 	return r.session.useStaged(r.limitsMemory)
 }
 

@@ -25,7 +25,6 @@ type session struct {
 	cmd    *exec.Cmd
 	conn   *net.UnixConn
 	pages  *pageSocket
-	owner  *os.File      // of a restore; see setOwner
 	exited chan struct{} // closed when the process has exited
 
 	reaping sync.RWMutex // guards reaped
@@ -59,19 +58,13 @@ type job struct {
 }
 
 // start starts CRIU. It takes no context, because killing CRIU during a dump may damage the container's processes.
-func (c *Criu) start(j job) (_ *session, err error) {
+func (c *Criu) start(j job) (*session, error) {
 	// Options in the files of another CRIU installation, such as auto-dedup, would change what the images mean.
 	cmd := exec.Command(c.Binary, "swrk", "3", "--no-default-config")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	// Bind symbols at startup, before the downtime; otherwise each fork of CRIU would bind them again. In a CRIU that
 	// is built with gnutls, each fork would also tear that down.
 	cmd.Env = append(os.Environ(), "CRIU_CONFIG_FILE=/dev/null", "LD_BIND_NOW=1", "GNUTLS_NO_IMPLICIT_INIT=1")
-	var owner *os.File
-	defer func() {
-		if err != nil {
-			owner.Close()
-		}
-	}()
 	library, err := openExitKill()
 	if err != nil {
 		return nil, err
@@ -80,12 +73,6 @@ func (c *Criu) start(j job) (_ *session, err error) {
 	cmd.ExtraFiles = []*os.File{library}
 	cmd.Env = append(cmd.Env, exitKillEnv)
 	if j.restore {
-		var uid *os.File
-		if uid, owner, err = os.Pipe(); err != nil {
-			return nil, fmt.Errorf("failed to start criu: %w", err)
-		}
-		defer uid.Close()
-		cmd.ExtraFiles = append(cmd.ExtraFiles, uid)
 		cmd.Env = append(cmd.Env, restoringEnv, stageEnv)
 	}
 	conn, theirs, err := socketpair.New(unix.SOCK_SEQPACKET)
@@ -121,7 +108,7 @@ func (c *Criu) start(j job) (_ *session, err error) {
 	// The container is frozen while CRIU works. Restored processes get their own priority back.
 	_ = unix.Setpriority(unix.PRIO_PROCESS, cmd.Process.Pid, niceValue) // a failure only slows CRIU
 	s := &session{
-		criu: c, cmd: cmd, entered: j.in != 0, conn: conn, pages: pages, owner: owner, exited: make(chan struct{}),
+		criu: c, cmd: cmd, entered: j.in != 0, conn: conn, pages: pages, exited: make(chan struct{}),
 	}
 	go s.watch()
 	return s, nil
@@ -285,7 +272,6 @@ func (s *session) closePassed() {
 // close closes the connection and waits for CRIU to exit. A running page server stops by itself.
 func (s *session) close() {
 	s.conn.Close()
-	s.owner.Close()
 	<-s.exited
 	s.files.Release()
 	if s.pending != nil {

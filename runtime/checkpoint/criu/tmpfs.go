@@ -42,6 +42,9 @@ func (c *Criu) ReleaseTmpfs(images string) {
 	}
 }
 
+// TmpfsMinors implements runtime.TmpfsCopier.
+func (*Criu) TmpfsMinors(images string) []uint32 { return tmpfs.Minors(images) }
+
 // takeSaver returns the saver of the rounds so far, or a new one.
 func (c *Criu) takeSaver(images string) *tmpfs.Saver {
 	if saver, ok := c.savers.LoadAndDelete(images); ok {

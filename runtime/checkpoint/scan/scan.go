@@ -44,6 +44,7 @@ func Full(init int, pids []int, hasExtension func(name string) bool) (runtime.Sc
 	s.connections(init)
 	s.waitForTransient()
 	err = s.obstacles()
+	s.coveredFiles()
 	return s.scan, err
 }
 

@@ -60,6 +60,7 @@ type Pool struct {
 	blocks   uint32         // by how many it has grown
 	held     map[uint32]int // minor number -> descriptor of its placeholder
 	reserved map[uint32]int // minor number -> the container that has a checkpoint with it
+	wished   map[uint32]int // likewise, see Wish
 	expected map[int]bool   // containers that are about to be mounted
 	lingers  time.Time      // until when the numbers of Expect are kept anyway
 	closed   bool
@@ -76,7 +77,7 @@ func New(size int) (*Pool, error) {
 	}
 	p := &Pool{
 		size: uint32(size), block: blockSize, held: map[uint32]int{}, reserved: map[uint32]int{},
-		expected: map[int]bool{},
+		expected: map[int]bool{}, wished: map[uint32]int{},
 	}
 	if size > 0 {
 		if err := p.fill(p.size - 1); err != nil {
@@ -274,6 +275,7 @@ func (p *Pool) Reserve(id int, minor uint32) {
 func (p *Pool) Forget(id int) {
 	p.locked(func() {
 		maps.DeleteFunc(p.reserved, func(_ uint32, owner int) bool { return owner == id })
+		p.dropWish(id)
 		delete(p.expected, id)
 		p.trim()
 	})
@@ -291,7 +293,10 @@ func (p *Pool) Reclaim(id int, minor uint32) {
 		_, done = p.held[minor]
 		return done
 	}
-	p.locked(func() { delete(p.expected, id) })
+	p.locked(func() {
+		delete(p.expected, id)
+		p.occupyWished(id)
+	})
 	if reclaim() {
 		return
 	}
@@ -321,6 +326,9 @@ func (p *Pool) keeps(minor uint32) bool {
 	expects := len(p.expected) > 0 || time.Now().Before(p.lingers)
 	if p.closed {
 		return false
+	}
+	if _, wished := p.wished[minor]; wished {
+		return true
 	}
 	expected := expects && minor < sharedFirst-sharedMargin
 	return minor < p.end() || reserved || expected

@@ -134,3 +134,23 @@ func TestPoolThatCannotGrowRepeatsNumbers(t *testing.T) {
 		t.Errorf("got %d", got)
 	}
 }
+
+func TestWishKeepsANumberUntilYield(t *testing.T) {
+	p := newPool(t, 0)
+	got, unmount, err := mount(t, p, 1, high, true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	isHeld := func() (held bool) {
+		p.locked(func() { _, held = p.held[got] })
+		return held
+	}
+	p.Wish(1, []uint32{got})
+	unmount()
+	if free, err := p.Free(got); err != nil || free != isHeld() {
+		t.Errorf("the pool has not kept the number: %v", err)
+	}
+	if p.Yield(1); isHeld() {
+		t.Error("the pool still has the number")
+	}
+}

@@ -2,50 +2,70 @@ package session
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"hash/crc32"
 	"os"
+	"slices"
 	"strings"
-	"syscall"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // helperName is the process name of helper/helper.c.
 const helperName = "vz-session"
 
-// helperPath returns the path of the helper in a container. Each version has its own name, because an older one may
-// still be running.
-func helperPath() string {
-	return fmt.Sprintf("dev/.%s-%08x", helperName, crc32.ChecksumIEEE([]byte(helperProgram)))
-}
+// helperDirs are the directories of a container that may hold the helper. The second is needed only if the container
+// has mounted something on /dev that allows no new programs.
+var helperDirs = []string{"dev", "run"}
 
-// InstallHelper writes the helper program into a root unless it is already there. It must be in the private layer,
-// because a checkpoint of a program from outside, or of an unnamed one, would be expensive.
-func InstallHelper(path string) error {
+// InstallHelper writes the helper program into a root unless it is already there, and returns its path in the
+// container. A checkpoint of a program from outside, or of an unnamed one, would be expensive.
+func InstallHelper(path string) (string, error) {
 	root, err := os.OpenRoot(path)
 	if err != nil {
-		return fmt.Errorf("failed to open the container's root: %w", err)
+		return "", fmt.Errorf("failed to open the container's root: %w", err)
 	}
 	defer root.Close()
-	name := helperPath()
+	var first error
+	for _, dir := range helperDirs {
+		// Each version has its own name, because an older one may still be running.
+		name := fmt.Sprintf("%s/.%s-%08x", dir, helperName, crc32.ChecksumIEEE([]byte(helperProgram)))
+		err := installIn(root, dir, name)
+		if err == nil {
+			return "/" + name, nil
+		}
+		first = cmp.Or(first, err)
+	}
+	return "", fmt.Errorf("failed to install the exec helper in the container: %w", first)
+}
+
+func installIn(root *os.Root, dir, name string) error {
+	parent, err := root.OpenFile(dir, unix.O_DIRECTORY, 0)
+	if err != nil {
+		return err
+	}
+	defer parent.Close()
+	var mount unix.Statfs_t
+	var owner unix.Stat_t
+	if err := errors.Join(unix.Fstatfs(int(parent.Fd()), &mount), unix.Fstat(int(parent.Fd()), &owner)); err != nil {
+		return err
+	}
+	if mount.Flags&unix.ST_NOEXEC != 0 {
+		return fmt.Errorf("/%s is mounted with noexec", dir)
+	}
 	if st, err := root.Lstat(name); err == nil && st.Mode().IsRegular() && st.Size() == int64(len(helperProgram)) {
 		return nil
 	}
-	dev, err := root.Stat("dev")
-	if err == nil {
-		owner := dev.Sys().(*syscall.Stat_t)
-		err = atomicfile.WriteInRootNoSync(root, name, []byte(helperProgram), 0o755, int(owner.Uid), int(owner.Gid))
-	}
-	if err != nil {
-		return fmt.Errorf("failed to install the exec helper in the container: %w", err)
-	}
-	return nil
+	return osthread.RunAsOwner(owner.Uid, func() error {
+		return atomicfile.WriteInRootNoSync(root, name, []byte(helperProgram), 0o755, int(owner.Uid), int(owner.Gid))
+	})
 }
 
 // holder is the helper process that holds the terminal or pipes of a command.
@@ -58,7 +78,8 @@ type holder struct {
 func holders(pids []int) (found []holder) {
 	for _, pid := range pids {
 		b, err := proc.ReadFile(proc.Path(pid, "cmdline"))
-		if err != nil || !bytes.HasPrefix(b, []byte("/dev/."+helperName+"-")) {
+		runsFrom := func(dir string) bool { return bytes.HasPrefix(b, []byte("/"+dir+"/."+helperName+"-")) }
+		if err != nil || !slices.ContainsFunc(helperDirs, runsFrom) {
 			continue // exited, or not a helper
 		}
 		words := strings.Split(strings.TrimRight(string(b), "\x00"), "\x00")

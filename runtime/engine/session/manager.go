@@ -125,7 +125,8 @@ func (m *Manager) open(ctx context.Context, gate *gate, id, init int, o runtime.
 
 // start starts a command, which waits for a byte on its socket before it executes the program.
 func (m *Manager) start(ctx context.Context, id, init int, o runtime.ExecOptions) (_ *session, err error) {
-	if err := InstallHelper(fmt.Sprintf("/proc/%d/root", init)); err != nil {
+	helper, err := InstallHelper(fmt.Sprintf("/proc/%d/root", init))
+	if err != nil {
 		return nil, err
 	}
 	conn, end, err := socketPair()
@@ -145,7 +146,7 @@ func (m *Manager) start(ctx context.Context, id, init int, o runtime.ExecOptions
 	defer cancel()
 	started := make(chan error, 1)
 	inside := o
-	inside.Args = append([]string{"/" + helperPath(), o.Session, kind}, o.Args...)
+	inside.Args = append([]string{helper, o.Session, kind}, o.Args...)
 	go func() {
 		defer end.Close()
 		pid, err := m.oci.Spawn(ctx, id, inside, end)

@@ -1,6 +1,7 @@
 // Enters the state that its argument names and creates /ready. Once /check exists, it checks that state. It writes
 // "ok" or the failed condition to /result.
 #define _GNU_SOURCE
+#include <dirent.h>
 #include <fcntl.h>
 #include <pthread.h>
 #include <stdio.h>
@@ -112,9 +113,42 @@ static void queued_locks(int type) {
 	CHECK(flock(open_file("/exclusive"), LOCK_EX | LOCK_NB) == 0);
 }
 
+// The first file keeps its name, the second loses it, and the third has only another name in the end.
+static void in_tmpfs(void) {
+	const char *names[] = {"/dev/shm/kept", "/dev/shm/deleted", "/run/linked"};
+	int queue = inotify_init1(IN_NONBLOCK), files[3];
+	char *pages[3];
+	for (int i = 0; i < 3; i++) {
+		files[i] = open_file(names[i]);
+		CHECK(ftruncate(files[i], 1 << 20) == 0 && flock(files[i], LOCK_EX) == 0);
+		pages[i] = mmap(NULL, 4096, PROT_READ | PROT_WRITE, MAP_SHARED, files[i], 0);
+		pages[i][0] = 'a';
+		CHECK(inotify_add_watch(queue, names[i], IN_MODIFY) == i + 1);
+	}
+	CHECK(link(names[2], "/run/other") == 0 && unlink(names[2]) == 0 && unlink(names[1]) == 0);
+	await_checkpoints();
+
+	for (int i = 0; i < 3; i++) {
+		struct inotify_event event;
+		char link[32];
+		sprintf(link, "/proc/self/fd/%d", files[i]);
+		CHECK(flock(open(link, O_RDONLY), LOCK_SH | LOCK_NB) < 0);
+		CHECK(pwrite(files[i], "b", 1, 1) == 1 && strcmp(pages[i], "ab") == 0);
+		CHECK(read(queue, &event, sizeof event) > 0 && event.wd == i + 1 && event.mask == IN_MODIFY);
+	}
+}
+
+static void listing(void) {
+	for (int i = 0; i < 3000; i++) close(mkstemp((char[]){"/run/XXXXXX"}));
+	CHECK(readdir(opendir("/run")));
+	await_checkpoints();
+}
+
 int main(int argc, char **argv) {
 	if (!strcmp(argv[1], "vfork")) in_vfork();
 	if (!strcmp(argv[1], "shared-code")) shared_code();
+	if (!strcmp(argv[1], "tmpfs")) in_tmpfs();
+	if (!strcmp(argv[1], "listing")) listing();
 	if (!strcmp(argv[1], "watches")) watches();
 	if (!strcmp(argv[1], "locks-in-datagrams")) queued_locks(SOCK_DGRAM);
 	if (!strcmp(argv[1], "locks-in-stream")) queued_locks(SOCK_STREAM);

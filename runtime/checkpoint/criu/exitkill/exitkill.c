@@ -2,7 +2,7 @@
 //
 // CRIU calls PTRACE_SETOPTIONS on every restored thread before any of them leaves the restorer, so adding one option is enough.
 //
-// It also chooses the owner of the user namespace that CRIU creates, and lets CRIU act as that owner; see owner.go.
+// It also lets CRIU read and set resource limits as the owner of a container's user namespace.
 
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -10,7 +10,6 @@
 #include <fcntl.h>
 #include <linux/nsfs.h>
 #include <linux/ptrace.h>
-#include <linux/sched.h>
 #include <linux/securebits.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -20,12 +19,10 @@
 #include <unistd.h>
 
 enum { SELF = 5 }; // the descriptor that this library was loaded from
-enum { OWNER = 6 }; // a pipe that holds the uid which owns the user namespace
 
 static long (*next)(int request, pid_t pid, void *address, long data);
 static long (*call)(long number, ...);
 static int restoring;
-static int owned; // the pipe has been read
 
 __attribute__((constructor)) static void begin(void) {
 	next = dlsym(RTLD_NEXT, "ptrace");
@@ -38,7 +35,7 @@ long ptrace(int request, pid_t pid, void *address, long data) {
 	return next(request, pid, address, restoring && request == PTRACE_SETOPTIONS ? data | PTRACE_O_EXITKILL : data);
 }
 
-// become changes the effective uid, but keeps the capabilities and the fsuid. The caller of CRIU checks the result.
+// become changes the effective uid, but keeps the capabilities and the fsuid.
 static void become(long uid) {
 	call(SYS_prctl, PR_SET_SECUREBITS, SECBIT_NO_SETUID_FIXUP, 0, 0, 0);
 	call(SYS_setresuid, -1L, uid, -1L);
@@ -69,13 +66,7 @@ long syscall(long number, ...) {
 	if (!call) call = dlsym(RTLD_NEXT, "syscall"); // the constructors of other libraries run before ours
 
 	uid_t owner = 0;
-	if (number == SYS_clone3 && restoring && !owned && a[0] && ((struct clone_args *)a[0])->flags & CLONE_NEWUSER) {
-		owned = 1;
-		if (read(OWNER, &owner, sizeof owner) == sizeof owner) become(owner);
-		close(OWNER);
-	}
 	long result = call(number, a[0], a[1], a[2], a[3], a[4], a[5]);
-	if (owner && result == 0) return 0; // the child becomes the container's root anyway
 	if (number == SYS_prlimit64 && result < 0 && errno == EPERM && (pid_t)a[0]) { // the host's root lacks CAP_SYS_RESOURCE
 		become(owner = owner_of(a[0]));
 		result = call(number, a[0], a[1], a[2], a[3]);

@@ -2,7 +2,7 @@
 /*
  * "criu vz-tmpfs UID" creates a user namespace that UID owns, and fills file systems in it. Builder and script in
  * runtime/checkpoint/keep/tmpfs are the other side. The input is a sequence of passes, each after its length. The output
- * is the list of mounts, once the namespace exists and after each pass.
+ * is the list of mounts, once the namespace exists, once the process is confined, and after each pass.
  *
  * The passes may be hostile. Their paths need no checks, because this process has an empty root directory and only the
  * rights of the container's root user.
@@ -22,12 +22,13 @@
 #include <sys/stat.h>
 #include <sys/xattr.h>
 #include <sys/syscall.h>
+#include <sys/sysmacros.h>
 #include <unistd.h>
 
 #include "vz-tmpfs.h"
 
 enum { END, MOUNT, UNMOUNT, SELECT, CONFIGURE, CREATE, RENAME, LINK, REMOVE, TRUNCATE, WRITE, ALLOCATE, ATTRIBUTES, XATTR };
-enum { MAX_NUMBERS = 7, MAX_DATA = 128 << 10, MAX_KEPT_INODE = 1 << 20 };
+enum { MAX_NUMBERS = 7, MAX_DATA = 128 << 10, MAX_KEPT_INODE = 1 << 20, MAX_PLACEHOLDERS = 256 };
 
 /* The current record. Path and data are followed by a zero byte. */
 static struct {
@@ -99,27 +100,51 @@ static struct mounted *find(uint32_t device)
 /* configure applies the options in the record, which zero bytes separate. */
 static void configure(int context, int command)
 {
-	for (char *value, *next = data; next < data + head.data;) {
-		char *key;
+	for (char *option = data; option < data + head.data; option += strlen(option) + 1) {
+		char *value = strdup(option), *key = strsep(&value, "=");
 
-		value = next;
-		next += strlen(next) + 1;
-		key = strsep(&value, "=");
+		require(key);
 		check(fsconfig(context, value ? FSCONFIG_SET_STRING : FSCONFIG_SET_FLAG, key, value, 0), key);
+		free(key);
 	}
 	MUST(fsconfig(context, command, NULL, NULL, 0));
 }
 
-static void add_mount(void)
+static int placeholders[MAX_PLACEHOLDERS], held;
+
+static void release_placeholders(void)
 {
-	int context;
+	while (held)
+		close(placeholders[--held]);
+}
+
+static unsigned int minor_of(int fd)
+{
+	struct stat st;
+
+	MUST(fstat(fd, &st));
+	return minor(st.st_dev);
+}
+
+/* add_mount tries to get a device number by holding the free numbers below it: the kernel takes the lowest. */
+static void add_mount(uint32_t device, unsigned int wanted)
+{
+	int context, fd;
 
 	require(count < VZ_MAX_TMPFS);
 	require(!strcmp(path, "tmpfs") || !strcmp(path, "ramfs"));
-	context = MUST(fsopen(path, 0));
-	configure(context, FSCONFIG_CMD_CREATE);
-	mounts[count++] = (struct mounted){ number[0], MUST(fsmount(context, 0, 0)), 1 };
-	close(context);
+	if (!wanted)
+		release_placeholders();
+	for (;;) {
+		context = MUST(fsopen(path, 0));
+		configure(context, FSCONFIG_CMD_CREATE);
+		fd = MUST(fsmount(context, 0, 0));
+		close(context);
+		if (minor_of(fd) >= wanted || held == MAX_PLACEHOLDERS || count + held >= VZ_MAX_TMPFS)
+			break;
+		placeholders[held++] = fd;
+	}
+	mounts[count++] = (struct mounted){ device, fd, 1 };
 }
 
 static void remove_mount(struct mounted *m)
@@ -181,7 +206,7 @@ static void execute(void)
 
 	switch (head.operation) {
 	case MOUNT:
-		add_mount();
+		add_mount(number[0], number[1]);
 		break;
 	case UNMOUNT:
 		remove_mount(find(number[0]));
@@ -212,6 +237,7 @@ static void execute(void)
 		break;
 	case WRITE:
 	case ALLOCATE:
+		release_placeholders(); /* all mounts of the pass exist, and writing may take long */
 		change_contents();
 		break;
 	case ATTRIBUTES:
@@ -253,11 +279,13 @@ int vz_tmpfs_builder(const char *uid)
 	reply();
 	require(getchar() == 0); /* the agent has mapped the ids */
 	confine();
+	reply();
 
 	while (fread(&unread, sizeof(unread), 1, stdin) == 1) {
 		for (read_record(); head.operation != END; read_record())
 			execute();
 		require(unread == 0);
+		release_placeholders();
 		reply();
 	}
 	return 0;

@@ -21,6 +21,7 @@ type deletedDump struct {
 	files    []deletedFile           // that the restore creates
 	sources  []string                // for each of files, a link to it in /proc
 	external map[string]externalFile // by the key that CRIU knows the file by
+	inodes   []string                // of all deleted files, as external resources
 	found    map[searchKey]string    // results of earlier searches for other names
 }
 
@@ -93,6 +94,7 @@ func (d *deletedDump) add(l procLink, byInode map[inodeID][]deletedFile) error {
 		return nil // the suffix is a part of its name
 	}
 	ext := externalFile{inodeID: inodeID{m.Device(), st.Ino}, mount: m.ID, mode: uint32(st.Mode)}
+	d.inodes = append(d.inodes, fmt.Sprintf("deleted[%x:%x]", ext.device, ext.inode))
 	linked := st.Nlink > 0 && kind != unix.S_IFDIR // overlayfs reports links for a deleted directory
 	if linked {
 		if other := d.otherName(view, searchKey{mount: m.ID, inode: st.Ino}, rel); other != "" {
@@ -181,8 +183,12 @@ func (d *deletedDump) otherName(t tree, key searchKey, deletedName string) strin
 	return ""
 }
 
-// External returns the keys of the files that CRIU must treat as external.
-func (d *deletedDump) External() []string { return slices.Collect(maps.Keys(d.external)) }
+// External returns the keys of the files that CRIU must treat as external, and of the inodes whose watches need
+// no path.
+func (d *deletedDump) External() []string {
+	slices.Sort(d.inodes)
+	return slices.AppendSeq(slices.Compact(slices.Clone(d.inodes)), maps.Keys(d.external))
+}
 
 // SaveDeleted writes the list and the contents of the deleted files that Inspect has found.
 func (d *deletedDump) SaveDeleted(images string) error {

@@ -8,7 +8,9 @@ package mounts
 
 import (
 	"fmt"
+	"os"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -77,8 +79,11 @@ func isKernelView(m proc.Mount, stacked bool) bool {
 	case "cgroup":
 		return !stacked
 	case "tmpfs":
-		readOnly := slices.Contains(strings.Split(m.Options, ","), "ro")
-		return readOnly && !stacked
+		options := "," + m.VFSOptions + ","
+		ofHost := !strings.Contains(options, ",uid=")                                              // the kernel omits only the host's root
+		isMask := strings.HasPrefix(options, ",ro,") && strings.Contains(options, ",nr_inodes=1,") // runc's
+		holdsNoOwnFiles := ofHost || isMask
+		return holdsNoOwnFiles && !stacked
 	}
 	return false
 }
@@ -89,11 +94,28 @@ func shows(m proc.Mount, source string, stacked bool) bool {
 	if m.FSType == "tmpfs" && device(want) != unix.Mkdev(uint32(m.Major), uint32(m.Minor)) {
 		return false
 	}
+	if err != nil { // the host keeps no mount of /dev/pts, and shared storage may not answer
+		replacesTerminals := m.Mountpoint == "/dev/pts" && m.FSType != "devpts"
+		return !stacked && !replacesTerminals
+	}
 	got, reachable := statRoot(m)
-	if err != nil || !reachable {
-		return !stacked // the host has mounted first
+	if !reachable {
+		return hasRoot(m, source, want.Mnt_id)
 	}
 	return device(got) == device(want) && got.Ino == want.Ino
+}
+
+// hasRoot compares a covered mount with a source in one of the host's mounts, by their paths in the file system.
+func hasRoot(m proc.Mount, source string, mountID uint64) bool {
+	ofHost, _ := proc.Mounts(os.Getpid()) // without them, CRIU dumps m like any other mount or fails
+	i := slices.IndexFunc(ofHost, func(h proc.Mount) bool { return uint64(h.ID) == mountID })
+	source, err := filepath.EvalSymlinks(source)
+	if i < 0 || err != nil {
+		return false
+	}
+	host := ofHost[i]
+	root := path.Join(host.Root, strings.TrimPrefix(source, host.Mountpoint))
+	return host.Device() == m.Device() && root == path.Clean(m.Root)
 }
 
 // statRoot describes the file or directory that m shows. It reports false if another mount covers m.

@@ -20,10 +20,12 @@ func TestOwn(t *testing.T) {
 		stacked, own              bool
 	}{
 		"no external path":      {"/tmp", "tmpfs", "/", "rw", false, false},
-		"the host's bind":       {"/run", "overlay", "/run", "rw", false, false},
+		"a bind in its place":   {"/run", "overlay", "/run", "rw", false, true},
 		"a bind on top":         {"/run", "overlay", "/srv", "rw", true, true},
 		"a tmpfs in its place":  {"/run", "tmpfs", "/", "ro", false, true},
-		"runc's mask":           {"/proc/fs", "tmpfs", "/", "ro,relatime", false, false},
+		"runc's mask":           {"/proc/fs", "tmpfs", "/", "ro,nr_inodes=1,uid=9", false, false},
+		"a cover":               {"/proc/fs", "tmpfs", "/empty", "rw,size=64k", false, false},
+		"a tmpfs for the mask":  {"/proc/fs", "tmpfs", "/", "ro,uid=9", false, true},
 		"a tmpfs on the mask":   {"/proc/fs", "tmpfs", "/", "ro", true, true},
 		"a masked file":         {"/proc/kcore", "overlay", "/dev/null", "rw", false, false},
 		"a file on the mask":    {"/proc/kcore", "overlay", "/srv/f", "rw", true, true},
@@ -33,7 +35,7 @@ func TestOwn(t *testing.T) {
 		if c.stacked {
 			below.Mountpoint = c.path
 		}
-		m := &mountinfo.Info{ID: 2, Parent: 1, Mountpoint: c.path, FSType: c.kind, Root: c.root, Options: c.options}
+		m := &mountinfo.Info{ID: 2, Parent: 1, Mountpoint: c.path, FSType: c.kind, Root: c.root, VFSOptions: c.options}
 		own := Own(ct, []proc.Mount{{Info: below}, {Info: m}})
 		if found := len(own) == 1 && own[0].ID == m.ID; found != c.own {
 			t.Errorf("%s: got %d own mounts", name, len(own))

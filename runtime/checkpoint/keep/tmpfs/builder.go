@@ -68,10 +68,13 @@ func (b *Builder) confine(uid uint32, procs string) error {
 		os.WriteFile(proc.Path(pid, "gid_map"), ids, 0),
 		os.WriteFile(procs, []byte(strconv.Itoa(pid)), 0),
 	)
-	if err == nil {
-		_, err = b.requests.Write([]byte{0})
+	if err != nil {
+		return err
 	}
-	return err
+	if _, err := b.requests.Write([]byte{0}); err != nil {
+		return err
+	}
+	return b.readReply()
 }
 
 // Receive adds a pass of Saver.Round to the checkpoint, and executes it.

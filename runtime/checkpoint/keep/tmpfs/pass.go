@@ -1,11 +1,13 @@
 package tmpfs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"math"
+	"slices"
 
 	"golang.org/x/sys/unix"
 )
@@ -46,6 +48,9 @@ func (p *pass) write(systems []*fileSystem) error {
 	failed := func(fs *fileSystem, err error) error {
 		return fmt.Errorf("failed to save the %s on %s: %w", fs.mount.FSType, fs.mount.Mountpoint, err)
 	}
+	// The builder gets device numbers in ascending order.
+	order := func(fs *fileSystem) uint32 { return cmp.Or(fs.wantedMinor(), math.MaxUint32) }
+	slices.SortFunc(systems, func(a, b *fileSystem) int { return cmp.Compare(order(a), order(b)) })
 	trees := map[*fileSystem]*tree{}
 	for _, fs := range systems {
 		now, err := p.list(fs)
@@ -73,8 +78,11 @@ func (p *pass) list(fs *fileSystem) (*tree, error) {
 		w.earlier = newTree()
 	}
 	first, err := w.walk(fs.views)
-	if err != nil || p.frozen {
-		return first, err
+	if err != nil {
+		return nil, err
+	}
+	if p.frozen {
+		return first, checkListings(p.pids, fs.mount.Device(), first)
 	}
 
 	w.earlier = first
@@ -98,7 +106,7 @@ func (p *pass) writeNames(fs *fileSystem, now *tree) {
 		}
 	}
 	if fs.sent == nil {
-		p.out.add(opMount, fs.mount.FSType, []byte(fs.options), device)
+		p.out.add(opMount, fs.mount.FSType, []byte(fs.options), device, int64(fs.wantedMinor()))
 		fs.sent = newTree()
 		fs.counter = 0
 	}

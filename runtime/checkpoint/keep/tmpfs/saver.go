@@ -44,6 +44,15 @@ type fileSystem struct {
 
 func (fs *fileSystem) isTmpfs() bool { return fs.mount.FSType == "tmpfs" }
 
+// wantedMinor returns the device number that a restore tries to keep, or 0. That takes time, so it is limited to the
+// usual directories.
+func (fs *fileSystem) wantedMinor() uint32 {
+	if !slices.Contains([]string{"/run", "/run/lock", "/dev/shm", "/tmp"}, fs.mount.Mountpoint) {
+		return 0
+	}
+	return uint32(fs.mount.Minor)
+}
+
 // NewSaver returns a Saver that has written no pass.
 func NewSaver() *Saver {
 	return &Saver{seed: rand.Uint64(), prefix: fmt.Sprintf(".vz-%x-", rand.Uint64()), systems: map[uint64]*fileSystem{}}
@@ -134,12 +143,20 @@ func (s *Saver) save(images string, systems []*fileSystem) error {
 }
 
 // Finish records in a checkpoint that it has all passes.
-func (s *Saver) Finish(images string) error { return passCount.Write(images, s.passes) }
+func (s *Saver) Finish(images string) error {
+	saved := summary{Passes: s.passes}
+	for _, fs := range s.systems {
+		if minor := fs.wantedMinor(); minor != 0 {
+			saved.Minors = append(saved.Minors, minor)
+		}
+	}
+	return summaryImage.Write(images, saved)
+}
 
-// Close releases the file systems. It is too slow for the downtime.
+// Close releases the file systems.
 func (s *Saver) Close() {
 	for _, fs := range s.systems {
 		closeViews(fs.views)
 	}
-	s.watcher.close()
+	go s.watcher.close() // it waits for the kernel
 }

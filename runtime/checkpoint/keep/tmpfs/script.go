@@ -12,7 +12,7 @@ type operation uint32
 // Each comment names what the record holds. Paths are relative to the selected file system.
 const (
 	opEnd        operation = iota // nothing; it ends every pass
-	opMount                       // the type as the path, options, device
+	opMount                       // the type as the path, options, device, minor number to get or 0
 	opUnmount                     // device
 	opSelect                      // device
 	opConfigure                   // options, device

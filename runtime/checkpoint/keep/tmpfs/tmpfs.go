@@ -23,21 +23,32 @@ const Extension = "tmpfs"
 // maxFileSystems is how many file systems a container may have. The builder has the same limit.
 const maxFileSystems = 1000
 
-// passCount holds the number of passes of a checkpoint.
-var passCount = checkpoint.File[int]{
+// summary describes the passes of a checkpoint.
+type summary struct {
+	Passes int      `json:"passes"`
+	Minors []uint32 `json:"minors"`
+}
+
+var summaryImage = checkpoint.File[summary]{
 	Name:     "vz-tmpfs.img",
-	Limit:    64,
+	Limit:    16 << 10,
 	Required: true,
-	Encoding: checkpoint.JSON[int](),
+	Encoding: checkpoint.JSON[summary](),
+}
+
+// Minors returns the minor device numbers that the file systems of a checkpoint get again if they are free.
+func Minors(images string) []uint32 {
+	saved, _ := summaryImage.Read(images) // a restore reports the error
+	return saved.Minors
 }
 
 func readPassCount(images string) (int, error) {
-	count, err := passCount.Read(images)
+	saved, err := summaryImage.Read(images)
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, fmt.Errorf("the memory is incomplete, or an earlier version of vzcluster has saved it; "+
 			"start the container from its disk: %w", err)
 	}
-	return count, err
+	return saved.Passes, err
 }
 
 func passPath(images string, pass int) string {

@@ -38,6 +38,7 @@ type name struct {
 // file is an inode of any type.
 type file struct {
 	attributes
+	inode  uint64
 	path   string // its first name
 	view   *view  // through which it is read; nil if it is not
 	target string // of a symbolic link

@@ -59,10 +59,10 @@ func findMounts(ct runtime.Checkpoint, init int, pids []int) (map[uint64][]proc.
 	}
 	ofHost := mounts.HostDevices(ct, all)
 
-	identify := func(pid int) string { return proc.Link(pid, "ns/mnt") + proc.Link(pid, "root") }
-	seen := map[string]bool{identify(init): true}
+	rootOf := func(pid int) string { return proc.Link(pid, "ns/mnt") + proc.Link(pid, "root") }
+	seen := map[string]bool{rootOf(init): true}
 	for _, pid := range pids {
-		if id := identify(pid); !seen[id] {
+		if id := rootOf(pid); !seen[id] {
 			more, err := proc.Mounts(pid)
 			seen[id] = err == nil // otherwise the process has exited
 			all = append(all, more...)

@@ -161,7 +161,7 @@ func (w *walker) describe(v *view, dir int, base string) (uint64, *file, error) 
 	}
 	f := &file{
 		attributes: attributes{st.Mode, st.Uid - w.uid, st.Gid - w.uid, st.Atim, st.Mtim},
-		view:       v, rdev: st.Rdev, size: st.Size, used: st.Blocks * 512,
+		inode:      st.Ino, view: v, rdev: st.Rdev, size: st.Size, used: st.Blocks * 512,
 	}
 	if st.Ctim.Nano() < w.began.Nano() {
 		f.ctime = st.Ctim

@@ -97,23 +97,23 @@ func findWritten(pids []int) map[fileID]bool {
 		fds, _ := proc.Descriptors(pid) // the process may have exited
 		for _, d := range fds {
 			if strings.HasPrefix(d.Target, "/") && proc.FDInfo(pid, d.FD).Flags()&unix.O_ACCMODE != unix.O_RDONLY {
-				written[regularFile(pid, "fd/"+strconv.Itoa(d.FD))] = true
+				written[identify(pid, "fd/"+strconv.Itoa(d.FD))] = true
 			}
 		}
 		for line := range strings.Lines(proc.Read(pid, "maps")) {
 			if m, ok := proc.ParseMapping(line); ok && m.Shared() {
-				written[regularFile(pid, fmt.Sprintf("map_files/%x-%x", m.Start, m.End))] = true
+				written[identify(pid, fmt.Sprintf("map_files/%x-%x", m.Start, m.End))] = true
 			}
 		}
 	}
 	return written
 }
 
-// regularFile returns the zero value unless a link of a process leads to a regular file.
-func regularFile(pid int, link string) fileID {
+// identify returns the file behind a link of a process, or the zero value if the link is gone.
+func identify(pid int, link string) fileID {
 	var st unix.Statx_t
-	err := unix.Statx(unix.AT_FDCWD, proc.Path(pid, link), unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE|unix.STATX_INO, &st)
-	if err != nil || st.Mode&unix.S_IFMT != unix.S_IFREG {
+	err := unix.Statx(unix.AT_FDCWD, proc.Path(pid, link), unix.AT_STATX_DONT_SYNC, unix.STATX_INO, &st)
+	if err != nil {
 		return fileID{}
 	}
 	return fileID{deviceOf(st.Dev_major, st.Dev_minor), st.Ino}

@@ -1,0 +1,112 @@
+package scan
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+)
+
+// mountTree holds the mounts of several mount namespaces.
+type mountTree struct {
+	byID     map[int]proc.Mount
+	children map[int][]proc.Mount // by the ID of the parent
+}
+
+func readMountTree(pids []int) mountTree {
+	t := mountTree{byID: map[int]proc.Mount{}, children: map[int][]proc.Mount{}}
+	seen := map[string]bool{}
+	for _, pid := range pids {
+		namespace := proc.Link(pid, "ns/mnt")
+		if seen[namespace] || proc.Link(pid, "root") != "/" { // a chroot shows other paths
+			continue
+		}
+		seen[namespace] = true
+		mounts, _ := proc.Mounts(pid) // the process may have exited
+		for _, m := range mounts {
+			t.byID[m.ID] = m
+			t.children[m.Parent] = append(t.children[m.Parent], m)
+		}
+	}
+	return t
+}
+
+// cover returns the mount point that hides a path of a mount, or "".
+func (t mountTree) cover(mount int, path string) string {
+	child := -1
+	for range len(t.byID) { // mounts that changed while they were read may form a cycle
+		m, known := t.byID[mount]
+		if !known {
+			break
+		}
+		for _, other := range t.children[mount] {
+			onPath := strings.HasPrefix(path+"/", other.Mountpoint+"/")
+			if onPath && other.ID != child {
+				return other.Mountpoint
+			}
+		}
+		child = mount
+		mount = m.Parent
+		path = m.Mountpoint
+	}
+	return ""
+}
+
+// coveredFiles finds the processes that use a file which a later mount hides. A restore opens files by their paths.
+func (s *reader) coveredFiles() {
+	mounts := readMountTree(s.pids)
+	mapped := map[string]bool{}
+	for i := range s.scan.Processes {
+		p := &s.scan.Processes[i]
+		for _, link := range fileLinks(p.PID, mapped) {
+			if path, cover := mounts.coverOfLink(p.PID, link); cover != "" {
+				p.Obstacles = append(p.Obstacles, runtime.Obstacle{
+					What:   fmt.Sprintf("it uses %s, which the mount on %s hides", path, cover),
+					Remedy: "restart it, unmount " + cover + ", or migrate the container with --offline",
+				})
+				break
+			}
+		}
+	}
+}
+
+func (t mountTree) coverOfLink(pid int, link string) (path, cover string) {
+	path = proc.Link(pid, link)
+	var st unix.Statx_t
+	if unix.Statx(unix.AT_FDCWD, proc.Path(pid, link), unix.AT_STATX_DONT_SYNC, unix.STATX_MNT_ID, &st) != nil {
+		return path, ""
+	}
+	m, known := t.byID[int(st.Mnt_id)]
+	if known && m.FSType == "proc" { // CRIU does not compare such a file with what its path leads to
+		return path, t.cover(m.ID, m.Mountpoint)
+	}
+	return path, t.cover(int(st.Mnt_id), path)
+}
+
+// fileLinks returns the links in /proc/PID to the files that a process uses. It skips the mapped files in seen, and
+// adds the others.
+func fileLinks(pid int, seen map[string]bool) []string {
+	links := []string{"cwd", "root"}
+	fds, _ := proc.Descriptors(pid) // the process may have exited
+	for _, d := range fds {
+		if strings.HasPrefix(d.Target, "/") {
+			links = append(links, "fd/"+strconv.Itoa(d.FD))
+		}
+	}
+	namespace := proc.Link(pid, "ns/mnt")
+	for line := range strings.Lines(proc.Read(pid, "maps")) {
+		m, ok := proc.ParseMapping(line)
+		if !ok || !strings.HasPrefix(m.Name, "/") {
+			continue
+		}
+		if key := namespace + m.Device + " " + m.Inode; !seen[key] {
+			seen[key] = true
+			links = append(links, fmt.Sprintf("map_files/%x-%x", m.Start, m.End))
+		}
+	}
+	return links
+}

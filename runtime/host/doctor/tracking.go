@@ -72,6 +72,5 @@ func criuExtensions(f Facts) []Finding {
 		return nil
 	}
 	return []Finding{warn("criu extensions", f.CRIU.Path+" lacks "+strings.Join(f.MissingExtensions, ", "),
-		"short downtime, memory that forked processes share, and migration of terminals, TUN devices and mount "+
-			"namespaces", reinstall)}
+		"live migration, suspend, sleep and snapshots with memory", reinstall)}
 }

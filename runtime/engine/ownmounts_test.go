@@ -44,6 +44,11 @@ func TestOwnMountsAtExternalPathsAreKept(t *testing.T) {
 			"umount /data; cat /sys/block/f /proc/fs/f /data/f", "/sys/block /proc/fs a",
 		},
 		{
+			"as an earlier version has booted it", `umount /run/lock /run /dev/shm
+				for d in /run /run/lock /dev/shm; do mount -o bind $d $d; echo $d >$d/f; done`,
+			"cat /run/f /run/lock/f /dev/shm/f", "/run /run/lock /dev/shm",
+		},
+		{
 			"in another namespace", `fill /dev/shm
 				start unshare -m sh -c 'mount -t tmpfs tmpfs /run; echo own >/run/f; echo >/ready; exec sleep 999'`,
 			"echo new >>/dev/shm/f; cd /proc/$(pidof sleep)/root; cat dev/shm/f run/f; test ! -e /run/f",

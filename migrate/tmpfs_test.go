@@ -43,7 +43,7 @@ func TestPredictionIncludesTmpfs(t *testing.T) {
 		r.settle(t.Context(), "")
 		r.verify()
 		if !errors.Is(err, want) || tmpfs.received.Load() != 2 || !tmpfs.released.Load() {
-			t.Errorf("%d bytes left: %d rounds, released %v: %v", left, tmpfs.received.Load(), tmpfs.released.Load(), err)
+			t.Errorf("%d left: %d rounds, released %v: %v", left, tmpfs.received.Load(), tmpfs.released.Load(), err)
 		}
 	}
 }

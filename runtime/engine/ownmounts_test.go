@@ -45,7 +45,9 @@ func TestOwnMountsAtExternalPathsAreKept(t *testing.T) {
 		},
 		{
 			"as an earlier version has booted it", `umount /run/lock /run /dev/shm
-				for d in /run /run/lock /dev/shm; do mount -o bind $d $d; echo $d >$d/f; done`,
+				for d in /run /run/lock /dev/shm; do
+					mount -o bind $d $d; mount -o remount,bind,nosuid,nodev $d; echo $d >$d/f
+				done`,
 			"cat /run/f /run/lock/f /dev/shm/f", "/run /run/lock /dev/shm",
 		},
 		{

@@ -172,10 +172,10 @@ func (o oci) Create(ctx context.Context, s runtime.Spec, root, cgroup string) (i
 	if err := o.in.At("runc.creating"); err != nil {
 		return 0, err
 	}
-	pid, err := o.OCI.Create(ctx, s, root, cgroup)
-	if err == nil {
-		err = o.mark.put(pid, s)
+	if err := o.mark.put(root, s); err != nil { // Create copies it to the container's /run
+		return 0, err
 	}
+	pid, err := o.OCI.Create(ctx, s, root, cgroup)
 	return pid, o.in.done("runc.create", err)
 }
 

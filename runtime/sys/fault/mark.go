@@ -39,12 +39,12 @@ func (m *mark) restored(id, pid int) error {
 	if !ok {
 		return fmt.Errorf("mark the copy of container %d: it was not prepared here", id)
 	}
-	return m.put(pid, s)
+	return m.put(fmt.Sprintf("/proc/%d/root", pid), s)
 }
 
-// put replaces the mark in the root of a process.
-func (m *mark) put(pid int, s runtime.Spec) error {
-	return osthread.RunAsOwner(s.UIDBase, func() error { return m.write(fmt.Sprintf("/proc/%d/root", pid), s) })
+// put replaces the mark in a root.
+func (m *mark) put(path string, s runtime.Spec) error {
+	return osthread.RunAsOwner(s.UIDBase, func() error { return m.write(path, s) })
 }
 
 // write follows no link out of the root.

@@ -48,6 +48,7 @@ var storedTypes = map[string]string{
 	"migrate/journal.go":                                 "journal",
 	"runtime/files/restic/tree/repair.go":                "detail",
 	"runtime/checkpoint/summary.go":                      "runtime.CPUClass; runtime.Footprint",
+	"runtime/checkpoint/keep/tmpfs/tmpfs.go":             "summary",
 	"runtime/checkpoint/keep/tcp/tcp.go":                 "state",
 	"runtime/checkpoint/keep/process/state.go":           "state",
 	"runtime/checkpoint/keep/files/deleted.go":           "deletedFile",

@@ -10,8 +10,6 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
-
-	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 )
 
 // Mount is a mount in the mount namespace of a process.
@@ -42,47 +40,9 @@ func (m Mount) Open() (fd int, err error) { return m.open(unix.O_PATH | unix.O_D
 // OpenPoint returns an O_PATH descriptor of the file or directory that is visible at the mount point.
 func (m Mount) OpenPoint() (fd int, err error) { return m.open(unix.O_PATH) }
 
-// Clone returns a descriptor of a private copy of a directory's mount, without the mounts below it. Reading through the
-// copy changes no access time. Clone fails if another mount covers m.
-func (m Mount) Clone() (clone int, err error) {
-	point, err := m.Open()
-	if err != nil {
-		return -1, err
-	}
-	defer unix.Close(point)
-	var st unix.Statx_t
-	err = unix.Statx(point, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, unix.STATX_MNT_ID, &st)
-	isRoot := st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0
-	if err != nil || st.Mnt_id != uint64(m.ID) || !isRoot {
-		return -1, fmt.Errorf("mount %s of process %d is covered", m.Mountpoint, m.pid)
-	}
-	namespace, err := unix.Open(Path(m.pid, "ns/mnt"), unix.O_RDONLY|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return -1, err
-	}
-	defer unix.Close(namespace)
-
-	err = osthread.Run(func() (err error) { // the kernel copies only mounts of the caller's namespace
-		if err := unix.Unshare(unix.CLONE_FS); err != nil {
-			return err
-		}
-		if err := unix.Setns(namespace, unix.CLONE_NEWNS); err != nil {
-			return err
-		}
-		clone, err = unix.OpenTree(point, "", unix.AT_EMPTY_PATH|unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
-		return err
-	})
-	if err != nil {
-		return -1, err
-	}
-	flags := unix.MountAttr{
-		Attr_set: unix.MOUNT_ATTR_NOATIME, Attr_clr: unix.MOUNT_ATTR__ATIME, Propagation: unix.MS_PRIVATE,
-	}
-	if err := unix.MountSetattr(clone, "", unix.AT_EMPTY_PATH, &flags); err != nil {
-		unix.Close(clone)
-		return -1, err
-	}
-	return clone, nil
+// OpenNamespace returns a descriptor of the mount namespace.
+func (m Mount) OpenNamespace() (fd int, err error) {
+	return unix.Open(Path(m.pid, "ns/mnt"), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 }
 
 func (m Mount) open(flags uint64) (fd int, err error) {

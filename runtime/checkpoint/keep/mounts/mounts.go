@@ -80,9 +80,9 @@ func isKernelView(m proc.Mount, stacked bool) bool {
 		return !stacked
 	case "tmpfs":
 		options := "," + m.VFSOptions + ","
-		ofHost := !strings.Contains(options, ",uid=")                                              // the kernel omits only the host's root
-		isMask := strings.HasPrefix(options, ",ro,") && strings.Contains(options, ",nr_inodes=1,") // runc's
-		holdsNoOwnFiles := ofHost || isMask
+		ofHost := !strings.Contains(options, ",uid=") // the kernel omits only the host's root
+		isRuncMask := strings.HasPrefix(options, ",ro,") && strings.Contains(options, ",nr_inodes=1,")
+		holdsNoOwnFiles := ofHost || isRuncMask
 		return holdsNoOwnFiles && !stacked
 	}
 	return false

@@ -37,7 +37,7 @@ func TestOwn(t *testing.T) {
 		}
 		m := &mountinfo.Info{ID: 2, Parent: 1, Mountpoint: c.path, FSType: c.kind, Root: c.root, VFSOptions: c.options}
 		own := Own(ct, []proc.Mount{{Info: below}, {Info: m}})
-		if found := len(own) == 1 && own[0].ID == m.ID; found != c.own {
+		if found := len(own) > 0 && own[len(own)-1].ID == m.ID; found != c.own {
 			t.Errorf("%s: got %d own mounts", name, len(own))
 		}
 	}

@@ -63,12 +63,12 @@ func (b *Builder) confine(uid uint32, procs string) error {
 	}
 	pid := b.process.Process.Pid
 	ids := fmt.Appendf(nil, "0 %d %d", uid, runtime.UIDs)
-	err := errors.Join(
-		os.WriteFile(proc.Path(pid, "uid_map"), ids, 0),
-		os.WriteFile(proc.Path(pid, "gid_map"), ids, 0),
-		os.WriteFile(procs, []byte(strconv.Itoa(pid)), 0),
-	)
-	if err != nil {
+	for _, file := range []string{"uid_map", "gid_map"} {
+		if err := os.WriteFile(proc.Path(pid, file), ids, 0); err != nil {
+			return err
+		}
+	}
+	if err := os.WriteFile(procs, []byte(strconv.Itoa(pid)), 0); err != nil {
 		return err
 	}
 	if _, err := b.requests.Write([]byte{0}); err != nil {

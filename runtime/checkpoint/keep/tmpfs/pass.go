@@ -24,14 +24,16 @@ type pass struct {
 	written map[fileID]bool // see findWritten
 	buffer  []byte
 
-	room   int   // see walker
-	filled int64 // bytes of holes that were read
-	left   int64 // see runtime.TmpfsRound
+	capacity int   // see walker
+	filled   int64 // bytes of holes that were read
+	left     int64 // see runtime.TmpfsRound
 }
 
 func (s *Saver) newPass(ctx context.Context, w io.Writer, frozen bool) *pass {
 	s.passes++
-	p := &pass{Saver: s, ctx: ctx, out: newScript(w), frozen: frozen, buffer: make([]byte, maxData), room: maxListing}
+	p := &pass{
+		Saver: s, ctx: ctx, out: newScript(w), frozen: frozen, buffer: make([]byte, maxData), capacity: maxListing,
+	}
 	if !frozen && len(s.watcher.quiet) > 0 {
 		p.written = findWritten(s.pids)
 	}
@@ -72,8 +74,10 @@ func (p *pass) write(systems []*fileSystem) error {
 // list walks a running container's file system twice. The builder must create inodes in the order of their numbers, and
 // a single walk could find a new file but miss an older one.
 func (p *pass) list(fs *fileSystem) (*tree, error) {
-	w := walker{ctx: p.ctx, uid: p.uid, earlier: fs.sent, highest: math.MaxUint64, room: p.room, buffer: p.buffer}
-	defer func() { p.room = w.room }()
+	w := walker{
+		ctx: p.ctx, uid: p.uid, earlier: fs.sent, highest: math.MaxUint64, capacity: p.capacity, buffer: p.buffer,
+	}
+	defer func() { p.capacity = w.capacity }()
 	if w.earlier == nil {
 		w.earlier = newTree()
 	}
@@ -87,7 +91,7 @@ func (p *pass) list(fs *fileSystem) (*tree, error) {
 
 	w.earlier = first
 	w.highest = first.highest(madeUp - 1)
-	w.room = p.room
+	w.capacity = p.capacity
 	second, err := w.walk(fs.views)
 	if err != nil {
 		return nil, err

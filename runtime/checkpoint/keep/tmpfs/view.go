@@ -11,6 +11,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/mounts"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -116,11 +117,54 @@ func openView(mounted []proc.Mount, top string) *view {
 		if cmp.Or(m.Root[1:], ".") != top || strings.HasSuffix(top, "//deleted") {
 			continue
 		}
-		if fd, err := m.Clone(); err == nil {
+		if fd, err := cloneMount(m); err == nil {
 			return &view{fd, top}
 		}
 	}
 	return nil
+}
+
+// cloneMount returns a private copy of a directory's mount, without the mounts below it. Reading through the
+// copy changes no access time. It fails if another mount covers m.
+func cloneMount(m proc.Mount) (clone int, err error) {
+	point, err := m.Open()
+	if err != nil {
+		return -1, err
+	}
+	defer unix.Close(point)
+	var st unix.Statx_t
+	err = unix.Statx(point, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, unix.STATX_MNT_ID, &st)
+	isRoot := st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0
+	if err != nil || st.Mnt_id != uint64(m.ID) || !isRoot {
+		return -1, unix.EXDEV
+	}
+	namespace, err := m.OpenNamespace()
+	if err != nil {
+		return -1, err
+	}
+	defer unix.Close(namespace)
+
+	err = osthread.Run(func() (err error) { // the kernel copies only mounts of the caller's namespace
+		if err := unix.Unshare(unix.CLONE_FS); err != nil {
+			return err
+		}
+		if err := unix.Setns(namespace, unix.CLONE_NEWNS); err != nil {
+			return err
+		}
+		clone, err = unix.OpenTree(point, "", unix.AT_EMPTY_PATH|unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
+		return err
+	})
+	if err != nil {
+		return -1, err
+	}
+	flags := unix.MountAttr{
+		Attr_set: unix.MOUNT_ATTR_NOATIME, Attr_clr: unix.MOUNT_ATTR__ATIME, Propagation: unix.MS_PRIVATE,
+	}
+	if err := unix.MountSetattr(clone, "", unix.AT_EMPTY_PATH, &flags); err != nil {
+		unix.Close(clone)
+		return -1, err
+	}
+	return clone, nil
 }
 
 func closeViews(views []*view) {

@@ -29,12 +29,12 @@ var errTooManyFiles = errors.New("the container has too many files in memory; de
 
 // walker lists the files of a file system. It skips those that disappear meanwhile.
 type walker struct {
-	ctx     context.Context
-	uid     uint32 // of the container's root, on the host
-	earlier *tree  // spares the reading of extended attributes
-	highest uint64 // files with higher inode numbers are left out
-	room    int    // what is left of maxListing
-	buffer  []byte
+	ctx      context.Context
+	uid      uint32 // of the container's root, on the host
+	earlier  *tree  // spares the reading of extended attributes
+	highest  uint64 // files with higher inode numbers are left out
+	capacity int    // what is left of maxListing
+	buffer   []byte
 
 	began unix.Timespec
 	tree  *tree
@@ -146,8 +146,8 @@ func (w *walker) readNames(dir *os.File) (bases []string, err error) {
 }
 
 func (w *walker) take(bytes int) error {
-	w.room -= bytes
-	if w.room < 0 {
+	w.capacity -= bytes
+	if w.capacity < 0 {
 		return errTooManyFiles
 	}
 	return nil
@@ -212,7 +212,7 @@ func (w *walker) readDetails(f *file, dir int, base string, inode uint64) error 
 		if err != nil {
 			return err
 		}
-		if size += n; size > w.room {
+		if size += n; size > w.capacity {
 			return errTooManyFiles
 		}
 		toContainerIDs(name, w.buffer[:n], w.uid)

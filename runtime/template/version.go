@@ -11,16 +11,17 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/template/legacy"
 )
 
-// versionMark returns the two blocks that Import appends to an archive, after the end that tar reads. They select
+// versionMark returns the blocks that Import appends to an archive, after the end that tar reads. They select
 // version 2 of the preparation. The digest covers them, and they reach every host and backup with the archive. An
 // archive without them gets version 1.
 func versionMark() []byte {
 	mark := make([]byte, markSize)
-	copy(mark, "vzcluster preparation 2\n")
+	// Two blocks of zeros come first, because an archive may end with only one. tar would take the text for a header.
+	copy(mark[1024:], "vzcluster preparation 2\n")
 	return mark
 }
 
-const markSize = 1024
+const markSize = 2048
 
 // needsMark reports whether the versions differ for an unpacked tree. They do only if it boots systemd.
 func needsMark(tree string, init []string) bool {

@@ -42,8 +42,10 @@ func TestArchiveWithoutMarkKeepsItsTree(t *testing.T) {
 func TestMarkReachesOtherHosts(t *testing.T) {
 	needRoot(t)
 	first, second := open(t), open(t)
-	info, tree := mustImport(t, first, debianLike())
-	if info.Digest == digestOfBytes(debianLike()) {
+	short := debianLike()
+	short = short[:len(short)-512] // some programs end an archive with only one block of zeros
+	info, tree := mustImport(t, first, short)
+	if info.Digest == digestOfBytes(short) {
 		t.Fatal("both versions have the same digest")
 	}
 	archive, _, err := first.Archive(info.Digest)

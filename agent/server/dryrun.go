@@ -35,6 +35,9 @@ func (ca *containerAPI) handleDryRun(r *http.Request, req api.DryRunRequest) (an
 	}
 	d := dryRun{r, ca.Placement, ca.Containers.Trash, ca.Store.State()}
 	for _, step := range req.Assume {
+		if err := r.Context().Err(); err != nil {
+			return nil, err
+		}
 		_ = d.step(step) // the caller learns of a refusal when it checks that step
 	}
 	return nil, d.step(req.Check)

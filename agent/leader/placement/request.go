@@ -41,6 +41,10 @@ func newRecord(req api.CreateRequest, t *cluster.Template) cluster.Container {
 // maxPasswords bounds the CPU time of a request, because each password is hashed before any quota is checked.
 const maxPasswords = 4
 
+// maxTotalUserData bounds the unpacked user data of a request, in bytes. A small request could otherwise grow to
+// hundreds of megabytes on the leader.
+const maxTotalUserData = 1 << 20
+
 // Create creates all containers of reqs, or none. If waits is set, containers that fit nowhere wait for capacity. If a
 // template is replaced concurrently, Create retries once with the new one.
 func (ps *Service) Create(key *cluster.IdempotencyKey, waits bool, reqs ...api.CreateRequest) ([]state.Created, error) {
@@ -81,6 +85,11 @@ func (o *createRequest) addContainers(s *state.State, req api.CreateRequest) err
 	}
 	if err := cmp.Or(checkUserData(req, t), adoptUserData(&req)); err != nil {
 		return err
+	}
+	o.userData += len(req.UserData)
+	if o.userData > maxTotalUserData {
+		return api.Errorf(api.CodeTooLarge, "send several requests, or use count",
+			"the unpacked user data of a request can have at most %s", cluster.Bytes(maxTotalUserData))
 	}
 	if req.Host != "" && s.Host(req.Host) == nil {
 		return rpc.NotFound("host", req.Host, "vzcluster host ls")
@@ -234,6 +243,8 @@ type createRequest struct {
 	err        error
 	noCapacity bool // failed for lack of capacity
 	done       bool
+
+	userData int // bytes of all entries, unpacked
 }
 
 // specIndex returns the index of spec in o.specs, adding it if needed. Sharing specs keeps the log entry small.

@@ -2,6 +2,7 @@ package placement
 
 import (
 	"encoding/base64"
+	"strings"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -51,5 +52,26 @@ func TestHostnameFromUserData(t *testing.T) {
 		if err := adoptUserData(&req); err != nil || req.Hostname != want {
 			t.Errorf("got %q, %v; want %q", req.Hostname, err, want)
 		}
+	}
+}
+
+func TestUserDataOfARequestIsBounded(t *testing.T) {
+	s, _, err := state.NewState().Apply(state.PutTemplate{Template: cluster.Template{
+		Name: "cloud", Digest: "sha256:" + strings.Repeat("0", 64), CloudInit: true,
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	req := api.CreateRequest{
+		Spec: cluster.Spec{Template: "cloud"}, UserData: "#!" + strings.Repeat("x", cluster.MaxUserData-2),
+	}
+	var o createRequest
+	for range maxTotalUserData / cluster.MaxUserData {
+		if err := o.addContainers(s, req); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := o.addContainers(s, req); api.CodeOf(err) != api.CodeTooLarge {
+		t.Errorf("one more entry: %v", err)
 	}
 }

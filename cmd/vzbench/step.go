@@ -23,6 +23,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/rootfs"
 	"github.com/vzcluster/vzcluster/runtime/runc"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
+	"github.com/vzcluster/vzcluster/runtime/template/legacy"
 )
 
 // stepArg is the argument that makes this program run one step, with JSON on stdin and stdout.
@@ -151,6 +152,11 @@ func prepareBaseline(ctx context.Context, o step) error {
 	if err := roots.Personalize(specOf(o), root); err != nil {
 		return err
 	}
+	if o.Mounts == systemdStyle {
+		if err := simplifySystemd(root); err != nil {
+			return err
+		}
+	}
 	// Under plain runc, the journal has the boot ID of the host.
 	if err := os.WriteFile(filepath.Join(root, runtime.BootIDFile), []byte(kernel.BootID()), 0o444); err != nil {
 		return err
@@ -160,6 +166,37 @@ func prepareBaseline(ctx context.Context, o step) error {
 		return err
 	}
 	return groups.Create(baselineID, runtime.Limits{}, o.UID)
+}
+
+// simplifySystemd turns off the sandboxes, mounts and watches that plain runc cannot checkpoint.
+func simplifySystemd(path string) error {
+	root, err := os.OpenRoot(path)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	files := legacy.Files()
+	if zone, err := root.ReadFile("usr/share/zoneinfo/Etc/UTC"); err == nil {
+		files = append(files, legacy.File{Name: "etc/localtime", Content: string(zone)})
+	}
+	for _, group := range legacy.Masks() {
+		for _, unit := range group.Units {
+			files = append(files, legacy.File{Name: "etc/systemd/system/" + unit}) // an empty file masks a unit
+		}
+	}
+
+	for _, f := range files {
+		if err := root.MkdirAll(filepath.Dir(f.Name), 0o755); err != nil {
+			return err
+		}
+		if err := root.RemoveAll(f.Name); err != nil { // it may be a link
+			return err
+		}
+		if err := root.WriteFile(f.Name, []byte(f.Content), 0o644); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func writeBundle(o step, at string) error {

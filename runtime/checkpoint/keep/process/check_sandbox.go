@@ -78,7 +78,7 @@ func (c *checker) checkStoredNamespaces() error {
 			continue
 		}
 		h := holders[0]
-		err := h.with(func(fd int) error { return c.checkEmptyDatagram(h.task, fd) })
+		err := h.with(func(fd int) error { return c.checkEmptyDatagram(h.task, fd, !c.unix.paired(s)) })
 		if err != nil && !c.gone(err) {
 			return fmt.Errorf("process %d: %w", h.pid, err)
 		}
@@ -86,7 +86,7 @@ func (c *checker) checkStoredNamespaces() error {
 	return nil
 }
 
-func (c *checker) checkEmptyDatagram(t *task, socket int) error {
+func (c *checker) checkEmptyDatagram(t *task, socket int, anyoneMaySend bool) error {
 	if !hasDatagram(socket) {
 		return nil
 	}
@@ -98,7 +98,7 @@ func (c *checker) checkEmptyDatagram(t *task, socket int) error {
 		c.transient(t, "it has not received an empty datagram on a unix socket")
 		return nil
 	}
-	_, rights, _, err := receive(socket, make([]byte, 1), unix.MSG_PEEK)
+	_, rights, sender, err := receive(socket, make([]byte, 1), unix.MSG_PEEK)
 	if err == unix.EAGAIN {
 		return nil
 	}
@@ -106,6 +106,9 @@ func (c *checker) checkEmptyDatagram(t *task, socket int) error {
 		return err
 	}
 	defer closeAll(rights)
+	if showsAddress := sender != "" && sender != "@"; anyoneMaySend && showsAddress {
+		c.transient(t, "it has an unread empty datagram on a unix socket, whose sender address would change")
+	}
 
 	kinds := sandbox.Kinds()
 	for _, fd := range rights {

@@ -60,6 +60,9 @@ func (c *checker) checkUnixSockets() error {
 			return fmt.Errorf("process %d: %w", h.pid, err)
 		}
 	}
+	if err := c.checkEmptyMessages(); err != nil {
+		return err
+	}
 	return c.checkUnixPending()
 }
 

@@ -25,10 +25,17 @@ var recipes = map[string]struct{ suite, packages string }{
 func TestTemplatesBuild(t *testing.T) {
 	requireLab(t)
 	for _, name := range []string{workloads, debian13} { // the first test of the Debian lab builds debian
-		r := recipes[name]
-		options := template.BuildOptions{Include: strings.Split(r.packages, ",")}
-		if _, err := template.Build(t.Context(), r.suite, options); err != nil {
-			t.Errorf("%s: %v", name, err)
-		}
+		buildArchive(t, name)
 	}
+}
+
+// buildArchive returns the path of a recipe's archive in the cache.
+func buildArchive(t *testing.T, name string) string {
+	t.Helper()
+	r := recipes[name]
+	archive, err := template.Build(t.Context(), r.suite, template.BuildOptions{Include: strings.Split(r.packages, ",")})
+	if err != nil {
+		t.Fatalf("%s: %v", name, err)
+	}
+	return archive
 }

@@ -31,7 +31,7 @@ nftables tar util-linux xz-utils zstd libnet1 libnl-3-200 libprotobuf-c1 libsecc
 openssh-client redis-tools libcap2-bin'
 # What only tests need.
 TESTS='iptables ipset acl libarchive-tools sqlite3 strace xfsprogs btrfs-progs procps'
-MACHINES='qemu-system-x86 chromium curl jq groff-base zsh fish dnsmasq-base apt-utils gpg gpg-agent'
+MACHINES='qemu-system-x86 chromium curl jq groff-base zsh fish dnsmasq-base apt-utils gpg gpg-agent systemd-container'
 
 # This is optional because it lets every user of the host stall the kernel on page faults.
 POST_COPY='vm.unprivileged_userfaultfd = 1'

@@ -1,0 +1,33 @@
+package vm
+
+import (
+	"testing"
+
+	"github.com/vzcluster/vzcluster/agent/e2e/stocktest"
+	"github.com/vzcluster/vzcluster/runtime/template"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
+)
+
+// Only separate kernels have different boot IDs, and only cgroup v2 gives systemd its controllers.
+func TestGuestMatchesStockBetweenKernels(t *testing.T) {
+	testenv.NeedLong(t)
+	const name, suite = stocktest.Hostname, "debian-13"
+	k := sharedLab(t)
+	archive, err := template.Build(t.Context(), suite, template.BuildOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	k.run(name, suite, "--ram", "256M", "--host", "host1")
+	inside := func(script string) string { return k.inside(name, script) }
+	comparison := stocktest.Start(t, "../../../docs/guests.md", archive, inside)
+
+	k.migrate(name)
+	comparison.CheckUnchanged("a migration")
+
+	k.vz("sleep", name)
+	k.vz("wake", name)
+	comparison.CheckUnchanged("a sleep")
+
+	k.vz("restart", name, "--timeout", "4m")
+	comparison.CheckBoot("a restart")
+}

@@ -26,7 +26,7 @@ func (k *kit) compareWithStock(template string) {
 	comparison.CheckUnchanged("a migration")
 
 	k.vz("sleep", name)
-	k.vz("wake", name)
+	k.vz("resume", name)
 	comparison.CheckUnchanged("a sleep")
 
 	k.vz("restart", name)

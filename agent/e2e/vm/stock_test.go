@@ -25,7 +25,7 @@ func TestGuestMatchesStockBetweenKernels(t *testing.T) {
 	comparison.CheckUnchanged("a migration")
 
 	k.vz("sleep", name)
-	k.vz("wake", name)
+	k.vz("resume", name)
 	comparison.CheckUnchanged("a sleep")
 
 	k.vz("restart", name, "--timeout", "4m")

@@ -13,10 +13,11 @@ func TestGuestMatchesStockBetweenKernels(t *testing.T) {
 	testenv.NeedLong(t)
 	const name, suite = stocktest.Hostname, "debian-13"
 	k := sharedLab(t)
-	archive, err := template.Build(t.Context(), suite, template.BuildOptions{})
+	archive, err := template.Build(t.Context(), suite, template.BuildOptions{Include: []string{"cron"}})
 	if err != nil {
 		t.Fatal(err)
 	}
+	k.vz("template", "import", suite, archive)
 	k.run(name, suite, "--ram", "256M", "--host", "host1")
 	inside := func(script string) string { return k.inside(name, script) }
 	comparison := stocktest.Start(t, "../../../docs/guests.md", archive, inside)

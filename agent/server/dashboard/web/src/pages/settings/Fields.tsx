@@ -243,7 +243,11 @@ const features = {
   tun: "Run a VPN in it.",
   fuse: "Mount file systems with FUSE.",
   "dhcp-server": "Answer DHCP requests on its network.",
+  "full-sandboxes": "Relax no service sandbox, even if it blocks live migration.",
 };
+
+/** The features that the users of a project may turn on. */
+const projectFeatures = ["nesting", "full-sandboxes"];
 
 /** Each line of the value is a feature or the path of a device. */
 function Features({ value, onChange }: Bound) {
@@ -261,7 +265,7 @@ function Features({ value, onChange }: Bound) {
             key={name}
             label={name}
             hint={hint}
-            disabled={!cluster && name !== "nesting" && !on.includes(name)}
+            disabled={!cluster && !projectFeatures.includes(name) && !on.includes(name)}
             value={on.includes(name)}
             onChange={(checked) => set(checked ? [...on, name] : on.filter((other) => other !== name), devices)}
           />

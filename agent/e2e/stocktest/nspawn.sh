@@ -10,6 +10,8 @@ tar -x --numeric-owner --xattrs --xattrs-include='*' -f "$1" -C "$3"
 # An installer sets the hostname. The archive has that of the machine that built it.
 echo "$2" >"$3/etc/hostname"
 
+export SYSTEMD_NSPAWN_TMPFS_TMP=0 # the distribution decides
+
 # The default limits of systemd-nspawn can exceed those of the caller.
 limits=$(prlimit --raw --noheadings -o RESOURCE,SOFT,HARD | sed 's/unlimited/infinity/g' |
 	awk '{ print "--rlimit=" $1 "=" $2 ":" $3 }')

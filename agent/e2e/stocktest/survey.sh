@@ -17,11 +17,13 @@ works() {
 
 # These services start on demand and stop when they are idle.
 on_demand='systemd-(hostnamed|timedated|localed)'
+# These run only at the first boot after an update. The stock system boots only once.
+after_update='ldconfig|systemd-(journal-catalog-update|sysusers|update-done)'
 
 units() {
 	systemctl list-unit-files --no-legend | awk '{ print "unit-file:" $1, $2 }'
 	systemctl list-units --plain --no-legend --state=active,failed --type=service,socket,target,path,timer,automount |
-		grep -Ev "^$on_demand.service" | awk '{ print "unit:" $1, $3 }'
+		grep -Ev "^($on_demand|$after_update).service" | awk '{ print "unit:" $1, $3 }'
 	services=$(cd /lib/systemd/system && find . -maxdepth 1 -type f -name '*[!@].service' -printf '%f\n')
 	# shellcheck disable=SC2086
 	systemctl show own.service $services | awk -F '\n' -v RS= '!/\nLoadState=masked/ {
@@ -90,9 +92,11 @@ journal() {
 files() {
 	mounts mount 1
 	stat -c 'mode:%n %a %U:%G' / /dev /dev/shm /run /run/lock /tmp /var/tmp /var/log/journal
-	find /dev -mindepth 1 -maxdepth 1 -printf 'device:%f %Y\n'
+	find /dev -mindepth 1 -maxdepth 1 ! -name '.vz-session-*' -printf 'device:%f %y\n'
 	find /etc /usr/local -type l -printf 'file:%p %l\n'
-	find /etc /usr/local -type f -exec md5sum {} + | awk '{ print "file:" $2, $1 }'
+	find /etc /usr/local -type f ! -path /etc/resolv.conf -exec md5sum {} + | awk '{ print "file:" $2, $1 }'
+	# The name server is the host on which the container runs.
+	fact file:/etc/resolv.conf sed '/^#/d; s/^nameserver.*/nameserver/' /etc/resolv.conf
 }
 
 names() {

@@ -35,16 +35,18 @@ func differences(a, b facts) []string {
 // table holds the documented differences.
 type table []row
 
-// row is one documented difference. Its line ends with the keys that it explains, as in "<!-- facts: mount:/proc/* -->".
-// A row that applies only to some hosts or releases has "facts?" instead.
+// row is one documented difference. A comment in its line has a label and the keys that the row explains, as in
+// "<!-- facts: mount:/proc/* -->". A row that applies only to some hosts or releases has "?" instead of the colon.
 type row struct {
 	line     string
 	keys     *regexp.Regexp
 	optional bool
 }
 
-func parseTable(guide string) (rows table) {
-	for _, match := range regexp.MustCompile(`(?m)^\|.*<!-- facts([:?]) (.*) -->`).FindAllStringSubmatch(guide, -1) {
+// parseTable returns the rows with a label.
+func parseTable(guide, label string) (rows table) {
+	line := regexp.MustCompile(`(?m)^\|.*<!-- ` + label + `([:?]) (.*) -->`)
+	for _, match := range line.FindAllStringSubmatch(guide, -1) {
 		alternatives := strings.NewReplacer(" ", "|", `\*`, ".*").Replace(regexp.QuoteMeta(match[2]))
 		keys := regexp.MustCompile("^(" + alternatives + ")$")
 		rows = append(rows, row{line: match[0], keys: keys, optional: match[1] == "?"})
@@ -52,11 +54,14 @@ func parseTable(guide string) (rows table) {
 	return rows
 }
 
+func (t table) lists(key string) bool {
+	return slices.ContainsFunc(t, func(r row) bool { return r.keys.MatchString(key) })
+}
+
 // unexplained returns the keys that need a row and have none.
 func (t table) unexplained(keys []string) (missing []string) {
 	for _, key := range keys {
-		listed := slices.ContainsFunc(t, func(r row) bool { return r.keys.MatchString(key) })
-		if !listed && !strings.HasPrefix(key, perBoot) {
+		if !t.lists(key) && !strings.HasPrefix(key, perBoot) {
 			missing = append(missing, key)
 		}
 	}

@@ -8,6 +8,7 @@ package stocktest
 import (
 	_ "embed"
 	"os"
+	"slices"
 	"testing"
 )
 
@@ -30,11 +31,12 @@ type Exec func(script string) string
 
 // Comparison compares one container with the stock system.
 type Comparison struct {
-	t     *testing.T
-	exec  Exec
-	table table
-	stock facts
-	last  facts // of the container, at its last boot
+	t        *testing.T
+	exec     Exec
+	table    table // differences from the stock system
+	restored table // changes by a restore
+	stock    facts
+	last     facts // of the container, at its last boot
 }
 
 // Start surveys the stock system of a template's archive, and compares the running container with it. guide is the
@@ -45,7 +47,10 @@ func Start(t *testing.T, guide, archive string, container Exec) *Comparison {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &Comparison{t: t, exec: container, table: parseTable(string(text)), stock: surveyStock(t, archive)}
+	c := &Comparison{
+		t: t, exec: container, stock: surveyStock(t, archive),
+		table: parseTable(string(text), "facts"), restored: parseTable(string(text), "restored"),
+	}
 
 	container(awaitBoot)
 	container(administer)
@@ -71,11 +76,11 @@ func (c *Comparison) CheckBoot(after string) {
 	}
 }
 
-// CheckUnchanged checks that no fact has changed since the last boot, so the differences are the same too.
+// CheckUnchanged checks that no fact has changed since the last boot, except as the table says.
 func (c *Comparison) CheckUnchanged(after string) {
 	c.t.Helper()
 	now := parseFacts(c.exec(survey))
-	for _, key := range differences(c.last, now) {
+	for _, key := range slices.DeleteFunc(differences(c.last, now), c.restored.lists) {
 		c.t.Errorf("after %s, %s is %q, but it was %q", after, key, now[key], c.last[key])
 	}
 }

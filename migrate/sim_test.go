@@ -18,7 +18,7 @@ import (
 // kernel. Each effect is an event that waits until a seeded scheduler picks it. The invariants are checked between
 // events. docs/internals/migration-testing.md explains how to replay a seed.
 var (
-	simSchedules = flag.Int("sim.schedules", 20_000, "how many schedules to simulate")
+	simSchedules = flag.Int("sim.schedules", 0, "how many schedules to simulate; 3,000 by default, 20,000 if long")
 	simSeed      = flag.Uint64("sim.seed", 0, "simulate only this seed, and print its trace")
 	simFirst     = flag.Uint64("sim.first", 0, "the first seed; 0: that of the run")
 )
@@ -47,9 +47,11 @@ func TestSimulation(t *testing.T) {
 	if first == 0 {
 		first = testenv.Seed(t)
 	}
-	schedules := int64(*simSchedules)
-	if testing.Short() {
-		schedules = min(schedules, 3_000)
+	schedules := int64(3_000)
+	if *simSchedules > 0 {
+		schedules = int64(*simSchedules)
+	} else if testenv.Long() {
+		schedules = 20_000
 	}
 	defer debug.SetGCPercent(debug.SetGCPercent(400)) // streams have large buffers
 	started := time.Now()

@@ -436,11 +436,16 @@ browserTest("every page is accessible in both themes, and fits a phone", async (
   const faults = [];
   const kinds = await crawl(page, async (kind) => {
     const report = (what, list) => faults.push(...list.map((fault) => `${kind} (${what}): ${fault}`));
-    report("light", await accessibilityFaults(page));
+    const audit = async (theme, rules) => {
+      // axe needs seconds for a page.
+      const selected = process.env.VZCLUSTER_TEST_LONG === "1" || ["#", "#/containers/ID"].includes(kind);
+      if (selected) report(theme, await accessibilityFaults(page, rules));
+    };
+    await audit("light");
     await screenshot(page, `light ${kind}`);
     await button(page, "Dark").click();
     await settled(page);
-    report("dark", await accessibilityFaults(page, ["color-contrast", "link-in-text-block"]));
+    await audit("dark", ["color-contrast", "link-in-text-block"]);
     await screenshot(page, `dark ${kind}`);
     await button(page, "Light").click();
     await page.setViewportSize(phone);

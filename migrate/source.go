@@ -289,7 +289,7 @@ func (m *outgoing) recheck() error {
 	if len(blockers) > 0 {
 		return fmt.Errorf("%w: %s", ErrRefused, blockers[0])
 	}
-	return nil
+	return checkpoint.RequireMinors(m.images, found)
 }
 
 func (m *outgoing) prepare(context.Context) error {

@@ -22,6 +22,8 @@ type Checkpoint struct {
 	// CPUs returns the sorted numbers of the CPUs that it may use on this host. In a restore it also confines the
 	// container to them.
 	CPUs func() ([]int, error)
+	// Devices provides the numbers of its tmpfs file systems.
+	Devices TmpfsDevices
 	// Pages, if not nil, receives the pages of a dump instead of the image files.
 	Pages *Pages
 	// Lazy selects post-copy. A dump omits the pages that a restore does not need at once. A restore passes its
@@ -52,8 +54,6 @@ type Bind struct {
 
 // RestoreHooks are called at the stages of a restore. An error from a hook kills the partly restored copy.
 type RestoreHooks struct {
-	// Tmpfs is called just before the tmpfs file systems are created. It must free their reserved device numbers.
-	Tmpfs func()
 	// Namespaces is called once the namespaces exist, so that the NICs can be plugged in while CRIU creates processes
 	// and mounts.
 	Namespaces func(pid int) error

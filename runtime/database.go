@@ -7,6 +7,8 @@ import "slices"
 type Database struct {
 	Path  string // as the process sees it
 	Mount string // mount point that holds the file, as the container's init sees it; "" if init has no such mount
+	// TmpfsMinor is the minor device number of its tmpfs, if a restore can keep that and the inode number; else 0.
+	TmpfsMinor uint32
 }
 
 // Problem says why the database blocks a checkpoint, with the process as "it".
@@ -19,10 +21,11 @@ type Location int
 
 // The values of Location.
 const (
-	InOtherMount Location = iota // tmpfs, or another file system that is neither the root nor a DirMount
+	InOtherMount Location = iota // none of the following
 	InRoot
 	InVolume    // a local volume that migrates with the container
 	InBindMount // a host directory or shared storage
+	InTmpfs     // see Database.TmpfsMinor
 )
 
 // Location returns the kind of mount that holds the database in a container with these mounts.
@@ -31,6 +34,8 @@ func (d Database) Location(mounts []DirMount) Location {
 	switch {
 	case d.Mount == "/":
 		return InRoot
+	case i < 0 && d.TmpfsMinor != 0:
+		return InTmpfs
 	case i < 0:
 		return InOtherMount
 	case mounts[i].IsLocalVolume():
@@ -43,8 +48,8 @@ func (d Database) Location(mounts []DirMount) Location {
 type KeepsIdentity func(Location) bool
 
 // CheckpointKeepsIdentity is the KeepsIdentity of suspend, of memory snapshots and of a migration to another kernel.
-// Only the root and the volumes are disk images whose device numbers can be chosen.
-func CheckpointKeepsIdentity(l Location) bool { return l == InRoot || l == InVolume }
+// For a tmpfs, the caller must use checkpoint.RequireMinors.
+func CheckpointKeepsIdentity(l Location) bool { return l == InRoot || l == InVolume || l == InTmpfs }
 
 // Filter returns a copy of the processes without the databases whose identity is kept.
 func (keeps KeepsIdentity) Filter(processes []Process, mounts []DirMount) []Process {

@@ -81,6 +81,6 @@ type Identities interface {
 	// ReserveIdentity keeps the root's device number free while the container is not mounted, until it is removed.
 	// It also tries to keep the minor numbers of tmpfs file systems.
 	ReserveIdentity(id int, identity Identity, tmpfs ...uint32)
-	// YieldMinors lets the next mounts take the numbers of a container's tmpfs file systems.
-	YieldMinors(id int)
+	// TmpfsDevices returns the provider of a container's other numbers.
+	TmpfsDevices(spec Spec) TmpfsDevices
 }

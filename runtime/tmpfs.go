@@ -3,6 +3,8 @@ package runtime
 import (
 	"context"
 	"io"
+	"os"
+	"slices"
 )
 
 // TmpfsCopier copies the files in the tmpfs and ramfs mounts of a running container to another host, in rounds. A Dump
@@ -24,4 +26,25 @@ type TmpfsCopier interface {
 type TmpfsRound struct {
 	Sent int64
 	Left int64 // what only a dump can copy, such as deleted files that are still open
+}
+
+// MaxTmpfsInode is the highest inode number that a restore keeps. A tmpfs counts its inodes, so a restore reaches a
+// number by creating and deleting files, at a few microseconds each.
+const MaxTmpfsInode = 1 << 20
+
+// IsNumberedTmpfs reports whether a restore asks for the device number of a mount. Each reservation takes resources of
+// the host, so only the usual directories have one.
+func IsNumberedTmpfs(fsType, mountPoint string) bool {
+	return fsType == "tmpfs" && slices.Contains([]string{"/run", "/run/lock", "/dev/shm", "/tmp"}, mountPoint)
+}
+
+// TmpfsDevices provides the device numbers of one container's tmpfs file systems.
+type TmpfsDevices interface {
+	// Lend frees numbers that the other hosts reserve, for the mounts of a boot, until end is called.
+	Lend() (end func())
+	// Pin takes over a file of a tmpfs, and closes it when the root is unmounted and the number can be reserved.
+	Pin(tmpfs *os.File)
+	// Claim calls create, which must create one superblock, so that it gets a minor number. It reports whether a
+	// further attempt is worthwhile if the superblock has another number.
+	Claim(minor uint32, create func() error) (retry bool, err error)
 }

@@ -70,3 +70,6 @@ func LoadFootprint(images string, limit int64) (runtime.Footprint, error) {
 	f.Limit = limit
 	return f, nil
 }
+
+// RequiredMinors lists the minor device numbers of tmpfs file systems without which a restore must fail.
+var RequiredMinors = File[[]uint32]{Name: "vz-minors.img", Limit: 16 << 10, Encoding: JSON[[]uint32]()}

@@ -87,6 +87,9 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 	if err := c.identities.save(s, images, len(found) > 0); err != nil {
 		return err
 	}
+	if err := checkpoint.RequireMinors(images, found); err != nil {
+		return err
+	}
 	if err := c.writeOpenFiles(s, root, images); err != nil {
 		return err
 	}

@@ -116,7 +116,9 @@ func (l *Lifecycle) boot(ctx context.Context, s runtime.Spec) error {
 	}
 	l.cgroups.Expect(s.ID)
 	prepared := wait.Async(func() error { return l.network.Prepare(s.ID, s.NICs) })
+	takeBack := l.roots.TmpfsDevices(s).Lend()
 	pid, err := l.oci.Create(ctx, s, root, l.cgroups.Path(s.ID))
+	takeBack()
 	if err := errors.Join(err, prepared()); err != nil {
 		return err
 	}

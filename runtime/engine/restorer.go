@@ -59,7 +59,6 @@ func (r *restorer) restore(
 		return r.cgroups.CPUs(s.ID)
 	}
 	pid, times, err := r.criu.Restore(ct, images, runtime.RestoreHooks{
-		Tmpfs: func() { r.rootFS.roots.YieldMinors(s.ID) },
 		Namespaces: func(pid int) error {
 			plug.Go(func() error { return r.restoreNetwork(s, pid, images, !opts.resumed) })
 			return nil

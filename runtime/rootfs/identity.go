@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/anondev"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 )
 
@@ -79,8 +80,23 @@ func (r *Roots) ReserveIdentity(id int, identity runtime.Identity, tmpfs ...uint
 	r.devices.Wish(id, tmpfs)
 }
 
-// YieldMinors implements runtime.Identities.
-func (r *Roots) YieldMinors(id int) { r.devices.Yield(id) }
+// TmpfsDevices implements runtime.Identities.
+func (r *Roots) TmpfsDevices(spec runtime.Spec) runtime.TmpfsDevices {
+	return tmpfsDevices{r.devices, spec.ID, spec.DeviceIndex}
+}
+
+type tmpfsDevices struct {
+	pool      *anondev.Pool
+	id, index int
+}
+
+func (d tmpfsDevices) Lend() func() { return d.pool.Lend(d.id, d.index) }
+
+func (d tmpfsDevices) Pin(tmpfs *os.File) { d.pool.Pin(d.id, tmpfs) }
+
+func (d tmpfsDevices) Claim(minor uint32, create func() error) (bool, error) {
+	return d.pool.Claim(d.id, minor, create)
+}
 
 func checkTemplate(want runtime.Identity, template string) error {
 	have, err := numbering(template)

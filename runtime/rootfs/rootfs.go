@@ -282,6 +282,7 @@ func (r *Roots) overlay(ctx context.Context, spec runtime.Spec) error {
 
 // Unmount implements runtime.Roots. A busy root is detached and disappears with its last user.
 func (r *Roots) Unmount(id int) error {
+	r.devices.Unpin(id) // first, because it may take long, and the root's number would be free meanwhile
 	var minor uint32
 	if r.Mounted(id) {
 		minor, _ = minorOf(r.path(id, "root")) // 0 reclaims nothing

@@ -86,7 +86,7 @@ func (d *dump) openTmpfs() (err error) {
 
 func (d *dump) saveTmpfs() error { return d.tmpfs.Save(d.images) }
 
-func (d *dump) finishTmpfs() error { return d.tmpfs.Finish(d.images) }
+func (d *dump) finishTmpfs() error { return d.tmpfs.Finish(d.images, d.ct.Devices) }
 
 func (d *dump) declareExternalFiles() error {
 	d.session.external = slices.Concat(d.session.files.External(), d.ownMounts, d.tmpfsKeys)

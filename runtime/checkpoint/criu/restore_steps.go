@@ -97,7 +97,6 @@ func (r *restore) buildTmpfs() (err error) {
 	if r.tmpfs, err = r.session.criu.takeBuilder(r.ct, r.images); err != nil {
 		return err
 	}
-	r.hooks.Tmpfs()
 	external, err := r.tmpfs.Finish()
 	r.options.External = append(r.options.External, external...)
 	return markFailure(runtime.ErrRestoreFailed, err)

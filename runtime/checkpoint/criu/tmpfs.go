@@ -61,7 +61,7 @@ func (c *Criu) takeBuilder(ct runtime.Checkpoint, images string) (*tmpfs.Builder
 	if err := c.checkTmpfsExtension(); err != nil {
 		return nil, err
 	}
-	return tmpfs.StartBuilder(c.Binary, images, ct.UID, filepath.Join(memoryHierarchy(ct), ct.Cgroup, "cgroup.procs"))
+	return tmpfs.StartBuilder(c.Binary, images, ct, filepath.Join(memoryHierarchy(ct), ct.Cgroup, "cgroup.procs"))
 }
 
 func (c *Criu) checkTmpfsExtension() error {

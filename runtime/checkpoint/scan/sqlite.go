@@ -81,7 +81,7 @@ func (f *databaseFinder) find(pid int, maps []byte) (out []runtime.Database) {
 			return
 		}
 		if mount, is := f.isDatabase(pid, link, fdinfo, linked || hasDatabaseSuffix(name)); is {
-			out = append(out, runtime.Database{Path: name, Mount: f.mountPoint(mount)})
+			out = append(out, f.describe(name, link, mount))
 		}
 	}
 	fds, _ := os.ReadDir(dir + "fd")
@@ -98,6 +98,19 @@ func (f *databaseFinder) find(pid int, maps []byte) (out []runtime.Database) {
 		}
 	}
 	return out
+}
+
+func (f *databaseFinder) describe(name, link string, mount *mountinfo.Info) runtime.Database {
+	d := runtime.Database{Path: name, Mount: f.mountPoint(mount)}
+	if !runtime.IsNumberedTmpfs(mount.FSType, d.Mount) {
+		return d
+	}
+	var st unix.Statx_t
+	err := unix.Statx(unix.AT_FDCWD, link, unix.AT_STATX_DONT_SYNC, unix.STATX_INO, &st)
+	if err == nil && st.Ino <= runtime.MaxTmpfsInode {
+		d.TmpfsMinor = uint32(mount.Minor)
+	}
+	return d
 }
 
 // isDatabase reports whether the file behind a link in /proc is a database, and returns its mount. Fdinfo is "" for a

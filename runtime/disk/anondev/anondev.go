@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -64,6 +65,10 @@ type Pool struct {
 	expected map[int]bool   // containers that are about to be mounted
 	lingers  time.Time      // until when the numbers of Expect are kept anyway
 	closed   bool
+
+	windowsEnd uint32           // the lowest number above the windows; 0 without them
+	lent       map[uint32]int   // minor number -> the container that boots
+	pins       map[*os.File]int // tmpfs -> its container
 }
 
 // New returns a pool that occupies every free number below size until it is closed, so that the numbers which the
@@ -77,7 +82,7 @@ func New(size int) (*Pool, error) {
 	}
 	p := &Pool{
 		size: uint32(size), block: blockSize, held: map[uint32]int{}, reserved: map[uint32]int{},
-		expected: map[int]bool{}, wished: map[uint32]int{},
+		expected: map[int]bool{}, wished: map[uint32]int{}, lent: map[uint32]int{}, pins: map[*os.File]int{},
 	}
 	if size > 0 {
 		if err := p.fill(p.size - 1); err != nil {
@@ -274,8 +279,8 @@ func (p *Pool) Reserve(id int, minor uint32) {
 // Forget ends the reservations of a container.
 func (p *Pool) Forget(id int) {
 	p.locked(func() {
-		maps.DeleteFunc(p.reserved, func(_ uint32, owner int) bool { return owner == id })
-		p.dropWish(id)
+		deleteOwned(p.reserved, id)
+		deleteOwned(p.wished, id)
 		delete(p.expected, id)
 		p.trim()
 	})
@@ -287,16 +292,17 @@ func (p *Pool) Reclaim(id int, minor uint32) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		defer p.trim()
-		if minor == 0 || !p.keeps(minor) || p.fill(minor) != nil {
+		if minor == 0 {
 			return true
 		}
-		_, done = p.held[minor]
-		return done
+		hasWished := p.occupyWished(id)
+		if _, held := p.held[minor]; held || !p.keeps(minor) || p.fill(minor) != nil {
+			return hasWished
+		}
+		_, hasRoot := p.held[minor]
+		return hasRoot && hasWished
 	}
-	p.locked(func() {
-		delete(p.expected, id)
-		p.occupyWished(id)
-	})
+	p.locked(func() { delete(p.expected, id) })
 	if reclaim() {
 		return
 	}
@@ -324,10 +330,10 @@ func (p *Pool) locked(do func()) {
 func (p *Pool) keeps(minor uint32) bool {
 	_, reserved := p.reserved[minor]
 	expects := len(p.expected) > 0 || time.Now().Before(p.lingers)
-	if p.closed {
+	if _, lent := p.lent[minor]; lent || p.closed {
 		return false
 	}
-	if _, wished := p.wished[minor]; wished {
+	if _, wished := p.wished[minor]; wished || p.inWindow(minor) {
 		return true
 	}
 	expected := expects && minor < sharedFirst-sharedMargin

@@ -135,22 +135,27 @@ func TestPoolThatCannotGrowRepeatsNumbers(t *testing.T) {
 	}
 }
 
-func TestWishKeepsANumberUntilYield(t *testing.T) {
-	p := newPool(t, 0)
-	got, unmount, err := mount(t, p, 1, high, true)
-	if err != nil {
-		t.Fatal(err)
+func TestTmpfsGetsNoNumberOfOthers(t *testing.T) {
+	p := &Pool{size: 4096, block: blockSize, blocks: 1, wished: map[uint32]int{5000: 1, 5001: 2}}
+	for minor, want := range map[uint32]bool{
+		50: true, 4096: true, 4096 + windows*windowSize: true, 5000: true, 5001: false, 4095: false,
+		p.Number(0): false, p.Number(2944): false, p.Number(int(p.capacity(1)) - 1): false,
+	} {
+		if p.suitsTmpfs(1, minor) != want {
+			t.Errorf("number %d: want %v", minor, want)
+		}
 	}
-	isHeld := func() (held bool) {
-		p.locked(func() { _, held = p.held[got] })
-		return held
+}
+
+func TestWindowIsKeptUnlessLent(t *testing.T) {
+	p := newPool(t, high)
+	p.windowsEnd = high + 2*windowSize
+	end := p.Lend(1, windows+1)
+	if p.keeps(high+windowSize) || !p.keeps(high) {
+		t.Error("the pool has not freed just the second window")
 	}
-	p.Wish(1, []uint32{got})
-	unmount()
-	if free, err := p.Free(got); err != nil || free != isHeld() {
-		t.Errorf("the pool has not kept the number: %v", err)
-	}
-	if p.Yield(1); isHeld() {
-		t.Error("the pool still has the number")
+	end()
+	if !p.keeps(high + windowSize) {
+		t.Error("the pool does not take the window back")
 	}
 }

@@ -167,6 +167,9 @@ func runAgent(ctx context.Context, cfg config.Config, file, faults string, n *no
 		deps.NoRuntime = fmt.Errorf("%w; raise the agent's open file limit or lower storage.device_numbers", err)
 	} else {
 		defer devices.Close()
+		if err := devices.ReserveWindows(); err != nil {
+			log.Warn("the device numbers of /run and /dev/shm may change in migrations", "error", err)
+		}
 		if deps, err = agentDeps(cfg, devices, &fillers, log, injector); err != nil {
 			deps.NoRuntime = err
 		}

@@ -28,7 +28,7 @@
 #include "vz-tmpfs.h"
 
 enum { END, MOUNT, UNMOUNT, SELECT, CONFIGURE, CREATE, RENAME, LINK, REMOVE, TRUNCATE, WRITE, ALLOCATE, ATTRIBUTES, XATTR };
-enum { MAX_NUMBERS = 7, MAX_DATA = 128 << 10, MAX_KEPT_INODE = 1 << 20, MAX_PLACEHOLDERS = 256 };
+enum { MAX_NUMBERS = 7, MAX_DATA = 128 << 10, MAX_KEPT_INODE = 1 << 20, ANSWERS_FD = 3 };
 
 /* The current record. Path and data are followed by a zero byte. */
 static struct {
@@ -98,7 +98,7 @@ static struct mounted *find(uint32_t device)
 }
 
 /* configure applies the options in the record, which zero bytes separate. */
-static void configure(int context, int command)
+static void configure(int context)
 {
 	for (char *option = data; option < data + head.data; option += strlen(option) + 1) {
 		char *value = strdup(option), *key = strsep(&value, "=");
@@ -107,15 +107,17 @@ static void configure(int context, int command)
 		check(fsconfig(context, value ? FSCONFIG_SET_STRING : FSCONFIG_SET_FLAG, key, value, 0), key);
 		free(key);
 	}
-	MUST(fsconfig(context, command, NULL, NULL, 0));
 }
 
-static int placeholders[MAX_PLACEHOLDERS], held;
-
-static void release_placeholders(void)
+/* claim lets the agent, which holds the device number, create the superblock. It returns whether to retry a miss. */
+static bool claim(int context, unsigned int wanted)
 {
-	while (held)
-		close(placeholders[--held]);
+	uint32_t request[] = { UINT32_MAX, wanted, context };
+	char retry = 0;
+
+	MUST(write(STDOUT_FILENO, request, sizeof(request)));
+	require(read(ANSWERS_FD, &retry, 1) == 1);
+	return retry;
 }
 
 static unsigned int minor_of(int fd)
@@ -126,23 +128,27 @@ static unsigned int minor_of(int fd)
 	return minor(st.st_dev);
 }
 
-/* add_mount tries to get a device number by holding the free numbers below it: the kernel takes the lowest. */
 static void add_mount(uint32_t device, unsigned int wanted)
 {
 	int context, fd;
 
 	require(count < VZ_MAX_TMPFS);
 	require(!strcmp(path, "tmpfs") || !strcmp(path, "ramfs"));
-	if (!wanted)
-		release_placeholders();
 	for (;;) {
+		bool retry = false;
+
 		context = MUST(fsopen(path, 0));
-		configure(context, FSCONFIG_CMD_CREATE);
+		configure(context);
+		if (wanted && !strcmp(path, "tmpfs"))
+			retry = claim(context, wanted);
+		else
+			MUST(fsconfig(context, FSCONFIG_CMD_CREATE, NULL, NULL, 0));
 		fd = MUST(fsmount(context, 0, 0));
 		close(context);
-		if (minor_of(fd) >= wanted || held == MAX_PLACEHOLDERS || count + held >= VZ_MAX_TMPFS)
+		if (!retry || minor_of(fd) == wanted)
 			break;
-		placeholders[held++] = fd;
+		close(fd);
+		usleep(5000);
 	}
 	mounts[count++] = (struct mounted){ device, fd, 1 };
 }
@@ -217,7 +223,8 @@ static void execute(void)
 		break;
 	case CONFIGURE:
 		context = MUST(fspick(find(number[0])->fd, "", FSPICK_EMPTY_PATH));
-		configure(context, FSCONFIG_CMD_RECONFIGURE);
+		configure(context);
+		MUST(fsconfig(context, FSCONFIG_CMD_RECONFIGURE, NULL, NULL, 0));
 		close(context);
 		break;
 	case CREATE:
@@ -237,7 +244,6 @@ static void execute(void)
 		break;
 	case WRITE:
 	case ALLOCATE:
-		release_placeholders(); /* all mounts of the pass exist, and writing may take long */
 		change_contents();
 		break;
 	case ATTRIBUTES:
@@ -285,7 +291,6 @@ int vz_tmpfs_builder(const char *uid)
 		for (read_record(); head.operation != END; read_record())
 			execute();
 		require(unread == 0);
-		release_placeholders();
 		reply();
 	}
 	return 0;

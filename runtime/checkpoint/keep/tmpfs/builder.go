@@ -16,6 +16,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // Builder creates the file systems of one restore, and the user namespace that owns them.
@@ -24,9 +25,12 @@ import (
 // system to the user namespace of its creator. That process is the container's root user, and sees no file of the host.
 type Builder struct {
 	images   string
+	claims   int // that it has made
 	process  *exec.Cmd
 	requests io.WriteCloser
 	replies  io.Reader
+	answers  *os.File // see answerClaim
+	devices  runtime.TmpfsDevices
 	failure  bytes.Buffer // what the process has printed
 	passes   int          // that it has executed
 	mounts   []builtMount // after the latest pass
@@ -36,10 +40,17 @@ type Builder struct {
 // builtMount is a part of the builder's reply.
 type builtMount struct{ Device, FD uint32 }
 
-// StartBuilder starts a builder for a container whose ids begin at uid. Criu is the path of that program, and procs is
-// the cgroup.procs file of the container's memory cgroup.
-func StartBuilder(criu, images string, uid uint32, procs string) (_ *Builder, err error) {
-	b := &Builder{images: images, process: exec.Command(criu, "vz-tmpfs", strconv.Itoa(int(uid)))}
+// StartBuilder starts a builder. Criu is the path of that program, and procs is the cgroup.procs file of the
+// container's memory cgroup.
+func StartBuilder(criu, images string, ct runtime.Checkpoint, procs string) (*Builder, error) {
+	theirs, answers, err := os.Pipe()
+	if err != nil {
+		return nil, fmt.Errorf("failed to start criu: %w", err)
+	}
+	defer theirs.Close()
+	b := &Builder{images: images, answers: answers, devices: ct.Devices}
+	b.process = exec.Command(criu, "vz-tmpfs", strconv.Itoa(int(ct.UID)))
+	b.process.ExtraFiles = []*os.File{theirs}
 	b.process.Env = []string{}
 	b.process.Stderr = &b.failure
 	if b.requests, err = b.process.StdinPipe(); err == nil {
@@ -49,9 +60,10 @@ func StartBuilder(criu, images string, uid uint32, procs string) (_ *Builder, er
 		err = b.process.Start()
 	}
 	if err != nil {
+		answers.Close()
 		return nil, fmt.Errorf("failed to start criu: %w", err)
 	}
-	if err := b.confine(uid, procs); err != nil {
+	if err := b.confine(ct.UID, procs); err != nil {
 		return nil, b.fail(err)
 	}
 	return b, nil
@@ -102,23 +114,39 @@ func (b *Builder) executeNext() error {
 	}
 
 	b.passes++
-	err = binary.Write(b.requests, binary.NativeEndian, info.Size())
-	if err == nil {
-		_, err = io.CopyN(b.requests, image, info.Size())
+	sent := wait.Async(func() error { return b.send(image, info.Size()) })
+	if err := b.readReply(); err != nil {
+		err = b.fail(err)
+		_ = sent() // the end of the process interrupts it
+		return err
 	}
+	return sent()
+}
+
+// send closes the builder's input after an error, so that the builder exits.
+func (b *Builder) send(pass io.Reader, size int64) error {
+	err := binary.Write(b.requests, binary.NativeEndian, size)
 	if err == nil {
-		err = b.readReply()
+		_, err = io.CopyN(b.requests, pass, size)
 	}
 	if err != nil {
-		return b.fail(err)
+		b.requests.Close()
 	}
-	return nil
+	return err
 }
 
 func (b *Builder) readReply() error {
 	var count uint32
-	if err := binary.Read(b.replies, binary.NativeEndian, &count); err != nil {
-		return err
+	for {
+		if err := binary.Read(b.replies, binary.NativeEndian, &count); err != nil {
+			return err
+		}
+		if count != claimRequest {
+			break
+		}
+		if err := b.answerClaim(); err != nil {
+			return err
+		}
 	}
 	b.mounts = make([]builtMount, min(count, maxFileSystems))
 	return binary.Read(b.replies, binary.NativeEndian, b.mounts)
@@ -146,19 +174,18 @@ func (b *Builder) Finish() (external []string, err error) {
 		return nil, b.fail(err)
 	}
 	offer("tmpfs-userns", namespace)
-	process, err := unix.PidfdOpen(pid, 0)
-	if err != nil {
-		return nil, b.fail(err)
-	}
-	defer unix.Close(process)
+	var kept []uint32
 	for _, m := range b.mounts {
-		fd, err := unix.PidfdGetfd(process, int(m.FD), 0)
+		fd, err := b.takeDescriptor(m.FD)
 		if err != nil {
 			return nil, b.fail(err)
 		}
 		offer(externalKey(uint64(m.Device)), fd)
+		if hasDevice(fd, m.Device) {
+			kept = append(kept, m.Device)
+		}
 	}
-	return external, nil
+	return external, checkMinors(b.images, kept)
 }
 
 // fail ends the process, and prefers its own explanation to err.
@@ -173,6 +200,7 @@ func (b *Builder) stop() {
 	if b.process.ProcessState == nil {
 		_ = b.process.Process.Kill() // it may have exited
 		_ = b.process.Wait()
+		b.answers.Close()
 	}
 }
 

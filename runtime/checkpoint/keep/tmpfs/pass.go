@@ -10,6 +10,8 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // maxFilledHoles is how many bytes of holes in a ramfs a pass may read as zeros. That fills them with memory.
@@ -50,8 +52,8 @@ func (p *pass) write(systems []*fileSystem) error {
 	failed := func(fs *fileSystem, err error) error {
 		return fmt.Errorf("failed to save the %s on %s: %w", fs.mount.FSType, fs.mount.Mountpoint, err)
 	}
-	// The builder gets device numbers in ascending order.
-	order := func(fs *fileSystem) uint32 { return cmp.Or(fs.wantedMinor(), math.MaxUint32) }
+	// Any other order would let a file system take the number that a later one wants.
+	order := func(fs *fileSystem) uint32 { return cmp.Or(fs.minor, math.MaxUint32) }
 	slices.SortFunc(systems, func(a, b *fileSystem) int { return cmp.Compare(order(a), order(b)) })
 	trees := map[*fileSystem]*tree{}
 	for _, fs := range systems {
@@ -110,14 +112,14 @@ func (p *pass) writeNames(fs *fileSystem, now *tree) {
 		}
 	}
 	if fs.sent == nil {
-		p.out.add(opMount, fs.mount.FSType, []byte(fs.options), device, int64(fs.wantedMinor()))
+		p.out.add(opMount, fs.mount.FSType, []byte(fs.options), device, int64(fs.minor))
 		fs.sent = newTree()
 		fs.counter = 0
 	}
 
 	p.out.add(opSelect, "", nil, device)
 	treeChange{out: p.out, old: fs.sent, now: now, prefix: p.prefix, numbered: fs.isTmpfs()}.write()
-	fs.counter = max(fs.counter, now.highest(maxKeptInode))
+	fs.counter = max(fs.counter, now.highest(runtime.MaxTmpfsInode))
 }
 
 func (p *pass) writeFiles(fs *fileSystem, now *tree) error {

@@ -30,6 +30,7 @@ type Saver struct {
 	pids      []int
 	mounts    map[uint64][]proc.Mount // by device
 	systems   map[uint64]*fileSystem  // those that could be opened, by device
+	numbered  map[uint64]bool         // see numberedDevices
 	unmounted []uint64                // devices that the next pass removes
 }
 
@@ -37,21 +38,13 @@ type Saver struct {
 type fileSystem struct {
 	mount   proc.Mount // any of its mounts
 	options string
+	minor   uint32 // the device number that a restore asks for, or 0
 	views   []*view
 	sent    *tree  // nil if the builder does not have the file system
 	counter uint64 // the highest inode number that the builder was told to keep
 }
 
 func (fs *fileSystem) isTmpfs() bool { return fs.mount.FSType == "tmpfs" }
-
-// wantedMinor returns the device number that a restore tries to keep, or 0. That takes time, so it is limited to the
-// usual directories.
-func (fs *fileSystem) wantedMinor() uint32 {
-	if !slices.Contains([]string{"/run", "/run/lock", "/dev/shm", "/tmp"}, fs.mount.Mountpoint) {
-		return 0
-	}
-	return uint32(fs.mount.Minor)
-}
 
 // NewSaver returns a Saver that has written no pass.
 func NewSaver() *Saver {
@@ -82,6 +75,9 @@ func (s *Saver) Open(ct runtime.Checkpoint, init int, pids []int) (external []st
 	if len(s.mounts) > maxFileSystems {
 		return nil, fmt.Errorf("the container has more than %d tmpfs file systems; unmount some", maxFileSystems)
 	}
+	if s.numbered, err = numberedDevices(init); err != nil {
+		return nil, err
+	}
 
 	for device, fs := range s.systems {
 		mounted := s.mounts[device]
@@ -110,7 +106,11 @@ func (s *Saver) Open(ct runtime.Checkpoint, init int, pids []int) (external []st
 
 func (s *Saver) newFileSystem(device uint64, views []*view) *fileSystem {
 	m := s.mounts[device][0]
-	return &fileSystem{mount: m, options: mountOptions(m, s.uid), views: views}
+	fs := &fileSystem{mount: m, options: mountOptions(m, s.uid), views: views}
+	if s.numbered[device] {
+		fs.minor = uint32(m.Minor)
+	}
+	return fs
 }
 
 // Save adds the last pass over the file systems that Open has named to a checkpoint.
@@ -143,11 +143,15 @@ func (s *Saver) save(images string, systems []*fileSystem) error {
 }
 
 // Finish records in a checkpoint that it has all passes.
-func (s *Saver) Finish(images string) error {
+func (s *Saver) Finish(images string, devices runtime.TmpfsDevices) error {
 	saved := summary{Passes: s.passes}
 	for _, fs := range s.systems {
-		if minor := fs.wantedMinor(); minor != 0 {
-			saved.Minors = append(saved.Minors, minor)
+		if fs.minor == 0 {
+			continue
+		}
+		saved.Minors = append(saved.Minors, fs.minor)
+		if err := pin(devices, fs.views[0]); err != nil {
+			return err
 		}
 	}
 	return summaryImage.Write(images, saved)

@@ -7,14 +7,12 @@ import (
 	"strconv"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // rootID stands for the inode number of the root directory, which exists from the start.
 const rootID = 0
-
-// maxKeptInode is the highest inode number that a restore keeps. A tmpfs counts its inodes, so the builder reaches a
-// number by creating and deleting files, at a few microseconds each.
-const maxKeptInode = 1 << 20
 
 // tree is what one walk has found in a file system.
 type tree struct {
@@ -147,7 +145,7 @@ func (c treeChange) write() {
 	for _, inode := range c.now.createdSince(c.old) {
 		f := c.now.files[inode]
 		number := int64(0)
-		if c.numbered && inode <= maxKeptInode {
+		if c.numbered && inode <= runtime.MaxTmpfsInode {
 			number = int64(inode)
 		}
 		c.out.add(opCreate, reserve(inode), []byte(f.target), int64(f.mode), int64(f.rdev), number)

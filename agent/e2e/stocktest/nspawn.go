@@ -11,8 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/containerd/cgroups/v3"
-
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
@@ -81,7 +79,7 @@ func runInStock(ctx context.Context, cgroup string, scripts ...string) (string, 
 func newCgroup(t *testing.T) *os.File {
 	t.Helper()
 	hierarchy := "/sys/fs/cgroup"
-	if cgroups.Mode() != cgroups.Unified {
+	if _, err := os.Stat(hierarchy + "/cgroup.controllers"); err != nil {
 		hierarchy += "/unified"
 	}
 	path, err := os.MkdirTemp(hierarchy, "vzcluster-stock-")

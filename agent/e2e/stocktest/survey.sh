@@ -67,6 +67,7 @@ sandboxes() {
 		grep -Ev "$on_demand|getty"); do
 		sandbox "$unit"
 	done
+	works enforced:IPAddressDeny 'systemd-run --wait --collect -p IPAddressDeny=any bash -c "echo >/dev/udp/127.0.0.1/9"'
 	fact credential:own cat "/proc/$(systemctl show -P MainPID own)/root/run/credentials/own.service/key"
 }
 

@@ -26,8 +26,13 @@ func TestSQLiteMigrates(t *testing.T) {
 		}
 		return strings.TrimSpace(out)
 	})
+	const inMemory = "touch /dev/shm/f && stat -c '%n %d %i' /run/answers /run/lock /dev/shm/f"
+	before := k.inside("db", inMemory)
 	k.migrate("db")
 	db.Check("a live migration")
+	if after := k.inside("db", inMemory); after != before {
+		t.Errorf("the files in memory have the numbers %q, but had %q", after, before)
+	}
 
 	minor := k.inside("db", `d=$(stat -c %d /data); echo $(( d & 255 | d >> 12 & 0xfff00 ))`)
 	k.on("host1", fmt.Sprintf("truncate -s 1M /other; losetup /dev/loop%s /other", minor))

@@ -157,7 +157,11 @@ func isContainerScope(unit string) bool {
 // namespaceRemedy returns the remedy for a process that has a namespace of its own, and is not in a nested container.
 func namespaceRemedy(p runtime.Process, kind string) string {
 	if setting := sandboxSettings[kind]; setting != "" && strings.HasSuffix(p.Unit, ".service") {
-		return "if its unit asks for that, " + setting + " there; otherwise " + orOffline
+		advice := "if its unit asks for that, " + setting + " there"
+		if kind == "user" {
+			advice += " (in a user unit, sandbox options such as PrivateTmp imply PrivateUsers, so remove those)"
+		}
+		return advice + "; otherwise " + orOffline
 	}
 	return orOffline
 }

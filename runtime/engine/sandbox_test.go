@@ -57,6 +57,35 @@ func TestSandboxesAreKept(t *testing.T) {
 		touch /dev/mqueue/q; test ! -e $a/dev/mqueue/q`)
 }
 
+func TestMountedSocketsStayReachable(t *testing.T) {
+	h, s := newHost(t)
+	must(t, h.Lifecycle.Start(t.Context(), s))
+	h.run(serviceFunction + `mount --make-rshared /; touch /everywhere
+		ln -sf /run/log /dev/log; touch /run/log; syslogd -O /messages; until test -S /run/log; do :; done
+		flags='-m --propagation slave'
+		service self "$flags" 'mount -o bind /run/log /run/log; mount -o remount,bind,ro,noexec /run/log'
+		service masked "$flags" 'mount -o bind /dev/null /run/log'
+		mount -o bind /run/log /everywhere
+		service jail "$flags" 'mount -t tmpfs tmpfs /run; touch /run/log; mount -o bind /everywhere /run/log'`)
+	const describe = `for pid in 1 $(cat /self.pid /masked.pid /jail.pid); do
+		grep /log /proc/$pid/mountinfo | cut -d ' ' -f 4- | sed 's/:[0-9]*//g; s/ - .*//' | sort
+	done`
+	want := h.run(describe)
+
+	for round := range 2 {
+		must(t, h.Suspender.Suspend(t.Context(), s))
+		must(t, h.Lifecycle.Start(t.Context(), s))
+		if got := h.run(describe); got != want {
+			t.Fatalf("got\n%s\nwant\n%s", got, want)
+		}
+		h.run(fmt.Sprintf(`set -e; for name in self jail; do
+			nsenter -m -t $(cat /$name.pid) logger $name-%[1]d
+			for try in $(seq 300); do grep -q $name-%[1]d /messages && break; usleep 100000; done
+			grep $name-%[1]d /messages
+		done`, round))
+	}
+}
+
 func TestLostContentsOfSandboxesAreRefused(t *testing.T) {
 	h, s := newHost(t)
 	must(t, h.Lifecycle.Start(t.Context(), s))
@@ -68,6 +97,7 @@ func TestLostContentsOfSandboxesAreRefused(t *testing.T) {
 		{"-n", up + "httpd -p 80; sleep 999 | nc 127.0.0.1 80 & until netstat -tn | grep -q EST; do :; done", "TCP"},
 		{"-im", "mount -t mqueue mqueue /dev/mqueue; touch /dev/mqueue/q; umount /dev/mqueue", "message queue /q"},
 		{"-m", "touch /f /g; mount -o bind /f /g; rm /f", "replaced file is mounted on its /g"},
+		{"-m", "touch /n; unshare -n mount -o bind /proc/self/ns/net /n", `netns add", is mounted on its /n`},
 	}
 	for i, c := range cases {
 		h.run(fmt.Sprintf("%s service s%d %s '%s'", serviceFunction, i, c.flags, c.script))
@@ -84,6 +114,7 @@ func TestLostContentsOfSandboxesAreRefused(t *testing.T) {
 			t.Errorf("no obstacle says %q: %v", c.want, found)
 		}
 	}
+	h.run("rm /n") // this unmounts the namespace, on which CRIU would fail first
 	if err := h.Suspender.Suspend(t.Context(), s); err == nil || !strings.Contains(err.Error(), "PrivateIPC") {
 		t.Errorf("the suspend returned %v", err)
 	}

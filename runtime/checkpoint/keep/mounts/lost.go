@@ -11,15 +11,18 @@ import (
 )
 
 // Lost describes a mount of one namespace that would show another file after a restore, or returns "". CRIU replaces a
-// deleted file with an empty one, and creates the file of a socket again after it has mounted the old one.
+// deleted file with an empty one, and cannot dump the mount of a namespace.
 func Lost(all []proc.Mount) string {
 	served := slices.DeleteFunc(slices.Clone(all), func(m proc.Mount) bool {
 		return !strings.HasPrefix(m.FSType, "fuse")
 	})
 	for _, m := range all {
+		if m.FSType == "nsfs" {
+			return `a namespace, as from "ip netns add", is mounted on its ` + m.Mountpoint
+		}
 		source, deleted := strings.CutSuffix(m.Root, "//deleted")
 		isMask := path.Base(source) == "null" || strings.Contains(source, "/systemd/inaccessible/")
-		if source == "/" || isMask || isKernelView(m, false) {
+		if !deleted || isMask || isKernelView(m, false) {
 			continue
 		}
 		// A lookup would wait for the server, which may be frozen.
@@ -34,11 +37,7 @@ func Lost(all []proc.Mount) string {
 			continue
 		}
 
-		kind := st.Mode & unix.S_IFMT
-		if kind == unix.S_IFSOCK {
-			return "a unix socket is mounted on its " + m.Mountpoint
-		}
-		if deleted && kind != unix.S_IFDIR {
+		if st.Mode&unix.S_IFMT != unix.S_IFDIR {
 			return "a deleted or replaced file is mounted on its " + m.Mountpoint
 		}
 	}

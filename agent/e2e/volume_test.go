@@ -24,7 +24,11 @@ func TestVolumeTakesTheCoveredDirectory(t *testing.T) {
 		"rmdir /var/lib/misc; "+save); got != "1\nOK\nredis 750\n/var/lib/redis is a mountpoint\nredis-server gone" {
 		t.Errorf("at the first start: %q", got)
 	}
+	k.inside("store", "systemd-run -q -u bound -p Type=exec -p BindPaths=/var/lib/redis:/srv "+
+		"-p BindReadOnlyPaths=/var/lib/dpkg:/opt -p ReadOnlyPaths=/var/lib sleep infinity")
 	k.migrate("store")
+	k.inside("store", `cd /proc/$(systemctl show -P MainPID bound)/root && test srv -ef /var/lib/redis &&
+		test opt -ef /var/lib/dpkg && touch srv/new && ! touch opt/new && ! touch var/lib/new`)
 	k.vz("restart", "store")
 	k.waitForSystemd("store")
 	if got := k.inside("store", save); got != "2\nOK\nredis 750\n/var/lib/redis is a mountpoint\nredis-server gone" {

@@ -15,7 +15,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
-// readMounts adds the mounts of a process's mount namespace.
+// readMounts adds the mounts of a process's mount namespace. Init comes first, and the others add only file systems
+// that it lacks.
 func (s *reader) readMounts(pid int) error {
 	s.seen[proc.Link(pid, "ns/mnt")] = true
 	mounts, err := proc.Mounts(pid)
@@ -25,6 +26,12 @@ func (s *reader) readMounts(pid int) error {
 	fresh := pid != s.scan.Init && isNew(pid)
 	for _, m := range mounts {
 		s.mounts[m.ID] = m.FSType
+		device := [2]int{m.Major, m.Minor}
+		if pid == s.scan.Init {
+			s.initDevices[device] = true
+		} else if s.initDevices[device] {
+			continue // a service's bind of a volume would be taken for another host directory
+		}
 		if nested.IsMount(m.Info) { // it is a part of the layer, but would be taken for a host directory
 			continue
 		}

@@ -55,7 +55,7 @@ func (Scanner) Inventory(init int, pids []int) (runtime.Scan, error) {
 }
 
 func readProcesses(init int, pids []int) (*reader, error) {
-	s := &reader{pids: pids, mounts: map[int]string{}, seen: map[string]bool{}}
+	s := &reader{pids: pids, mounts: map[int]string{}, seen: map[string]bool{}, initDevices: map[[2]int]bool{}}
 	s.scan.Init = init
 	s.databases = newDatabaseFinder(init)
 	if err := s.readMounts(init); err != nil {
@@ -93,8 +93,9 @@ type reader struct {
 	mounts map[int]string  // file system type by mount ID, for all of the container's mount namespaces
 	seen   map[string]bool // mount namespaces that were read
 
-	databases *databaseFinder
-	networks  []int // one process for each network namespace
+	initDevices map[[2]int]bool // major and minor numbers of the file systems that init has mounted
+	databases   *databaseFinder
+	networks    []int // one process for each network namespace
 }
 
 func (s *reader) process(pid int) (p runtime.Process, err error) {

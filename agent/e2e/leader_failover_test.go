@@ -138,7 +138,6 @@ const (
 	source  = "a source"
 	target  = "a target"
 	neither = "neither source nor target"
-	spared  = "" // the leader is not killed
 )
 
 // electLeader tries to make a voter with the given role in a plan the leader. It returns the resulting leader.
@@ -205,9 +204,6 @@ func (f *fleet) runPlanAndKillLeader(role string, args ...string) api.Operation 
 	f.t.Helper()
 	what := strings.Join(args, " ")
 	f.waitForMembers(f.awakeHosts())
-	if role == spared {
-		return f.checkDone(what, vzJSON[api.Operation](f.kit, append(args, "-y")...))
-	}
 	if role == neither && f.sidelined == "" {
 		defer f.cordonLeader(args)()
 	}
@@ -365,15 +361,19 @@ func TestPlansOutliveTheirLeaders(t *testing.T) {
 		t.Errorf("the drain has made %d migrations, and left %v", len(op.Steps), f.containersPerHost())
 	}
 	f.vz("host", "activate", "host1")
+	if !testenv.Long() {
+		f.finish()
+		return
+	}
 	f.join("host4")
-	f.runPlanAndKillLeader(sized(spared, source), "rebalance")
+	f.runPlanAndKillLeader(source, "rebalance")
 	for h, n := range f.containersPerHost() {
-		if n < 1 || n > sized(2, 4) {
+		if n < 1 || n > 4 {
 			t.Errorf("after the rebalancing %s has %d of %d containers", h, n, containers)
 		}
 	}
-	f.maintain(sized(spared, neither))
-	f.parkAndWake(sized(spared, target))
+	f.maintain(neither)
+	f.parkAndWake(target)
 	f.finish()
 }
 

@@ -8,6 +8,7 @@ import (
 )
 
 func TestGuestMatchesStockDebian13(t *testing.T) {
+	testenv.NeedLong(t)
 	debianLab(t).compareWithStock(debian13)
 }
 

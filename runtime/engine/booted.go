@@ -1,8 +1,10 @@
 package engine
 
 import (
-	"bytes"
 	"context"
+	"io"
+	"io/fs"
+	"regexp"
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
@@ -10,7 +12,15 @@ import (
 )
 
 // bootedMessage is what systemd logs when every unit of the boot has started or failed.
-const bootedMessage = "systemd[1]: Startup finished"
+var bootedMessage = regexp.MustCompile(`systemd\[1\]: Startup finished`)
+
+// mountedMessage matches what systemd logs after it has mounted the local file systems and emptied /tmp.
+var mountedMessage = regexp.MustCompile(
+	`systemd\[1\]: (Reached target (sysinit\.target|System Initialization)|Startup finished)`,
+)
+
+// earlyBoot is how long after a start a copy into the container waits for mountedMessage.
+const earlyBoot = time.Minute
 
 // WaitBooted waits until a container that was just started has finished its boot, and reports whether it has. It
 // returns false when ctx is done or the container exits, and at once for an init that does not report the end of its
@@ -19,17 +29,55 @@ func (i *Inspector) WaitBooted(ctx context.Context, s runtime.Spec) bool {
 	if !s.Systemd || s.Application != nil {
 		return false
 	}
+	return i.waitForMessage(ctx, s.ID, bootedMessage)
+}
+
+func (i *Inspector) waitForMessage(ctx context.Context, id int, message *regexp.Regexp) bool {
 	for cursor := uint64(0); ctx.Err() == nil; {
 		var text []byte
-		text, cursor = initMessages(i.oci, i.disks, s.ID, cursor)
-		withoutJournal, _ := i.tail(s.ID, bootLog) // the container may have removed it
-		if bytes.Contains(append(text, withoutJournal...), []byte(bootedMessage)) {
+		text, cursor = initMessages(i.oci, i.disks, id, cursor)
+		withoutJournal, _ := i.tail(id, bootLog) // the container may have removed it
+		if message.Match(append(text, withoutJournal...)) {
 			return true
 		}
-		if st, err := i.oci.Status(s.ID); err != nil || !st.Running {
+		if st, err := i.oci.Status(id); err != nil || !st.Running {
 			break
 		}
 		_ = wait.Sleep(ctx, 20*time.Millisecond) // the loop checks ctx
 	}
 	return false
+}
+
+// waitForMounts waits for mountedMessage if a container has just started. It returns false if it has waited in vain.
+func (i *Inspector) waitForMounts(ctx context.Context, id int) bool {
+	files, err := openGuestFiles(i.oci, i.disks, id)
+	if err != nil {
+		return true // it has exited
+	}
+	bootID, err := fs.Stat(files, runtime.BootIDFile) // a restore changes the age of init
+	files.dir.Close()
+	if err != nil {
+		return true // a volume covers /dev
+	}
+	if time.Since(bootID.ModTime()).Abs() >= earlyBoot {
+		return true
+	}
+
+	ctx, cancel := context.WithDeadline(ctx, bootID.ModTime().Add(earlyBoot))
+	defer cancel()
+	return i.waitForMessage(ctx, id, mountedMessage)
+}
+
+// systemdRoot is the root of a running container with systemd, whose boot may still hide or delete new files.
+type systemdRoot struct {
+	runtime.Inside
+	waitForMounts func() bool
+}
+
+// Unpack implements runtime.Inside.
+func (r systemdRoot) Unpack(name string, archive io.Reader, options runtime.UnpackOptions) error {
+	if !r.waitForMounts() && options.Dropped != nil {
+		options.Dropped("the container is still booting, and may hide or delete files in directories such as /tmp")
+	}
+	return r.Inside.Unpack(name, archive, options)
 }

@@ -111,7 +111,9 @@ func New(c Config) (e Engine) {
 	e.Inspector = &Inspector{dir: dir, oci: c.OCI, cgroups: freezer, roots: c.Roots, disks: c.Disks, network: c.Network}
 	e.Stats = &Stats{oci: c.OCI, disks: c.Disks, cgroups: c.Cgroups, network: c.Network}
 	e.Snapshots = &Snapshots{dir: dir, roots: c.Roots}
-	e.RootFS = &RootFS{images: c.Images, roots: c.Roots, disks: c.Disks, oci: c.OCI, openRoot: c.OpenRoot}
+	e.RootFS = &RootFS{
+		images: c.Images, roots: c.Roots, disks: c.Disks, oci: c.OCI, openRoot: c.OpenRoot, inspector: e.Inspector,
+	}
 	identities := &identities{tmpfs: c.Checkpoints, dir: dir, images: c.Images, roots: c.Roots}
 	scanner := &scanner{oci: c.OCI, cgroups: c.Cgroups, network: c.Network, criu: c.Checkpoints}
 	sessions := session.NewManager(c.OCI, c.Cgroups, scanner.ExecProcesses)

@@ -12,11 +12,12 @@ import (
 
 // RootFS mounts the root file systems of containers and gives the host access to them.
 type RootFS struct {
-	images   runtime.Images
-	roots    runtime.Roots
-	disks    Disks
-	oci      runtime.OCI
-	openRoot func(root string, uidBase uint32) (runtime.Inside, error)
+	images    runtime.Images
+	roots     runtime.Roots
+	disks     Disks
+	oci       runtime.OCI
+	inspector *Inspector
+	openRoot  func(root string, uidBase uint32) (runtime.Inside, error)
 
 	mounting mutexes
 	visitors sync.Map // by container, the number of calls of WithRootFS that use its mount; changed under mounting
@@ -109,6 +110,9 @@ func (r *RootFS) WithRootFS(ctx context.Context, s runtime.Spec, do func(runtime
 		if err != nil || now.PID != st.PID {
 			return errors.Join(err, fmt.Errorf("container %d: %w", s.ID, runtime.ErrNotRunning))
 		}
+	}
+	if st.Running && s.Systemd && s.Application == nil {
+		root = systemdRoot{root, func() bool { return r.inspector.waitForMounts(ctx, s.ID) }}
 	}
 	return r.disks.ClassifyDiskFull(s.ID, do(root))
 }

@@ -269,6 +269,7 @@ type CgroupStats interface {
 type Usage struct {
 	RAM      int64 `json:"ram"`       // bytes
 	Own      int64 `json:"own"`       // bytes of RAM that are not page cache
+	Shmem    int64 `json:"-"`         // bytes of Own that are files in a tmpfs, or shared memory
 	Limit    int64 `json:"-"`         // bytes of RAM that the kernel allows; 0: no limit
 	CPUUsec  int64 `json:"cpu_usec"`  // CPU time so far, microseconds
 	PIDs     int64 `json:"pids"`      // processes and threads

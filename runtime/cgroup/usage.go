@@ -48,7 +48,7 @@ func (v2) cpuTime(text string) (int64, error) { return keyIn(text, "usage_usec")
 
 func (c v1) usage(path string) (u runtime.Usage) {
 	mem := filepath.Join(c.root, "memory", path)
-	u.RAM, u.Own = memoryInUse(mem, "memory.usage_in_bytes", "total_inactive_file", "total_rss", "total_shmem")
+	u = memoryInUse(mem, "memory.usage_in_bytes", "total_inactive_file", "total_rss", "total_shmem")
 	u.Limit = max(0, readCounter(mem, "memory.limit_in_bytes", 1, 0))
 	u.OOMKills = keyOrZero(mem, "memory.oom_control", "oom_kill")
 	u.PIDs = readCounter(filepath.Join(c.root, "pids", path), "pids.current", 1, 0)
@@ -59,13 +59,12 @@ func (c v1) usage(path string) (u runtime.Usage) {
 }
 
 // memoryInUse returns the memory usage without inactive page cache, and the part of it that is not cache at all.
-func memoryInUse(dir, all, unused string, own ...string) (ram, held int64) {
+func memoryInUse(dir, all, unused, anon, shmem string) runtime.Usage {
 	stat, _ := read(filepath.Join(dir, "memory.stat"))
 	value := func(key string) int64 { n, _ := keyIn(stat, key); return n } // 0 if the container has just exited
-	for _, key := range own {
-		held += value(key)
+	return runtime.Usage{
+		RAM: max(readCounter(dir, all, 1, 0)-value(unused), 0), Own: value(anon) + value(shmem), Shmem: value(shmem),
 	}
-	return max(readCounter(dir, all, 1, 0)-value(unused), 0), held
 }
 
 // addDiskIO sets the I/O counters of u. The kernel can charge a request on a loop device to the cgroup a second time,
@@ -123,7 +122,7 @@ func (c v1) disks(path string) (all []runtime.DiskIO) {
 
 func (c v2) usage(path string) (u runtime.Usage) {
 	dir := filepath.Join(c.root, path)
-	u.RAM, u.Own = memoryInUse(dir, "memory.current", "inactive_file", "anon", "shmem")
+	u = memoryInUse(dir, "memory.current", "inactive_file", "anon", "shmem")
 	u.Limit = max(0, readCounter(dir, "memory.max", 1, 0))
 	u.OOMKills = keyOrZero(dir, "memory.events", "oom_kill")
 	u.PIDs = readCounter(dir, "pids.current", 1, 0)

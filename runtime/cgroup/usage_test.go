@@ -36,7 +36,8 @@ func TestUsageIsReadFromTheRightFiles(t *testing.T) {
 		"vz/101/io.stat": "8:0 rbytes=100 wbytes=200 rios=9 wios=8 dbytes=0 dios=0\n8:16 rbytes=1 wbytes=2\n",
 	})
 	want := runtime.Usage{
-		RAM: 40000, Own: 5, CPUUsec: 7000, PIDs: 5, OOMKills: 2, Read: 101, Written: 202, Reads: 9, Writes: 8,
+		RAM: 40000, Own: 5, Shmem: 2,
+		CPUUsec: 7000, PIDs: 5, OOMKills: 2, Read: 101, Written: 202, Reads: 9, Writes: 8,
 	}
 	for dir, m := range map[string]*Manager{"unified/vz/101": one, "vz/101": two} {
 		if u, err := m.Usage(ct); err != nil || u != want {

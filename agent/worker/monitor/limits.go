@@ -203,6 +203,14 @@ func describeHit(b runtime.Bean, held, failures int64) string {
 	return "it hit its limit of " + b.Name
 }
 
+// describeShmem continues the advice after an OOM kill if much of the memory cannot be freed by killing processes.
+func describeShmem(u runtime.Usage) string {
+	if u.Limit == 0 || u.Shmem < u.Limit/4 {
+		return ""
+	}
+	return fmt.Sprintf(", or delete files: shared memory and tmpfs mounts such as /dev/shm hold %d MiB", u.Shmem>>20)
+}
+
 // compare records the failures since the previous sample and reports whether there were any. For an inherited run, the
 // first sample is only a baseline. For other runs it records only a full disk, OOM kills and refused forks, because
 // every start briefly hits some limit.
@@ -237,6 +245,10 @@ func (lw *LimitWatcher) compare(c *cluster.Container, beans []runtime.Bean, now 
 			continue
 		}
 		if text := describeHit(b, b.Held-was.Held, b.Failures-was.Failures); text != "" {
+			if b.Name == runtime.BeanOOM {
+				usage, _ := lw.Stats.Usage(c.ID) // it may have exited
+				text += describeShmem(usage)
+			}
 			addEvent(b.Name, text, b.Failures-was.Failures)
 		}
 	}

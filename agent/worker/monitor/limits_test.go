@@ -33,3 +33,12 @@ func TestLimitDescriptions(t *testing.T) {
 		t.Errorf("a full disk is %q and %q", space, files)
 	}
 }
+
+func TestOOMEventNamesLargeTmpfs(t *testing.T) {
+	if got := describeShmem(runtime.Usage{Limit: 256 << 20, Shmem: 128 << 20}); !strings.Contains(got, "128 MiB") {
+		t.Errorf("got %q", got)
+	}
+	if got := describeShmem(runtime.Usage{Limit: 256 << 20, Shmem: 1 << 20}); got != "" {
+		t.Errorf("got %q", got)
+	}
+}

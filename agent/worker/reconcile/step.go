@@ -501,7 +501,7 @@ func describeExit(name string, end runtime.ExitReason, isApplication, oomKilled 
 		what += fmt.Sprintf(" with status %d", status)
 	}
 	noMemory := "it was killed because it had no memory left; raise the limit with 'vzcluster set " + name +
-		" --ram SIZE'"
+		" --ram SIZE'; files in tmpfs mounts such as /dev/shm and /tmp count too"
 	switch {
 	case end == runtime.Halted:
 		return "it was shut down from inside"

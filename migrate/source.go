@@ -289,7 +289,7 @@ func (m *outgoing) recheck() error {
 	if len(blockers) > 0 {
 		return fmt.Errorf("%w: %s", ErrRefused, blockers[0])
 	}
-	return checkpoint.RequireMinors(m.images, found)
+	return checkpoint.RequireMinors(m.images, found, m.sameDevices)
 }
 
 func (m *outgoing) prepare(context.Context) error {

@@ -113,8 +113,8 @@ type ProcessScanner interface {
 	// ExecProcesses returns the processes that were started from outside, which a checkpoint would silently lose. It is
 	// fast, and the processes may be frozen.
 	ExecProcesses(init int, pids []int) []Process
-	// Databases returns those of the processes that have an SQLite database open, with only PID, Name, Unit and
-	// Databases set. The processes may be frozen.
+	// Databases returns those of the processes that use an SQLite database or a TmpfsFile, with only PID, Name, Unit,
+	// Databases and TmpfsFiles set. The processes may be frozen.
 	Databases(init int, pids []int) []Process
 	// Sharing counts the copy-on-write pages of running or frozen processes. If a cheap upper bound is at most
 	// tolerance bytes, it returns that bound.
@@ -154,6 +154,7 @@ type Process struct {
 	Files      []File            // open file descriptors
 	Mapped     []string          // sources of its mappings, other than regular files
 	Databases  []Database        // SQLite databases that it has open or mapped
+	TmpfsFiles []TmpfsFile       // the one with the highest inode number in each tmpfs
 	Obstacles  []Obstacle        // state that a checkpoint would lose without an error
 	Traced     bool              // a debugger is attached to it
 	Stopped    bool              // some of its threads are stopped, others are not
@@ -192,6 +193,7 @@ type Scan struct {
 	Memory      Footprint
 	Queues      []string // names of its POSIX message queues
 	KernelNeeds []string // see ProcessScanner.KernelNeeds
+	Renumbered  []string // mount points of each tmpfs whose inode counter has passed MaxTmpfsInode
 }
 
 // Mount is a file system mounted inside a container.

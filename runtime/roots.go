@@ -77,7 +77,7 @@ type Identities interface {
 	// Identity returns the identity of a mounted root. Required is false only if this agent shares its kernel.
 	Identity(spec Spec, template string) (Identity, error)
 	// CheckIdentity returns why Mount could not provide an identity now. An empty template is not checked.
-	CheckIdentity(want Identity, template string) error
+	CheckIdentity(id int, want Identity, template string) error
 	// ReserveIdentity keeps the root's device number free while the container is not mounted, until it is removed.
 	// It also tries to keep the minor numbers of tmpfs file systems.
 	ReserveIdentity(id int, identity Identity, tmpfs ...uint32)

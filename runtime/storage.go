@@ -201,6 +201,8 @@ type Identity struct {
 	Template string            `json:"template"`          // identifies the numbering of the template's inodes
 	Root     uint32            `json:"root"`              // minor device number of the root; the major number is 0
 	Volumes  map[string]uint32 `json:"volumes,omitempty"` // minor numbers of the loop devices, by DirMount.Source
+	// Tmpfs holds the result of checkpoint.NeededMinors. Only the preflight sets it.
+	Tmpfs []uint32 `json:"tmpfs,omitempty"`
 	// Required makes a mount fail if it cannot have these numbers. Otherwise the mount takes other numbers.
 	Required bool `json:"required,omitempty"`
 }

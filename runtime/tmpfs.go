@@ -30,7 +30,29 @@ type TmpfsRound struct {
 
 // MaxTmpfsInode is the highest inode number that a restore keeps. A tmpfs counts its inodes, so a restore reaches a
 // number by creating and deleting files, at a few microseconds each.
-const MaxTmpfsInode = 1 << 20
+const MaxTmpfsInode = 1 << 23
+
+// TmpfsFile is a regular file in a tmpfs that a process has open or mapped. The process may rely on its identity, as
+// "tail -F" does.
+type TmpfsFile struct {
+	Path  string // as the process sees it
+	Mount string // see Database.Mount
+	Minor uint32
+	Inode uint64
+}
+
+// HasReservedDevice reports whether the file's tmpfs has got its device number from TmpfsDevices.Lend.
+func (f TmpfsFile) HasReservedDevice() bool {
+	return slices.Contains([]string{"/run", "/run/lock", "/dev/shm"}, f.Mount)
+}
+
+// Problem says why the file blocks a checkpoint, with the process as "it". It returns "" if the file does not.
+func (f TmpfsFile) Problem() string {
+	if f.Inode <= MaxTmpfsInode || !f.HasReservedDevice() {
+		return ""
+	}
+	return "it uses " + f.Path + ", whose inode number is too high to be restored in a tmpfs"
+}
 
 // IsNumberedTmpfs reports whether a restore asks for the device number of a mount. Each reservation takes resources of
 // the host, so only the usual directories have one.

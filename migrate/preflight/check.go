@@ -197,6 +197,11 @@ func processBlockers(p runtime.Process, own map[string]string) func(yield func(w
 				return
 			}
 		}
+		for _, f := range p.TmpfsFiles {
+			if problem := f.Problem(); problem != "" && !yield(problem, orOffline) {
+				return
+			}
+		}
 		for _, d := range p.Databases {
 			if !yield(d.Problem(), orOffline) {
 				return

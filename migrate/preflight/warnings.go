@@ -7,23 +7,41 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Warnings names the programs that can migrate, but are known to depend on something that a restore changes. It names
-// only the first of a program's workers.
+// Warnings names what can migrate, but may depend on something that a restore changes. It names only the first of a
+// program's workers.
 func Warnings(scan runtime.Scan) (warnings []string) {
+	for _, point := range scan.Renumbered {
+		warnings = append(warnings, "the newer files in "+point+" get other inode numbers, because theirs are too high")
+	}
 	var seen [][2]string
 	for _, p := range scan.Processes {
 		program := [2]string{p.Name, p.Unit}
-		if p.StartTimeLibrary == "" || slices.Contains(seen, program) {
+		found := dependencies(p)
+		if len(found) == 0 || slices.Contains(seen, program) {
 			continue
 		}
 		seen = append(seen, program)
 
-		what := "it uses " + p.StartTimeLibrary + ", which recognizes processes by start times that a migration changes"
 		const remedy = "check or restart it afterwards, or migrate the container with --offline"
-		warnings = append(warnings, "process "+blockerOf(p, what, remedy).String())
-		if len(warnings) == cluster.MaxBlockers {
-			break
+		for _, what := range found {
+			warnings = append(warnings, "process "+blockerOf(p, "it uses "+what, remedy).String())
+		}
+		if len(warnings) >= cluster.MaxBlockers {
+			return warnings[:cluster.MaxBlockers]
 		}
 	}
 	return warnings
+}
+
+// dependencies describes the things that a process uses and that a restore affects.
+func dependencies(p runtime.Process) (found []string) {
+	if p.StartTimeLibrary != "" {
+		found = append(found, p.StartTimeLibrary+", which recognizes processes by start times that a migration changes")
+	}
+	for _, f := range p.TmpfsFiles {
+		if !f.HasReservedDevice() {
+			found = append(found, f.Path+", whose device and inode numbers a migration may change")
+		}
+	}
+	return found
 }

@@ -21,3 +21,21 @@ func TestStartTimesWarnOncePerProgramAndDoNotBlock(t *testing.T) {
 		t.Errorf("the blockers are %v", blockers)
 	}
 }
+
+func TestChangedIdentityInTmpfsIsRefusedOrReported(t *testing.T) {
+	const high = runtime.MaxTmpfsInode + 1
+	scan := runtime.Scan{Renumbered: []string{"/dev/shm"}, Processes: []runtime.Process{{
+		PID: 7, Name: "tail", TmpfsFiles: []runtime.TmpfsFile{
+			{Path: "/run/kept", Mount: "/run", Inode: high - 1},
+			{Path: "/dev/shm/refused", Mount: "/dev/shm", Inode: high},
+			{Path: "/tmp/reported", Mount: "/tmp", Inode: high},
+		},
+	}}}
+	if got := Check(scan); len(got) != 1 || !strings.Contains(got[0].What, "/dev/shm/refused") {
+		t.Errorf("the blockers are %v", got)
+	}
+	got := Warnings(scan)
+	if len(got) != 2 || !strings.Contains(got[0], "in /dev/shm") || !strings.Contains(got[1], "/tmp/reported") {
+		t.Errorf("the warnings are %q", got)
+	}
+}

@@ -56,6 +56,11 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 		if len(p.Databases) > 0 {
 			return fmt.Errorf("process %d %s: %s; stop the process first", p.PID, p.Name, p.Databases[0].Problem())
 		}
+		for _, f := range p.TmpfsFiles {
+			if problem := f.Problem(); problem != "" {
+				return fmt.Errorf("process %d %s: %s; stop the process first", p.PID, p.Name, problem)
+			}
+		}
 	}
 	footprint, err := c.scanner.footprint(s.ID, true)
 	if err != nil {
@@ -84,10 +89,7 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 	if err := c.saveKernelNeeds(s.ID, images); err != nil {
 		return err
 	}
-	if err := c.identities.save(s, images, len(found) > 0); err != nil {
-		return err
-	}
-	if err := checkpoint.RequireMinors(images, found); err != nil {
+	if err := c.identities.require(s, images, found); err != nil {
 		return err
 	}
 	if err := c.writeOpenFiles(s, root, images); err != nil {

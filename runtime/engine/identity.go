@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
@@ -45,6 +46,19 @@ func (i *identities) save(s runtime.Spec, images string, required bool) error {
 	}
 	identity.Required = identity.Required || required
 	return identityImage.Write(images, identity)
+}
+
+// require saves the device numbers on which the result of scanner.Databases relies.
+func (i *identities) require(s runtime.Spec, images string, found []runtime.Process) error {
+	identity, err := i.read(s)
+	if err != nil {
+		return err
+	}
+	if err := checkpoint.RequireMinors(images, found, identity.Required); err != nil {
+		return err
+	}
+	hasDatabase := slices.ContainsFunc(found, func(p runtime.Process) bool { return len(p.Databases) > 0 })
+	return i.save(s, images, hasDatabase)
 }
 
 func readIdentity(images string) (*runtime.Identity, error) {

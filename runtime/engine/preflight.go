@@ -101,6 +101,7 @@ func (p *Preflight) Requirements(s runtime.Spec, volumes ...string) (n runtime.R
 	if err != nil {
 		return n, err
 	}
+	identity.Tmpfs = checkpoint.NeededMinors(scan.Processes, true)
 	n.Identity = &identity
 	if u, err := p.cgroups.Usage(id); err == nil { // otherwise it has just exited
 		n.RAM = u.RAM
@@ -131,12 +132,12 @@ func (p *Preflight) deviceFiles(id int, visit func(path, device string)) error {
 }
 
 // CheckIdentity returns why this host could not provide an identity now. It checks the template only if that is here.
-func (p *Preflight) CheckIdentity(want runtime.Identity, digest string) error {
+func (p *Preflight) CheckIdentity(id int, want runtime.Identity, digest string) error {
 	template, err := p.images.Path(digest)
 	if err != nil && !errors.Is(err, runtime.ErrNoTemplate) {
 		return err
 	}
-	return p.roots.CheckIdentity(want, template)
+	return p.roots.CheckIdentity(id, want, template)
 }
 
 // diskUsage returns the bytes that a directory takes, or 0 if it does not exist.

@@ -72,7 +72,8 @@ func (s *scanner) ExecProcesses(id int) ([]runtime.Process, error) {
 	return s.criu.ExecProcesses(st.PID, pids), nil
 }
 
-// Databases returns the processes of a container that have an SQLite database open. The container may be frozen.
+// Databases returns the processes of a container that use an SQLite database or a runtime.TmpfsFile. The container may
+// be frozen.
 func (s *scanner) Databases(id int) ([]runtime.Process, error) {
 	st, err := s.oci.Status(id)
 	if err != nil {

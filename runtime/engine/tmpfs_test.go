@@ -17,9 +17,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/engine"
 	"github.com/vzcluster/vzcluster/runtime/rootfs/access"
 	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // describeFiles returns what a restore must keep of the files below directories of the container.
@@ -238,4 +240,88 @@ func TestHostWritesIntoTmpfs(t *testing.T) {
 	must(t, root.Pack("/etc/passwd", &archive))
 	must(t, root.Unpack("/run", &archive, runtime.UnpackOptions{}))
 	h.run("cmp /etc/passwd /run/passwd")
+}
+
+// useInodes advances the inode counter of the container's /dev/shm.
+func (h *host) useInodes(s runtime.Spec, count int) {
+	dir, err := os.Open(proc.Path(h.pid(), "root/dev/shm"))
+	must(h.T, err)
+	defer dir.Close()
+	must(h.T, osthread.RunAsOwner(s.UIDBase, func() error {
+		for range count {
+			fd, err := unix.Openat(int(dir.Fd()), ".", unix.O_TMPFILE|unix.O_WRONLY|unix.O_CLOEXEC, 0)
+			if err != nil {
+				return err
+			}
+			unix.Close(fd)
+		}
+		return nil
+	}))
+}
+
+func TestRoundAdvancesTheInodeCounter(t *testing.T) {
+	h, s := newHost(t)
+	ctx := t.Context()
+	must(t, h.Lifecycle.Start(ctx, s))
+	h.useInodes(s, 5000)
+	images := filepath.Join(h.dir, "images")
+	must(t, os.Mkdir(images, 0o755))
+	var round bytes.Buffer
+	_, err := h.Migration.SendTmpfs(ctx, s, images, &round)
+	must(t, err)
+	root, err := h.Lifecycle.Root(ctx, s)
+	must(t, err)
+	must(t, h.Checkpointer.Freeze(ctx, s.ID))
+	must(t, errorOf(h.Migration.Checkpoint(s, root, images, nil, nil)))
+
+	must(t, h.Lifecycle.Kill(ctx, s.ID))
+	must(t, h.Migration.PrepareRestore(ctx, s, images))
+	must(t, h.Migration.ReceiveTmpfs(s, images, &round))
+	must(t, errorOf(h.Migration.Restore(ctx, s, images)))
+	must(t, h.Migration.Resume(ctx, s, func() {}))
+	h.run("touch /dev/shm/f; test $(stat -c %i /dev/shm/f) -gt 4000")
+}
+
+func TestHighInodeNumberIsKept(t *testing.T) {
+	testenv.NeedLong(t)
+	h, s := newHost(t)
+	must(t, h.Lifecycle.Start(t.Context(), s))
+	h.useInodes(s, 1<<20)
+	want := h.run("touch /dev/shm/f; stat -c %i /dev/shm/f")
+	must(t, h.Suspender.Suspend(t.Context(), s))
+	must(t, h.Lifecycle.Start(t.Context(), s))
+	if got := h.run("stat -c %i /dev/shm/f"); got != want {
+		t.Errorf("inode %s has become %s", want, got)
+	}
+}
+
+func TestPreflightFindsTakenDeviceOfTmpfs(t *testing.T) {
+	h, s := newHost(t)
+	must(t, h.Lifecycle.Start(t.Context(), s))
+	h.run("echo x >/dev/shm/log; exec 3</dev/shm/log 4>/run/a.pid; setsid sleep 600 </dev/null >/dev/null 2>&1 &")
+	need, err := h.Preflight.Requirements(s)
+	must(t, err)
+	if len(need.Identity.Tmpfs) != 1 {
+		t.Fatalf("it needs the numbers %v", need.Identity.Tmpfs)
+	}
+	need.Identity.Root = 1700 // a free number
+	err = h.Preflight.CheckIdentity(s.ID, *need.Identity, s.Template)
+	if err == nil || !strings.Contains(err.Error(), "of a tmpfs") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestCopyWaitsForTheMountsOfTheBoot(t *testing.T) {
+	h, s := newHost(t)
+	must(t, h.Lifecycle.Start(t.Context(), s))
+	h.run(`setsid sh -c 'sleep 0.5; mount -t tmpfs tmpfs /tmp
+		echo "systemd[1]: Reached target sysinit.target" >>/dev/kmsg' </dev/null >/dev/null 2>&1 &`)
+	s.Systemd = true
+	h.cfg.OpenRoot = func(root string, uid uint32) (runtime.Inside, error) { return access.Open(root, uid) }
+	must(t, engine.New(h.cfg).RootFS.WithRootFS(t.Context(), s, func(root runtime.Inside) error {
+		var archive bytes.Buffer
+		must(t, root.Pack("/etc/passwd", &archive))
+		return root.Unpack("/tmp", &archive, runtime.UnpackOptions{Dropped: func(note string) { t.Error(note) }})
+	}))
+	h.run("grep -q ' /tmp ' /proc/mounts && cmp /etc/passwd /tmp/passwd")
 }

@@ -55,7 +55,7 @@ func (r *Roots) verifyIdentity(spec runtime.Spec, template string) error {
 }
 
 // CheckIdentity implements runtime.Identities.
-func (r *Roots) CheckIdentity(want runtime.Identity, template string) error {
+func (r *Roots) CheckIdentity(id int, want runtime.Identity, template string) error {
 	if free, err := r.devices.Free(want.Root); err != nil {
 		return err
 	} else if !free {
@@ -65,6 +65,13 @@ func (r *Roots) CheckIdentity(want runtime.Identity, template string) error {
 		if minor := want.Volumes[name]; !r.storage.DeviceFree(minor) &&
 			r.storage.Device(r.volumes.image(name)) != minor {
 			return volumeDeviceTaken(name, minor)
+		}
+	}
+	for _, minor := range want.Tmpfs {
+		if !r.devices.CanClaim(id, minor) {
+			return runtime.UnsupportedError(fmt.Sprintf(
+				"its processes rely on the device number 0:%d of a tmpfs, which is in use on this host", minor,
+			))
 		}
 	}
 	if template == "" {

@@ -56,7 +56,7 @@ func TestFilesKeepTheirIdentity(t *testing.T) {
 
 	s.Identity = id.ForMigration("another kernel")
 	_, err = b.Mount(t.Context(), s, template)
-	for _, err := range []error{err, b.CheckIdentity(id, template)} {
+	for _, err := range []error{err, b.CheckIdentity(s.ID, id, template)} {
 		if err == nil || !strings.Contains(err.Error(), fmt.Sprintf("0:%d", id.Root)) {
 			t.Errorf("while the source has the device number: %v", err)
 		}

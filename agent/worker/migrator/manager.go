@@ -53,7 +53,7 @@ type HostFacts interface {
 	// Requirements returns what a container and its volumes need on a target.
 	Requirements(s runtime.Spec, volumes ...string) (runtime.Requirements, error)
 	// CheckIdentity fails if this host cannot give a container's files their device and inode numbers.
-	CheckIdentity(want runtime.Identity, digest string) error
+	CheckIdentity(id int, want runtime.Identity, digest string) error
 	// Ready returns why this host's network cannot take the interfaces, or "".
 	Ready(ctx context.Context, nics []runtime.NIC) (string, error)
 }

@@ -96,7 +96,7 @@ func (mv *manager) targetInfo(
 		}
 	}
 	if want := o.Need.Identity.ForMigration(p.Facts.Kernel); want != nil && o.Live {
-		if err := mv.engine.Facts.CheckIdentity(*want, c.Digest); err != nil {
+		if err := mv.engine.Facts.CheckIdentity(c.ID, *want, c.Digest); err != nil {
 			p.Identity = runtime.Explain(err, p.Host)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tmpfs"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
@@ -37,6 +38,7 @@ func Full(init int, pids []int, hasExtension func(name string) bool) (runtime.Sc
 		return s.scan, err
 	}
 	s.scan.Queues = messageQueues(init)
+	s.scan.Renumbered = tmpfs.Renumbered(init)
 	s.devices(hasExtension)
 	s.sharedCode(hasExtension)
 	s.sandboxes(hasExtension)
@@ -124,7 +126,7 @@ func (s *reader) process(pid int) (p runtime.Process, err error) {
 	maps, err := proc.ReadFile(proc.Path(pid, "maps"))
 	p.Mapped = mapped(maps)
 	p.StartTimeLibrary = startTimeLibrary(maps, func() bool { return s.hasChildren(pid) })
-	p.Databases = s.databases.find(pid, maps)
+	p.Databases, p.TmpfsFiles = s.databases.find(pid, maps)
 	return p, err
 }
 

@@ -30,9 +30,9 @@ func (Scanner) Databases(init int, pids []int) []runtime.Process {
 	var out []runtime.Process
 	for _, pid := range pids {
 		maps, _ := proc.ReadFile(proc.Path(pid, "maps")) // the process may have exited
-		if found := finder.find(pid, maps); len(found) > 0 {
+		if found, files := finder.find(pid, maps); len(found)+len(files) > 0 {
 			out = append(out, runtime.Process{
-				PID: pid, Name: proc.Status(pid).Text("Name"), Unit: unit(pid), Databases: found,
+				PID: pid, Name: proc.Status(pid).Text("Name"), Unit: unit(pid), Databases: found, TmpfsFiles: files,
 			})
 		}
 	}
@@ -62,8 +62,8 @@ func (f *databaseFinder) readMounts(pid int) []proc.Mount {
 	return mounts
 }
 
-// find returns the databases that a process has open or mapped.
-func (f *databaseFinder) find(pid int, maps []byte) (out []runtime.Database) {
+// find returns the databases, and the files in a tmpfs, that a process has open or mapped.
+func (f *databaseFinder) find(pid int, maps []byte) (out []runtime.Database, files []runtime.TmpfsFile) {
 	dir := proc.Path(pid, "")
 	linked := bytes.Contains(maps, []byte("sqlite")) || bytes.Contains(maps, []byte("sqlcipher"))
 	seen := map[string]bool{}
@@ -80,8 +80,11 @@ func (f *databaseFinder) find(pid int, maps []byte) (out []runtime.Database) {
 		if slices.ContainsFunc(out, func(d runtime.Database) bool { return d.Path == name }) {
 			return
 		}
-		if mount, is := f.isDatabase(pid, link, fdinfo, linked || hasDatabaseSuffix(name)); is {
+		mount, is := f.isDatabase(pid, link, fdinfo, linked || hasDatabaseSuffix(name))
+		if is {
 			out = append(out, f.describe(name, link, mount))
+		} else if mount != nil && mount.FSType == "tmpfs" {
+			files = f.addTmpfsFile(files, name, link, mount)
 		}
 	}
 	fds, _ := os.ReadDir(dir + "fd")
@@ -97,7 +100,7 @@ func (f *databaseFinder) find(pid int, maps []byte) (out []runtime.Database) {
 			check(fmt.Sprintf("%smap_files/%x-%x", dir, m.Start, m.End), "")
 		}
 	}
-	return out
+	return out, files
 }
 
 func (f *databaseFinder) describe(name, link string, mount *mountinfo.Info) runtime.Database {
@@ -143,7 +146,7 @@ func (f *databaseFinder) isDatabase(pid int, link, fdinfo string, likely bool) (
 	case st.Size == 0 || isRemote(mount.FSType): // a new database has no header until its first commit
 		return mount, likely && fd.sqliteFlags && !fd.otherLock
 	case st.Size%sqliteMinPage != 0 || fd.writeLease: // to open the file would break the lease
-		return nil, false
+		return mount, false
 	}
 	id := fileID{st.Mnt_id, st.Ino}
 	is, known := f.headers[id]

@@ -126,6 +126,16 @@ func (p *Pool) Claim(id int, minor uint32, create func() error) (retry bool, err
 	return free || kept, err
 }
 
+// CanClaim reports whether Claim could give a number to a container now.
+func (p *Pool) CanClaim(id int, minor uint32) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	defer p.trim()
+	p.occupy(minor)
+	_, free := p.held[minor]
+	return free && p.suitsTmpfs(id, minor)
+}
+
 // suitsTmpfs reports whether a number is neither meant for a root nor kept for another container.
 func (p *Pool) suitsTmpfs(id int, minor uint32) bool {
 	_, reserved := p.reserved[minor]

@@ -27,8 +27,11 @@
 
 #include "vz-tmpfs.h"
 
-enum { END, MOUNT, UNMOUNT, SELECT, CONFIGURE, CREATE, RENAME, LINK, REMOVE, TRUNCATE, WRITE, ALLOCATE, ATTRIBUTES, XATTR };
-enum { MAX_NUMBERS = 7, MAX_DATA = 128 << 10, MAX_KEPT_INODE = 1 << 20, ANSWERS_FD = 3 };
+enum {
+	END, MOUNT, UNMOUNT, SELECT, CONFIGURE, CREATE, RENAME, LINK, REMOVE, TRUNCATE, WRITE, ALLOCATE, ATTRIBUTES, XATTR,
+	ADVANCE
+};
+enum { MAX_NUMBERS = 7, MAX_DATA = 128 << 10, MAX_KEPT_INODE = 1 << 23, ANSWERS_FD = 3 };
 
 /* The current record. Path and data are followed by a zero byte. */
 static struct {
@@ -160,12 +163,19 @@ static void remove_mount(struct mounted *m)
 	*m = mounts[--count];
 }
 
-/* create uses up the inode numbers below the wanted one, because a tmpfs gives each new file the next number. */
-static void create(mode_t mode, dev_t device, int64_t inode)
+/* advance uses up the inode numbers up to a given one. A tmpfs gives each new file the next number. */
+static void advance(int64_t inode)
 {
 	require(inode <= MAX_KEPT_INODE);
-	while (++selected->last_inode < inode)
+	for (; selected->last_inode < inode; selected->last_inode++)
 		close(MUST(open(".", O_TMPFILE | O_WRONLY, 0)));
+}
+
+static void create(mode_t mode, dev_t device, int64_t inode)
+{
+	if (inode > 0)
+		advance(inode - 1);
+	selected->last_inode++;
 	if (S_ISDIR(mode))
 		MUST(mkdir(path, 0700));
 	else if (S_ISLNK(mode))
@@ -251,6 +261,9 @@ static void execute(void)
 		break;
 	case XATTR:
 		set_xattr();
+		break;
+	case ADVANCE:
+		advance(number[0]);
 		break;
 	default:
 		require(false);

@@ -63,12 +63,12 @@ func hasDevice(mount int, device uint32) bool {
 	return unix.Fstat(mount, &st) == nil && deviceOf(unix.Major(st.Dev), unix.Minor(st.Dev)) == uint64(device)
 }
 
-// checkMinors fails unless the file systems with open databases are among those that have kept their numbers.
+// checkMinors fails unless the file systems on which processes rely are among those that have kept their numbers.
 func checkMinors(images string, kept []uint32) error {
 	required, err := checkpoint.RequiredMinors.Read(images)
 	for _, minor := range required {
 		if !slices.Contains(kept, minor) {
-			return fmt.Errorf("an open SQLite database relies on the device number 0:%d of its tmpfs, which is in "+
+			return fmt.Errorf("an open file relies on the device number 0:%d of its tmpfs, which is in "+
 				"use on this host; choose another host, or restart the container", minor)
 		}
 	}

@@ -57,12 +57,17 @@ func (p *pass) write(systems []*fileSystem) error {
 	slices.SortFunc(systems, func(a, b *fileSystem) int { return cmp.Compare(order(a), order(b)) })
 	trees := map[*fileSystem]*tree{}
 	for _, fs := range systems {
+		var counter uint64
+		if !p.frozen && fs.isTmpfs() {
+			counter = readCounter(fs.views[0].fd)
+		}
 		now, err := p.list(fs)
 		if err != nil {
 			return failed(fs, err)
 		}
 		trees[fs] = now
 		p.writeNames(fs, now)
+		p.advanceCounter(fs, counter)
 	}
 	for fs, now := range trees {
 		if err := p.writeFiles(fs, now); err != nil {

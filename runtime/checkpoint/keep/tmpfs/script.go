@@ -25,6 +25,7 @@ const (
 	opAllocate                    // path, and the mode, offset and length of fallocate
 	opAttributes                  // path, uid, gid, mode, atime and mtime; it removes the extended attributes
 	opXattr                       // path, and a name and value that a zero byte separates
+	opAdvance                     // the inode number up to which all are used up
 )
 
 // maxData is the most data that a record can hold, in bytes.

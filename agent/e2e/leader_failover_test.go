@@ -138,6 +138,7 @@ const (
 	source  = "a source"
 	target  = "a target"
 	neither = "neither source nor target"
+	spared  = "" // the leader is not killed
 )
 
 // electLeader tries to make a voter with the given role in a plan the leader. It returns the resulting leader.
@@ -204,6 +205,9 @@ func (f *fleet) runPlanAndKillLeader(role string, args ...string) api.Operation 
 	f.t.Helper()
 	what := strings.Join(args, " ")
 	f.waitForMembers(f.awakeHosts())
+	if role == spared {
+		return f.checkDone(what, vzJSON[api.Operation](f.kit, append(args, "-y")...))
+	}
 	if role == neither && f.sidelined == "" {
 		defer f.cordonLeader(args)()
 	}
@@ -361,19 +365,15 @@ func TestPlansOutliveTheirLeaders(t *testing.T) {
 		t.Errorf("the drain has made %d migrations, and left %v", len(op.Steps), f.containersPerHost())
 	}
 	f.vz("host", "activate", "host1")
-	if !testenv.Long() {
-		f.finish()
-		return
-	}
 	f.join("host4")
-	f.runPlanAndKillLeader(source, "rebalance")
+	f.runPlanAndKillLeader(sized(spared, source), "rebalance")
 	for h, n := range f.containersPerHost() {
-		if n < 1 || n > 4 {
+		if n < 1 || n > sized(2, 4) {
 			t.Errorf("after the rebalancing %s has %d of %d containers", h, n, containers)
 		}
 	}
-	f.maintain(neither)
-	f.parkAndWake(target)
+	f.maintain(sized(spared, neither))
+	f.parkAndWake(sized(spared, target))
 	f.finish()
 }
 

@@ -50,6 +50,20 @@ func sharedLab(t *testing.T) *kit {
 	return k
 }
 
+// randomizeAddresses gives new processes random addresses until the test ends, as on a real host. A restore must then
+// move the vDSO and the stack.
+func (k *kit) randomizeAddresses() {
+	const setting = "/proc/sys/kernel/randomize_va_space"
+	for _, m := range k.lab.Machines() {
+		k.on(m.Name, "echo 2 >"+setting)
+		k.t.Cleanup(func() {
+			if _, err := m.Run(context.Background(), "echo 0 >"+setting, nil); err != nil {
+				k.t.Error(err)
+			}
+		})
+	}
+}
+
 // logAgentsOnFailure prints the end of each agent's log if the test has failed.
 func (k *kit) logAgentsOnFailure() {
 	if !k.t.Failed() {

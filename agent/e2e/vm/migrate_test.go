@@ -47,6 +47,7 @@ func TestMachinesAreSeparate(t *testing.T) {
 // The container migrates live, and back by post-copy. Few build machines permit post-copy, but these machines do.
 func TestBusyboxMigratesAndReturns(t *testing.T) {
 	k := sharedLab(t)
+	k.randomizeAddresses()
 	c := k.run("small", "busybox")
 	k.installProgram("small", shared.traffic, "serve :9000 /var/log/counter")
 	client := k.count(address(c) + ":9000")

@@ -115,6 +115,7 @@ func TestPackageUpgrade(t *testing.T) {
 	needMachines(t)
 	p := newPackageLab(t)
 	p.waitForCluster()
+	p.randomizeAddresses()
 	clients := map[string]*counter{}
 	for name, host := range map[string]string{"from12": "host1", "from13": "host2"} {
 		c := p.run(name, "busybox", "--host", host)

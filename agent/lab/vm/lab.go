@@ -27,6 +27,7 @@ type Options struct {
 	Cache    string            // of the image; empty: DefaultCache
 	Ahead    []time.Duration   // how far each host's wall clock is ahead of this machine's
 	CPUs     []CPU             // of each host; may be shorter than Hosts
+	Suites   map[int]string    // by the index of a host, its Debian release if that is not "trixie"
 	Encrypt  bool              // the default network is an encrypted overlay, instead of the LAN
 	Progress func(step string) // called before each step; may be nil
 }
@@ -55,7 +56,12 @@ func Up(ctx context.Context, o Options) (*Lab, error) {
 	if err != nil {
 		return nil, err
 	}
-	l, err := up(ctx, o, copies, texts, func(int) (Image, error) { return Ensure(ctx, o.Cache) })
+	l, err := up(ctx, o, copies, texts, func(i int) (Image, error) {
+		if suite, other := o.Suites[i]; other {
+			return Ensure(ctx, o.Cache+"-agent-"+suite, suite)
+		}
+		return Ensure(ctx, o.Cache)
+	})
 	if err != nil {
 		return nil, err
 	}

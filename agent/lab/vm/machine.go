@@ -32,6 +32,10 @@ type Machine struct {
 // Without ERMS and FSRM, the kernel copies eight bytes at a time instead of one.
 const cpuModel = "max,aes=off,pclmulqdq=off,erms=off,fsrm=off"
 
+// kernelArgs includes norandmaps, because QEMU translates a library again for each address at which it is loaded. A
+// test that needs random addresses sets kernel.randomize_va_space.
+const kernelArgs = "console=ttyS0 quiet no_timer_check norandmaps systemd.show_status=1"
+
 // CPU describes the processor of a machine. The zero value is the default.
 type CPU struct {
 	Model      string // as in QEMU's -cpu option
@@ -54,9 +58,8 @@ func (m *Machine) boot(image Image, payload string, memory int64, l *lan) error 
 		"-qmp", "unix:" + m.qmpSocket() + ",server=on,wait=off",
 		"-rtc", "base=" + time.Now().Add(m.ahead).UTC().Format("2006-01-02T15:04:05"),
 		"-kernel", image.Kernel, "-initrd", image.Initrd,
-		"-append", "console=ttyS0 quiet no_timer_check systemd.show_status=1 lab.name=" + m.Name + " lab.address=" +
-			m.Address + " lab.gateway=" + Gateway +
-			" " + m.cpu.KernelArgs,
+		"-append", fmt.Sprintf("%s lab.name=%s lab.address=%s lab.gateway=%s %s",
+			kernelArgs, m.Name, m.Address, Gateway, m.cpu.KernelArgs),
 		"-drive", "if=virtio,format=raw,snapshot=on,file=" + image.Root,
 		"-drive", "if=virtio,format=raw,readonly=on,file=" + payload,
 		"-netdev", "tap,id=lan,script=no,downscript=no,ifname=" + tap, "-device",

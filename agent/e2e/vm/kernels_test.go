@@ -1,0 +1,36 @@
+package vm
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/agent/lab/vm"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
+)
+
+// A container moves between Linux 6.12 and 6.1 until a process calls getrandom of glibc 2.41, whose mapping the older
+// kernel cannot restore.
+func TestMoveToOlderKernelIsRefused(t *testing.T) {
+	testenv.NeedLong(t)
+	needMachines(t)
+	k := ownLab(t, vm.Options{
+		Hosts: 2, Binary: shared.vzcluster, Memory: 768 << 20, Suites: map[int]string{1: "bookworm"},
+	})
+	k.waitForCluster()
+	k.randomizeAddresses()
+	k.run("web", "busybox", "--host", "host1")
+	k.migrate("web")
+	k.migrate("web")
+
+	k.on("host1", `tar -ch /usr/bin/bash $(ldd /usr/bin/bash | grep -o '/[^ ]*') | vzcluster exec web -- tar -xC /`)
+	k.inside("web", `setsid /usr/bin/bash -c 'echo $SRANDOM >/drawn; sleep 9999; true' </dev/null >/dev/null 2>&1 &
+		until [ -s /drawn ]; do sleep 1; done`)
+	for _, command := range []string{"migrate web host2", "host drain host1"} {
+		_, err := k.try(nil, strings.Fields(command)...)
+		t.Log(err)
+		if err == nil || !strings.Contains(err.Error(), "MAP_DROPPABLE") {
+			t.Errorf("%s: want a refusal that names MAP_DROPPABLE, got %v", command, err)
+		}
+	}
+	k.inside("web", "pidof bash")
+}

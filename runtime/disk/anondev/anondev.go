@@ -33,7 +33,7 @@ const (
 	// A pool grows by blocks. The other mounts of the host, about twenty for each container with systemd, have the
 	// numbers just above the pool. So the lowest third of a block is never assigned, and the rest from the top down.
 	blockSize = 24 << 10
-	maxBlocks = 4 // enough for the highest index of a container
+	maxBlocks = windowBlocks + 4 // enough for the highest index of a container
 	// maxMinor bounds the numbers that a checkpoint can ask for.
 	maxMinor = MaxSize + maxBlocks*blockSize
 	// otherFiles is the number of file descriptors that a growing pool leaves to the rest of the process.
@@ -66,7 +66,7 @@ type Pool struct {
 	lingers  time.Time      // until when the numbers of Expect are kept anyway
 	closed   bool
 
-	windowsEnd uint32           // the lowest number above the windows; 0 without them
+	windowsEnd uint32           // the lowest number above the first windows; 0 without them
 	lent       map[uint32]int   // minor number -> the container that boots
 	pins       map[*os.File]int // tmpfs -> its container
 }
@@ -110,13 +110,24 @@ func (p *Pool) Number(index int) uint32 {
 		return first + uint32(index)
 	}
 	beyond := uint32(index) - p.capacity(0)
-	return p.size + (beyond/p.perBlock()+1)*p.block - 1 - beyond%p.perBlock()
+	return p.size + (windowBlocks+beyond/p.perBlock()+1)*p.block - 1 - beyond%p.perBlock()
 }
 
 func (p *Pool) perBlock() uint32 { return p.block / 3 * 2 }
 
-// capacity returns for how many containers the pool has numbers after it has grown by that many blocks.
-func (p *Pool) capacity(blocks uint32) uint32 { return p.size - first - spares + blocks*p.perBlock() }
+// capacity returns for how many containers the pool has the number of a root after it has grown by that many blocks.
+func (p *Pool) capacity(blocks uint32) uint32 {
+	rootBlocks := max(blocks, windowBlocks) - windowBlocks
+	return p.size - first - spares + rootBlocks*p.perBlock()
+}
+
+// covered returns how many containers the cluster can have before the pool must grow.
+func (p *Pool) covered() uint32 {
+	if p.blocks < windowBlocks {
+		return min(p.capacity(p.blocks), p.windowCount())
+	}
+	return p.capacity(p.blocks)
+}
 
 // end returns the lowest number above the pool.
 func (p *Pool) end() uint32 { return p.size + p.blocks*p.block }
@@ -128,10 +139,9 @@ func (p *Pool) end() uint32 { return p.size + p.blocks*p.block }
 func (p *Pool) Cover(index int) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for !p.Shared() && !p.closed && uint32(index) >= p.capacity(p.blocks) {
+	for !p.Shared() && !p.closed && uint32(index) >= p.covered() {
 		if err := p.grow(); err != nil {
-			return fmt.Errorf("cannot reserve device numbers for more than %d containers: %w", p.capacity(p.blocks),
-				err)
+			return fmt.Errorf("cannot reserve device numbers for more than %d containers: %w", p.covered(), err)
 		}
 	}
 	return nil

@@ -136,13 +136,31 @@ func TestPoolThatCannotGrowRepeatsNumbers(t *testing.T) {
 }
 
 func TestTmpfsGetsNoNumberOfOthers(t *testing.T) {
-	p := &Pool{size: 4096, block: blockSize, blocks: 1, wished: map[uint32]int{5000: 1, 5001: 2}}
+	p := &Pool{size: 4096, block: blockSize, blocks: windowBlocks + 1, wished: map[uint32]int{5000: 1, 5001: 2}}
 	for minor, want := range map[uint32]bool{
 		50: true, 4096: true, 4096 + windows*windowSize: true, 5000: true, 5001: false, 4095: false,
-		p.Number(0): false, p.Number(2944): false, p.Number(int(p.capacity(1)) - 1): false,
+		p.Number(0): false, p.Number(2944): false, p.Number(int(p.capacity(p.blocks)) - 1): false,
 	} {
 		if p.suitsTmpfs(1, minor) != want {
 			t.Errorf("number %d: want %v", minor, want)
+		}
+	}
+}
+
+// Containers with the same window cannot migrate to each other's host while they use a file in /dev/shm.
+func TestCoveredContainersHaveTheirOwnWindows(t *testing.T) {
+	p := &Pool{size: 4096, block: blockSize, windowsEnd: 4096 + windows*windowSize}
+	seen := map[uint32]bool{}
+	for index := range 3328 {
+		if uint32(index) >= p.covered() {
+			p.blocks++
+		}
+		for offset := range uint32(windowSize) {
+			minor := p.windowStart(index) + offset
+			if seen[minor] || !p.inWindow(minor) || !p.suitsTmpfs(1, minor) {
+				t.Fatalf("container %d has the number %d", index, minor)
+			}
+			seen[minor] = true
 		}
 	}
 }

@@ -7,11 +7,12 @@ import (
 )
 
 // runc mounts a container's tmpfs file systems among others, so the pool cannot choose their numbers one by one. It
-// frees a window of numbers for each boot, which the other hosts keep. The windows lie just above the pool's first
-// size, where no root has its number.
+// frees a window of numbers for each boot, which the other hosts keep. The first windows lie just above the pool's
+// first size, and the others in its first blocks. No root has its number there.
 const (
-	windows    = 256
-	windowSize = 16
+	windows      = 256
+	windowSize   = 16
+	windowBlocks = 3
 )
 
 const (
@@ -38,12 +39,35 @@ func (p *Pool) ReserveWindows() (err error) {
 	return err
 }
 
-func (p *Pool) inWindow(minor uint32) bool { return p.size <= minor && minor < p.windowsEnd }
+func (p *Pool) inWindow(minor uint32) bool { return p.size <= minor && minor < p.lastWindowEnd() }
+
+func (p *Pool) lastWindowEnd() uint32 {
+	if p.blocks == 0 {
+		return p.windowsEnd
+	}
+	return p.size + min(p.blocks, windowBlocks)*p.block
+}
+
+func (p *Pool) windowCount() uint32 {
+	return windows + min(p.blocks, windowBlocks)*(p.perBlock()/windowSize)
+}
+
+// windowStart returns the lowest number of the window for a cluster-wide index. Windows repeat after windowCount.
+func (p *Pool) windowStart(index int) uint32 {
+	window := uint32(index) % p.windowCount()
+	if window < windows {
+		return p.size + window*windowSize
+	}
+	beyond := window - windows
+	perBlock := p.perBlock() / windowSize
+	blockEnd := p.size + (beyond/perBlock+1)*p.block
+	return blockEnd - (beyond%perBlock+1)*windowSize
+}
 
 // Lend frees the window of a container's cluster-wide index until end is called. Any mount may take those numbers.
 func (p *Pool) Lend(id, index int) (end func()) {
-	start := p.size + uint32(index)%windows*windowSize
 	p.locked(func() {
+		start := p.windowStart(index)
 		for minor := start; minor < start+windowSize; minor++ {
 			if p.inWindow(minor) && p.suitsTmpfs(id, minor) {
 				p.lent[minor] = id
@@ -54,7 +78,7 @@ func (p *Pool) Lend(id, index int) (end func()) {
 	return func() {
 		p.locked(func() {
 			deleteOwned(p.lent, id)
-			p.occupy(p.windowsEnd)
+			p.occupy(p.lastWindowEnd())
 			p.trim()
 		})
 	}
@@ -148,7 +172,8 @@ func (p *Pool) isForRoots(minor uint32) bool {
 	if minor < p.size {
 		return minor >= first
 	}
-	return minor < p.end() && (minor-p.size)%p.block >= p.block-p.perBlock()
+	inRootBlock := p.size+windowBlocks*p.block <= minor && minor < p.end()
+	return inRootBlock && (minor-p.size)%p.block >= p.block-p.perBlock()
 }
 
 // occupyWished occupies the free numbers of the windows and of a container's wishes. It reports whether the pool
@@ -160,7 +185,7 @@ func (p *Pool) occupyWished(id int) (complete bool) {
 			last = max(last, minor)
 		}
 	}
-	p.occupy(max(last, p.windowsEnd))
+	p.occupy(max(last, p.lastWindowEnd()))
 	return last == 0
 }
 

@@ -19,7 +19,10 @@ func TestMoveToOlderKernelIsRefused(t *testing.T) {
 	k.waitForCluster()
 	k.randomizeAddresses()
 	k.run("web", "busybox", "--host", "host1")
+	k.inside("web", "setsid sleep 9999 </dev/null >/dev/shm/open 2>&1 &") // it requires the device number
 	k.migrate("web")
+	k.vz("suspend", "web")
+	k.vz("resume", "web")
 	k.migrate("web")
 
 	k.on("host1", `tar -ch /usr/bin/bash $(ldd /usr/bin/bash | grep -o '/[^ ]*') | vzcluster exec web -- tar -xC /`)

@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/runtime"
@@ -43,7 +44,8 @@ func (h *host) checkStateAfterRestores(s runtime.Spec) {
 }
 
 func TestStatesOfCommonServicesAreKept(t *testing.T) {
-	for _, state := range []string{"shared-code", "watches", "locks-in-datagrams", "locks-in-stream"} {
+	states := []string{"shared-code", "watches", "locks-in-datagrams", "locks-in-stream", "renamed-sockets"}
+	for _, state := range states {
 		t.Run(state, func(t *testing.T) {
 			h, s := newHost(t)
 			h.enterState(s, state)
@@ -81,4 +83,20 @@ func TestFreezeWaitsForTheChildOfVfork(t *testing.T) {
 	h.rewire()
 	must(t, h.Lifecycle.Start(t.Context(), s))
 	h.checkStateAfterRestores(s)
+}
+
+func TestSocketsThatWouldBeUnreachableAreRefused(t *testing.T) {
+	h, s := newHost(t)
+	h.enterState(s, "unreachable-sockets")
+	scan, err := h.Migration.Scan(s.ID)
+	must(t, err)
+	var found []runtime.Obstacle
+	for _, p := range scan.Processes {
+		found = append(found, p.Obstacles...)
+	}
+	for _, want := range []string{"/linked has several hard links", "/left has a mount", "/right has a mount"} {
+		if !slices.ContainsFunc(found, func(o runtime.Obstacle) bool { return strings.Contains(o.What, want) }) {
+			t.Errorf("no obstacle says %q: %v", want, found)
+		}
+	}
 }

@@ -12,6 +12,8 @@
 #include <sys/mman.h>
 #include <sys/mount.h>
 #include <sys/socket.h>
+#include <sys/stat.h>
+#include <sys/un.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -38,6 +40,62 @@ static void *spawn(void *unused) {
 	int status;
 	CHECK(waitpid(child, &status, 0) == child && WEXITSTATUS(status) == 7);
 	return NULL;
+}
+
+static int at_path(typeof(bind) call, int fd, const char *path) {
+	struct sockaddr_un address = {AF_UNIX};
+	strcpy(address.sun_path, path);
+	if (call(fd, &address, sizeof address)) finish(path);
+	return fd;
+}
+
+static int bound(int type, const char *path) { return at_path(bind, socket(AF_UNIX, type, 0), path); }
+static int connected(int type, const char *path) { return at_path(connect, socket(AF_UNIX, type, 0), path); }
+
+static void mount_file(const char *source, const char *point) {
+	mknod(point, S_IFREG, 0);
+	CHECK(mount(source, point, NULL, MS_BIND, NULL) == 0);
+}
+
+// HAProxy uses rename, and OpenSSH uses link and unlink.
+static void renamed_sockets(void) {
+	char deep[128], byte;
+	sprintf(deep, "/%0110d", 0);
+	CHECK(chdir("/") == 0 && mkdir("/old", 0755) == 0 && symlink("/run", "/alias") == 0);
+	int server = bound(SOCK_STREAM, "/run/tmp");
+	CHECK(listen(server, 9) == 0 && rename("/run/tmp", "/run/renamed") == 0);
+	int client = connected(SOCK_STREAM, "/run/renamed"), accepted = accept(server, NULL, NULL);
+	int linked = bound(SOCK_DGRAM, "/temporary"), sender = connected(SOCK_DGRAM, "/temporary");
+	CHECK(link("/temporary", "/linked") == 0 && unlink("/temporary") == 0);
+	bound(SOCK_DGRAM, "old/moved");
+	CHECK(rename("/old", deep) == 0 && chdir(deep) == 0);
+	mount_file("/run/renamed", "/mounted");
+	int unchanged = bound(SOCK_DGRAM, "/alias/unchanged");
+	bound(SOCK_DGRAM, "/deleted");
+	CHECK(unlink("/deleted") == 0);
+	await_checkpoints();
+
+	connected(SOCK_STREAM, "/run/renamed");
+	connected(SOCK_STREAM, "/mounted");
+	connected(SOCK_DGRAM, "/linked");
+	connected(SOCK_DGRAM, "moved");
+	CHECK(write(client, "a", 1) == 1 && read(accepted, &byte, 1) == 1);
+	CHECK(write(sender, "a", 1) == 1 && read(linked, &byte, 1) == 1);
+	CHECK(access("/run/tmp", F_OK) < 0);
+	struct sockaddr_un address;
+	getsockname(unchanged, &address, &(socklen_t){sizeof address});
+	CHECK(strcmp(address.sun_path, "/alias/unchanged") == 0);
+}
+
+static void unreachable_sockets(void) {
+	int left = bound(SOCK_DGRAM, "/left"), right = bound(SOCK_DGRAM, "/right");
+	at_path(connect, left, "/right");
+	at_path(connect, right, "/left");
+	mount_file("/left", "/mounted");
+	mount_file("/dev/null", "/right");
+	bound(SOCK_DGRAM, "/linked");
+	CHECK(link("/linked", "/other") == 0);
+	await_checkpoints();
 }
 
 static void in_vfork(void) {
@@ -152,5 +210,7 @@ int main(int argc, char **argv) {
 	if (!strcmp(argv[1], "watches")) watches();
 	if (!strcmp(argv[1], "locks-in-datagrams")) queued_locks(SOCK_DGRAM);
 	if (!strcmp(argv[1], "locks-in-stream")) queued_locks(SOCK_STREAM);
+	if (!strcmp(argv[1], "renamed-sockets")) renamed_sockets();
+	if (!strcmp(argv[1], "unreachable-sockets")) unreachable_sockets();
 	finish("ok");
 }

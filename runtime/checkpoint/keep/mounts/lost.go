@@ -43,3 +43,14 @@ func Lost(all []proc.Mount) string {
 	}
 	return ""
 }
+
+// InvolveFile reports whether a file with this base name may be the source or the mount point of one of the mounts.
+func InvolveFile(all []proc.Mount, name string) bool {
+	return slices.ContainsFunc(all, func(m proc.Mount) bool {
+		if path.Base(m.Root) != name && path.Base(m.Mountpoint) != name {
+			return false
+		}
+		st, visible := statRoot(m)
+		return !visible || st.Mode&unix.S_IFMT != unix.S_IFDIR
+	})
+}

@@ -119,7 +119,8 @@ func (c *checker) run(checks ...func() error) error {
 
 // checkRest runs the checks that a dump does not disturb.
 func (c *checker) checkRest() error {
-	return c.run(c.checkIPSockets, c.checkMappedLocks, c.checkKeys, c.checkQueued, c.checkSandboxes, c.checkMounts)
+	return c.run(c.checkIPSockets, c.checkMappedLocks, c.checkKeys, c.checkQueued, c.checkSandboxes, c.checkMounts,
+		c.checkSocketFiles)
 }
 
 // checkProcesses finds Landlock domains, System V IPC objects whose creator matters, and unreadable SEM_UNDO state.

@@ -72,8 +72,7 @@ func (in *inventory) isOddPair(s *unixSocket) bool {
 		return false
 	}
 	if in.unix.paired(s) {
-		hasPath := func(s *unixSocket) bool { return s.name != "" && s.name[0] != 0 }
-		return hasPath(s) || hasPath(in.unix[s.peer])
+		return s.hasPath() || in.unix[s.peer].hasPath()
 	}
 	return s.peer != 0 || s.name != ""
 }

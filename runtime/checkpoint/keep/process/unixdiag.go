@@ -55,6 +55,7 @@ const (
 )
 
 func (s *unixSocket) link() string   { return fmt.Sprintf("socket:[%d]", s.inode) }
+func (s *unixSocket) hasPath() bool  { return s.name != "" && s.name[0] != 0 }
 func (s *unixSocket) listens() bool  { return s.state == unix.BPF_TCP_LISTEN }
 func (s *unixSocket) datagram() bool { return s.socketType == unix.SOCK_DGRAM }
 

@@ -200,6 +200,8 @@ func TestUnmigratableStateIsReported(t *testing.T) {
 		"ipsets":     "for i in 1 2 3 4 5; do ipset create s$i hash:ip hashsize 1048576; done",
 		"nhid":       "ip nexthop add id 1 dev lo; ip route add 192.0.2.0/24 nhid 1",
 		"-m owner":   "iptables-legacy -A OUTPUT -m owner --uid-owner 33 -j DROP",
+		"NFTSet": "nft 'add table inet t; add set inet t s { type cgroupsv2; }; add chain inet t c; " +
+			"add rule inet t c socket cgroupv2 level 2 @s drop'",
 	} {
 		t.Run(want, func(t *testing.T) {
 			n, a, _ := migrationPair(t, script)

@@ -134,7 +134,9 @@ func findUnmigratable(ends []uint32) (found []string, err error) {
 	record(len(legacyNames("arp")) > 0, "an arptables-legacy table")
 	record(conntrackSysctl("count") > 0 && expects(), expectation)
 	_, large := readIPSets(false)
-	err = errors.Join(err, failed, large)
+	byCgroup, unread := matchesCgroups()
+	record(byCgroup, `an nftables rule with "socket cgroupv2", as for systemd's NFTSet`)
+	err = errors.Join(err, failed, large, unread)
 	for _, q := range []struct {
 		protocol, kind, head int
 		what                 string

@@ -237,6 +237,25 @@ func (s statement) usesOwnerMatch() bool {
 	return s.Type == rules.add && bytes.Contains(s.Body, attr(unix.NFTA_MATCH_NAME, []byte("owner\x00")))
 }
 
+// matchesCgroups reports whether a rule in the current network namespace has `socket cgroupv2`. Such rules and their
+// sets contain the IDs of cgroups, which change in a restore.
+func matchesCgroups() (bool, error) {
+	all, err := new(rulesetReader).list(rules, []byte{unix.AF_UNSPEC, 0, 0, 0})
+	return slices.ContainsFunc(all, statement.loadsCgroup), err
+}
+
+func (s statement) loadsCgroup() bool {
+	const socketKey, cgroupV2 = 1, 3 // NFTA_SOCKET_KEY, NFT_SOCKET_CGROUPV2
+	if len(s.Body) < genLen {
+		return false
+	}
+	list, _ := netlink.UnmarshalAttributes(attribute(s.Body[genLen:], unix.NFTA_RULE_EXPRESSIONS)) // from the kernel
+	return slices.ContainsFunc(list, func(e netlink.Attribute) bool {
+		isSocket := text(attribute(e.Data, unix.NFTA_EXPR_NAME)) == "socket"
+		return isSocket && number(attribute(e.Data, unix.NFTA_EXPR_DATA), socketKey) == cgroupV2
+	})
+}
+
 // sendFromInside sends a batch from the user namespace of a process, because the kernel accepts rules with user IDs
 // only from there. It uses nsenter, because a multithreaded program cannot enter a user namespace.
 func sendFromInside(c *netlink.Conn, batch []netlink.Message, pid int) error {

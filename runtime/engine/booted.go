@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -35,7 +36,7 @@ func (i *Inspector) WaitBooted(ctx context.Context, s runtime.Spec) bool {
 func (i *Inspector) waitForMessage(ctx context.Context, id int, message *regexp.Regexp) bool {
 	for cursor := uint64(0); ctx.Err() == nil; {
 		var text []byte
-		text, cursor = initMessages(i.oci, i.disks, id, cursor)
+		text, cursor = i.guests.initMessages(id, cursor)
 		withoutJournal, _ := i.tail(id, bootLog) // the container may have removed it
 		if message.Match(append(text, withoutJournal...)) {
 			return true
@@ -50,14 +51,12 @@ func (i *Inspector) waitForMessage(ctx context.Context, id int, message *regexp.
 
 // waitForMounts waits for mountedMessage if a container has just started. It returns false if it has waited in vain.
 func (i *Inspector) waitForMounts(ctx context.Context, id int) bool {
-	files, err := openGuestFiles(i.oci, i.disks, id)
-	if err != nil {
-		return true // it has exited
-	}
-	bootID, err := fs.Stat(files, runtime.BootIDFile) // a restore changes the age of init
-	files.dir.Close()
-	if err != nil {
-		return true // a volume covers /dev
+	bootID, _ := readGuest(i.guests, id, stall.Timeout, func(files fs.FS) fs.FileInfo {
+		info, _ := fs.Stat(files, runtime.BootIDFile) // a restore changes the age of init
+		return info
+	})
+	if bootID == nil {
+		return true // it has exited, or a volume covers /dev
 	}
 	if time.Since(bootID.ModTime()).Abs() >= earlyBoot {
 		return true

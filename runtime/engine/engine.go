@@ -108,8 +108,11 @@ func New(c Config) (e Engine) {
 	freezer := &sharedFreezer{Cgroups: c.Cgroups, dir: dir}
 	c.Cgroups = freezer
 	e.Fencer = &Fencer{leases: c.Leases, network: c.Network, oci: c.OCI, freezer: freezer}
-	e.Inspector = &Inspector{dir: dir, oci: c.OCI, cgroups: freezer, roots: c.Roots, disks: c.Disks, network: c.Network}
-	e.Stats = &Stats{oci: c.OCI, disks: c.Disks, cgroups: c.Cgroups, network: c.Network}
+	guests := &guestReader{oci: c.OCI, disks: c.Disks}
+	e.Inspector = &Inspector{
+		dir: dir, oci: c.OCI, cgroups: freezer, roots: c.Roots, disks: c.Disks, network: c.Network, guests: guests,
+	}
+	e.Stats = &Stats{guests: guests, cgroups: c.Cgroups, network: c.Network}
 	e.Snapshots = &Snapshots{dir: dir, roots: c.Roots}
 	e.RootFS = &RootFS{
 		images: c.Images, roots: c.Roots, disks: c.Disks, oci: c.OCI, openRoot: c.OpenRoot, inspector: e.Inspector,
@@ -120,7 +123,7 @@ func New(c Config) (e Engine) {
 	sessions.BeforeCommand = func(id, init, command int) {
 		_ = oomScores(c.Cgroups, id, init).AddCommand(command) // Updater.ProtectInit tries again
 	}
-	e.Execer = &Execer{dir: dir, oci: c.OCI, cgroups: freezer, disks: c.Disks, sessions: sessions}
+	e.Execer = &Execer{guests: guests, dir: dir, oci: c.OCI, cgroups: freezer, disks: c.Disks, sessions: sessions}
 	e.Updater = &Updater{oci: c.OCI, cgroups: c.Cgroups, network: c.Network, disks: c.Disks, rootFS: e.RootFS}
 	resources := &resources{
 		oci: c.OCI, cgroups: c.Cgroups, network: c.Network, roots: c.Roots, sessions: sessions, waits: waits,

@@ -24,6 +24,7 @@ type Execer struct {
 	oci      runtime.OCI
 	cgroups  *sharedFreezer
 	disks    Disks
+	guests   *guestReader
 	sessions *session.Manager
 }
 
@@ -51,7 +52,7 @@ func (e *Execer) Log(id int) (*os.File, error) {
 
 // InitMessages returns what systemd has logged to a container's journal; see journal.Read.
 func (e *Execer) InitMessages(id int, cursor uint64) (text []byte, next uint64) {
-	return initMessages(e.oci, e.disks, id, cursor)
+	return e.guests.initMessages(id, cursor)
 }
 
 // TrimLog frees all but the last runtime.MaxBootLog bytes of a boot log. The file keeps its size, so that the offsets

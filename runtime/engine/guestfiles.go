@@ -5,11 +5,14 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/engine/journal"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/guest"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // guestFiles is an fs.FS for a directory that a container may change at any time.
@@ -58,12 +61,44 @@ func (g guestFiles) Open(name string) (fs.File, error) {
 	return os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", fd), os.O_RDONLY|unix.O_NONBLOCK|unix.O_NOATIME, 0)
 }
 
-// initMessages calls journal.Read for a container. One whose files cannot be opened has no messages.
-func initMessages(oci runtime.OCI, disks Disks, id int, cursor uint64) (text []byte, next uint64) {
-	files, err := openGuestFiles(oci, disks, id)
+// guestReader reads the files of containers with a timeout. Files that it cannot read count as missing.
+type guestReader struct {
+	oci    runtime.OCI
+	disks  Disks
+	stalls stall.Guard
+}
+
+func readGuest[T any](r *guestReader, id int, timeout time.Duration, read func(fs.FS) T) (T, error) {
+	return stall.Run(&r.stalls, id, timeout, func() (none T, err error) {
+		files, err := openGuestFiles(r.oci, r.disks, id)
+		if err != nil {
+			return none, err
+		}
+		defer files.dir.Close()
+		return read(files), nil
+	})
+}
+
+// relaxedUnits calls guest.RelaxedUnits for a container.
+func (r *guestReader) relaxedUnits(id int) map[string][]string {
+	const timeout = time.Second // the files are in memory
+	units, _ := readGuest(r, id, timeout, guest.RelaxedUnits)
+	return units
+}
+
+// initMessages calls journal.Read for a container.
+func (r *guestReader) initMessages(id int, cursor uint64) (text []byte, next uint64) {
+	const timeout = 10 * time.Second
+	type messages struct {
+		text []byte
+		next uint64
+	}
+	found, err := readGuest(r, id, timeout, func(files fs.FS) (m messages) {
+		m.text, m.next = journal.Read(files, cursor)
+		return m
+	})
 	if err != nil {
 		return nil, cursor
 	}
-	defer files.dir.Close()
-	return journal.Read(files, cursor)
+	return found.text, found.next
 }

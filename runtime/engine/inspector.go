@@ -24,6 +24,7 @@ type Inspector struct {
 	roots   runtime.Roots
 	disks   Disks
 	network runtime.Ports
+	guests  *guestReader
 }
 
 // Status returns the state of a container according to the kernel.

@@ -4,14 +4,12 @@ import (
 	"sync/atomic"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/rootfs/guest"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // Stats measures the resource usage of containers.
 type Stats struct {
-	oci     runtime.OCI
-	disks   Disks
+	guests  *guestReader
 	cgroups runtime.CgroupStats
 	network runtime.HostNetwork
 	measure atomic.Pointer[func(id int)]
@@ -38,12 +36,7 @@ func (s *Stats) Drops() (map[int][]runtime.Drop, error) { return s.network.Drops
 
 // RelaxedUnits returns the sandbox options that are turned off in a running container, by unit.
 func (s *Stats) RelaxedUnits(id int) map[string][]string {
-	files, err := openGuestFiles(s.oci, s.disks, id)
-	if err != nil {
-		return nil // it has just exited
-	}
-	defer files.dir.Close()
-	return guest.RelaxedUnits(files)
+	return s.guests.relaxedUnits(id)
 }
 
 // Usage returns the current resource usage of a container.

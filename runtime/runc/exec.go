@@ -16,6 +16,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // initScope is systemd's own cgroup. On v2 it is created in advance and exec'd commands join it: a process in the
@@ -46,7 +47,7 @@ func (r *Runc) Spawn(ctx context.Context, id int, o runtime.ExecOptions, stdin *
 	if err != nil {
 		return 0, err
 	}
-	if err := writeProcess(process, spec, st.PID, o); err != nil {
+	if err := r.writeProcess(process, spec, st.PID, o); err != nil {
 		return 0, err
 	}
 	saved, err := openSavedFilter(r.recordFile(id))
@@ -126,8 +127,10 @@ func (r *Runc) readSpec(id int) (*specs.Spec, error) {
 
 // writeProcess writes the description of a command to a file for runc. Arguments would show the environment to all
 // users of the host.
-func writeProcess(file string, spec *specs.Spec, init int, o runtime.ExecOptions) error {
-	p, err := execProcess(spec, fmt.Sprintf("/proc/%d/root", init), o)
+func (r *Runc) writeProcess(file string, spec *specs.Spec, init int, o runtime.ExecOptions) error {
+	p, err := stall.Run(&r.stalls, init, stall.Timeout, func() (specs.Process, error) {
+		return execProcess(spec, fmt.Sprintf("/proc/%d/root", init), o)
+	})
 	if err != nil {
 		return err
 	}

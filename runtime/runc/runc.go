@@ -23,6 +23,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // Config holds the paths that runc uses.
@@ -49,6 +50,8 @@ type Runc struct {
 
 	mu    sync.Mutex          // also held while the covers are mounted
 	cache map[int]cachedState // cache of runc's records
+
+	stalls stall.Guard
 }
 
 // New returns a Runc. It does not change the host.

@@ -16,6 +16,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/crypto/ssh"
@@ -30,6 +31,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // ContainerAPI serves the requests about the containers of this host.
@@ -172,7 +174,11 @@ func (ca *ContainerAPI) withRoot(
 	if err != nil {
 		return err
 	}
-	defer done()
+	isRunning := func() bool {
+		st, err := ca.Inspector.Status(c.ID)
+		return err == nil && st.Running
+	}
+	defer unlockIfStalled(ctx, done, isRunning)()
 	if err := ca.Guard.Prepare(ctx, c, ownership.Everything); err != nil {
 		return rpc.Explain(ca.Host, err)
 	}
@@ -208,6 +214,27 @@ func (ca *ContainerAPI) withRoot(
 		err = blameDisk(c, failedAt, err)
 	}
 	return rpc.Explain(ca.Host, err)
+}
+
+// unlockIfStalled unlocks for a holder that has not reacted to the end of ctx within stall.Timeout. A running container
+// can block the holder until it is stopped, and the stop needs the lock. The holder calls the result instead of unlock.
+func unlockIfStalled(ctx context.Context, unlock func(), isRunning func() bool) func() {
+	unlock = sync.OnceFunc(unlock)
+	finished := make(chan struct{})
+	stop := context.AfterFunc(ctx, func() {
+		select {
+		case <-finished:
+		case <-time.After(stall.Timeout):
+			if isRunning() {
+				unlock()
+			}
+		}
+	})
+	return func() {
+		stop()
+		close(finished)
+		unlock()
+	}
 }
 
 // hasFreeSpace reports whether the file system of a directory is not full.

@@ -28,6 +28,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // Reconciler runs the containers of this host. A container has one goroutine while it needs work, and another one
@@ -65,6 +66,8 @@ type Reconciler struct {
 	exits   exits
 	kills   killSet
 	alarms  sync.Map // CTID -> time.Duration, the uptime of its latest alarm
+
+	stalls stall.Guard
 }
 
 // Open prepares the reconciler.

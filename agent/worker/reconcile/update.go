@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // handleSync waits until this host has applied the requested change.
@@ -113,7 +114,9 @@ func (rc *Reconciler) updateResolver(ctx context.Context, c *cluster.Container, 
 	edits := runtime.Edits{ResolvConf: want.ResolvConf(), DNSSetting: want.DNSSetting}
 	a.DNS = spec.ResolverFingerprint(c)
 	a.DNSError = ""
-	err = rc.RootFS.WithRootFS(ctx, want, func(root runtime.Inside) error { return root.Edit(edits) })
+	_, err = stall.Run(&rc.stalls, c.ID, stall.Timeout, func() (any, error) {
+		return nil, rc.RootFS.WithRootFS(ctx, want, func(root runtime.Inside) error { return root.Edit(edits) })
+	})
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}

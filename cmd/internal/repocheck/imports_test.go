@@ -135,6 +135,7 @@ func rules() []rule {
 		{"runtime/testenv/...", []string{"runtime/testenv"}, "the tests of every package may import it"},
 		{"runtime/sys/atomicfile", nil, everywhere},
 		{"runtime/sys/formatversion/...", nil, everywhere},
+		{"runtime/sys/stall", nil, everywhere},
 		{"runtime/sys/wait", nil, everywhere},
 		{"runtime/sys/kernel", nil, onHosts},
 		{"runtime/sys/osthread", nil, onHosts},
@@ -341,7 +342,7 @@ func withinAny(pkg string, patterns []string) bool {
 
 // portableLeaves may be imported by every package. They import only each other.
 func portableLeaves() []string {
-	return []string{"runtime/sys/atomicfile", "runtime/sys/formatversion", "runtime/sys/wait"}
+	return []string{"runtime/sys/atomicfile", "runtime/sys/formatversion", "runtime/sys/stall", "runtime/sys/wait"}
 }
 
 // hostLeaves may be imported by the packages that run on a host. They import nothing of ours, and need Linux.

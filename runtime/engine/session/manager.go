@@ -21,6 +21,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/engine/procwait"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // OCI finds containers and starts processes in them.
@@ -44,6 +45,8 @@ type Manager struct {
 	cgroups  Cgroups
 	external func(id int) ([]runtime.Process, error)
 	gates    gates
+
+	stalls stall.Guard
 }
 
 // NewManager returns a Manager. External must list the processes of a container whose parents are outside of it.
@@ -125,7 +128,9 @@ func (m *Manager) open(ctx context.Context, gate *gate, id, init int, o runtime.
 
 // start starts a command, which waits for a byte on its socket before it executes the program.
 func (m *Manager) start(ctx context.Context, id, init int, o runtime.ExecOptions) (_ *session, err error) {
-	helper, err := InstallHelper(fmt.Sprintf("/proc/%d/root", init))
+	helper, err := stall.Run(&m.stalls, id, stall.Timeout, func() (string, error) {
+		return InstallHelper(fmt.Sprintf("/proc/%d/root", init))
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -28,6 +28,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/waits"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/scan"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -46,6 +47,8 @@ type Criu struct {
 
 	// By images directory, from the first round of runtime.TmpfsCopier to the dump or the restore.
 	savers, builders sync.Map
+
+	stalls stall.Guard
 }
 
 // failpoint runs the failpoint of a named step.
@@ -220,7 +223,14 @@ func withLogCause(err error, log string) error {
 
 // Scan implements runtime.Checkpointer.
 func (c *Criu) Scan(init int, pids []int) (runtime.Scan, error) {
-	return scan.Full(init, pids, c.HasExtension)
+	const timeout = 2 * time.Minute // a container may have a million descriptors
+	found, err := stall.Run(&c.stalls, init, timeout, func() (runtime.Scan, error) { return scan.Full(init, pids) })
+	if unusable := c.checkBuild(); unusable != nil {
+		scan.Block(&found, init, runtime.Obstacle{
+			What: unusable.Error(), Remedy: "install the current vzcluster package on its host",
+		})
+	}
+	return found, err
 }
 
 // Sharing implements runtime.Checkpointer.

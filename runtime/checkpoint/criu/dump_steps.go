@@ -77,7 +77,7 @@ func (d *dump) inspectMounts() error {
 }
 
 func (d *dump) openTmpfs() (err error) {
-	if err := d.session.criu.checkTmpfsExtension(); err != nil {
+	if err := d.session.criu.checkBuild(); err != nil {
 		return err
 	}
 	d.tmpfsKeys, err = d.tmpfs.Open(d.ct, d.init, d.pids)

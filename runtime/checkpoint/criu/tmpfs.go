@@ -2,7 +2,6 @@ package criu
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"path/filepath"
 
@@ -14,7 +13,7 @@ import (
 func (c *Criu) SendTmpfs(
 	ctx context.Context, ct runtime.Checkpoint, pid int, images string, w io.Writer,
 ) (runtime.TmpfsRound, error) {
-	if err := c.checkTmpfsExtension(); err != nil {
+	if err := c.checkBuild(); err != nil {
 		return runtime.TmpfsRound{}, err
 	}
 	saver := c.takeSaver(images)
@@ -58,15 +57,8 @@ func (c *Criu) takeBuilder(ct runtime.Checkpoint, images string) (*tmpfs.Builder
 	if builder, ok := c.builders.LoadAndDelete(images); ok {
 		return builder.(*tmpfs.Builder), nil
 	}
-	if err := c.checkTmpfsExtension(); err != nil {
+	if err := c.checkBuild(); err != nil {
 		return nil, err
 	}
 	return tmpfs.StartBuilder(c.Binary, images, ct, filepath.Join(memoryHierarchy(ct), ct.Cgroup, "cgroup.procs"))
-}
-
-func (c *Criu) checkTmpfsExtension() error {
-	if !c.HasExtension(tmpfs.Extension) {
-		return fmt.Errorf("%s cannot keep the files in /run; use the CRIU that comes with vzcluster", c.Binary)
-	}
-	return nil
 }

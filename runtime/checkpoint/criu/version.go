@@ -16,10 +16,31 @@ type version struct {
 	extensions []string
 }
 
-// Version returns CRIU's version as 10000*major + 100*minor + patch.
+// checkExtensions fails if the build would lose state of a container, or fail on it. Our other extensions only save
+// time or memory.
+func (v version) checkExtensions() error {
+	required := []string{"counters", "devices", "jit", "mounts", "nodev", "sandbox", "tmpfs", "watches"}
+	missing := slices.DeleteFunc(required, func(name string) bool { return slices.Contains(v.extensions, name) })
+	if len(missing) > 0 {
+		return fmt.Errorf("criu lacks the extensions %s; use the CRIU that comes with vzcluster",
+			strings.Join(missing, ", "))
+	}
+	return nil
+}
+
+// Version returns CRIU's version as 10000*major + 100*minor + patch. It fails if CRIU lacks a required extension.
 func (c *Criu) Version() (int, error) {
 	v, err := c.cachedVersion()
-	return v.number, err
+	if err != nil {
+		return 0, err
+	}
+	return v.number, v.checkExtensions()
+}
+
+// checkBuild fails unless CRIU starts and has the required extensions.
+func (c *Criu) checkBuild() error {
+	_, err := c.Version()
+	return err
 }
 
 // HasExtension reports whether CRIU was built with the extension of this name, which is the NAME of patches in

@@ -30,23 +30,21 @@ var namespaceKinds = []string{"cgroup", "ipc", "net", "pid", "time", "user", "ut
 // the time, but not always.
 const transientTimeout = time.Second
 
-// Full is runtime.ProcessScanner.Scan for a CRIU with certain extensions. It skips processes that exit meanwhile. It
-// never accesses a file system that the container may serve itself, because that could block forever.
-func Full(init int, pids []int, hasExtension func(name string) bool) (runtime.Scan, error) {
+// Full does the work of runtime.ProcessScanner.Scan. It skips processes that exit meanwhile. It avoids the container's
+// FUSE mounts, but an overlay of one can block it.
+func Full(init int, pids []int) (runtime.Scan, error) {
 	s, err := readProcesses(init, pids)
 	if err != nil {
 		return s.scan, err
 	}
 	s.scan.Queues = messageQueues(init)
 	s.scan.Renumbered = tmpfs.Renumbered(init)
-	s.devices(hasExtension)
-	s.sharedCode(hasExtension)
-	s.sandboxes(hasExtension)
 	s.networks = networks(init, pids)
 	s.connections(init)
 	s.waitForTransient()
 	err = s.obstacles()
 	s.coveredFiles()
+	s.systemdMemory()
 	return s.scan, err
 }
 

@@ -18,7 +18,7 @@ func TestScanSeesForeignProcesses(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
 	self := os.Getpid()
-	scan, err := Full(self, []int{self, cmd.Process.Pid, 1 << 22}, func(string) bool { return true })
+	scan, err := Full(self, []int{self, cmd.Process.Pid, 1 << 22})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,7 +31,7 @@ func TestScanSeesForeignProcesses(t *testing.T) {
 	if scan.Processes[1].Name != "sleep" || scan.Processes[1].Namespaces["pid"] == "" {
 		t.Errorf("got %+v", scan.Processes[1])
 	}
-	scan, err = Full(cmd.Process.Pid, []int{cmd.Process.Pid, self}, func(string) bool { return true })
+	scan, err = Full(cmd.Process.Pid, []int{cmd.Process.Pid, self})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/systemd"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -31,11 +32,25 @@ func (s *reader) obstacles() error {
 	}
 	found, err := process.Check(c)
 	for _, o := range found {
-		if i := slices.IndexFunc(s.scan.Processes, func(p runtime.Process) bool { return p.PID == o.PID }); i >= 0 {
-			s.scan.Processes[i].Obstacles = append(s.scan.Processes[i].Obstacles, o.Obstacle)
-		}
+		Block(&s.scan, o.PID, o.Obstacle)
 	}
 	return err
+}
+
+// Block adds an obstacle to a process, if the scan has that process.
+func Block(scan *runtime.Scan, pid int, o runtime.Obstacle) {
+	if i := slices.IndexFunc(scan.Processes, func(p runtime.Process) bool { return p.PID == pid }); i >= 0 {
+		scan.Processes[i].Obstacles = append(scan.Processes[i].Obstacles, o)
+	}
+}
+
+// systemdMemory adds an obstacle if package systemd would refuse the container.
+func (s *reader) systemdMemory() {
+	if err := systemd.Check(s.pids); err != nil {
+		Block(&s.scan, s.scan.Init, runtime.Obstacle{
+			What: err.Error(), Remedy: "restart the largest of them, or migrate the container with --offline",
+		})
+	}
 }
 
 // unsettled reports whether frozen processes have something in transit that package process cannot keep.

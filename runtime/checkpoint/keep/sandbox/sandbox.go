@@ -20,9 +20,6 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
-// Extension is the extension of CRIU that restores further UTS, IPC and network namespaces.
-const Extension = "sandbox"
-
 // Kind is a kind of namespace that can have contents which a restore would lose.
 type Kind struct {
 	Name   string // in /proc/PID/ns

@@ -5,7 +5,7 @@
 // ForgetIDs empties that cache, so systemd reads each ID again when it needs it. That is also correct for a container
 // that continues without a restore, and needs no file in the checkpoint.
 //
-// The one rule for callers: the processes must be frozen.
+// The one rule for callers: the processes must be frozen for ForgetIDs.
 package systemd
 
 import (
@@ -31,7 +31,7 @@ const (
 const (
 	chunkSize = 64 << 10
 	// maxSearched bounds the bytes that are read from one container. The heap of PID 1 has a few MiB.
-	maxSearched = 4 << 30
+	maxSearched = 512 << 20
 )
 
 // target is the process to which a pidfd refers.
@@ -60,13 +60,50 @@ func mayReadID(syscall string) bool {
 // ForgetIDs clears the cached IDs in the system manager, the user managers, logind and systemd's other daemons. Call it
 // before their memory is read for the last time.
 func ForgetIDs(pids []int) error {
+	daemons := findDaemons(pids)
+	if err := checkSize(daemons); err != nil {
+		return err
+	}
 	var s search
+	for _, d := range daemons {
+		if err := s.clearProcess(d); err != nil && !proc.HasExited(d.pid) {
+			return fmt.Errorf("failed to prepare systemd's process %d for a checkpoint: %w", d.pid, err)
+		}
+	}
+	return nil
+}
+
+// Check fails if ForgetIDs would have to read too much memory. The processes may be running.
+func Check(pids []int) error { return checkSize(findDaemons(pids)) }
+
+// daemon is a process of systemd that has pidfds.
+type daemon struct {
+	pid    int
+	pidfds map[int]target
+	areas  []area
+}
+
+func findDaemons(pids []int) (found []daemon) {
 	for _, pid := range pids {
 		if !isSystemd(pid) {
 			continue
 		}
-		if err := s.clearProcess(pid); err != nil && !proc.HasExited(pid) {
-			return fmt.Errorf("failed to prepare systemd's process %d for a checkpoint: %w", pid, err)
+		if pidfds := pidfdsOf(pid); len(pidfds) > 0 {
+			found = append(found, daemon{pid, pidfds, anonymousAreas(proc.Read(pid, "maps"))})
+		}
+	}
+	return found
+}
+
+func checkSize(daemons []daemon) error {
+	var size uint64
+	for _, d := range daemons {
+		for _, a := range d.areas {
+			size += a.end - a.start
+		}
+		if size > maxSearched {
+			return fmt.Errorf("systemd's processes have more than %d MiB of memory, "+
+				"which is too much to search while the container is frozen", maxSearched>>20)
 		}
 	}
 	return nil
@@ -95,24 +132,19 @@ func pidfdsOf(pid int) map[int]target {
 
 // search reads the memory of one container.
 type search struct {
-	searched uint64
-	chunk    [chunkSize + refSize - 1]byte // a PidRef may span two chunks
+	chunk [chunkSize + refSize - 1]byte // a PidRef may span two chunks
 }
 
-func (s *search) clearProcess(pid int) error {
-	pidfds := pidfdsOf(pid)
-	if len(pidfds) == 0 {
-		return nil
-	}
+func (s *search) clearProcess(d daemon) error {
 	// Unlike process_vm_readv, this file never waits for a userfaultfd of the container.
-	memory, err := os.OpenFile(proc.Path(pid, "mem"), os.O_RDWR, 0)
+	memory, err := os.OpenFile(proc.Path(d.pid, "mem"), os.O_RDWR, 0)
 	if err != nil {
 		return err
 	}
 	defer memory.Close()
 
-	for _, a := range anonymousAreas(proc.Read(pid, "maps")) {
-		if err := s.clearArea(memory, a, pidfds); err != nil {
+	for _, a := range d.areas {
+		if err := s.clearArea(memory, a, d.pidfds); err != nil {
 			return err
 		}
 	}
@@ -141,10 +173,6 @@ func anonymousAreas(maps string) (areas []area) {
 }
 
 func (s *search) clearArea(memory *os.File, a area, pidfds map[int]target) error {
-	s.searched += a.end - a.start
-	if s.searched > maxSearched {
-		return fmt.Errorf("systemd has more than %d GiB of memory; restart the container", maxSearched>>30)
-	}
 	for address := a.start; address < a.end; address += chunkSize {
 		size := min(uint64(len(s.chunk)), a.end-address)
 		n, _ := memory.ReadAt(s.chunk[:size], int64(address)) // fails at the guard page of a thread's stack

@@ -86,3 +86,13 @@ func TestMayReadID(t *testing.T) {
 		}
 	}
 }
+
+func TestTooMuchMemoryIsRefused(t *testing.T) {
+	half := daemon{areas: []area{{0, maxSearched / 2}}}
+	if err := checkSize([]daemon{half, half}); err != nil {
+		t.Error(err)
+	}
+	if checkSize([]daemon{half, half, half}) == nil {
+		t.Error("the limit does not apply to the sum")
+	}
+}

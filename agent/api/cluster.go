@@ -39,6 +39,9 @@ type Status struct {
 
 	Project string `json:"project,omitempty"` // confines the caller, who sees no hosts
 
+	// MixedKernels means that the kernels of the hosts differ so that Debian 13 could not migrate live between them.
+	MixedKernels bool `json:"mixed_kernels,omitempty"`
+
 	Epoch   uint64 `json:"epoch,omitempty"`   // the cluster epoch: how often the cluster was recovered
 	Fenced  bool   `json:"fenced,omitempty"`  // Host has met a newer cluster epoch that does not include it
 	Problem string `json:"problem,omitempty"` // why Host is fenced, or why its raft log cannot lead, and the repair

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"net/http"
+	"slices"
 
 	"golang.org/x/sync/errgroup"
 
@@ -24,6 +25,7 @@ func (vw *views) status(r *http.Request) api.Status {
 		Version: vw.Version,
 		Hosts:   vw.hosts(), Containers: vw.observed(r.Context(), vw.containers(r)), Operations: []api.Operation{},
 	}
+	s.MixedKernels = mixedKernels(s.Hosts)
 	s.Epoch = vw.Epoch.Number
 	s.Level = vw.Store.State().Level()
 	s.Upgrade = vw.Store.State().DescribeUpgrade()
@@ -50,6 +52,20 @@ func (vw *views) status(r *http.Request) api.Status {
 		}
 	}
 	return s
+}
+
+// mixedKernels reports whether only some hosts have a kernel feature that Debian 13 uses where it finds it.
+func mixedKernels(hosts []api.Host) bool {
+	hosts = slices.DeleteFunc(slices.Clone(hosts), func(h api.Host) bool { return h.Witness || !h.Alive })
+	for _, feature := range []cluster.KernelFeatures{"MAP_DROPPABLE", "PR_SET_MDWE", "SO_PASSPIDFD"} {
+		differs := func(h api.Host) bool {
+			return h.KernelLacks.Overlaps(feature) != hosts[0].KernelLacks.Overlaps(feature)
+		}
+		if slices.ContainsFunc(hosts, differs) {
+			return true
+		}
+	}
+	return false
 }
 
 func (vw *views) hosts() []api.Host {

@@ -167,3 +167,12 @@ func TestHostPathsAreHidden(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+// The command line chooses the default template by this field.
+func TestProjectUsersLearnOfMixedKernels(t *testing.T) {
+	var p policy
+	p.caller.Confined = true
+	if !p.filterStatus(api.Status{MixedKernels: true}).MixedKernels {
+		t.Error("the status of a project's user lacks MixedKernels")
+	}
+}

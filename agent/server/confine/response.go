@@ -228,8 +228,8 @@ func (p *policy) filterStatus(s api.Status) api.Status {
 	}
 	return api.Status{
 		Joined: s.Joined, Quorum: s.Quorum, Stale: s.Stale, Version: s.Version, Project: p.caller.Project,
-		CAFingerprint: s.CAFingerprint,
-		Hosts:         []api.Host{}, Containers: s.Containers, Operations: p.filterOperations(s.Operations),
+		CAFingerprint: s.CAFingerprint, MixedKernels: s.MixedKernels,
+		Hosts: []api.Host{}, Containers: s.Containers, Operations: p.filterOperations(s.Operations),
 	}
 }
 

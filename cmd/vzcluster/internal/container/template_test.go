@@ -27,23 +27,14 @@ func TestMissingTemplateIsNotBuilt(t *testing.T) {
 }
 
 func TestDefaultTemplateCanMigrateToEveryHost(t *testing.T) {
-	const old = "MAP_DROPPABLE,SO_PASSRIGHTS"
-	for lacks, want := range map[[2]cluster.KernelFeatures]string{
-		{"", "SO_PASSRIGHTS"}: "debian-13",
-		{old, old}:            "debian-13",
-		{"", old}:             "debian-12",
-	} {
+	for mixed, want := range map[bool]string{false: "debian-13", true: "debian-12"} {
 		f := clitest.NewAgent(t, map[api.Route]any{
 			api.RouteTemplates: []api.Template{{Name: "debian-12"}, {Name: "debian-13"}},
 			api.RouteCreate:    clitest.Web(),
-			api.RouteHosts: []api.Host{
-				{Alive: true, KernelLacks: lacks[0]},
-				{Alive: true, KernelLacks: lacks[1]},
-				{Alive: true, Witness: true},
-			},
+			api.RouteStatus:    api.Status{MixedKernels: mixed},
 		}, Commands)
 		if r := f.Run("create", "web"); !strings.Contains(f.LastBody(), want) {
-			t.Errorf("with kernels that lack %q: %+v after %q", lacks, r, f.Requests)
+			t.Errorf("with mixed kernels %t: %+v after %q", mixed, r, f.Requests)
 		}
 	}
 }

@@ -129,15 +129,8 @@ const portableTemplate = "debian-12"
 // defaultTemplates returns the default templates, the better one first. Debian 13 uses features of newer kernels where
 // it finds them, and then cannot migrate live to a host that lacks them.
 func defaultTemplates(ctx context.Context, cl *client.Client) []string {
-	hosts, _ := cl.Hosts(ctx) // the users of a project may not list them
-	hosts = slices.DeleteFunc(hosts, func(h api.Host) bool { return h.Witness || !h.Alive })
-	for _, feature := range []cluster.KernelFeatures{"MAP_DROPPABLE", "PR_SET_MDWE", "SO_PASSPIDFD"} {
-		differs := func(h api.Host) bool {
-			return h.KernelLacks.Overlaps(feature) != hosts[0].KernelLacks.Overlaps(feature)
-		}
-		if slices.ContainsFunc(hosts, differs) {
-			return []string{portableTemplate, setting.DefaultTemplate}
-		}
+	if status, err := cl.Status(ctx); err == nil && status.MixedKernels {
+		return []string{portableTemplate, setting.DefaultTemplate}
 	}
 	return []string{setting.DefaultTemplate, portableTemplate}
 }

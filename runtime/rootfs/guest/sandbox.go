@@ -39,6 +39,7 @@ func UnitFiles(root fs.FS, s runtime.Spec) (files []File) {
 		const condition = header + "[Unit]\nConditionPathExists=/dev/%I\n"
 		files = append(files, File{"run/systemd/system/getty@.service.d/0-vzcluster.conf", condition, 0o644})
 	}
+	files = append(files, procGenerator(root)...)
 	return append(files, tmpSize(root, s.Limits.RAM)...)
 }
 

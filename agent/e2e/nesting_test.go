@@ -126,7 +126,7 @@ func TestGuestRunsDocker(t *testing.T) {
 
 			k.inside("outer", `cp /usr/bin/docker-init /dev/; `+ // as the guide says
 				`echo '{"init-path": "/dev/docker-init"}' >/etc/docker/daemon.json; systemctl restart docker`)
-			k.inside("outer", "docker run --rm --init box ls")
+			k.inside("outer", "docker run --rm --init --memory 64m box ls")
 		})
 	}
 }

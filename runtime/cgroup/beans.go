@@ -91,7 +91,7 @@ func (c v1) beans(path string) []runtime.Bean {
 			"memory.memsw.limit_in_bytes", pageSize, count("memory.memsw.failcnt")),
 		phys,
 		guaranteed(phys, readCounter(mem, "memory.soft_limit_in_bytes", pageSize, -1),
-			keyOrZero(mem, "memory.oom_control", "oom_kill")),
+			oomKillsBelow(mem)),
 		processes(filepath.Join(c.root, "pids", path)),
 		throttled(filepath.Join(c.root, "cpu", path)),
 	}

@@ -46,11 +46,20 @@ func (v1) cpuTime(text string) (int64, error) {
 
 func (v2) cpuTime(text string) (int64, error) { return keyIn(text, "usage_usec") }
 
+// oomKillsBelow adds up the OOM kills of a v1 memory cgroup and its descendants. The kernel counts a kill only in the
+// cgroup of the victim, and forgets it with that cgroup.
+func oomKillsBelow(top string) (kills int64) {
+	for _, dir := range subtree(top) {
+		kills += keyOrZero(dir, "memory.oom_control", "oom_kill")
+	}
+	return kills
+}
+
 func (c v1) usage(path string) (u runtime.Usage) {
 	mem := filepath.Join(c.root, "memory", path)
 	u = memoryInUse(mem, "memory.usage_in_bytes", "total_inactive_file", "total_rss", "total_shmem")
 	u.Limit = max(0, readCounter(mem, "memory.limit_in_bytes", 1, 0))
-	u.OOMKills = keyOrZero(mem, "memory.oom_control", "oom_kill")
+	u.OOMKills = oomKillsBelow(mem)
 	u.PIDs = readCounter(filepath.Join(c.root, "pids", path), "pids.current", 1, 0)
 	addDiskIO(&u, c.disks(path))
 	// Only cgroup v2 reports pressure. Hybrid hosts mount a v2 hierarchy without controllers.

@@ -38,6 +38,32 @@ func TestCgroupShowsTheMemoryLimit(t *testing.T) {
 	}
 }
 
+// The test does what Docker does for --memory.
+func TestNestingDelegatesMemoryOnCgroupV1(t *testing.T) {
+	if _, err := os.Stat("/sys/fs/cgroup/memory"); err != nil {
+		t.Skip("the host has cgroup v2")
+	}
+	h, s := newHost(t)
+	s.Nesting = true
+	must(t, h.Lifecycle.Start(t.Context(), s))
+	const enter = "set -e; cd /sys/fs/cgroup/memory; "
+	h.run(enter + `mkdir empty used; echo 8M | tee empty/memory.limit_in_bytes used/memory.limit_in_bytes
+		(cd /; exec setsid sleep 600) </dev/null >/dev/null 2>&1 &
+		echo $! >used/cgroup.procs`)
+	must(t, h.Suspender.Suspend(t.Context(), s))
+	must(t, h.Lifecycle.Start(t.Context(), s))
+	got := h.run(enter + `echo $(cat */memory.limit_in_bytes; wc -l <used/cgroup.procs)
+		mkdir new empty/new; echo 0 >used/memory.failcnt`)
+	if got != "8388608 8388608 1" {
+		t.Errorf("after a restore, the two limits and the number of processes are %q", got)
+	}
+
+	must(t, h.Lifecycle.Kill(t.Context(), s.ID))
+	s.Nesting = false
+	must(t, h.Lifecycle.Start(t.Context(), s))
+	h.run(enter + "mount -o remount,bind,rw $PWD; ! mkdir other")
+}
+
 func TestInitHasTheLowestOOMScore(t *testing.T) {
 	if proc.Read(os.Getpid(), "oom_score_adj") != "0\n" {
 		t.Skip("init would inherit the OOM score of this process")

@@ -18,6 +18,8 @@ const (
 	// nestingLimits replaces cgroupRoot for the read-only hierarchies of a container with nesting. A nested runc fails
 	// unless it can create a cgroup in each hierarchy that is mounted below cgroupRoot.
 	nestingLimits = "/run/host/cgroup"
+	// memoryHierarchy is the name of the hierarchy that has only the memory controller.
+	memoryHierarchy = "memory"
 )
 
 // limitControllers are the controllers of cgroup v1 from which programs read their limits. Java needs all four.
@@ -38,35 +40,36 @@ func (r *Runc) limitMounts(s runtime.Spec, cgroup string) (ms []specs.Mount) {
 	if r.cfg.Unified {
 		return nil
 	}
-	top := cgroupRoot
-	if s.Nesting {
-		top = nestingLimits
-	}
 	var mounted []string
 	for _, controller := range limitControllers {
-		if name := hierarchyOf(controller); name != "" && !slices.Contains(mounted, name) {
-			mounted = append(mounted, name)
-			ms = append(ms, readOnlyBind(path.Join(top, name), path.Join(cgroupRoot, name, cgroup)))
+		name := hierarchyOf(controller)
+		if name == "" || slices.Contains(mounted, name) {
+			continue
 		}
+		mounted = append(mounted, name)
+		m := readOnlyBind(path.Join(cgroupRoot, name), path.Join(cgroupRoot, name, cgroup))
+		switch {
+		case s.Nesting && name == memoryHierarchy:
+			m.Options = slices.DeleteFunc(m.Options, func(option string) bool { return option == "ro" })
+		case s.Nesting:
+			m.Destination = path.Join(nestingLimits, name)
+		}
+		ms = append(ms, m)
 	}
 	return ms
 }
 
-// runsDocker reports whether a container must boot without limitMounts. Docker takes a mounted controller for one that
-// it can use. It would fail to start its containers that have limits, instead of warning that it ignores them.
-func runsDocker(s runtime.Spec, root string) bool {
-	if !s.Nesting {
-		return false
+// delegateMemory lets a container with nesting create memory cgroups on a host with cgroup v1. Docker expects that of
+// a mounted controller. The container's limit covers them all. A checkpoint keeps the owner.
+//
+// Only the directory changes its owner. systemd ignores a hierarchy whose cgroup.procs it cannot write, so services
+// stay in the cgroup that has the limit. The CPU controllers are not delegated, because the settings of a child would
+// stop the host from lowering those of the container.
+func (r *Runc) delegateMemory(s runtime.Spec, cgroup string) error {
+	if r.cfg.Unified || !s.Nesting || hierarchyOf("memory") != memoryHierarchy {
+		return nil
 	}
-	dir, err := os.OpenRoot(root)
-	if err != nil {
-		return false
-	}
-	defer dir.Close()
-	return slices.ContainsFunc([]string{"usr/bin", "usr/sbin", "usr/local/bin"}, func(bin string) bool {
-		_, err := dir.Lstat(path.Join(bin, "dockerd"))
-		return err == nil
-	})
+	return os.Chown(path.Join(cgroupRoot, memoryHierarchy, cgroup), int(s.UIDBase), int(s.UIDBase))
 }
 
 // addLimitPaths creates the mount points of limitMounts in the covers, and links to them from the usual paths.
@@ -76,10 +79,16 @@ func (r *Runc) addLimitPaths() error {
 		if r.cfg.Unified || name == "" {
 			continue
 		}
+		var withNesting error
+		if at := r.cover(path.Join(nestingCgroupTop, controller)); name == memoryHierarchy {
+			withNesting = os.Mkdir(at, 0o755)
+		} else {
+			withNesting = os.Symlink(path.Join(nestingLimits, name), at)
+		}
 		for _, err := range []error{
 			os.Mkdir(r.cover(path.Join(cgroupTop, name)), 0o755),
 			os.Symlink(name, r.cover(path.Join(cgroupTop, controller))),
-			os.Symlink(path.Join(nestingLimits, name), r.cover(path.Join(nestingCgroupTop, controller))),
+			withNesting,
 		} {
 			if err != nil && !errors.Is(err, fs.ErrExist) {
 				return err

@@ -171,6 +171,9 @@ func (r *Runc) Create(ctx context.Context, s runtime.Spec, root, cgroup string) 
 			return 0, fmt.Errorf("failed to create the cgroup of the init of container %d: %w", s.ID, err)
 		}
 	}
+	if err := r.delegateMemory(s, cgroup); err != nil {
+		return 0, fmt.Errorf("failed to delegate the memory cgroup of container %d: %w", s.ID, err)
+	}
 	created, err := r.record(s.ID)
 	if err != nil {
 		return 0, err

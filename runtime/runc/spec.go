@@ -63,9 +63,7 @@ func (r *Runc) spec(s runtime.Spec, root, cgroup string) (*specs.Spec, error) {
 	if !s.Nesting {
 		spec.Linux.MaskedPaths = append(spec.Linux.MaskedPaths, procFSDir)
 	}
-	if !runsDocker(s, root) {
-		spec.Mounts = append(spec.Mounts, r.limitMounts(s, cgroup)...)
-	}
+	spec.Mounts = append(spec.Mounts, r.limitMounts(s, cgroup)...)
 	setInit(spec, s, r.cfg.Unified)
 	profile, err := seccomp.GetDefaultProfile(spec)
 	if err != nil {

@@ -33,6 +33,10 @@ docker-compose up -d web
 [ "$(docker-compose run --rm -T client wget -qO- http://web/replaced/new </dev/null)" = built ]
 [ "$(docker run --rm box wget -qO- "http://$(hostname -i):8080/replaced/new")" = built ]
 docker-compose exec -T web sh -c 'echo kept >/data/file' </dev/null
-if [ -e /sys/fs/cgroup/cgroup.controllers ]; then
-	[ "$(docker run --rm --memory 64m box cat /sys/fs/cgroup/memory.max)" = 67108864 ]
+limit=/sys/fs/cgroup/memory.max
+if [ ! -e $limit ]; then
+	limit=/sys/fs/cgroup/memory/memory.limit_in_bytes
+	systemd-run -qP grep :memory:/$ /proc/self/cgroup </dev/null # Java in a service reads the container's limit
 fi
+[ "$(cat $limit)" -le 1073741824 ]
+[ "$(docker run --rm --memory 64m box cat $limit)" = 67108864 ]

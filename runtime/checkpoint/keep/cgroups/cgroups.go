@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/vzcluster/vzcluster/runtime"
@@ -35,6 +36,8 @@ type subCgroup struct {
 	Controllers string            `json:"controllers,omitempty"` // enabled for its children
 	Hierarchy   string            `json:"hierarchy,omitempty"`   // a key of managedCgroups
 	Access      cgroupAccess      `json:"access"`
+	// it has a memory limit of cgroup v1, which CRIU restores
+	LimitsMemory bool `json:"limits_memory,omitempty"`
 }
 
 // limits returns the limit files that systemd in a container writes, with the kernel's defaults.
@@ -58,7 +61,7 @@ func managedCgroups(ct runtime.Checkpoint) map[string]string {
 		return map[string]string{"": ct.Freezer}
 	}
 	dirs := map[string]string{}
-	for _, name := range []string{"systemd", "unified", "devices"} {
+	for _, name := range []string{"systemd", "unified", "devices", "memory"} {
 		dir := filepath.Join(filepath.Dir(ct.Hierarchy()), name, ct.Cgroup)
 		if _, err := os.Stat(dir); err == nil {
 			dirs[name] = dir
@@ -105,9 +108,21 @@ func Save(ct runtime.Checkpoint, images string) error {
 // describeSubCgroup reads the settings of one cgroup. It skips the limits of the container's own cgroup, which the host
 // sets.
 func describeSubCgroup(path string, f subCgroup) (_ subCgroup, err error) {
-	// On v1 these hierarchies have no controllers.
-	if f.Access, err = readAccess(path); err != nil || f.Hierarchy != "" {
+	if f.Access, err = readAccess(path); err != nil {
 		return f, err
+	}
+	if f.Hierarchy == "memory" {
+		const unlimited = 1 << 62 // the kernel's value is higher, and depends on the page size
+		text, err := readSetting(path, "memory.limit_in_bytes")
+		if err != nil {
+			return f, err
+		}
+		limit, err := strconv.ParseInt(text, 10, 64)
+		f.LimitsMemory = limit < unlimited
+		return f, err
+	}
+	if f.Hierarchy != "" { // the other hierarchies of v1 have no limits
+		return f, nil
 	}
 	if f.Controllers, err = readSetting(path, controllersFile); err != nil || f.Name == "." {
 		return f, err
@@ -174,7 +189,7 @@ func Restore(ct runtime.Checkpoint, images string) (limitsMemory bool, limit fun
 		}
 	}
 	limitsMemory = slices.ContainsFunc(cgroups, func(c subCgroup) bool {
-		return c.Limits["memory.max"] != "" || c.Limits["memory.high"] != ""
+		return c.LimitsMemory || c.Limits["memory.max"] != "" || c.Limits["memory.high"] != ""
 	})
 	if !checkpoint.Unified(ct) {
 		return limitsMemory, func() error { return nil }, nil

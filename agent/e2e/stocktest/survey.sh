@@ -50,7 +50,8 @@ sandbox() {
 	pid=$(systemctl show -P MainPID "$1")
 	fact "boot:$1" systemctl show -p MainPID,InvocationID,NRestarts "$1"
 	fact "boot:$1:cgroup" grep -o -m 1 "/system.slice.*" "/proc/$pid/cgroup"
-	fact "boot:$1:oom" cat "/proc/$pid/oom_score_adj"
+	# The agent raises a score below the default whenever init grows.
+	fact "boot:$1:oom" awk '{ print ($1 < 99 ? "low" : $1) }' "/proc/$pid/oom_score_adj"
 	mounts "boot:$1" "$pid"
 	for kind in mnt uts ipc net user; do
 		[ "/proc/1/ns/$kind" -ef "/proc/$pid/ns/$kind" ] || echo "sandbox:$1:$kind own"

@@ -64,7 +64,9 @@ func Resolver(v4 bool) netip.Addr {
 
 // Zone is what the DNS server shows to one client.
 type Zone struct {
+	Client  int                            // the CTID, to which the limits of the server apply
 	Lookup  func(name string) []netip.Addr // empty if the name is unknown
 	Reverse func(a netip.Addr) string      // the name that has an address, or ""
+	Private func(a netip.Addr) bool        // whether the upstream servers must not be asked for its name
 	Forward bool                           // other queries go to the upstream servers
 }

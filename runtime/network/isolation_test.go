@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/nameserver"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -544,6 +545,18 @@ func TestPublishedPortsReachOtherProjects(t *testing.T) {
 	}
 }
 
+func loopbackUp(t *testing.T) {
+	t.Helper()
+	testenv.NeedRoot(t)
+	lo, err := netlink.LinkByName("lo")
+	if err == nil {
+		err = netlink.LinkSetUp(lo)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 func TestOverlaysReachOnlyTheResolver(t *testing.T) {
 	s := newSite(t)
 	s.apply()
@@ -560,7 +573,7 @@ func TestOverlaysReachOnlyTheResolver(t *testing.T) {
 	for _, at := range resolvers {
 		at = net.JoinHostPort(at, "53")
 		var served sync.WaitGroup
-		served.Go(func() { _ = ServeDNS(t.Context(), DNS{Addr: at, Zone: zone}) })
+		served.Go(func() { _ = nameserver.ServeDNS(t.Context(), nameserver.DNS{Addr: at, Zone: zone}) })
 		t.Cleanup(served.Wait)
 		for _, c := range []struct {
 			from  testContainer

@@ -1,6 +1,6 @@
 // Package network connects containers to a bridge on their host. Each NIC is a veth pair with anti-spoofing rules.
-// During a migration its port stays closed, and afterwards its addresses are announced to the LAN. The package also
-// serves DNS for container names. It allocates no addresses. It changes only its own interfaces, routes and firewall
+// During a migration its port stays closed, and afterwards its addresses are announced to the LAN. The package
+// allocates no addresses. It changes only its own interfaces, routes and firewall
 // tables, and the uplink that it is configured to add to the bridge. Package filter writes those tables, and package
 // netstate keeps what a container has configured itself.
 //

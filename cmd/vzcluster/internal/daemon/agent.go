@@ -41,6 +41,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/host/priority"
 	"github.com/vzcluster/vzcluster/runtime/host/reaper"
 	"github.com/vzcluster/vzcluster/runtime/network"
+	"github.com/vzcluster/vzcluster/runtime/network/nameserver"
 	"github.com/vzcluster/vzcluster/runtime/network/wireguard"
 	"github.com/vzcluster/vzcluster/runtime/rootfs"
 	"github.com/vzcluster/vzcluster/runtime/rootfs/access"
@@ -383,8 +384,8 @@ func resolver(cfg config.Config, sockets *handover.Sockets, log *slog.Logger) ag
 		defer servers.Wait()
 		for _, at := range []string{host, runtime.Resolver(true).String(), runtime.Resolver(false).String()} {
 			servers.Go(func() {
-				err := network.ServeDNS(ctx,
-					network.DNS{
+				err := nameserver.ServeDNS(ctx,
+					nameserver.DNS{
 						Addr: net.JoinHostPort(at, "53"), Domain: spec.DNSDomain, Upstream: cfg.Network.DNS, Zone: zone,
 						Bind: sockets.Bind,
 					})

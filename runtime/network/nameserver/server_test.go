@@ -1,4 +1,4 @@
-package network
+package nameserver
 
 import (
 	"context"
@@ -9,23 +9,9 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
-	"github.com/vishvananda/netlink"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
-
-func loopbackUp(t *testing.T) {
-	t.Helper()
-	testenv.NeedRoot(t)
-	lo, err := netlink.LinkByName("lo")
-	if err == nil {
-		err = netlink.LinkSetUp(lo)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // serveDNS runs a server until the test ends and returns its address once it answers.
 func serveDNS(t *testing.T, addr string, d DNS) {
@@ -40,16 +26,11 @@ func serveDNS(t *testing.T, addr string, d DNS) {
 			t.Error(err)
 		}
 	})
-	wait, stop := context.WithTimeout(ctx, 5*time.Second)
-	defer stop()
-	if err := poll(wait, "the server does not answer", func() bool {
-		c, err := net.Dial("tcp", addr)
-		if err == nil {
+	for len(done) == 0 {
+		if c, err := net.Dial("tcp", addr); err == nil {
 			c.Close()
+			return
 		}
-		return err == nil
-	}); err != nil {
-		t.Fatal(err)
 	}
 }
 
@@ -68,8 +49,6 @@ func forAll(z *runtime.Zone) func(netip.Addr) *runtime.Zone {
 }
 
 func TestDNS(t *testing.T) {
-	testenv.NeedRoot(t)
-	loopbackUp(t)
 	web := netip.MustParseAddr("10.77.1.5")
 	zone := &runtime.Zone{
 		Forward: true,
@@ -132,8 +111,6 @@ func TestDNS(t *testing.T) {
 }
 
 func TestDNSAddressInUse(t *testing.T) {
-	testenv.NeedRoot(t)
-	loopbackUp(t)
 	serveDNS(t, "127.0.0.1:5305", DNS{})
 	if err := ServeDNS(t.Context(), DNS{Addr: "127.0.0.1:5305"}); err == nil {
 		t.Fatal("two servers share an address")

@@ -1,4 +1,8 @@
-package network
+// Package nameserver is the DNS server for containers. It answers for the names of containers, and relays other queries
+// and their answers without changing a byte. It has no cache, and sets up no addresses or routes.
+//
+// The one rule for callers: the source address identifies a client, so queries must not pass NAT.
+package nameserver
 
 import (
 	"context"

@@ -144,7 +144,8 @@ type Status struct {
 	Operation string    `json:"operation,omitempty"` // ID of the operation that has locked the container
 	Created   time.Time `json:"created"`
 
-	// NetworkFault names the addresses and routes that the running container has removed.
+	// NetworkFault names the addresses and routes that the running container has removed. In the API, it also
+	// describes a fault of the host that affects the container.
 	NetworkFault string `json:"network_fault,omitempty"`
 	// DHCPLeases has one record for each interface that uses DHCP.
 	DHCPLeases []DHCPLease `json:"dhcp_leases,omitempty"`

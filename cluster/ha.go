@@ -56,12 +56,14 @@ func (h HA) Leased() bool { return h.Ready || h.CopyLost }
 // Failover is a takeover that was begun and is neither committed nor aborted. The quorum grants no lease meanwhile.
 type Failover struct {
 	Attempt uint64    `json:"attempt"`          // HA.Attempts when it was begun
-	Forced  bool      `json:"forced,omitempty"` // requested by a user: the owner gives way instead of aborting it
+	Forced  bool      `json:"forced,omitempty"` // the owner gives way instead of aborting it
 	Started time.Time `json:"started"`          // when the owner was first missed
 	// AcceptLoss means that the user has accepted any lag, and DiskFailed that the owner has reported a DiskFault. With
 	// either, the owner gives way even if its last sync fails.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
 	DiskFailed bool `json:"disk_failed,omitempty"`
+	// NetworkFault means that the leader has forced it for a network fault of the owner. Otherwise a user has.
+	NetworkFault bool `json:"network_fault,omitzero" since:"2"`
 	// Blocked says why the standby does not take over. The container then waits for its owner.
 	Blocked string `json:"blocked,omitempty"`
 	// Expired and PoweredOff are used only if the container writes to shared storage. Expired means that the standby

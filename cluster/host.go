@@ -55,6 +55,8 @@ type Host struct {
 	WireGuard WireGuard `json:"wireguard,omitzero"` // zero on a witness
 
 	Restarting bool `json:"restarting,omitempty"` // its agent is about to restart, so no operation begins on it
+
+	NetworkFault NetworkFault `json:"network_fault,omitzero" since:"2"` // as its agent last reported it
 }
 
 // MaxWatts limits the power draw of a host; higher values are probably typos.

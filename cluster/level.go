@@ -16,7 +16,7 @@ const (
 	// FirstLevel is the level of release 0.1.
 	FirstLevel Level = 1
 	// CurrentLevel is the level of this build. The first addition after a release raises it by one.
-	CurrentLevel Level = 1
+	CurrentLevel Level = 2
 )
 
 // OrFirst returns l, or FirstLevel if l is not set.

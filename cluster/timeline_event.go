@@ -35,7 +35,8 @@ const (
 	TypeContainerRestored  EventType = "container.restored"
 	TypeContainerDestroyed EventType = "container.destroyed"
 
-	TypeNetworkLost     EventType = "network.lost" // a container removed an address or its default route
+	// A container removed an address or its default route, or a host cannot repair its network.
+	TypeNetworkLost     EventType = "network.lost"
 	TypeNetworkRestored EventType = "network.restored"
 
 	TypeDHCPLeased EventType = "dhcp.leased" // an interface got an address, or a failure has ended

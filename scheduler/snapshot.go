@@ -18,6 +18,7 @@ type HostView struct {
 	Alive          bool
 	Unhealthy      bool // alive, but cannot follow the log; its containers cannot be migrated
 	DiskFull       bool // accepts nothing, but its containers can be migrated
+	NetworkFault   bool // like DiskFull
 	Labels         map[string]string
 	CPUClass       string
 	KernelLacks    cluster.KernelFeatures
@@ -39,6 +40,7 @@ const (
 	down      = "down"
 	unhealthy = "unhealthy"
 	diskFull  = "out of disk space"
+	faulty    = "affected by a network fault"
 )
 
 // stuck reports whether the containers of a host that is unavailable for this reason cannot be migrated.
@@ -55,8 +57,20 @@ func (h HostView) unavailable() string {
 		return diskFull
 	case h.State != cluster.HostActive:
 		return "cordoned"
+	case h.NetworkFault:
+		return faulty
 	}
 	return ""
+}
+
+// AcceptFaultsIfUnavoidable clears NetworkFault in all views if no host would accept containers otherwise.
+func AcceptFaultsIfUnavoidable(hosts []HostView) {
+	if slices.ContainsFunc(hosts, func(h HostView) bool { return h.unavailable() == "" }) {
+		return
+	}
+	for i := range hosts {
+		hosts[i].NetworkFault = false
+	}
 }
 
 // Snapshot is the cluster at one point in time. The order of its slices does not matter.

@@ -27,6 +27,9 @@ type Container struct {
 	// its template has a newer version, which a reinstall installs
 	TemplateOutdated bool `json:"template_outdated,omitempty"`
 
+	// network_fault is a fault of its host, so a restart of the container does not help
+	NetworkFaultOfHost bool `json:"network_fault_of_host,omitempty"`
+
 	LastMove *cluster.MoveResult `json:"last_move,omitempty"`
 	// messages for the user about this request, one sentence each
 	Notes    []string          `json:"notes,omitempty"`

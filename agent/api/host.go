@@ -37,11 +37,13 @@ type Host struct {
 	// Restarting is set from 'upgrade prepare' until the agent has restarted. No operation begins on it meanwhile.
 	Restarting bool `json:"restarting,omitempty"`
 
+	NetworkFault cluster.NetworkFault `json:"network_fault,omitzero"` // what it cannot repair of its own network
+
 	WireGuard cluster.WireGuard `json:"wireguard,omitzero"` // its public key for encrypted networks, or why it has none
 
 	Leader      bool              `json:"leader"`
 	Alive       bool              `json:"alive"`
-	Healthy     bool              `json:"healthy"`             // alive and without a fault
+	Healthy     bool              `json:"healthy"`             // alive and not unhealthy; see also network_fault
 	Unhealthy   string            `json:"unhealthy,omitempty"` // why a live host is not healthy
 	Reserved    cluster.Resources `json:"reserved"`            // by its containers
 	Containers  int               `json:"containers"`
@@ -59,7 +61,7 @@ func NewHost(h *cluster.Host) Host {
 		Reserve: h.Reserve, MaxContainers: h.MaxContainers, Labels: h.Labels, UserLabels: h.UserLabels, Power: h.Power,
 		Since: h.Since, Detail: h.Detail, Key: h.Key, Joined: h.Joined, Version: h.Version, Boot: h.Boot,
 		Orphans: h.Orphans, Witness: h.Witness, Watts: h.Watts, CPUClass: h.CPUClass, WireGuard: h.WireGuard,
-		Level: h.Level.OrFirst(), Restarting: h.Restarting,
+		Level: h.Level.OrFirst(), Restarting: h.Restarting, NetworkFault: h.NetworkFault,
 	}
 }
 

@@ -17,6 +17,7 @@ type Timing struct {
 	Unhealthy time.Duration // time without contact to an existing leader after which a host is unhealthy
 	Notify    time.Duration // time for which problems must stay the same before a notification reports them
 	FirstSync time.Duration // how long a plan waits for the standbys that it has replaced
+	Fault     time.Duration // how long a network fault of a host lasts before anything moves away
 }
 
 // WithDefaults returns t with its zero fields set to the defaults.
@@ -37,5 +38,6 @@ func (t Timing) WithDefaults() Timing {
 	def(&t.Lease, 7*time.Second)
 	def(&t.Notify, 30*time.Second)
 	def(&t.FirstSync, 30*time.Minute)
+	def(&t.Fault, 30*time.Second)
 	return t
 }

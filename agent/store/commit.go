@@ -161,6 +161,8 @@ func hostCommand(s *state.State, host string, c state.Command) (result any, allo
 		return &cluster.Container{}, c.Host == host
 	case state.ReportRestart:
 		return &struct{}{}, c.Host == host
+	case state.ReportHostNetwork:
+		return &struct{}{}, c.Host == host
 	case state.ReportDHCP:
 		return &struct{}{}, c.Host == host
 	case state.ReportStandby:

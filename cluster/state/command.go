@@ -44,7 +44,7 @@ func FreesSpace(c Command) bool {
 		BeginMigration, CommitMigration, AbortMigration, FinishMigration, EndTask, StepPlan, EndPlan,
 		EndBackup, FinishRestore, SkipBackupItem, ReportData, ReportDiskFault, TickTrash, RevokeAPIToken, DropUser,
 		ReportCertificate, AdvanceRotation, SetPassword, DropOIDC, ReportDelivery, DropNotificationTarget,
-		ClaimFloating, ReportDHCP, DropSnapshotSchedule, SkipScheduledSnapshot, ReportRestart:
+		ClaimFloating, ReportDHCP, DropSnapshotSchedule, SkipScheduledSnapshot, ReportRestart, ReportHostNetwork:
 		return true
 	case SetDesired:
 		return c.Desired == cluster.WantStopped || c.Desired == cluster.WantDestroyed
@@ -173,6 +173,7 @@ var commandTypes = map[Kind]reflect.Type{
 	145: reflect.TypeFor[ReportNetworkFault](),
 	147: reflect.TypeFor[ReportDHCP](),
 	148: reflect.TypeFor[ReportSleep](),
+	149: reflect.TypeFor[ReportHostNetwork](),
 
 	195: reflect.TypeFor[ReportRestart](),
 

@@ -205,6 +205,7 @@ func everyCommand() []Command {
 		ReportNetworkFault{101, "h1", 7, "eth0 is down"},
 		ReportSleep{101, "h1", 1, 2, &cluster.Wake{Cause: "a timer", MS: 250}, at(1), "a session", "x86-64-v3"},
 		ReportRestart{"h1", true},
+		ReportHostNetwork{"h1", cluster.NetworkFault{Reason: "vzx7 is missing", Containers: []int{101}}},
 		ReportDHCP{101, "h1", at(1), cluster.DHCPLease{NIC: "eth0", Address: "10.77.0.50/24", Expires: at(60)}},
 		RaiseLevel{cluster.FirstLevel},
 	}

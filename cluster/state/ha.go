@@ -246,6 +246,8 @@ type BeginFailover struct {
 	Forced     bool      `json:"forced,omitempty"`
 	AcceptLoss bool      `json:"accept_loss,omitempty"` // only with Forced
 	At         time.Time `json:"at"`
+
+	NetworkFault bool `json:"network_fault,omitzero" since:"2"` // only with Forced
 }
 
 func (c BeginFailover) apply(s *State) (any, error) {
@@ -268,7 +270,7 @@ func (c BeginFailover) apply(s *State) (any, error) {
 	ct.HA.Attempts++
 	ct.HA.Failover = cluster.Failover{
 		Attempt: ct.HA.Attempts, Forced: c.Forced, AcceptLoss: c.AcceptLoss, DiskFailed: old.DiskFailed(),
-		Started: cmp.Or(old.HA.Failover.Started, c.At),
+		Started: cmp.Or(old.HA.Failover.Started, c.At), NetworkFault: c.NetworkFault,
 	}
 	s.putContainer(&ct)
 	return &ct, nil

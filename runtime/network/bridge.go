@@ -13,6 +13,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/network/drift"
 	"github.com/vzcluster/vzcluster/runtime/network/filter"
 )
 
@@ -25,13 +26,11 @@ func (n *Network) Setup(context.Context) error {
 	if _, err := n.setupBridge(); err != nil {
 		return err
 	}
-	if exists, err := filter.IsSetUp(); err == nil && !exists {
-		n.flushed.Store(true)
-	}
-	if err := filter.Setup(n.conf.Near); err != nil {
+	n.flushed.Store(true)
+	if err := n.setRules(func(*filter.Host) {}); err != nil {
 		return err
 	}
-	if err := filter.LimitConntrack(); err != nil {
+	if err := n.rules.LimitConntrack(); err != nil {
 		n.log.Warn("failed to limit the conntrack entries of containers; the kernel needs CONFIG_NFT_CONNLIMIT",
 			"error", err)
 	}
@@ -65,19 +64,20 @@ func (n *Network) setupBridge() (netlink.Link, error) {
 }
 
 // Flushed implements runtime.Network.
-func (n *Network) Flushed(ctx context.Context) (bool, error) {
-	exists, err := filter.IsSetUp()
-	if err != nil {
-		return false, err
-	}
-	if !exists || n.incomplete.Load() {
-		n.incomplete.Store(true)
-		if err := n.Setup(ctx); err != nil {
-			return false, err
-		}
-		n.incomplete.Store(false)
-	}
-	return n.flushed.Swap(false), nil
+func (n *Network) Flushed(context.Context) (bool, error) {
+	found := n.rules.Compare()
+	return n.flushed.Swap(false) || len(found) > 0, drift.Apply(found, nil)
+}
+
+// setRules changes the inputs of the shared nftables tables.
+func (n *Network) setRules(change func(*filter.Host)) error {
+	n.hostMu.Lock()
+	defer n.hostMu.Unlock()
+	n.host.Bridge = n.conf.Bridge
+	n.host.Near = n.conf.Near
+	n.host.NAT = n.conf.NAT
+	change(&n.host)
+	return n.rules.SetHost(n.host)
 }
 
 func (n *Network) ensureBridge() (netlink.Link, error) {

@@ -14,7 +14,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // packetSocket opens a socket for all frames of the container's eth0.
@@ -166,7 +166,7 @@ func TestDHCPServersAreDropped(t *testing.T) {
 		"a fragment of options":     f.ip6(fragment, fragmentAt(0, options), padding(options)),
 	}
 	for _, a.nic.ServesDHCP = range []bool{false, true} {
-		if err := n.rules.Install(naming.Port(101, 0), a.nic); err != nil {
+		if err := n.rules.SetPorts(101, []runtime.NIC{a.nic}); err != nil {
 			t.Fatal(err)
 		}
 		for cases, want := range map[*map[string][]byte]bool{

@@ -12,7 +12,6 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/filter"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
 
@@ -28,11 +27,6 @@ func (n *Network) applyEgress(all []runtime.Egress, pools map[int][]netip.Prefix
 	failed := []error{n.applyGateways(egress, pools)}
 	for i, v6 := range []bool{false, true} {
 		some := egressOfFamily(egress, v6)
-		if len(some) > 0 || !n.noEgress[i] {
-			err := filter.Masquerade(some, n.conf.Bridge, v6)
-			n.noEgress[i] = err == nil && len(some) == 0
-			failed = append(failed, err)
-		}
 		if len(some) > 0 || n.forwardingEnabled[i].Load() {
 			failed = append(failed, n.enableForwarding(v6))
 		}

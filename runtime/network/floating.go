@@ -28,14 +28,13 @@ type floating struct {
 	routes atomic.Pointer[runtime.Routes] // nil: not known yet, so the rules of an earlier agent stay
 
 	mu     sync.Mutex // serializes install
-	rules  *filter.Floating
+	rules  func(func(*filter.Host)) error
 	failed atomic.Bool // the last install did
 }
 
 func newFloating() *floating {
 	return &floating{
-		gate:  fence.Gate{Links: hostLinks},
-		rules: filter.NewFloating(),
+		gate: fence.Gate{Links: hostLinks},
 	}
 }
 
@@ -106,7 +105,7 @@ func (f *floating) install() (err error) {
 	if err != nil || r == nil {
 		return err
 	}
-	if len(have) == 0 && len(r.Floating) == 0 && f.rules.Written() {
+	if len(have) == 0 && len(r.Floating) == 0 {
 		return nil
 	}
 	var places []fence.Place
@@ -132,7 +131,7 @@ func (f *floating) install() (err error) {
 	if err := f.gate.Guard(places); err != nil {
 		return err
 	}
-	if err := f.rules.Write(*r, lans); err != nil {
+	if err := f.rules(func(h *filter.Host) { h.FloatingLANs = lans }); err != nil {
 		return err
 	}
 	for _, p := range have {

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/filter"
 	"github.com/vzcluster/vzcluster/runtime/network/flows"
 )
 
@@ -82,7 +81,7 @@ func (n *Network) installForwards(all []runtime.Forward, pools []runtime.Address
 			return err
 		}
 	}
-	return filter.Forward(all, pools, v6)
+	return nil
 }
 
 func disableBridgeNetfilter(v6 bool) error {

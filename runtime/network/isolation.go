@@ -2,7 +2,6 @@ package network
 
 import (
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 
@@ -14,10 +13,7 @@ import (
 
 // Isolate implements runtime.Network.
 func (n *Network) Isolate(i runtime.Isolation) error {
-	if err := n.isolator.Install(i); err != nil {
-		return fmt.Errorf("cannot isolate containers: %w", err)
-	}
-	return nil
+	return n.setRules(func(h *filter.Host) { h.Isolation = &i })
 }
 
 // BeforeConnect implements runtime.Network.
@@ -57,23 +53,4 @@ func HostMACs() (macs []string) {
 	}
 	slices.Sort(macs)
 	return slices.Compact(macs)
-}
-
-// admit makes the overlays accept packets only from hosts of the cluster. It does not affect other users of VXLAN on
-// this host.
-func (n *Network) admit(r runtime.Routes) error {
-	n.routesMu.Lock()
-	defer n.routesMu.Unlock()
-	overlays := slices.Sorted(maps.Keys(r.Overlays))
-	key := fmt.Sprint(overlays, r.Hosts)
-	exists, err := filter.HasAdmission()
-	upToDate := key == n.admitted && exists == (len(overlays) > 0)
-	if err != nil || upToDate {
-		return err
-	}
-	if err := filter.Admit(overlays, r.Hosts); err != nil {
-		return fmt.Errorf("cannot restrict the overlays to cluster hosts: %w", err)
-	}
-	n.admitted = key
-	return nil
 }

@@ -59,13 +59,14 @@ type Network struct {
 	log     *slog.Logger
 	fence   *fence.Fence
 
-	isolator      *filter.Isolator
+	hostMu        sync.Mutex
+	host          filter.Host
 	steering      *filter.Steering
 	floating      *floating
 	standIns      *standIns
 	beforeConnect atomic.Pointer[func() error]
 
-	rules    *filter.Ports
+	rules    *filter.Rules
 	prepared sync.Map // CTID to the NICs whose rules Prepare has installed
 	known    sync.Map // CTID to the []learned of a restored container, until Open
 
@@ -73,8 +74,6 @@ type Network struct {
 	mayHaveForwards bool                             // forwarding rules may exist
 	forwards        []runtime.Forward                // the installed forwards
 	relays          relays                           // the forwards on the loopback addresses
-	noEgress        [2]bool                          // no egress rules exist, for IPv4 and IPv6
-	admitted        string                           // the overlays and hosts that admit has installed
 	confined        map[int][]netip.Addr             // what confine has installed, by the index of the bridge
 	egress          atomic.Pointer[[]runtime.Egress] // the last requested egress; nil before the first request
 
@@ -82,7 +81,6 @@ type Network struct {
 
 	overlayPools      atomic.Value   // the last Routes.OverlayPools, as text
 	flushed           atomic.Bool    // the rules were missing, and Flushed has not reported it yet
-	incomplete        atomic.Bool    // reinstalling the rules failed part way
 	forwardingEnabled [2]atomic.Bool // we have enabled forwarding, for IPv4 and IPv6
 }
 
@@ -105,11 +103,13 @@ func New(c Config) (*Network, error) {
 		}
 	}
 	n := &Network{
-		isolator: filter.NewIsolator(), steering: filter.NewSteering(), floating: newFloating(), relays: relays{},
-		conf: c, initial: c, log: c.Log, mayHaveForwards: true, rules: filter.NewPorts(),
+		floating: newFloating(), relays: relays{},
+		conf: c, initial: c, log: c.Log, mayHaveForwards: true, rules: filter.New(),
 		confined: map[int][]netip.Addr{},
 	}
 	n.fence = fence.New(fencedHost{&n.conf})
+	n.steering = filter.NewSteering(n.rules)
+	n.floating.rules = n.setRules
 	n.standIns = &standIns{network: n}
 	return n, nil
 }
@@ -122,10 +122,8 @@ func (n *Network) Prepare(id int, nics []runtime.NIC) error {
 	if err := n.mayConnect(); err != nil {
 		return err
 	}
-	for _, nic := range nics {
-		if err := n.rules.Install(naming.Port(id, nic.Index), nic); err != nil {
-			return err
-		}
+	if err := n.rules.SetPorts(id, nics); err != nil {
+		return err
 	}
 	n.prepared.Store(id, nics)
 	return nil
@@ -135,7 +133,7 @@ func (n *Network) Prepare(id int, nics []runtime.NIC) error {
 func (n *Network) takePrepared(id int, nics []runtime.NIC) bool {
 	was, _ := n.prepared.LoadAndDelete(id)
 	return reflect.DeepEqual(was, nics) &&
-		!slices.ContainsFunc(nics, func(nic runtime.NIC) bool { return !n.rules.Has(naming.Port(id, nic.Index)) })
+		n.rules.SetPorts(id, nics) == nil
 }
 
 // Plug creates the container's NICs in the network namespace of process pid, replacing those of an earlier attempt. It
@@ -333,17 +331,21 @@ func (n *Network) Change(id, pid int, nics []runtime.NIC) error {
 	if err := n.mayConnect(); err != nil {
 		return err
 	}
-	wanted := map[string]bool{}
+	unwanted := slices.DeleteFunc(naming.Ports(id), func(name string) bool {
+		return slices.ContainsFunc(nics, func(nic runtime.NIC) bool { return name == naming.Port(id, nic.Index) })
+	})
+	if err := n.unplug(unwanted); err != nil {
+		return err
+	}
+	if err := n.rules.SetPorts(id, nics); err != nil {
+		return err
+	}
 	var err error
 	for _, nic := range nics { // a container that breaks one NIC must not keep the old firewall on the others
 		name := naming.Port(id, nic.Index)
-		wanted[name] = true
 		if failed := n.changePort(id, pid, name, nic); failed != nil && err == nil {
 			err = fmt.Errorf("cannot change NIC %s of container %d: %w", naming.Inside(nic), id, failed)
 		}
-	}
-	if err == nil {
-		err = n.unplug(slices.DeleteFunc(naming.Ports(id), func(name string) bool { return wanted[name] }))
 	}
 	if err != nil {
 		return err
@@ -361,7 +363,7 @@ func (n *Network) changePort(id, pid int, name string, nic runtime.NIC) error {
 	if err != nil {
 		return err
 	}
-	if err := n.rules.Install(name, nic); err != nil || port != nil {
+	if port != nil {
 		return err
 	}
 	return n.plug(id, pid, nic)
@@ -381,6 +383,9 @@ func (n *Network) Unplug(id int) error {
 	if err := errors.Join(n.steering.SetPresent(id, nil), n.unplug(naming.Ports(id))); err != nil {
 		return err
 	}
+	if err := n.rules.SetPorts(id, nil); err != nil {
+		return err
+	}
 	if err := n.removeRoutes(func(r netlink.Route, _ netip.Addr) bool { return r.Priority == id }); err != nil {
 		return err
 	}
@@ -391,9 +396,6 @@ func (n *Network) Unplug(id int) error {
 func (n *Network) unplug(names []string) error {
 	for _, name := range names {
 		if err := deleteLink(name); err != nil {
-			return err
-		}
-		if err := n.rules.Remove(name); err != nil {
 			return err
 		}
 	}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/network/dhcp"
+	"github.com/vzcluster/vzcluster/runtime/network/filter"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
 
@@ -263,8 +264,9 @@ func (n *Network) SetRoutes(r runtime.Routes) error {
 		return err
 	}
 	rules := func() error {
-		return errors.Join(n.routePoolsToLAN(r.Routed), n.steering.SetRoutes(r), n.forward(r.Forwards, r.Pools),
-			n.applyEgress(r.Exits, r.OverlayPools), n.routeResolver(r.OverlayPools), n.admit(r),
+		return errors.Join(n.routePoolsToLAN(r.Routed), n.steering.SetRoutes(r),
+			n.setRules(func(h *filter.Host) { h.Routes = &r }), n.forward(r.Forwards, r.Pools),
+			n.applyEgress(r.Exits, r.OverlayPools), n.routeResolver(r.OverlayPools),
 			n.floating.setRoutes(r))
 	}
 	// A migrated container misses frames until the overlays follow it, so they come first. But a bridge that gets its

@@ -39,6 +39,9 @@ func (s *standIns) Begin(id int, nics []runtime.NIC, ports *runtime.OpenPorts) e
 	if err := n.mayConnect(); err != nil {
 		return err
 	}
+	if err := n.rules.SetPorts(id, nics); err != nil {
+		return err
+	}
 	for index, port := range naming.Ports(id) {
 		var err error
 		if i := slices.IndexFunc(nics, func(nic runtime.NIC) bool { return nic.Index == index }); i >= 0 {
@@ -63,9 +66,6 @@ func (s *standIns) connect(id int, nic runtime.NIC, ports *runtime.OpenPorts) er
 	}
 	bridge, err := n.segment(nic.Segment)
 	if err != nil {
-		return err
-	}
-	if err := n.rules.Install(port, nic); err != nil {
 		return err
 	}
 	tap := s.tap(port)

@@ -254,7 +254,7 @@ func TestRejectedTable(t *testing.T) {
 // Prepared rules may have been flushed since. A NIC must never exist without its anti-spoofing rules.
 func TestPlugChecksPreparedRules(t *testing.T) {
 	n, a := newNetwork(t, Config{Address: "10.77.0.1/16"}), newContainer(t, 1)
-	if err := errors.Join(n.Prepare(101, []runtime.NIC{a.nic}), n.rules.Remove(naming.Port(101, 0))); err != nil {
+	if err := errors.Join(n.Prepare(101, []runtime.NIC{a.nic}), n.rules.SetPorts(101, nil)); err != nil {
 		t.Fatal(err)
 	}
 	plug(t, n, 101, a, false)

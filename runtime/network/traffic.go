@@ -34,7 +34,7 @@ func (n *Network) Shape(id int, r runtime.Rates) (old runtime.Rates, err error) 
 		if port == nil {
 			continue
 		}
-		was, err := shape(port, r)
+		was, err := n.shape(port, r)
 		if i == 0 {
 			old = was
 		}
@@ -45,15 +45,15 @@ func (n *Network) Shape(id int, r runtime.Rates) (old runtime.Rates, err error) 
 	return old, nil
 }
 
-func shape(port netlink.Link, r runtime.Rates) (old runtime.Rates, err error) {
+func (n *Network) shape(port netlink.Link, r runtime.Rates) (old runtime.Rates, err error) {
 	name := port.Attrs().Name
-	if old, err = currentRates(port); err != nil || old == r {
+	if old, err = n.currentRates(port); err != nil || old == r {
 		return old, err
 	}
 	if err := limitIn(port, r.In); err != nil {
 		return old, fmt.Errorf("cannot limit the inbound rate of %s: %w", name, err)
 	}
-	if err := filter.LimitOut(name, r.Out); err != nil {
+	if err := n.rules.LimitOut(name, r.Out); err != nil {
 		return old, errors.Join(fmt.Errorf("cannot limit the outbound rate of %s: %w", name, err),
 			limitIn(port, old.In))
 	}
@@ -61,7 +61,7 @@ func shape(port netlink.Link, r runtime.Rates) (old runtime.Rates, err error) {
 }
 
 // currentRates reads the rate limits of a port.
-func currentRates(port netlink.Link) (r runtime.Rates, err error) {
+func (n *Network) currentRates(port netlink.Link) (r runtime.Rates, err error) {
 	name := port.Attrs().Name
 	queues, err := netlink.QdiscList(port)
 	if err != nil {
@@ -72,7 +72,7 @@ func currentRates(port netlink.Link) (r runtime.Rates, err error) {
 			r.In = int64(tbf.Rate)
 		}
 	}
-	r.Out, err = filter.OutLimit(name)
+	r.Out, err = n.rules.OutLimit(name)
 	return r, err
 }
 

@@ -11,7 +11,6 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/network/filter"
 )
 
@@ -33,7 +32,7 @@ func (n *Network) enableForwarding(v6 bool) error {
 	if err != nil {
 		return fmt.Errorf("cannot read whether IP forwarding is enabled: %w", err)
 	}
-	ours, err := filter.HasTransit(v6)
+	ours, err := n.rules.HasTransit(v6)
 	if err != nil {
 		return err
 	}
@@ -50,12 +49,13 @@ func (n *Network) enableForwarding(v6 bool) error {
 	if err != nil {
 		return fmt.Errorf("cannot list the interfaces: %w", err)
 	}
-	var egress []runtime.Egress
-	if all := n.egress.Load(); all != nil {
-		egress = egressOfFamily(*all, v6)
-	}
-	if err := filter.Transit(egress, n.conf.Bridge, n.externalInterfaces(links), v6); err != nil {
-		return fmt.Errorf("cannot restrict IP forwarding to containers: %w", err)
+	err = n.setRules(func(h *filter.Host) {
+		h.Transit[0] = h.Transit[0] || !v6
+		h.Transit[1] = h.Transit[1] || v6
+		h.External = n.externalInterfaces(links)
+	})
+	if err != nil {
+		return err
 	}
 	if err := os.WriteFile(sysctl, []byte("1"), 0); err != nil {
 		return fmt.Errorf("cannot enable IP forwarding: %w", err)

@@ -164,7 +164,7 @@ func rules() []rule {
 		{
 			"runtime/network/...",
 			append(system, "runtime/network/naming", "runtime/network/flows", "runtime/network/packet",
-				"runtime/network/conntrack", "runtime/network/drift"),
+				"runtime/network/conntrack", "runtime/network/drift", "runtime/network/nft"),
 			"only runtime/network combines links, rules and a container's own state",
 		},
 		{

@@ -15,11 +15,8 @@ import (
 // cannot forge a host's address: the anti-spoofing guard restricts it to its own addresses, and masquerade drops VXLAN
 // packets before NAT would give them the host's.
 
-// HasAdmission reports whether the rules of Admit exist.
-func HasAdmission() (bool, error) { return hasTable(nftables.TableFamilyINet, naming.Table) }
-
-// Admit makes these overlays accept packets only from these hosts.
-func Admit(overlays []int, hosts []netip.Addr) error {
+// admissionRules make these overlays accept packets only from these hosts.
+func admissionRules(overlays []int, hosts []netip.Addr) table {
 	var t table
 	if len(overlays) > 0 {
 		ours := set{key: nftables.TypeInteger, elements: map[string]string{}}
@@ -36,7 +33,7 @@ func Admit(overlays []int, hosts []netip.Addr) error {
 		known.add(verdict(expr.VerdictDrop))
 		t = table{chains: []chain{in, known}, sets: map[string]set{"overlays": ours}}
 	}
-	return t.replace(nftables.TableFamilyINet, naming.Table)
+	return t
 }
 
 // vxlan matches VXLAN packets.

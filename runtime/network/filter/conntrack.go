@@ -1,7 +1,6 @@
 package filter
 
 import (
-	"errors"
 	"fmt"
 	"os"
 
@@ -37,29 +36,11 @@ func conntrackLimit() uint32 {
 	return total / conntrackShare
 }
 
-// LimitConntrack drops the first packet of a connection if its container already has its share of the entries.
-// It is idempotent and keeps the counts.
-func LimitConntrack() error {
-	c, err := nftables.New()
-	if err != nil {
-		return err
-	}
-	chosen, err := addChosenSet(c)
-	if err != nil {
-		return err
-	}
-	t := chosen.Table
+// conntrackRules drop the first packet of a connection if its container already has this number of entries.
+func conntrackRules(entries uint32) table {
 	key := nftables.MustConcatSetType(nftables.TypeEtherAddr, nftables.TypeMark) // the CTID and the list
-	counts := &nftables.Set{Table: t, Name: "containers", KeyType: key, Dynamic: true, Size: 1 << 20}
-	if err := c.AddSet(counts, nil); err != nil {
-		return err
-	}
-	priority := *nftables.ChainPriorityConntrack + 1
-	chain := c.AddChain(&nftables.Chain{
-		Name: "prerouting", Table: t, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookPrerouting,
-		Priority: &priority,
-	})
-	c.FlushChain(chain)
+	counts := &nftables.Set{Name: "containers", KeyType: key, Dynamic: true, Size: 1 << 20}
+	ch := chain{name: "prerouting", hook: nftables.ChainHookPrerouting, priority: *nftables.ChainPriorityConntrack + 1}
 	const confirmed, firstNIC = 1 << 3, 0x7a // IPS_CONFIRMED; a container's MAC is 02:76:(firstNIC+index):CTID
 	isNew := []expr.Any{
 		&expr.Ct{Key: expr.CtKeySTATUS, Register: 1},
@@ -87,33 +68,17 @@ func LimitConntrack() error {
 	limit := []expr.Any{
 		&expr.Numgen{Register: unix.NFT_REG32_02, Modulus: conntrackLists, Type: unix.NFT_NG_INCREMENTAL},
 		&expr.Dynset{
-			SrcRegKey: 1, SetName: counts.Name, SetID: counts.ID, Operation: unix.NFT_DYNSET_OP_ADD,
+			SrcRegKey: 1, SetName: counts.Name, Operation: unix.NFT_DYNSET_OP_ADD,
 			Exprs: []expr.Any{
-				&expr.Connlimit{Count: max(1, conntrackLimit()/conntrackLists), Flags: expr.NFT_CONNLIMIT_F_INV},
+				&expr.Connlimit{Count: max(1, entries/conntrackLists), Flags: expr.NFT_CONNLIMIT_F_INV},
 			},
 		},
 		&expr.Counter{},
 		&expr.Verdict{Kind: expr.VerdictDrop},
 	}
 	for _, loadKey := range [][]expr.Any{byCTID, append(fromChosenMAC(), source)} {
-		c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: join(isNew, loadKey, limit)})
+		ch.add(isNew, loadKey, limit)
 	}
-	return c.Flush()
-}
-
-// addChosenSet adds the conntrack table and its set of chosen MAC addresses, unless they exist.
-func addChosenSet(c *nftables.Conn) (*nftables.Set, error) {
-	t := c.AddTable(&nftables.Table{Family: nftables.TableFamilyINet, Name: conntrackTable})
-	s := &nftables.Set{Table: t, Name: chosenSet, KeyType: nftables.TypeEtherAddr}
-	return s, c.AddSet(s, nil)
-}
-
-// setChosenMACs replaces the chosen MAC addresses that the limit applies to. The caller flushes c.
-func setChosenMACs(c *nftables.Conn, macs set) error {
-	s, err := addChosenSet(c)
-	c.FlushSet(s)
-	for _, batch := range macs.without(set{}, false) {
-		err = errors.Join(err, c.SetAddElements(s, batch))
-	}
-	return err
+	chosen := set{key: nftables.TypeEtherAddr} // isolationPart has the elements
+	return table{chains: []chain{ch}, sets: map[string]set{chosenSet: chosen}, special: []*nftables.Set{counts}}
 }

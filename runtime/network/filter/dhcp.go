@@ -1,7 +1,6 @@
 package filter
 
 import (
-	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
@@ -23,11 +22,6 @@ const (
 )
 
 const udpHeaderSize = 8
-
-func addSharedChains(c *nftables.Conn) {
-	fill(c, headersChain, headerRules())
-	fill(c, dhcpChain, dhcpRules())
-}
 
 // headerRules drop an IPv6 packet that is, or starts with, a fragment without the UDP or ICMPv6 header, as RFC 7112
 // permits. No rule could tell what that packet is. The first fragment of an IPv4 packet always has the header.

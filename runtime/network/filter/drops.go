@@ -74,12 +74,12 @@ func (e example) set() *nftables.Set {
 	return s
 }
 
-// addDropChains adds the sets and chains of all reasons. It keeps the counts.
-func addDropChains(c *nftables.Conn) (err error) {
+// addDropChains adds the sets and chains of all reasons.
+func (t *table) addDropChains() {
 	port := []expr.Any{&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1}}
 	for _, reason := range dropReasons() {
 		counts := dropCounts(reason)
-		err = errors.Join(err, c.AddSet(counts, nil))
+		t.special = append(t.special, counts)
 		var ch chain
 		ch.add(port, []expr.Any{&expr.Dynset{
 			SrcRegKey: 1, SetName: counts.Name, Operation: unix.NFT_DYNSET_OP_ADD, Exprs: []expr.Any{&expr.Counter{}},
@@ -88,7 +88,7 @@ func addDropChains(c *nftables.Conn) (err error) {
 			if e.reason != reason {
 				continue
 			}
-			err = errors.Join(err, c.AddSet(e.set(), nil))
+			t.special = append(t.special, e.set())
 			size := e.version.key.Bytes
 			ch.add(e.match, payload(e.base, e.offset, make([]byte, size), expr.CmpOpNeq), port, []expr.Any{
 				&expr.Payload{DestRegister: 2, Base: e.base, Offset: e.offset, Len: size},
@@ -96,15 +96,14 @@ func addDropChains(c *nftables.Conn) (err error) {
 			})
 		}
 		ch.add(verdict(expr.VerdictDrop)) // a rule of its own, because a full set ends the rules above
-		fill(c, counts.Name, ch.rules)
+		t.addChain(counts.Name, ch.rules)
 	}
-	fill(c, unmatchedChain, [][]expr.Any{
+	t.addChain(unmatchedChain, [][]expr.Any{
 		join(frameType(unix.ETH_P_ARP), dropFor(runtime.DropClaim)),
 		join(frameType(unix.ETH_P_IP), dropFor(runtime.DropSource)),
 		join(frameType(unix.ETH_P_IPV6), dropFor(runtime.DropSource)),
 		dropFor(runtime.DropProtocol),
 	})
-	return err
 }
 
 // eachPort calls do for the elements of a set of port names.
@@ -122,9 +121,9 @@ func eachPort(c *nftables.Conn, set *nftables.Set, do func(id, index int, e nfta
 }
 
 // Drops returns what the guard has dropped, by CTID, in the order of the NICs.
-func (p *Ports) Drops() (map[int][]runtime.Drop, error) {
+func (r *Rules) Drops() (map[int][]runtime.Drop, error) {
 	all := map[int][]runtime.Drop{}
-	err := p.withRules(func(c *nftables.Conn) (err error) {
+	err := r.withConn(func(c *nftables.Conn) (err error) {
 		for _, reason := range dropReasons() {
 			err = errors.Join(err, eachPort(c, dropCounts(reason), func(id, index int, e nftables.SetElement) {
 				if e.Counter != nil {
@@ -151,24 +150,24 @@ func (p *Ports) Drops() (map[int][]runtime.Drop, error) {
 }
 
 // ForgetDrops resets the drop counters of a container.
-func (p *Ports) ForgetDrops(id int) (err error) {
+func (r *Rules) ForgetDrops(id int) (err error) {
 	for _, reason := range dropReasons() {
-		err = errors.Join(err, p.forgetIn(dropCounts(reason), id))
+		err = errors.Join(err, r.forgetIn(dropCounts(reason), id))
 	}
-	return errors.Join(err, p.ForgetDroppedAddresses(id))
+	return errors.Join(err, r.ForgetDroppedAddresses(id))
 }
 
 // ForgetDroppedAddresses removes the addresses from the drops of a container, because new rules may allow them.
-func (p *Ports) ForgetDroppedAddresses(id int) (err error) {
+func (r *Rules) ForgetDroppedAddresses(id int) (err error) {
 	for _, e := range examples() {
-		err = errors.Join(err, p.forgetIn(e.set(), id))
+		err = errors.Join(err, r.forgetIn(e.set(), id))
 	}
 	return err
 }
 
 // forgetIn removes the ports of a container from a set.
-func (p *Ports) forgetIn(set *nftables.Set, id int) error {
-	return p.withRules(func(c *nftables.Conn) error {
+func (r *Rules) forgetIn(set *nftables.Set, id int) error {
+	return r.withConn(func(c *nftables.Conn) error {
 		var keys []nftables.SetElement
 		err := eachPort(c, set, func(of, _ int, e nftables.SetElement) {
 			if of == id {

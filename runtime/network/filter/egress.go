@@ -1,7 +1,6 @@
 package filter
 
 import (
-	"fmt"
 	"net"
 	"net/netip"
 
@@ -20,9 +19,9 @@ func egressBridge(e runtime.Egress, lan string) []byte {
 	return naming.Padded(naming.Overlay(e.VNI))
 }
 
-// Masquerade replaces the NAT rules of one IP version. They also block connections into an overlay, except through
+// egressRules returns the NAT rules of one IP version. They also block connections into an overlay, except through
 // published ports. lan is the host's bridge.
-func Masquerade(egress []runtime.Egress, lan string, v6 bool) error {
+func egressRules(egress []runtime.Egress, lan string) table {
 	accept := verdict(expr.VerdictAccept)
 	drop := verdict(expr.VerdictDrop)
 	out := natChain("postrouting", nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource)
@@ -43,10 +42,7 @@ func Masquerade(egress []runtime.Egress, lan string, v6 bool) error {
 		}
 		t.chains = []chain{out, in}
 	}
-	if err := t.replace(ipFamily(v6), naming.Table); err != nil {
-		return fmt.Errorf("cannot set up NAT for containers: %w", err)
-	}
-	return nil
+	return t
 }
 
 // fromContainers matches packets whose source is in the address range of containers.

@@ -14,9 +14,9 @@ import (
 // drop the next datagram of the peer.
 
 // Exchanges returns the keys of udpFlows by the MAC of each NIC.
-func (p *Ports) Exchanges(id int, nics []runtime.NIC) (map[string][][]byte, error) {
+func (r *Rules) Exchanges(id int, nics []runtime.NIC) (map[string][][]byte, error) {
 	all := map[string][][]byte{}
-	return all, p.forFirewalls(id, nics, func(c *nftables.Conn, nic runtime.NIC, set *nftables.Set) error {
+	return all, r.forFirewalls(id, nics, func(c *nftables.Conn, nic runtime.NIC, set *nftables.Set) error {
 		elements, err := c.GetSetElements(set)
 		for _, e := range elements {
 			all[nic.MAC] = append(all[nic.MAC], e.Key)
@@ -29,8 +29,8 @@ func (p *Ports) Exchanges(id int, nics []runtime.NIC) (map[string][][]byte, erro
 }
 
 // AllowExchanges allows these exchanges for another flowTimeout.
-func (p *Ports) AllowExchanges(id int, nics []runtime.NIC, all map[string][][]byte) error {
-	return p.forFirewalls(id, nics, func(c *nftables.Conn, nic runtime.NIC, set *nftables.Set) (err error) {
+func (r *Rules) AllowExchanges(id int, nics []runtime.NIC, all map[string][][]byte) error {
+	return r.forFirewalls(id, nics, func(c *nftables.Conn, nic runtime.NIC, set *nftables.Set) (err error) {
 		var elements []nftables.SetElement
 		for _, key := range all[nic.MAC] {
 			if len(key) == int(set.KeyType.Bytes) && len(elements) < int(set.Size) {
@@ -44,12 +44,12 @@ func (p *Ports) AllowExchanges(id int, nics []runtime.NIC, all map[string][][]by
 	})
 }
 
-func (p *Ports) forFirewalls(
+func (r *Rules) forFirewalls(
 	id int, nics []runtime.NIC, do func(*nftables.Conn, runtime.NIC, *nftables.Set) error,
 ) (err error) {
 	for _, nic := range nics {
 		if port := naming.Port(id, nic.Index); nic.Firewall != nil {
-			err = errors.Join(err, p.withRules(func(c *nftables.Conn) error {
+			err = errors.Join(err, r.withConn(func(c *nftables.Conn) error {
 				return errors.Join(do(c, nic, udpFlows(guardTable(), port, false)),
 					do(c, nic, udpFlows(guardTable(), port, true)))
 			}))

@@ -1,122 +1,106 @@
-// Package filter writes all of our nftables rules on a host: the anti-spoofing guard, firewall and counters of each
-// port, the isolation of projects, NAT, published ports and floating addresses. It creates no interfaces and sets no
-// sysctls.
+// Package filter computes all of our nftables tables on a host: the anti-spoofing guard, firewall and counters of each
+// port, the isolation of projects, NAT, published ports and floating addresses. Package nft keeps the kernel equal to
+// them. This package creates no interfaces and sets no sysctls.
 //
-// The one rule for callers: call Setup first, and Ports.Install for a port before that port exists.
+// The one rule for callers: call SetHost first, and SetPorts for a port before that port exists.
 package filter
 
 import (
+	"context"
 	"errors"
-	"fmt"
-	"net"
-	"net/netip"
-	"syscall"
+	"slices"
+	"strings"
+	"sync"
 
 	"github.com/google/nftables"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/drift"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/nft"
 )
 
-// Setup creates the chains and sets that all ports share. Traffic with the networks in near counts as local. It is
-// idempotent.
-func Setup(near []netip.Prefix) error {
-	if err := setupGuard(); err != nil {
-		return fmt.Errorf("cannot set up the anti-spoofing rules (does the kernel have nftables for bridges?): %w", err)
-	}
-	if err := setupFilter(); err != nil {
-		return fmt.Errorf("cannot set up the containers' firewalls: %w", err)
-	}
-	if err := setupTraffic(near); err != nil {
-		return fmt.Errorf("cannot set up the traffic accounting rules: %w", err)
-	}
-	return nil
+// Rules holds the wanted content of all tables. What it has not been told yet stays as an earlier agent has left it. It
+// is safe for concurrent use.
+type Rules struct {
+	writer *nft.Writer
+	idle   chan *nftables.Conn // pool of unused connections for reading, and for dynamic sets; never closed
+	nics   sync.Map            // CTID to the []runtime.NIC of SetPorts
+
+	mu      sync.Mutex // guards the next fields, and orders the writes that follow from them
+	host    Host
+	written bool // the writer has all tables of host
+	limited bool // the conntrack table exists
 }
 
-// IsSetUp reports whether the rules of Setup exist.
-func IsSetUp() (bool, error) { return hasTable(nftables.TableFamilyBridge, naming.Table) }
-
-// Ports changes the rules of single ports. It is safe for concurrent use.
-type Ports struct {
-	idle chan *nftables.Conn // pool of unused connections; never closed
+// New returns Rules that have read and written nothing yet.
+func New() *Rules {
+	return &Rules{writer: nft.NewWriter(layout{}), idle: make(chan *nftables.Conn, 4)}
 }
 
-// NewPorts returns Ports without a connection.
-func NewPorts() *Ports { return &Ports{idle: make(chan *nftables.Conn, 4)} }
+// Watch calls wake when another program has written to one of the tables, until ctx ends. Wake must not block.
+func (r *Rules) Watch(ctx context.Context, wake func()) error { return r.writer.Watch(ctx, wake) }
 
-// Has reports whether the rules of a port exist.
-func (p *Ports) Has(port string) bool {
-	return p.withRules(func(c *nftables.Conn) error {
-		_, err := c.ListChain(guardTable(), port)
-		return err
-	}) == nil
+// Compare returns what other programs have changed, including what a request has already had to repair. The
+// differences may be applied without a lock. It reads only the tables that another program has written to.
+func (r *Rules) Compare() (all []drift.Difference) {
+	for _, d := range r.writer.Compare() {
+		all = append(all, drift.Difference{
+			Object: d.Object, Problem: d.Problem, Containers: r.dependents(d), Apply: d.Repair,
+		})
+	}
+	return all
 }
 
-// Remove removes the rules of a port, but keeps its counters. It is idempotent.
-func (p *Ports) Remove(port string) error {
-	return p.withRules(func(c *nftables.Conn) error { return removeRules(c, port) })
-}
-
-// Install installs a port's anti-spoofing, firewall and accounting rules in one transaction.
-func (p *Ports) Install(port string, nic runtime.NIC) error {
-	mac, err := net.ParseMAC(nic.MAC)
-	if err != nil {
-		return err
+// dependents returns the CTIDs of the containers that a difference affects. The result is never nil.
+func (r *Rules) dependents(d nft.Difference) []int {
+	r.mu.Lock()
+	host := r.host
+	r.mu.Unlock()
+	shared := false
+	named := map[int]bool{}
+	for _, part := range d.Parts {
+		id, _, isPort := naming.ParsePort(strings.TrimSuffix(part, countersSuffix))
+		named[id] = true
+		shared = shared || !isPort
 	}
-	c, err := nftables.New(nftables.WithSockOptions(largeBuffers))
-	if err != nil {
-		return err
-	}
-	err = addFilter(c, port, nic.Firewall)
-	if err == nil {
-		err = addGuard(c, port, mac, nic)
-	}
-	if err == nil {
-		err = addCounters(c, port, nic.Rates.Out)
-	}
-	if err != nil {
-		return err
-	}
-	if err := c.Flush(); err != nil {
-		return fmt.Errorf("cannot install the rules of %s: %w", port, err)
-	}
-	return nil
-}
-
-// removeRules removes the rules of a port. It is idempotent. It first checks that they exist, because a failed
-// transaction waits for an RCU grace period, and it is called for every possible port name of a container.
-func removeRules(c *nftables.Conn, port string) error {
-	if _, err := c.ListChain(guardTable(), port); isAbsent(err) {
-		return nil
-	}
-	if err := errors.Join(undispatch(c, guardMap, port, port), removeFilter(c, port),
-		removeCounting(c, port)); err != nil {
-		return err
-	}
-	if err := c.Flush(); err != nil && !errors.Is(err, syscall.ENOENT) {
-		return fmt.Errorf("cannot remove the rules of %s: %w", port, err)
-	}
-	return nil
-}
-
-// forPorts calls do for every possible port name of a container.
-func (p *Ports) forPorts(id int, do func(c *nftables.Conn, port string) error) error {
-	return p.withRules(func(c *nftables.Conn) error {
-		for _, port := range naming.Ports(id) {
-			if err := do(c, port); err != nil {
-				return err
-			}
+	ids := []int{}
+	needs := func(nic runtime.NIC) bool { return shared && host.needs(nic, d.Table) }
+	for id, nics := range r.nics.Range {
+		if named[id.(int)] || slices.ContainsFunc(nics.([]runtime.NIC), needs) {
+			ids = append(ids, id.(int))
 		}
-		return nil
-	})
+	}
+	slices.Sort(ids)
+	return ids
 }
 
-// withRules calls do with a pooled nftables connection. Closing a connection after a deletion waits for an RCU grace
+// put replaces the main part of a table.
+func (r *Rules) put(family nftables.TableFamily, name string, t table) error {
+	if err := t.checkLookups(); err != nil {
+		return err
+	}
+	return r.writer.Put(nft.Table{Family: family, Name: name}, t.part(nft.Main))
+}
+
+// elements returns the elements that a set has in the kernel, or none if it does not exist.
+func (r *Rules) elements(family nftables.TableFamily, table, set string) (all []nftables.SetElement, err error) {
+	err = r.withConn(func(c *nftables.Conn) (err error) {
+		all, err = c.GetSetElements(&nftables.Set{Table: &nftables.Table{Family: family, Name: table}, Name: set})
+		if isAbsent(err) {
+			return nil
+		}
+		return err
+	})
+	return all, err
+}
+
+// withConn calls do with a pooled nftables connection. Closing a connection after a deletion waits for an RCU grace
 // period, and so does every other rule change during that time.
-func (p *Ports) withRules(do func(c *nftables.Conn) error) (err error) {
+func (r *Rules) withConn(do func(c *nftables.Conn) error) (err error) {
 	var c *nftables.Conn
 	select {
-	case c = <-p.idle:
+	case c = <-r.idle:
 	default:
 		if c, err = nftables.New(nftables.AsLasting()); err != nil {
 			return err
@@ -126,7 +110,7 @@ func (p *Ports) withRules(do func(c *nftables.Conn) error) (err error) {
 		return errors.Join(err, c.CloseLasting()) // it may hold unread replies
 	}
 	select {
-	case p.idle <- c:
+	case r.idle <- c:
 		return nil
 	default:
 		return c.CloseLasting()

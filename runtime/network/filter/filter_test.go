@@ -39,18 +39,18 @@ func TestRulesOfAPortAreRemovedCompletely(t *testing.T) {
 		return fmt.Sprint(string(out), err)
 	}
 	inNewNamespace(t, func() error {
-		p, port := NewPorts(), naming.Port(101, 0)
-		err := Setup(nil)
+		p, port := New(), naming.Port(101, 0)
+		err := p.SetHost(Host{})
 		before := list()
 		nic := runtime.NIC{
 			MAC: "02:76:7a:00:00:65", Rates: runtime.Rates{Out: 1 << 20}, Firewall: &runtime.Firewall{DenyIn: true},
 		}
-		err = errors.Join(err, p.Install(port, nic))
-		if rate, failed := OutLimit(port); !p.Has(port) || rate != nic.Rates.Out {
-			t.Errorf("the rules exist: %v; the limit is %d: %v", p.Has(port), rate, failed)
+		err = errors.Join(err, p.SetPorts(101, []runtime.NIC{nic}))
+		if rate, failed := p.OutLimit(port); rate != nic.Rates.Out {
+			t.Errorf("the limit is %d: %v", rate, failed)
 		}
-		err = errors.Join(err, p.Remove(port), p.Remove(port), p.Forget(101))
-		if after := list(); p.Has(port) || after != before {
+		err = errors.Join(err, p.SetPorts(101, nil), p.SetPorts(101, nil), p.Forget(101))
+		if after := list(); after != before {
 			t.Errorf("before:\n%s\nafter:\n%s", before, after)
 		}
 		return err

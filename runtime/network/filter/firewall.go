@@ -42,25 +42,6 @@ func filterDirections() []filterDirection {
 	}
 }
 
-// setupFilter creates the chain that dispatches frames for a port to that port's inbound chain.
-func setupFilter() error {
-	c, err := nftables.New()
-	if err != nil {
-		return err
-	}
-	c.AddTable(guardTable())
-	for _, v := range ipVersions() {
-		if err := c.AddSet(trustedHosts(v), nil); err != nil {
-			return err
-		}
-	}
-	if err := addDispatcher(c, filterMap, "postrouting", nftables.ChainHookPostrouting, *nftables.ChainPriorityFilter,
-		expr.MetaKeyOIFNAME); err != nil {
-		return err
-	}
-	return c.Flush()
-}
-
 // udpFlows returns the set of a port's UDP flows. The key is the peer's address and both port numbers.
 func udpFlows(t *nftables.Table, port string, v6 bool) *nftables.Set {
 	set := &nftables.Set{
@@ -76,27 +57,15 @@ func udpFlows(t *nftables.Table, port string, v6 bool) *nftables.Set {
 	return set
 }
 
-// addFilter installs a port's firewall. If f is nil, the chains are empty and accept everything.
-func addFilter(c *nftables.Conn, port string, f *runtime.Firewall) error {
-	t := guardTable()
+// addFirewall adds a port's firewall. If f is nil, the chains are empty and accept everything.
+func (t *table) addFirewall(port string, f *runtime.Firewall) {
 	for _, v6 := range []bool{false, true} {
-		if err := c.AddSet(udpFlows(t, port, v6), nil); err != nil {
-			return err
-		}
+		t.special = append(t.special, udpFlows(guardTable(), port, v6))
 	}
 	for _, w := range filterDirections() {
-		fill(c, port+w.suffix, w.rules(port, f))
+		t.addChain(port+w.suffix, w.rules(port, f))
 	}
-	return dispatch(c, filterMap, port, port+filterDirections()[0].suffix)
-}
-
-func removeFilter(c *nftables.Conn, port string) error {
-	both := filterDirections()
-	err := undispatch(c, filterMap, port, port+both[0].suffix, port+both[1].suffix)
-	for _, v6 := range []bool{false, true} {
-		c.DelSet(udpFlows(guardTable(), port, v6))
-	}
-	return err
+	t.dispatch(filterMap, port, port+filterDirections()[0].suffix)
 }
 
 // rules returns the nftables rules for this direction, in order.

@@ -16,35 +16,6 @@ import (
 // packet that reaches another host is therefore translated to the floating address too, and then dropped by the fence.
 const floatingTable = "vzcluster-floating"
 
-// Floating writes the rules for floating addresses. It is not safe for concurrent use.
-type Floating [2]tableWriter
-
-// NewFloating returns a Floating that has written nothing yet.
-func NewFloating() *Floating {
-	return &Floating{
-		{family: nftables.TableFamilyIPv4, name: floatingTable},
-		{family: nftables.TableFamilyIPv6, name: floatingTable},
-	}
-}
-
-// Written reports whether the rules in the kernel are those of an earlier Write.
-func (f *Floating) Written() bool { return f[0].installed != nil }
-
-// Write replaces the rules. lans has the interface of each address that this host could hold.
-func (f *Floating) Write(r runtime.Routes, lans map[netip.Addr]string) error {
-	c, err := nftables.New(nftables.AsLasting(), nftables.WithSockOptions(largeBuffers))
-	if err != nil {
-		return err
-	}
-	defer func() { go c.CloseLasting() }() // it waits for the clean-up of earlier transactions
-	for i, v := range ipVersions() {
-		if _, err := f[i].write(c, v.floatingRules(r, lans)); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // floatingRules returns the table of one version.
 func (v ipVersion) floatingRules(r runtime.Routes, lans map[netip.Addr]string) table {
 	const early = 2 // before the NAT of the hosts' own addresses

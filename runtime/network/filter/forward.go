@@ -12,13 +12,13 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
 
-// forwardTable is the table for published ports. Every change rebuilds it.
+// forwardTable is the table for published ports.
 const forwardTable = "vzcluster-ports"
 
-// Forward replaces the rules for the published ports of one IP version. pools holds the addresses of containers.
-func Forward(all []runtime.Forward, pools []runtime.AddressRange, v6 bool) error {
+// forwardRules returns the table for the published ports of one IP version. pools holds the addresses of containers.
+func forwardRules(all []runtime.Forward, pools []runtime.AddressRange, v6 bool) table {
 	if len(all) == 0 {
-		return table{}.replace(ipFamily(v6), forwardTable)
+		return table{}
 	}
 	accept := verdict(expr.VerdictAccept)
 	v := versionOf(all[0].To.Addr())
@@ -49,7 +49,7 @@ func Forward(all []runtime.Forward, pools []runtime.AddressRange, v6 bool) error
 		quiet.add(protocol(unix.IPPROTO_ICMP), transport(0, []byte{redirect}), verdict(expr.VerdictDrop))
 		t.chains = append(t.chains, quiet)
 	}
-	return t.replace(ipFamily(v6), forwardTable)
+	return t
 }
 
 // keepsAddress matches the packets of a forward that need no source NAT. Those of containers always do, because the

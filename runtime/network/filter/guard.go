@@ -1,7 +1,6 @@
 package filter
 
 import (
-	"fmt"
 	"net"
 	"net/netip"
 	"slices"
@@ -35,75 +34,23 @@ func guardTable() *nftables.Table {
 	return &nftables.Table{Family: nftables.TableFamilyBridge, Name: naming.Table}
 }
 
-// portMap returns a map from port names to verdicts in the guard table.
-func portMap(name string) *nftables.Set {
-	return &nftables.Set{
-		Table: guardTable(), Name: name, IsMap: true, KeyType: nftables.TypeIFName, DataType: nftables.TypeVerdict,
-	}
-}
-
 // Names of the port maps of the guard and of the firewalls.
 const guardMap, filterMap = "ports", "firewalls"
 
 // addDispatcher adds a port map and a base chain that looks up each frame's interface in it.
-func addDispatcher(
-	c *nftables.Conn, ports, chain string, hook *nftables.ChainHook, priority nftables.ChainPriority, key expr.MetaKey,
-) error {
-	t := guardTable()
-	if err := c.AddSet(portMap(ports), nil); err != nil {
-		return err
-	}
-	ch := c.AddChain(&nftables.Chain{
-		Name: chain, Table: t, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: &priority,
-	})
-	c.FlushChain(ch)
-	c.AddRule(&nftables.Rule{Table: t, Chain: ch, Exprs: []expr.Any{
+func (t *table) addDispatcher(ports string, base chain, key expr.MetaKey) {
+	t.sets[ports] = set{key: nftables.TypeIFName}
+	base.add([]expr.Any{ // iifname vmap @ports
 		&expr.Meta{Key: key, Register: 1},
 		&expr.Lookup{SourceRegister: 1, DestRegister: 0, IsDestRegSet: true, SetName: ports},
-	}})
-	return nil
-}
-
-// hasTable reports whether a table exists. It is missing after another program has flushed the ruleset.
-func hasTable(family nftables.TableFamily, name string) (bool, error) {
-	c, err := nftables.New()
-	if err != nil {
-		return false, err
-	}
-	tables, err := c.ListTablesOfFamily(family)
-	if err != nil {
-		return false, fmt.Errorf("cannot list the nftables tables: %w", err)
-	}
-	return slices.ContainsFunc(tables, func(t *nftables.Table) bool { return t.Name == name }), nil
-}
-
-func setupGuard() error {
-	c, err := nftables.New(nftables.WithSockOptions(largeBuffers))
-	if err != nil {
-		return err
-	}
-	c.AddTable(guardTable())
-	if err := addDropChains(c); err != nil {
-		return err
-	}
-	addSharedChains(c)
-	if err := addDispatcher(c, guardMap, "prerouting", nftables.ChainHookPrerouting, -300,
-		expr.MetaKeyIIFNAME); err != nil {
-		return err
-	}
-	return c.Flush()
+	})
+	t.chains = append(t.chains, base)
 }
 
 // isAbsent reports whether an nftables object does not exist. It compares text because the library does not wrap its
 // errors.
 func isAbsent(err error) bool {
 	return err != nil && strings.Contains(err.Error(), syscall.ENOENT.Error())
-}
-
-// addGuard restricts a port to its own MAC and addresses as source.
-func addGuard(c *nftables.Conn, port string, mac net.HardwareAddr, nic runtime.NIC) error {
-	fill(c, port, guardRules(mac, nic, goTo(port+filterDirections()[1].suffix)))
-	return dispatch(c, guardMap, port, port)
 }
 
 // guardRules passes frames to next if their source is the container's MAC and one of its addresses, including the IPv6
@@ -254,35 +201,10 @@ func goTo(chain string) []expr.Any {
 
 func verdict(k expr.VerdictKind) []expr.Any { return []expr.Any{&expr.Verdict{Kind: k}} }
 
-// fill creates a chain in the guard table, or replaces its rules.
-func fill(c *nftables.Conn, name string, rules [][]expr.Any) {
-	ch := c.AddChain(&nftables.Chain{Name: name, Table: guardTable()})
-	c.FlushChain(ch)
-	for _, r := range rules {
-		c.AddRule(&nftables.Rule{Table: ch.Table, Chain: ch, Exprs: r})
-	}
-}
-
 // dispatch makes a port map send the frames of a port, and those of its stand-in, to a chain.
-func dispatch(c *nftables.Conn, ports, port, chain string) error {
-	return c.SetAddElements(portMap(ports), portKeys(port, &expr.Verdict{Kind: expr.VerdictJump, Chain: chain}))
-}
-
-func portKeys(port string, to *expr.Verdict) []nftables.SetElement {
-	return []nftables.SetElement{
-		{Key: naming.Padded(port), VerdictData: to}, {Key: naming.Padded(naming.StandIn(port)), VerdictData: to},
+func (t *table) dispatch(ports, port, chain string) {
+	to := &expr.Verdict{Kind: expr.VerdictJump, Chain: chain}
+	for _, link := range []string{port, naming.StandIn(port)} {
+		t.addElements(ports, nftables.SetElement{Key: naming.Padded(link), VerdictData: to})
 	}
-}
-
-// undispatch removes a port from a port map, and deletes chains.
-func undispatch(c *nftables.Conn, ports, port string, chains ...string) error {
-	if err := c.SetDeleteElements(portMap(ports), portKeys(port, nil)); err != nil {
-		return err
-	}
-	for _, name := range chains {
-		ch := &nftables.Chain{Name: name, Table: guardTable()}
-		c.FlushChain(ch)
-		c.DelChain(ch)
-	}
-	return nil
 }

@@ -7,7 +7,6 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
-	"sync"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
@@ -25,76 +24,12 @@ const isolationTable = "vzcluster-isolation"
 // Names of sets. Sets of IP addresses come in pairs, with the suffixes 4 and 6.
 const hostSet, containerSet, chosenSet = "hosts", "containers", "chosen"
 
-// Isolator installs a runtime.Isolation.
-type Isolator struct {
-	mu           sync.Mutex
-	conn         *nftables.Conn // nil: not connected
-	bridge, inet tableWriter
-	hosts        []netip.Addr // in the sets of the guard table; nil: unknown
-	chosen       []string     // in the set of the conntrack table; known if hosts is
-}
-
-// NewIsolator returns an Isolator that has installed nothing yet.
-func NewIsolator() *Isolator {
-	return &Isolator{
-		bridge: tableWriter{family: nftables.TableFamilyBridge, name: isolationTable},
-		inet:   tableWriter{family: nftables.TableFamilyINet, name: isolationTable},
-	}
-}
-
-// Install replaces the rules. It is safe for concurrent use.
-func (s *Isolator) Install(i runtime.Isolation) (err error) {
-	frames, err := frameRules(i)
-	if err != nil {
-		return err
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.conn == nil {
-		if s.conn, err = nftables.New(nftables.AsLasting(), nftables.WithSockOptions(largeBuffers)); err != nil {
-			return err
-		}
-	}
-	defer func() {
-		if err != nil { // the connection may hold unread replies
-			err = errors.Join(err, s.conn.CloseLasting())
-			s.conn = nil
-			s.hosts = nil
-		}
-	}()
-	if _, err := s.bridge.write(s.conn, frames); err != nil {
-		return err
-	}
-	replaced, err := s.inet.write(s.conn, packetRules(i))
-	same := s.hosts != nil && slices.Equal(s.hosts, i.Hosts) && slices.Equal(s.chosen, i.ChosenMACs)
-	upToDate := !replaced && same
-	if err != nil || upToDate {
-		return err
-	}
-	s.hosts = append([]netip.Addr{}, i.Hosts...)
-	s.chosen = slices.Clone(i.ChosenMACs)
-	if err := setChosenMACs(s.conn, chosenMACs(i)); err != nil {
-		return err
-	}
-	return setTrustedHosts(s.conn, i.Hosts)
-}
-
-// trustedHosts returns the set that the firewall rules with FirewallRule.Hosts match.
-func trustedHosts(v ipVersion) *nftables.Set {
-	return &nftables.Set{Table: guardTable(), Name: hostSet + v.suffix, KeyType: v.key}
-}
-
-func setTrustedHosts(c *nftables.Conn, hosts []netip.Addr) (err error) {
+// trustedHosts returns the elements of the guard table that the firewall rules with FirewallRule.Hosts match.
+func trustedHosts(hosts []netip.Addr) (t table) {
 	for _, v := range ipVersions() {
-		c.FlushSet(trustedHosts(v))
-		for _, batch := range v.set(hosts).without(set{}, false) {
-			err = errors.Join(err, c.SetAddElements(trustedHosts(v), batch))
-		}
+		t.addElements(hostSet+v.suffix, v.set(hosts).list()...)
 	}
-	if err != nil {
-		return err
-	}
-	return c.Flush()
+	return t
 }
 
 // ipVersion holds what differs between the rules for IPv4 and IPv6.

@@ -20,35 +20,24 @@ import (
 // Steering keeps the flows through NAT with the hosts that translate them; steeringrules.go has the rules. It holds the
 // anchors, and the addresses whose clients need no source NAT. Both are read back from the kernel after a restart.
 type Steering struct {
-	mu           sync.Mutex
-	conn         *nftables.Conn // nil: not connected
-	bridge, inet tableWriter
-	routes       *runtime.Routes            // nil: not known yet, so the tables stay as they are
-	anchors      map[runtime.FlowEnd]string // to the bytes of a MAC; nil: not read yet
-	present      map[netip.Addr]int         // to the CTID
+	mu      sync.Mutex
+	rules   *Rules
+	written bool                       // rules has the tables of the next fields
+	routes  *runtime.Routes            // nil: not known yet, so the tables stay as they are
+	anchors map[runtime.FlowEnd]string // to the bytes of a MAC; nil: not read yet
+	present map[netip.Addr]int         // to the CTID
 }
 
 // NewSteering returns a Steering that has read nothing yet. It is safe for concurrent use.
-func NewSteering() *Steering {
-	return &Steering{
-		bridge: tableWriter{family: nftables.TableFamilyBridge, name: steeringTable},
-		inet:   tableWriter{family: nftables.TableFamilyINet, name: steeringTable},
-	}
-}
+func NewSteering(rules *Rules) *Steering { return &Steering{rules: rules} }
 
 // update calls change, and writes the tables if it returns true.
 func (s *Steering) update(change func() bool) (err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.conn == nil {
-		if s.conn, err = nftables.New(nftables.AsLasting(), nftables.WithSockOptions(largeBuffers)); err != nil {
-			return err
-		}
-	}
 	defer func() {
-		if err != nil { // the connection may hold unread replies
-			err = fmt.Errorf("cannot steer the connections through NAT: %w", errors.Join(err, s.conn.CloseLasting()))
-			s.conn = nil
+		if err != nil {
+			err = fmt.Errorf("cannot steer the connections through NAT: %w", err)
 		}
 	}()
 	if s.anchors == nil {
@@ -56,14 +45,18 @@ func (s *Steering) update(change func() bool) (err error) {
 			return err
 		}
 	}
-	// After a failure, the kernel may lack an earlier change.
-	if changed := change() || s.inet.installed == nil || s.bridge.installed == nil; !changed || s.routes == nil {
+	if change() {
+		s.written = false
+	}
+	if s.written || s.routes == nil {
 		return nil
 	}
-	if _, err := s.inet.write(s.conn, sourceRules(*s.routes, s.anchors, s.present)); err != nil {
+	sources := sourceRules(*s.routes, s.anchors, s.present)
+	if err := s.rules.put(nftables.TableFamilyINet, steeringTable, sources); err != nil {
 		return err
 	}
-	_, err = s.bridge.write(s.conn, steeringRules(*s.routes, s.anchors))
+	err = s.rules.put(nftables.TableFamilyBridge, steeringTable, steeringRules(*s.routes, s.anchors))
+	s.written = err == nil
 	return err
 }
 
@@ -72,14 +65,14 @@ func (s *Steering) read() error {
 	anchors := map[runtime.FlowEnd]string{}
 	present := map[netip.Addr]int{}
 	for _, v := range ipVersions() {
-		list, err := s.bridge.elements(s.conn, anchorSet+v.suffix)
+		list, err := s.rules.elements(nftables.TableFamilyBridge, steeringTable, anchorSet+v.suffix)
 		if err != nil {
 			return err
 		}
 		for _, e := range list {
 			anchors[parseFlowKey(e.Key)] = string(e.Val)
 		}
-		if list, err = s.inet.elements(s.conn, presentSet+v.suffix); err != nil {
+		if list, err = s.rules.elements(nftables.TableFamilyINet, steeringTable, presentSet+v.suffix); err != nil {
 			return err
 		}
 		for _, e := range list {

@@ -1,23 +1,35 @@
 package filter
 
 import (
-	"errors"
 	"fmt"
 	"maps"
-	"reflect"
 	"slices"
 	"time"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
-	"github.com/mdlayher/netlink"
-	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/network/nft"
 )
 
-// table is the complete content of an nftables table. A table without chains does not exist.
+// table is the content of an nftables table, or of a part of it. A table without chains does not exist.
 type table struct {
 	chains []chain
 	sets   map[string]set
+
+	special  []*nftables.Set                  // the sets that a set cannot describe
+	elements map[string][]nftables.SetElement // of those, and of the sets of other parts
+}
+
+func (t *table) addChain(name string, rules [][]expr.Any) {
+	t.chains = append(t.chains, chain{name: name, rules: rules})
+}
+
+func (t *table) addElements(set string, elements ...nftables.SetElement) {
+	if t.elements == nil {
+		t.elements = map[string][]nftables.SetElement{}
+	}
+	t.elements[set] = append(t.elements[set], elements...)
 }
 
 // chain is a base chain if it has a hook.
@@ -67,80 +79,18 @@ func (s set) keys() set {
 	return out
 }
 
-// without returns the elements that o does not have, in batches that fit into a netlink attribute.
-func (s set) without(o set, values bool) [][]nftables.SetElement {
-	const batch = 256
-	var all []nftables.SetElement
+// list returns the elements.
+func (s set) list() (all []nftables.SetElement) {
 	for key, value := range s.elements {
-		if other, has := o.elements[key]; has && other == value {
-			continue
-		}
 		e := nftables.SetElement{Key: []byte(key)}
-		if values && s.value.Bytes > 0 {
+		if s.value.Bytes > 0 {
 			e.Val = []byte(value)
-		} else if values && value != "" {
+		} else if value != "" {
 			e.VerdictData = &expr.Verdict{Kind: expr.VerdictJump, Chain: value}
 		}
 		all = append(all, e)
 	}
-	return slices.Collect(slices.Chunk(all, batch))
-}
-
-// tableWriter keeps one table of the kernel equal to a table value. It is not safe for concurrent use.
-type tableWriter struct {
-	family    nftables.TableFamily
-	name      string
-	installed *table // nil: unknown
-}
-
-// write changes the table in one transaction. If only elements differ, it sends only those. It reports whether it has
-// replaced the table.
-func (w *tableWriter) write(c *nftables.Conn, want table) (replaced bool, err error) {
-	t := &nftables.Table{Family: w.family, Name: w.name}
-	was := w.installed
-	w.installed = nil
-	_, err = c.ListTableOfFamily(w.name, w.family)
-	if err != nil && !isAbsent(err) {
-		return false, err
-	}
-	exists := err == nil
-	sameKey := func(a, b set) bool { return a.key == b.key }
-	known := exists && was != nil
-	replaced = !known || !reflect.DeepEqual(was.chains, want.chains) || !maps.EqualFunc(was.sets, want.sets, sameKey)
-	err = nil
-	if replaced {
-		was = &table{}
-		if exists {
-			c.DelTable(t)
-		}
-		err = want.create(c, t)
-	}
-	for name, s := range want.sets {
-		for _, gone := range was.sets[name].without(s, false) {
-			err = errors.Join(err, c.SetDeleteElements(s.in(t, name), gone))
-		}
-		for _, added := range s.without(was.sets[name], true) {
-			err = errors.Join(err, c.SetAddElements(s.in(t, name), added))
-		}
-	}
-	if err == nil {
-		err = c.Flush()
-	}
-	if err != nil {
-		return false, fmt.Errorf("cannot write the nftables table %s: %w", w.name, err)
-	}
-	w.installed = &want
-	return replaced, nil
-}
-
-// replace replaces a table of the kernel in one transaction.
-func (want table) replace(family nftables.TableFamily, name string) error {
-	c, err := nftables.New(nftables.WithSockOptions(largeBuffers))
-	if err != nil {
-		return err
-	}
-	_, err = (&tableWriter{family: family, name: name}).write(c, want)
-	return err
+	return all
 }
 
 // ipFamily returns the family of a table for IPv4 or for IPv6.
@@ -151,65 +101,35 @@ func ipFamily(v6 bool) nftables.TableFamily {
 	return nftables.TableFamilyIPv4
 }
 
-// elements returns the elements that a set has in the kernel, or none if it does not exist.
-func (w *tableWriter) elements(c *nftables.Conn, name string) ([]nftables.SetElement, error) {
-	all, err := c.GetSetElements(&nftables.Set{Table: &nftables.Table{Family: w.family, Name: w.name}, Name: name})
-	if isAbsent(err) {
-		return nil, nil
+// part converts t for the writer.
+func (t table) part(name string) nft.Part {
+	p := nft.Part{Name: name, Sets: slices.Clone(t.special), Elements: map[string][]nftables.SetElement{}}
+	maps.Copy(p.Elements, t.elements)
+	for name, s := range t.sets {
+		p.Sets = append(p.Sets, s.in(nil, name))
+		p.Elements[name] = s.list()
 	}
-	return all, err
-}
-
-// create adds the table with its rules and empty sets.
-func (want table) create(c *nftables.Conn, t *nftables.Table) (err error) {
-	if len(want.chains) == 0 {
-		return nil
-	}
-	c.AddTable(t)
-	for name, s := range want.sets {
-		err = errors.Join(err, c.AddSet(s.in(t, name), nil))
-	}
-	for _, ch := range want.chains {
-		added := &nftables.Chain{Name: ch.name, Table: t}
-		if ch.hook != nil {
-			added.Type = nftables.ChainTypeFilter
-			added.Hooknum = ch.hook
-			added.Priority = &ch.priority
+	for _, ch := range t.chains {
+		converted := nft.Chain{
+			Name: ch.name, Type: nftables.ChainTypeFilter, Hook: ch.hook, Priority: ch.priority, Rules: ch.rules,
 		}
 		if ch.nat {
-			added.Type = nftables.ChainTypeNAT
+			converted.Type = nftables.ChainTypeNAT
 		}
-		c.AddChain(added)
+		p.Chains = append(p.Chains, converted)
 	}
-	for _, ch := range want.chains {
-		for _, r := range ch.rules {
-			err = errors.Join(err, want.checkLookups(r))
-			c.AddRule(&nftables.Rule{Table: t, Chain: &nftables.Chain{Name: ch.name, Table: t}, Exprs: r})
-		}
-	}
-	return err
+	return p
 }
 
 // checkLookups refuses a rule that uses a map as a set. Linux 6.1 answers such a rule with EINVAL (nft_lookup_init in
 // net/netfilter/nft_lookup.c). Linux 6.12 accepts it, so tests on a newer kernel would not notice.
-func (want table) checkLookups(rule []expr.Any) error {
-	for _, e := range rule {
-		if l, ok := e.(*expr.Lookup); ok && !l.IsDestRegSet && want.sets[l.SetName].in(nil, l.SetName).IsMap {
-			return fmt.Errorf("a rule uses the map %s as a set", l.SetName)
+func (t table) checkLookups() error {
+	for _, ch := range t.chains {
+		for _, e := range join(ch.rules...) {
+			if l, ok := e.(*expr.Lookup); ok && !l.IsDestRegSet && t.sets[l.SetName].in(nil, l.SetName).IsMap {
+				return fmt.Errorf("a rule uses the map %s as a set", l.SetName)
+			}
 		}
 	}
 	return nil
-}
-
-// largeBuffers lets a connection carry a transaction with thousands of rules, and the kernel's replies to them.
-func largeBuffers(c *netlink.Conn) error {
-	const size = 64 << 20 // bytes; a limit, not an allocation
-	raw, err := c.SyscallConn()
-	if err != nil {
-		return err
-	}
-	return raw.Control(func(fd uintptr) { // refused in a user namespace, where the defaults remain
-		_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, size)
-		_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, size)
-	})
 }

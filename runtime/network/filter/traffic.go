@@ -15,6 +15,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/nft"
 )
 
 // Two more chains in the guard table count traffic by class and limit the outbound rate. Each dispatches frames to a
@@ -36,7 +37,7 @@ func directions() []direction {
 	}
 }
 
-// Traffic classes. Local traffic is with the networks that Setup gets, or is not IP.
+// Traffic classes. Local traffic is with Host.Near, or is not IP.
 const (
 	classLocal   = "local"
 	classOutside = "outside"
@@ -44,9 +45,7 @@ const (
 
 func (d direction) chain(port string) string { return port + "-" + d.name }
 
-func (d direction) counter(port, class string) *nftables.CounterObj {
-	return &nftables.CounterObj{Table: guardTable(), Name: d.chain(port) + "-" + class}
-}
+func (d direction) counter(port, class string) string { return d.chain(port) + "-" + class }
 
 // near returns the set of networks that count as local.
 func near(t *nftables.Table, v6 bool) *nftables.Set {
@@ -56,30 +55,17 @@ func near(t *nftables.Table, v6 bool) *nftables.Set {
 	return &nftables.Set{Table: t, Name: "near4", KeyType: nftables.TypeIPAddr, Interval: true}
 }
 
-// setupTraffic creates the sets and chains that all ports share. A change of the local networks applies to every port
+// addTrafficClasses adds the sets and chains that all ports share. A change of the local networks applies to every port
 // immediately.
-func setupTraffic(local []netip.Prefix) error {
-	c, err := nftables.New()
-	if err != nil {
-		return err
-	}
-	t := c.AddTable(guardTable())
+func (t *table) addTrafficClasses(local []netip.Prefix) {
 	for _, v6 := range []bool{false, true} {
-		set := near(t, v6)
-		if err := c.AddSet(set, nil); err != nil {
-			return err
-		}
-		c.FlushSet(set)
-		if err := c.SetAddElements(set, intervals(local, v6)); err != nil {
-			return err
-		}
+		set := near(guardTable(), v6)
+		t.special = append(t.special, set)
+		t.addElements(set.Name, intervals(local, v6)...)
 	}
 	for _, d := range directions() {
-		if err := addDispatcher(c, d.name, "all-"+d.name, d.hook, -350, d.iface); err != nil {
-			return err
-		}
+		t.addDispatcher(d.name, chain{name: "all-" + d.name, hook: d.hook, priority: -350}, d.iface)
 	}
-	return c.Flush()
 }
 
 // intervals converts the prefixes of one family to an interval set. The kernel requires disjoint intervals, each ended
@@ -110,25 +96,12 @@ func intervals(all []netip.Prefix, v6 bool) []nftables.SetElement {
 	return out
 }
 
-// addCounters starts or continues counting a port's traffic and limits its outbound rate.
-func addCounters(c *nftables.Conn, port string, out int64) error {
-	for _, d := range directions() {
-		for _, class := range []string{classLocal, classOutside} {
-			c.AddObj(d.counter(port, class))
-		}
-		if err := d.rules(c, port, out); err != nil {
-			return fmt.Errorf("cannot count the traffic of %s: %w", port, err)
-		}
-	}
-	return nil
-}
-
 // maxRate is a rate in bytes per second that exceeds any interface but does not overflow the kernel's nanosecond
 // arithmetic.
 const maxRate = 16 << 30
 
-// rules rebuilds a port's chain.
-func (d direction) rules(c *nftables.Conn, port string, out int64) error {
+// rules count a port's traffic and limit its outbound rate.
+func (d direction) rules(port string, out int64) [][]expr.Any {
 	var ch chain
 	if out > 0 && d.hook == nftables.ChainHookPrerouting {
 		ch.add([]expr.Any{&expr.Limit{
@@ -138,7 +111,7 @@ func (d direction) rules(c *nftables.Conn, port string, out int64) error {
 	}
 	counted := func(class string) []expr.Any {
 		return []expr.Any{
-			&expr.Objref{Type: 1, Name: d.counter(port, class).Name}, &expr.Verdict{Kind: expr.VerdictReturn},
+			&expr.Objref{Type: 1, Name: d.counter(port, class)}, &expr.Verdict{Kind: expr.VerdictReturn},
 		}
 	}
 	remote := func(v6 bool, offset, size uint32) []expr.Any {
@@ -150,56 +123,41 @@ func (d direction) rules(c *nftables.Conn, port string, out int64) error {
 	ch.add(frameType(unix.ETH_P_IP), remote(false, d.ip4, 4), counted(classOutside))
 	ch.add(frameType(unix.ETH_P_IPV6), remote(true, d.ip6, 16), counted(classOutside))
 	ch.add(counted(classLocal))
-	fill(c, d.chain(port), ch.rules)
-	return dispatch(c, d.name, port, d.chain(port))
-}
-
-// removeCounting stops counting a port's traffic but keeps the counters.
-func removeCounting(c *nftables.Conn, port string) (err error) {
-	for _, d := range directions() {
-		err = errors.Join(err, undispatch(c, d.name, port, d.chain(port)))
-	}
-	return err
+	return ch.rules
 }
 
 // Forget deletes the counters of a container's ports. It uses one transaction, because the sum of some of them would
 // look like new traffic.
-func (p *Ports) Forget(id int) error {
-	return p.withRules(func(c *nftables.Conn) error {
-		for _, port := range naming.Ports(id) {
-			if exists, err := traffic(c, port, new(runtime.Traffic)); err != nil {
-				return err
-			} else if !exists {
-				continue
-			}
-			for _, d := range directions() {
-				for _, class := range []string{classLocal, classOutside} {
-					c.DeleteObject(d.counter(port, class))
-				}
-			}
-		}
-		if err := c.Flush(); err != nil && !errors.Is(err, syscall.ENOENT) {
-			return fmt.Errorf("cannot delete the traffic counters of container %d: %w", id, err)
-		}
-		return nil
-	})
+func (r *Rules) Forget(id int) error {
+	var empty []nft.Part
+	for _, port := range naming.Ports(id) {
+		empty = append(empty, nft.Part{Name: port + countersSuffix})
+	}
+	if err := r.writer.Put(guardID(), empty...); err != nil {
+		return fmt.Errorf("cannot delete the traffic counters of container %d: %w", id, err)
+	}
+	return nil
 }
 
 // Traffic sums the counters of a container's ports.
-func (p *Ports) Traffic(id int) (tr runtime.Traffic, err error) {
-	err = p.forPorts(id, func(c *nftables.Conn, port string) error {
-		_, err := traffic(c, port, &tr)
-		return err
-	})
-	return tr, err
+func (r *Rules) Traffic(id int) (tr runtime.Traffic, err error) {
+	for _, port := range naming.Ports(id) {
+		if err := r.addTraffic(port, &tr); err != nil {
+			return tr, fmt.Errorf("cannot read the traffic of %s: %w", port, err)
+		}
+	}
+	return tr, nil
 }
 
-// traffic adds a port's counters to tr and reports whether they exist.
-func traffic(c *nftables.Conn, port string, tr *runtime.Traffic) (exists bool, err error) {
+// addTraffic adds a port's counters to tr.
+func (r *Rules) addTraffic(port string, tr *runtime.Traffic) error {
+	if counted, err := r.writer.Has(guardID(), port+countersSuffix); !counted {
+		return err
+	}
 	sent := directions()[0]
 	received := directions()[1]
 	for _, part := range []struct {
-		from           *nftables.CounterObj
+		from           string
 		bytes, packets *int64
 	}{
 		{sent.counter(port, classLocal), &tr.LocalOut, &tr.LocalOutPackets},
@@ -207,43 +165,26 @@ func traffic(c *nftables.Conn, port string, tr *runtime.Traffic) (exists bool, e
 		{received.counter(port, classLocal), &tr.LocalIn, &tr.LocalInPackets},
 		{received.counter(port, classOutside), &tr.OutsideIn, &tr.OutsideInPackets},
 	} {
-		o, err := c.GetObject(part.from)
-		if isAbsent(err) {
-			return false, nil // all counters are created together
-		}
+		counted, err := r.writer.Count(guardID(), part.from)
 		if err != nil {
-			return false, fmt.Errorf("cannot read the traffic of %s: %w", port, err)
+			return err
 		}
-		if counted, ok := o.(*nftables.CounterObj); ok {
-			*part.bytes += int64(counted.Bytes)
-			*part.packets += int64(counted.Packets)
-		}
+		*part.bytes += int64(counted.Bytes)
+		*part.packets += int64(counted.Packets)
 	}
-	return true, nil
+	return nil
 }
 
 // MinBurst fits two packets of the maximum size. For outbound traffic, the kernel also allows a burst of one second.
 const MinBurst = 128 << 10
 
-// LimitOut limits the bytes per second that a port sends. Zero means no limit.
-func LimitOut(port string, rate int64) error {
-	c, err := nftables.New()
-	if err != nil {
+// OutLimit reads the bytes per second that a port may send. Zero means no limit.
+func (r *Rules) OutLimit(port string) (rate int64, err error) {
+	var rules []*nftables.Rule
+	err = r.withConn(func(c *nftables.Conn) (err error) {
+		rules, err = c.GetRules(guardTable(), &nftables.Chain{Name: directions()[0].chain(port)})
 		return err
-	}
-	if err := directions()[0].rules(c, port, rate); err != nil {
-		return err
-	}
-	return c.Flush()
-}
-
-// OutLimit reads what LimitOut or Ports.Install has set.
-func OutLimit(port string) (rate int64, err error) {
-	c, err := nftables.New()
-	if err != nil {
-		return 0, err
-	}
-	rules, err := c.GetRules(guardTable(), &nftables.Chain{Name: directions()[0].chain(port)})
+	})
 	if err != nil && !errors.Is(err, syscall.ENOENT) {
 		return 0, fmt.Errorf("cannot read the rates of %s: %w", port, err)
 	}

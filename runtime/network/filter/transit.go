@@ -13,13 +13,10 @@ import (
 // forwarding, so it also records that fact. A host that already was a router is left unchanged.
 const transitTable = "vzcluster-transit"
 
-// HasTransit reports whether the rules of Transit exist.
-func HasTransit(v6 bool) (bool, error) { return hasTable(ipFamily(v6), transitTable) }
-
-// Transit accepts traffic of routed containers, published ports and NAT, and its replies. It drops other traffic that
-// leaves an external interface or a container network. Traffic from other interfaces passes: it belongs to the host's
-// own guests, such as Docker containers, which can appear at any time. lan is the host's bridge.
-func Transit(egress []runtime.Egress, lan string, external []string, v6 bool) error {
+// transitRules accept traffic of routed containers, published ports and NAT, and its replies. They drop other traffic
+// that leaves an external interface or a container network. Traffic from other interfaces passes: it belongs to the
+// host's own guests, such as Docker containers, which can appear at any time. lan is the host's bridge.
+func transitRules(egress []runtime.Egress, lan string, external []string) table {
 	accept := verdict(expr.VerdictAccept)
 	router := naming.Padded(naming.Router)
 	ch := chain{name: "forward", hook: nftables.ChainHookForward}
@@ -36,7 +33,7 @@ func Transit(egress []runtime.Egress, lan string, external []string, v6 bool) er
 	for _, way := range ways { // with br_netfilter, bridged frames reach this chain too
 		ch.add(comesFrom(way), notTo(way), verdict(expr.VerdictDrop))
 	}
-	return table{chains: []chain{ch}}.replace(ipFamily(v6), transitTable)
+	return table{chains: []chain{ch}}
 }
 
 // through compares a packet's input or output interface with a name or a name prefix.

@@ -73,6 +73,9 @@ type Deps struct {
 	Raft      raftstore.Config // only its durations, counts and hooks are used; zero: defaults for a LAN
 	Timing    config.Timing
 
+	// NetworkReconciler repairs the host's network. It may be nil.
+	NetworkReconciler runtime.NetworkReconciler
+
 	// CoverDevices reserves the device numbers of all containers up to a device index. It may be nil.
 	CoverDevices func(index int) error
 

@@ -60,6 +60,12 @@ func (a *Agent) findings(ctx context.Context) []api.Finding {
 	}
 	if n := a.node.Load(); n != nil && !n.witness {
 		findings = append(findings, cachedLayersFinding(n.migrator.Runner.CachedLayers()))
+		if fault := n.repairs.Fault(); fault.Exists() {
+			findings = append(findings, api.Finding{
+				Name: "network fault", Found: fault.Reason, Impact: "containers on this host may be unreachable",
+				Remedy: "remove the cause; the agent then repairs the network",
+			})
+		}
 	}
 	return findings
 }

@@ -24,7 +24,7 @@ func (a *Agent) wireMetrics(n *node) rpc.Handlers {
 	if !n.witness {
 		exporter.Worker = &metrics.Worker{
 			Samples: n.sampler.Samples, Hits: n.limits.Hits, Lag: n.syncer.Lag, Observe: n.boot.Observe,
-			Fenced: n.renewer.Fenced,
+			Fenced: n.renewer.Fenced, NetworkFault: n.repairs.Fault, NetworkRepairs: n.repairs.Repairs,
 		}
 	}
 	diagnose := func(r *http.Request) (any, error) {

@@ -33,6 +33,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/agent/worker/monitor"
 	"github.com/vzcluster/vzcluster/agent/worker/nat"
+	"github.com/vzcluster/vzcluster/agent/worker/netfault"
 	"github.com/vzcluster/vzcluster/agent/worker/orphans"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
@@ -89,6 +90,7 @@ type node struct {
 	limits     *monitor.LimitWatcher
 	softLimits *monitor.SoftLimitWatcher
 	networks   *monitor.NetworkWatcher
+	repairs    *netfault.Reporter
 	disks      *monitor.DiskWatcher
 	usage      *monitor.UsageTracker
 	meter      *meter.Meter
@@ -230,6 +232,9 @@ func (a *Agent) runNode(n *node, key string) {
 		a.spawn("device numbers", func(ctx context.Context) error {
 			return reconcile.KeepDeviceNumbers(ctx, n.store, a.deps.CoverDevices, a.log)
 		})
+	}
+	if a.deps.NetworkReconciler != nil {
+		a.spawn("network repairs", n.repairs.Run)
 	}
 	a.spawn("leases", n.enforcer.Run)
 	a.spawn("floating addresses", n.floating.Run)

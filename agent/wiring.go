@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/leader/placement"
 	"github.com/vzcluster/vzcluster/agent/leader/plans"
 	"github.com/vzcluster/vzcluster/agent/leader/power"
+	"github.com/vzcluster/vzcluster/agent/leader/rescue"
 	"github.com/vzcluster/vzcluster/agent/leader/snapshots"
 	"github.com/vzcluster/vzcluster/agent/leader/standbys"
 	"github.com/vzcluster/vzcluster/agent/notify"
@@ -37,6 +38,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/agent/worker/monitor"
 	"github.com/vzcluster/vzcluster/agent/worker/nat"
+	"github.com/vzcluster/vzcluster/agent/worker/netfault"
 	"github.com/vzcluster/vzcluster/agent/worker/orphans"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
@@ -111,6 +113,7 @@ func (a *Agent) wireLeader(n *node) {
 		scheduled := &snapshots.Duty{
 			Store: st, Log: log, Alive: peers.Alive, Dead: voters.Dead, Size: changer.SnapshotSize,
 		}
+		rescuer := &rescue.Duty{Controller: migrator, Timing: timing, Record: n.events.Record}
 		notifications := notify.NewDuty(n.notifier.Service)
 		return []leader.Duty{
 			{Name: "begin failovers", Tick: watcher.Tick, Wait: watcher.Wait},
@@ -127,6 +130,7 @@ func (a *Agent) wireLeader(n *node) {
 				Name: "move containers that lack the memory to wake",
 				Tick: (&migrations.WakeDuty{Controller: migrator, Record: n.events.Record}).Tick,
 			},
+			{Name: "move containers away from network faults", Tick: rescuer.Tick, Wait: rescuer.Wait},
 			{Name: "execute plans", Tick: executor.Tick, Wait: executor.Wait},
 			{Name: "run backups", Tick: backups.Tick, Wait: backups.Wait},
 			{Name: "take scheduled snapshots", Tick: scheduled.Tick, Wait: scheduled.Wait},
@@ -307,6 +311,10 @@ func (a *Agent) wireMonitor(n *node) {
 	}
 	n.networks = &monitor.NetworkWatcher{
 		Host: host, Store: n.store, Timing: timing, Log: a.log, Inspector: rt.Inspector, Stats: rt.Stats,
+	}
+	n.repairs = &netfault.Reporter{
+		Host: host, Store: n.store, Timing: timing, Log: a.log, Reconciler: a.deps.NetworkReconciler,
+		Record: n.events.Record,
 	}
 	n.meter = &meter.Meter{
 		Host: host, Store: n.store, Counters: rt.Stats, Log: a.log,

@@ -52,6 +52,7 @@ type Cluster struct {
 	Lease             time.Duration // zero means the default
 	DeadHost          time.Duration // zero means a second
 	Notify            time.Duration // zero means the default
+	Fault             time.Duration // zero means the default
 	FirstSync         time.Duration // zero means the default
 
 	// Failpoint is called at each failpoint of raft, and may block.

@@ -42,8 +42,9 @@ type Host struct {
 	DiskFull  atomic.Bool  // whether the disk of the replicated state is full
 	StateDisk sync.RWMutex // writes of the replicated state block while it is locked
 
-	cancel context.CancelFunc
-	exited chan error // receives Run's error
+	network fakeReconciler
+	cancel  context.CancelFunc
+	exited  chan error // receives Run's error
 }
 
 func (h *Host) deps() agent.Deps {
@@ -62,6 +63,8 @@ func (h *Host) deps() agent.Deps {
 			return &f, &f
 		},
 	}
+	h.network = make(fakeReconciler, 1)
+	deps.NetworkReconciler = h.network
 	if h.Level != 0 {
 		deps.Version = fmt.Sprintf("0.%d.0", h.Level)
 	}
@@ -80,6 +83,7 @@ func (h *Host) deps() agent.Deps {
 	deps.Timing.Measure = time.Hour
 	deps.Timing.Lease = l.Lease
 	deps.Timing.FirstSync = l.FirstSync
+	deps.Timing.Fault = l.Fault
 	deps.Timing.Notify = l.Notify
 	deps.Timing.Unhealthy = l.Unhealthy
 	deps.Raft.StallTimeout = l.Unhealthy

@@ -28,6 +28,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Host {{ $labels.host }} is unhealthy."
+      - alert: VzclusterHostNetworkFault
+        expr: vzcluster_host_network_fault == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Host {{ $labels.host }} cannot repair its network."
       - alert: VzclusterNoLeader
         expr: max by (job) (vzcluster_raft_has_leader) == 0
         for: 1m

@@ -42,6 +42,9 @@ type Worker struct {
 	// the state that it cannot report without a leader
 	Observe func(*cluster.Container) (cluster.ContainerState, string)
 	Fenced  func(id int) bool
+
+	NetworkFault   func() cluster.NetworkFault
+	NetworkRepairs func() int
 }
 
 // ServeHTTP implements http.Handler.

@@ -18,6 +18,12 @@ func (s *scrape) host() {
 	s.emit(metric{"mixed_versions", "", "Whether the hosts have different versions, including those that are off."},
 		oneIf(s.state.DescribeUpgrade() != ""))
 	s.emit(metric{"host_healthy", "", "Whether the host is healthy."}, oneIf(s.Peers.Healthy(s.Host)))
+	if w := s.Worker; w != nil {
+		s.emit(metric{"host_network_fault", "", "Whether the host's network has a fault that the agent cannot repair."},
+			oneIf(w.NetworkFault().Exists()))
+		s.emit(metric{"host_network_repairs_total", "", "Objects of the host's network that the agent has repaired."},
+			float64(w.NetworkRepairs()))
+	}
 	h := s.state.Host(s.Host)
 	if h == nil { // it has just joined
 		return

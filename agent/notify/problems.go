@@ -98,8 +98,24 @@ func (fs *findings) ofHost(o observation, h *cluster.Host) {
 	} else if why := o.fault(h.Name); why != "" {
 		fs.add(cluster.TopicHost, key+"/unhealthy", 0, h.Name+" is unhealthy", why)
 	}
+	fs.ofNetwork(o, h)
 	usage, measured := o.disks[h.Name]
 	fs.ofDisk(cluster.TopicDisk, key+"/disk", 0, h.Name, usage.Host, measured)
+}
+
+func (fs *findings) ofNetwork(o observation, h *cluster.Host) {
+	if !h.NetworkFault.Exists() {
+		return
+	}
+
+	var names []string
+	for _, id := range h.NetworkFault.Containers {
+		if c := o.state.Container(id); c != nil && c.Host == h.Name {
+			names = append(names, c.Key())
+		}
+	}
+	fs.add(cluster.TopicHost, "host/"+h.Name+"/network", 0, h.Name+" has a network fault",
+		listed("Affected containers", names)+h.NetworkFault.Reason)
 }
 
 // affectedBy says what the loss of a host means for the containers.

@@ -60,6 +60,12 @@ func TestFindProblems(t *testing.T) {
 		"healthy":   {func(*world, *ct) {}, "", ""},
 		"unhealthy": {func(w *world, _ *ct) { w.sick = "h3" }, "host/h3/unhealthy:0", "its disk is full"},
 		"parked":    {func(w *world, _ *ct) { w.down, w.Hosts[2].State = "h3", cluster.HostParked }, "", ""},
+		"network fault": {
+			func(w *world, _ *ct) {
+				w.Hosts[0].NetworkFault = cluster.NetworkFault{Reason: "vzx7 is missing", Containers: []int{101}}
+			},
+			"host/h1/network:0", "web. vzx7 is missing",
+		},
 		"drained": {
 			func(w *world, _ *ct) { w.down, w.Hosts[2].State = "h3", cluster.HostCordoned },
 			"host/h3/down:20 host/h3/unhealthy:-1", "h3 is down",

@@ -9,6 +9,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/server/confine"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/cluster/trust"
@@ -116,6 +117,10 @@ func (vw *views) container(s *state.State, c *cluster.Container) api.Container {
 	v.TemplateOutdated = s.NewerTemplate(c) != nil
 	if leader, _ := vw.Store.Leader(); leader == "" && c.Host == vw.Host {
 		v.State, v.Detail = vw.Observe(c)
+	}
+	if reason := s.HostNetworkFault(c); reason != "" {
+		v.NetworkFault = confine.HostNetworkFault + ": " + reason
+		v.NetworkFaultOfHost = true
 	}
 	if v.Detail == "" && c.AwaitsImport() {
 		v.Detail = cluster.IncompleteImport

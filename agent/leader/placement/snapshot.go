@@ -107,10 +107,17 @@ func (ps *Service) hostViews(s *state.State) (views []scheduler.HostView) {
 			Alive: ps.Peers.Alive(h.Name), Capacity: s.Policy().Offer(h),
 			Reserved: s.Reserved(h.Name).Add(reserved[h.Name]), Use: used[h.Name],
 			Unhealthy: !ps.Peers.Follows(h.Name), DiskFull: ps.Peers.Fault(h.Name).Follows, CPUClass: h.CPUClass,
-			WireGuardKey: h.WireGuard.Key, KernelLacks: ps.Kernels.Lacks(h.Name),
+			WireGuardKey: h.WireGuard.Key, KernelLacks: ps.Kernels.Lacks(h.Name), NetworkFault: h.NetworkFault.Exists(),
 		})
 	}
+	scheduler.AcceptFaultsIfUnavoidable(views)
 	return views
+}
+
+// Avoids reports whether a host gets no containers because of its network fault.
+func (ps *Service) Avoids(host string) bool {
+	return slices.ContainsFunc(ps.hostViews(ps.Store.State()),
+		func(h scheduler.HostView) bool { return h.Name == host && h.NetworkFault })
 }
 
 // placerCache keeps a placer between placements and updates it incrementally, so that the cost of a placement does not

@@ -193,6 +193,8 @@ func (ex *Executor) obsoleteStep(plan *cluster.Operation, move cluster.Move, ct 
 		return move.From + ", the source host, is " + ex.Peers.Condition(move.From)
 	case !ex.Peers.Healthy(move.To):
 		return move.To + " is " + ex.Peers.Condition(move.To)
+	case ex.Placement.Avoids(move.To):
+		return move.To + " has a network fault"
 	case ct.State == cluster.Running && cluster.IsLiveMode(cmp.Or(move.Mode, cluster.ModeLive)) &&
 		!sameClass(ex.Store.State(), move):
 		return scheduler.NeedsRestart + " on " + move.To

@@ -71,6 +71,19 @@ tests:
           - exp_labels: {job: vzcluster, severity: critical, host: a}
             exp_annotations: {summary: "Host a is unhealthy."}
 
+  - name: the network of a keeps its fault
+    interval: 1m
+    input_series:
+      - series: 'vzcluster_host_network_fault{job="vzcluster",host="a"}'
+        values: 0x4 1x25
+    alert_rule_test:
+      - {alertname: VzclusterHostNetworkFault, eval_time: 5m}
+      - alertname: VzclusterHostNetworkFault
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {job: vzcluster, severity: critical, host: a}
+            exp_annotations: {summary: "Host a cannot repair its network."}
+
   - name: first one host has no leader, then none has
     interval: 1m
     input_series:

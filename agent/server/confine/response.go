@@ -70,6 +70,11 @@ func (p *policy) FilterResponse(value any, err error) (any, error) {
 			}
 			return s
 		}), nil
+	case []api.ContainerSummary:
+		return each(v, func(c api.ContainerSummary) api.ContainerSummary {
+			c.NetworkFault = filterNetworkFault(c.NetworkFault)
+			return c
+		}), nil
 	case []api.Created:
 		return each(v, filterCreated), nil
 	case api.Volume:
@@ -163,6 +168,7 @@ func (p *policy) filterContainer(c api.Container) api.Container {
 	if !p.caller.Confined {
 		return c
 	}
+	c.NetworkFault = filterNetworkFault(c.NetworkFault)
 	c.Placement = ""
 	c.UIDBase = 0
 	c.AdoptedFrom = ""
@@ -188,6 +194,16 @@ func (p *policy) filterContainer(c api.Container) api.Container {
 		return m
 	})
 	return c
+}
+
+// HostNetworkFault begins the network fault of a container if its host has the fault. The rest describes that host.
+const HostNetworkFault = "the network of its host has a fault"
+
+func filterNetworkFault(text string) string {
+	if strings.HasPrefix(text, HostNetworkFault) {
+		return HostNetworkFault
+	}
+	return text
 }
 
 // hiddenPath replaces a directory of a host. It is absolute, because clients recognize such directories by that.

@@ -33,6 +33,8 @@ type view struct {
 	eligible  bool // this host is active, and does not shut down
 	fit       bool // this host's network is ready for the addresses now
 
+	networkFault bool // this host has a lasting cluster.NetworkFault
+
 	age          time.Duration // since this agent learned of the network
 	sinceFit     time.Duration // at most age
 	sinceRenewal time.Duration // since the last request that the standby granted was sent
@@ -72,8 +74,34 @@ func (v view) needsSuccessor() bool {
 		return false // the search could outlast the lease, so the standby is dropped first
 	}
 
+	return v.mustYield() || v.networkFault
+}
+
+// mustYield reports whether even a host with a network fault is a better holder than this one.
+func (v view) mustYield() bool {
 	lastingFault := v.sinceFit > v.duration.Suspect()
 	return lastingFault || !v.eligible
+}
+
+// candidates returns the hosts in the order in which they are asked to take a role: those with a network fault last,
+// or not at all without faulty. Otherwise the standby comes first.
+func candidates(hosts []*cluster.Host, standby string, faulty bool) []*cluster.Host {
+	var intact, rest []*cluster.Host
+	for _, h := range hosts {
+		list := &intact
+		if h.NetworkFault.Exists() {
+			list = &rest
+		}
+		if h.Name == standby {
+			*list = slices.Insert(*list, 0, h)
+		} else {
+			*list = append(*list, h)
+		}
+	}
+	if !faulty {
+		return intact
+	}
+	return append(intact, rest...)
 }
 
 // standbyLost reports whether the lease depends on a standby that is silent or has asked to be replaced.

@@ -65,6 +65,7 @@ func TestDecideHolder(t *testing.T) {
 		{"short fault and silent standby", facts{linkDown, silent}, doNothing},
 		{"lasting fault", facts{linkDown, forLong}, doFindSuccessor},
 		{"lasting fault and silent standby", facts{linkDown, forLong, silent}, doFindSuccessor},
+		{"network fault", facts{func(v *view) { v.networkFault = true }}, doFindSuccessor},
 		{"leaving", facts{ineligible}, doFindSuccessor},
 		{"leaving without a leader", facts{ineligible, noLeader}, doNothing},
 		{"leaving during the delay", facts{ineligible, func(v *view) { v.handOverDelayed = true }}, doNothing},
@@ -143,6 +144,19 @@ func TestDecideTerms(t *testing.T) {
 	} {
 		if c.got != c.want {
 			t.Errorf("%s: got %t, want %t", c.name, c.got, c.want)
+		}
+	}
+}
+
+func TestCandidates(t *testing.T) {
+	hosts := []*cluster.Host{{Name: "a", NetworkFault: cluster.NetworkFault{Reason: "x"}}, {Name: "b"}, {Name: "c"}}
+	for want, got := range map[string][]*cluster.Host{
+		"c, b, a": candidates(hosts, "c", true),
+		"b, c, a": candidates(hosts, "a", true),
+		"b, c":    candidates(hosts, "a", false),
+	} {
+		if names := cluster.HostNames(got); names != want {
+			t.Errorf("got %s, want %s", names, want)
 		}
 	}
 }

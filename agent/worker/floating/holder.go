@@ -23,7 +23,7 @@ func (k *keeper) hold(ctx context.Context, f *cluster.Floating, fit bool) error 
 	v := k.observe(f, fit)
 	next := decideHolder(v)
 	if next == doFindSuccessor {
-		if to, _ := k.candidate(ctx, f); to != "" {
+		if to, _ := k.candidate(ctx, f, v.mustYield()); to != "" {
 			return k.handOver(ctx, f, to)
 		}
 		v.hosts = k.Store.State().Hosts() // the search may have taken seconds
@@ -82,10 +82,9 @@ func (k *keeper) raise() error {
 }
 
 // candidate returns a host that is ready for the addresses, or "". It prefers the standby. The host has granted a lease
-// for a request that was sent at the returned time.
-func (k *keeper) candidate(ctx context.Context, f *cluster.Floating) (host string, asked time.Duration) {
-	state := k.Store.State()
-	for _, h := range append([]*cluster.Host{state.Host(f.Standby)}, state.Hosts()...) {
+// for a request that was sent at the returned time. With faulty, it may have a network fault.
+func (k *keeper) candidate(ctx context.Context, f *cluster.Floating, faulty bool) (host string, asked time.Duration) {
+	for _, h := range candidates(k.Store.State().Hosts(), f.Standby, faulty) {
 		if !k.isCandidate(h) {
 			continue
 		}
@@ -108,7 +107,7 @@ func (k *keeper) ask(
 
 // addStandby limits the lease to the grants of a host, and only then lets that host take over.
 func (k *keeper) addStandby(ctx context.Context, f *cluster.Floating) error {
-	standby, asked := k.candidate(ctx, f)
+	standby, asked := k.candidate(ctx, f, true)
 	if standby == "" {
 		return nil
 	}

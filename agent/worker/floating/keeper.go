@@ -127,6 +127,7 @@ func (k *keeper) step(ctx context.Context) error {
 func (k *keeper) observe(f *cluster.Floating, fit bool) view {
 	leader, leads := k.Store.Leader()
 	hosts := k.Store.State().Hosts()
+	self := k.Store.State().Host(k.Host)
 	eligible := k.checkEligible() == nil
 
 	k.mu.Lock()
@@ -142,6 +143,7 @@ func (k *keeper) observe(f *cluster.Floating, fit bool) view {
 		leads:           leads,
 		eligible:        eligible,
 		fit:             fit,
+		networkFault:    self != nil && self.NetworkFault.Lasting,
 		age:             now - k.created,
 		sinceFit:        now - max(k.fitAt, k.created),
 		sinceRenewal:    now - k.renewed,

@@ -175,7 +175,9 @@ func (sb *Standby) decide(c *cluster.Container, view protocol.View, synced bool)
 // reason describes a takeover for the container's history.
 func (sb *Standby) reason(c *cluster.Container, cp protocol.Copy, loss time.Duration) string {
 	why := c.Host + " stopped renewing its lease"
-	if f := c.HA.Failover; f.Forced {
+	if f := c.HA.Failover; f.NetworkFault {
+		why = cluster.LeftNetworkFault + ", and it could not migrate"
+	} else if f.Forced {
 		why = "requested by a user"
 	} else if f.DiskFailed {
 		why = "its disks on " + c.Host + " could not be used"

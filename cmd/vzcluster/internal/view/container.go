@@ -40,10 +40,14 @@ func templateUpdate(c api.Container) string {
 	return "a newer version exists; 'vzcluster reinstall " + c.Key() + "' replaces the container's files with it"
 }
 
-// networkFault describes what a container has removed from its network configuration, and the remedy.
+// networkFault describes what the network of a container lacks, and the remedy.
 func networkFault(c api.Container) string {
 	if c.NetworkFault == "" {
 		return ""
+	}
+	if c.NetworkFaultOfHost {
+		return c.NetworkFault +
+			"\na restart does not help; an administrator must repair the host, or migrate the container"
 	}
 	return c.NetworkFault + "\na program in the container has changed its network; 'vzcluster restart " + c.Key() +
 		"' configures it again"

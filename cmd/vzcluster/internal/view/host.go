@@ -55,11 +55,11 @@ func Hosts(hs []api.Host) View {
 		v.WideColumns--
 	}
 	// The last column of the narrow table.
-	if slices.ContainsFunc(hs, func(h api.Host) bool { return h.Unhealthy != "" }) {
+	if slices.ContainsFunc(hs, func(h api.Host) bool { return hostProblem(h) != "" }) {
 		at := len(v.Header) - v.WideColumns
 		v.Header = slices.Insert(v.Header, at, "REASON")
 		for i, h := range hs {
-			v.Rows[i] = slices.Insert(v.Rows[i], at, Dash(h.Unhealthy))
+			v.Rows[i] = slices.Insert(v.Rows[i], at, Dash(hostProblem(h)))
 		}
 	}
 	return v
@@ -122,7 +122,7 @@ func Host(h api.Host) View {
 		bandwidth = r.Network.String() + "/" + c.Network.String()
 	}
 	return View{Names: []string{h.Name}, Fields: []string{
-		"name", h.Name, "state", hostState(h), "health", cmp.Or(h.Unhealthy, health), "role", role(h),
+		"name", h.Name, "state", hostState(h), "health", cmp.Or(hostProblem(h), health), "role", role(h),
 		"address", h.Address, "gossip", h.Gossip, "version", h.Version,
 		"feature level", strconv.Itoa(int(h.Level.OrFirst())), "cpu class", h.CPUClass,
 		"kernel lacks", strings.ReplaceAll(string(h.KernelLacks), ",", ", "),
@@ -132,6 +132,14 @@ func Host(h api.Host) View {
 		"disk", cluster.Bytes(r.Disk) + "/" + cluster.Bytes(c.Disk), "network", bandwidth,
 		"labels", labels(h.Labels), "joined", Time(h.Joined), "wireguard", cmp.Or(h.WireGuard.Fault, h.WireGuard.Key),
 	}}
+}
+
+// hostProblem says what is wrong with a host that is up, or returns "".
+func hostProblem(h api.Host) string {
+	if h.Alive && h.NetworkFault.Exists() {
+		return cmp.Or(h.Unhealthy, "network fault: "+h.NetworkFault.Reason)
+	}
+	return h.Unhealthy
 }
 
 // hostState combines a host's desired state with its liveness.

@@ -25,12 +25,16 @@ func orphanLine(hosts []api.Host) string {
 	return strings.Join(parts, ", ") + ": data that no container or volume uses; see 'vzcluster orphan ls'\n"
 }
 
-// healthLines returns a line for each host that is unhealthy, or prepared for an upgrade.
+// healthLines returns a line for each host that is unhealthy, has a network fault, or is prepared for an upgrade.
 func healthLines(hosts []api.Host) string {
 	var b strings.Builder
 	for _, h := range hosts {
 		if h.Unhealthy != "" {
 			fmt.Fprintf(&b, "%s is unhealthy: %s\n", h.Name, h.Unhealthy)
+		}
+		if h.NetworkFault.Exists() && h.Alive {
+			fmt.Fprintf(&b, "warning: %s has a network fault that affects %s: %s\n", h.Name,
+				Count(len(h.NetworkFault.Containers), "container"), h.NetworkFault.Reason)
 		}
 		if h.Restarting && h.Alive {
 			fmt.Fprintf(&b, "%s begins no operation because it is being upgraded; %s\n", h.Name,

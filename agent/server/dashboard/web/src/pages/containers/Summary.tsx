@@ -55,7 +55,12 @@ function Details({ container: c }: Props) {
           "Network fault": c.network_fault && (
             <div class="with-icon">
               <ToneIcon tone="bad" />
-              <div>{c.network_fault}. Restart the container to configure its network again.</div>
+              <div>
+                {c.network_fault}.{" "}
+                {c.network_fault_of_host
+                  ? "An administrator must repair the host, or migrate the container."
+                  : "Restart the container to configure its network again."}
+              </div>
             </div>
           ),
           "Published ports": lines(portsOf(c)),

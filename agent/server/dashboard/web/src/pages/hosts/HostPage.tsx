@@ -105,6 +105,7 @@ function Summary({ host, containers }: { host: Host; containers: Container[] }) 
               "Power method": host.power?.method,
               Orphans: host.orphans,
               Note: host.detail,
+              "Network fault": host.network_fault?.reason,
               Version: host.version && `${host.version}, feature level ${host.level}`,
               Joined: <Time value={host.joined} />,
             }}

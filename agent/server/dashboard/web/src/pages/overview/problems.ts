@@ -23,6 +23,7 @@ function ofHost(host: Host): Finding[] {
     return [["bad", host.containers ? `is down, with ${count(host.containers, "container")}` : "is down"]];
   return [
     !host.healthy && ["bad", because("is unhealthy", host.unhealthy)],
+    !!host.network_fault && ["bad", because("has a network fault", host.network_fault.reason)],
     host.state === "cordoned" && ["info", "is cordoned and gets no new containers"],
     !!host.orphans && ["warn", `has ${count(host.orphans, "orphan")}; see 'vzcluster orphan ls'`],
   ];

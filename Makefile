@@ -46,9 +46,15 @@ TEMPORARY = mkdir -p out/tools && dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXI
 	{ chown _apt . 2>/dev/null || :; }
 UNPACK = { apt-get -qq download $1 || { apt-get -qq update && apt-get -qq download $1; }; } && dpkg-deb -x $1_*.deb .
 
-# Prometheus and sshd are only unpacked, because their packages start services.
-machines: out/tools/promtool out/tools/s3server
+# Prometheus, NSD and sshd are only unpacked, because their packages start services.
+machines: out/tools/nsd out/tools/promtool out/tools/s3server
 test-long: out/tools/sshd out/tools/tofu
+
+# The name of libevent differs between Debian 12 and 13.
+out/tools/nsd: | setup
+	@$(TEMPORARY) && $(call UNPACK,nsd) && \
+	sh $(CURDIR)/cmd/vzcluster/setup.sh packages $$(dpkg-deb -f nsd_*.deb Depends | grep -o '\blib[^ ,]*') && \
+	mv usr/sbin/nsd $(CURDIR)/$@
 
 # From Debian 13 on, promtool has its own package.
 out/tools/promtool: | setup

@@ -41,9 +41,6 @@ func (c Config) Resolve() (Config, error) {
 		_, port, _ := net.SplitHostPort(c.Gossip.Bind)
 		c.Gossip.Advertise = net.JoinHostPort(host, port)
 	}
-	if len(c.Network.DNS) == 0 {
-		c.Network.DNS = systemNameServers()
-	}
 	if err := c.resolveCapacity(); err != nil {
 		return c, err
 	}
@@ -107,25 +104,6 @@ func interfaceAddress(name string) string {
 		single = n.IP.String()
 	}
 	return single
-}
-
-// systemNameServers returns the name servers in /etc/resolv.conf.
-func systemNameServers() []string {
-	raw, err := os.ReadFile("/etc/resolv.conf")
-	if err != nil {
-		return nil
-	}
-	var out []string
-	for line := range strings.Lines(string(raw)) {
-		fields := strings.Fields(line)
-		if len(fields) < 2 || fields[0] != "nameserver" {
-			continue
-		}
-		if a, err := netip.ParseAddr(fields[1]); err == nil {
-			out = append(out, a.WithZone("").String())
-		}
-	}
-	return out
 }
 
 // ProgramPath lists the directories that can hold vzcluster's own runc, CRIU and restic, in the format of PATH: that of

@@ -73,6 +73,7 @@ func Zone(s *state.State, client netip.Addr) *runtime.Zone {
 	}
 	visible := func(c *cluster.Container) bool { return c != nil && c.Project == asker.Project && !c.InTrash() }
 	return &runtime.Zone{
+		Client: asker.ID,
 		Lookup: func(name string) []netip.Addr {
 			if c := findName(s, asker.Project, name); visible(c) {
 				return addrs(c.Addresses)
@@ -88,9 +89,26 @@ func Zone(s *state.State, client netip.Addr) *runtime.Zone {
 			}
 			return ""
 		},
+		Private: func(a netip.Addr) bool { return hasPrivateName(s, a) },
 		Forward: slices.ContainsFunc(asker.AllNICs(),
 			func(n cluster.NIC) bool { return leadsOut(s.Network(n.Network)) }),
 	}
+}
+
+// hasPrivateName reports whether only the cluster may tell the name of an address. The LAN's name server can know the
+// containers of all projects. Public addresses have public names, and closed overlays may overlap with the LAN.
+func hasPrivateName(s *state.State, a netip.Addr) bool {
+	if !a.IsPrivate() {
+		return false
+	}
+	if c := s.ContainerAt(a); c != nil { // its address may be outside of the ranges
+		return slices.ContainsFunc(c.AllNICs(), func(n cluster.NIC) bool {
+			return slices.Contains(addrs(n.Addresses), a) && !isClosed(s.Network(n.Network))
+		})
+	}
+	return slices.ContainsFunc(pools(s), func(r runtime.AddressRange) bool {
+		return r.First.Compare(a) <= 0 && a.Compare(r.Last) <= 0
+	})
 }
 
 // findName returns the container of a project with a name or CTID, or else the first with that hostname.

@@ -203,6 +203,13 @@ func TestZone(t *testing.T) {
 		!z.Forward {
 		t.Error("a container does not see exactly the reverse records of its project")
 	}
+	for a, want := range map[string]bool{
+		"10.77.1.4": true, "10.77.1.50": true, "10.77.0.5": false, "10.12.0.2": false, "192.0.2.1": false,
+	} {
+		if got := Zone(s, ip("10.77.1.3")).Private(ip(a)); got != want {
+			t.Errorf("the name of %s is private: %v, want %v", a, got, want)
+		}
+	}
 	if Zone(s, ip("10.77.0.11")) != nil || Zone(s, ip("10.77.1.50")) != nil || Zone(s, ip("10.12.0.2")).Forward {
 		t.Error("a machine gets answers, or queries leave an overlay without NAT")
 	}

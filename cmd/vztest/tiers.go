@@ -35,6 +35,7 @@ var deferred = []testID{
 	{"cmd/vzcluster/packaging", "TestRepository"},
 	{"runtime/engine", "TestLazyMemory"},
 	{"runtime/files/restic", "TestS3"},
+	{"runtime/network/nameserver", "TestSameAnswersAsNSD"},
 
 	// They keep a core busy for a long time.
 	{"cluster/state", "TestCreationCostIsConstant"},

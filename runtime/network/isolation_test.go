@@ -573,7 +573,7 @@ func TestOverlaysReachOnlyTheResolver(t *testing.T) {
 	for _, at := range resolvers {
 		at = net.JoinHostPort(at, "53")
 		var served sync.WaitGroup
-		served.Go(func() { _ = nameserver.ServeDNS(t.Context(), nameserver.DNS{Addr: at, Zone: zone}) })
+		served.Go(func() { _ = nameserver.New(nameserver.Config{Zone: zone}).Serve(t.Context(), at) })
 		t.Cleanup(served.Wait)
 		for _, c := range []struct {
 			from  testContainer

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/nameserver"
 	"github.com/vzcluster/vzcluster/runtime/network/netstate"
 )
 
@@ -42,6 +43,9 @@ func (n *Network) Survey() (s runtime.Survey, err error) {
 		if !ours.MatchString(names[r.LinkIndex]) {
 			s.Used = append(s.Used, prefixOf(r.Dst), hostPrefix(r.Gw))
 		}
+	}
+	for _, a := range nameserver.HostServers() {
+		s.Used = append(s.Used, hostPrefix(a.AsSlice()))
 	}
 	sessions := tcpConnections()
 	for _, c := range sessions {

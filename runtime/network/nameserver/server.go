@@ -6,13 +6,12 @@ package nameserver
 
 import (
 	"context"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"slices"
-	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -21,172 +20,249 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
-// DNS resolves container names, with or without the domain, and forwards all other queries. It answers only
-// the clients that have a zone.
-type DNS struct {
-	Addr     string                                // host:port to listen on, UDP and TCP
-	Domain   string                                // empty: "vz"
+const (
+	idleTimeout   = 10 * time.Second       // for each message on a TCP connection
+	shutdownGrace = 500 * time.Millisecond // for the queries that the server has read when it stops
+	errorPause    = 50 * time.Millisecond  // after a socket has failed, for example for lack of file descriptors
+	maxPipelined  = 8                      // queries of one connection at a time; each opens a connection upstream
+	// socketBuffer exceeds by far what the kernel queues for a client that does not answer ARP requests. With the
+	// default size, that queue would block the answers to all clients.
+	socketBuffer = 2 << 20
+)
+
+// Config configures a Server.
+type Config struct {
+	Domain   string                                // of the containers' names, in lower case and without dots
 	Zone     func(client netip.Addr) *runtime.Zone // what a client may see; nil refuses the client
-	Upstream []string                              // servers for all other names, as host or host:port, tried in order
-	// Bind may return an existing UDP socket for Addr instead of calling listen. It may be nil.
+	Upstream []string                              // addresses of name servers; empty: those in /etc/resolv.conf
+	// Bind may return an existing UDP socket for an address instead of calling listen. It may be nil.
 	Bind func(address string, listen func() (net.PacketConn, error)) (net.PacketConn, error)
 }
 
-// ttl is the lifetime of an answer in seconds. It is short because containers are created and removed often.
-const ttl = 5
+// Server serves DNS on any number of addresses, which share its limits.
+type Server struct {
+	conf        Config
+	upstream    forwarder
+	pacer       pacer
+	queries     quota // that have been read and not answered
+	forwarded   quota // those of them that wait for a name server; the rest remains for the containers' names
+	connections quota
+}
 
-// ServeDNS serves queries until ctx is done and then returns nil.
-func ServeDNS(ctx context.Context, d DNS) error {
-	if d.Domain == "" {
-		d.Domain = "vz"
+// New returns a server that does not listen yet.
+func New(conf Config) *Server {
+	if conf.Bind == nil {
+		conf.Bind = func(_ string, listen func() (net.PacketConn, error)) (net.PacketConn, error) { return listen() }
 	}
-	listen := net.ListenConfig{Control: freeBind}
-	if d.Bind == nil {
-		d.Bind = func(_ string, listen func() (net.PacketConn, error)) (net.PacketConn, error) { return listen() }
+	return &Server{
+		conf:        conf,
+		upstream:    forwarder{configured: conf.Upstream, file: hostResolvConf, port: 53},
+		queries:     quota{perClient: 1024, shared: 8192, guaranteed: 32},
+		forwarded:   quota{perClient: 512, shared: 2048, guaranteed: 16},
+		connections: quota{perClient: 128, shared: 1024, guaranteed: 4},
 	}
-	udp, err := d.Bind(d.Addr, func() (net.PacketConn, error) {
-		return listen.ListenPacket(context.WithoutCancel(ctx), "udp", d.Addr)
+}
+
+// Serve answers queries at a host:port, over UDP and TCP, until ctx is done. It fails only if it cannot listen.
+func (s *Server) Serve(ctx context.Context, address string) error {
+	listen := net.ListenConfig{Control: prepareListener}
+	udp, err := s.conf.Bind(address, func() (net.PacketConn, error) {
+		return listen.ListenPacket(context.WithoutCancel(ctx), "udp", address)
 	})
 	if err != nil {
 		return fmt.Errorf("cannot serve DNS: %w", err)
 	}
-	tcp, err := listen.Listen(context.WithoutCancel(ctx), "tcp", udp.LocalAddr().String())
+	defer udp.Close()
+
+	tcp, err := listen.Listen(context.WithoutCancel(ctx), "tcp", address)
 	if err != nil {
-		udp.Close()
 		return fmt.Errorf("cannot serve DNS: %w", err)
 	}
-	var g errgroup.Group
-	servers := []*dns.Server{
-		{PacketConn: udp, Handler: dns.HandlerFunc(d.answer)}, {Listener: tcp, Handler: dns.HandlerFunc(d.answer)},
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	for _, s := range servers {
-		g.Go(func() error {
-			defer cancel() // if one server fails, stop the other
-			return s.ActivateAndServe()
-		})
-	}
-	<-ctx.Done()
-	udp.Close() // Shutdown misses a server that is still starting; closing the socket always stops it
-	tcp.Close()
-	for _, s := range servers {
-		_ = s.Shutdown()
-	}
-	if err := g.Wait(); err != nil && !errors.Is(err, net.ErrClosed) {
-		return fmt.Errorf("failed to serve DNS: %w", err)
-	}
+	s.serve(ctx, udp.(*net.UDPConn), tcp.(*net.TCPListener))
 	return nil
 }
 
-// freeBind lets a socket use the resolver address of overlays, which belongs to no interface and may not exist yet.
-func freeBind(_, _ string, c syscall.RawConn) (err error) {
-	failed := c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_FREEBIND, 1) })
+// prepareListener lets a socket use the resolver address of overlays, which belongs to no interface and may not exist
+// yet.
+func prepareListener(_, _ string, c syscall.RawConn) error {
+	return setOption(c, unix.SOL_IP, unix.IP_FREEBIND, 1)
+}
+
+func setOption(c syscall.RawConn, level, option, value int) (err error) {
+	failed := c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), level, option, value) })
 	return errors.Join(failed, err)
 }
 
-func (d DNS) answer(w dns.ResponseWriter, q *dns.Msg) {
-	client, _ := netip.ParseAddrPort(w.RemoteAddr().String())
-	zone := d.Zone(client.Addr().Unmap())
+// serve closes tcp when ctx is done. Unread queries stay in udp for the next agent.
+func (s *Server) serve(ctx context.Context, udp *net.UDPConn, tcp *net.TCPListener) {
+	s.upstream.own.Store(udp.LocalAddr().(*net.UDPAddr).AddrPort(), true)
+	if raw, err := udp.SyscallConn(); err == nil {
+		_ = setOption(raw, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, socketBuffer) // only root may
+		_ = setOption(raw, unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, socketBuffer)
+	}
+
+	work, abort := context.WithCancel(context.WithoutCancel(ctx))
+	defer abort()
+	var loops sync.WaitGroup
+	loops.Go(func() { s.serveUDP(ctx, work, udp) })
+	loops.Go(func() { s.serveTCP(ctx, work, tcp) })
+
+	<-ctx.Done()
+	tcp.Close()
+	_ = udp.SetReadDeadline(time.Now())
+	_ = udp.SetWriteDeadline(time.Now().Add(2 * shutdownGrace))
+	defer time.AfterFunc(shutdownGrace, abort).Stop()
+	loops.Wait()
+}
+
+// request is a query with its client.
+type request struct {
+	query  message
+	zone   *runtime.Zone // nil: the client is not a container
+	stream bool          // the query came over TCP
+	reply  func(message) error
+}
+
+// cost returns the request's share of a quota. Large queries count more, so that the quota also bounds memory.
+func (r request) cost() int { return 1 + len(r.query)/4096 }
+
+// clientOf returns whose limits apply. All clients that are not containers count as one.
+func clientOf(zone *runtime.Zone) int {
 	if zone == nil {
-		_ = w.WriteMsg(new(dns.Msg).SetRcode(q, dns.RcodeRefused))
-		return
+		return -1
 	}
-	if len(q.Question) != 1 {
-		_ = w.WriteMsg(new(dns.Msg).SetRcode(q, dns.RcodeFormatError))
-		return
-	}
-	if m, ours := d.local(zone, q); ours {
-		_ = w.WriteMsg(m)
-		return
-	}
-	if !zone.Forward {
-		_ = w.WriteMsg(new(dns.Msg).SetRcode(q, dns.RcodeRefused))
-		return
-	}
-	_, stream := w.RemoteAddr().(*net.TCPAddr)
-	_ = w.WriteMsg(d.forward(q, stream))
+	return zone.Client
 }
 
-// local answers queries for container names and addresses. It returns false for other queries.
-func (d DNS) local(zone *runtime.Zone, q *dns.Msg) (*dns.Msg, bool) {
-	m := new(dns.Msg).SetReply(q)
-	m.Authoritative = true
-	m.RecursionAvailable = true
-	request := q.Question[0]
-	head := dns.RR_Header{Name: request.Name, Rrtype: request.Qtype, Class: dns.ClassINET, Ttl: ttl}
-	if request.Qtype == dns.TypePTR {
-		a, ok := reverseAddr(request.Name)
-		if !ok {
-			return nil, false
+// serveUDP reads queries until ctx is done, and answers them until work is done.
+func (s *Server) serveUDP(ctx, work context.Context, conn *net.UDPConn) {
+	var handlers sync.WaitGroup
+	defer handlers.Wait()
+
+	buf := make(message, dns.MaxMsgSize)
+	for ctx.Err() == nil {
+		n, from, err := conn.ReadFromUDPAddrPort(buf)
+		if err != nil {
+			_ = wait.Sleep(ctx, errorPause)
+			continue
 		}
-		name := zone.Reverse(a)
-		if name == "" {
-			return nil, false
+		r := request{query: buf[:n], zone: s.conf.Zone(from.Addr().Unmap())}
+		if !r.query.isQuery() || !s.queries.take(clientOf(r.zone), r.cost()) {
+			continue
 		}
-		m.Answer = append(m.Answer, &dns.PTR{Hdr: head, Ptr: dns.Fqdn(name + "." + d.Domain)})
-		return m, true
-	}
-	name := strings.TrimSuffix(strings.ToLower(request.Name), ".")
-	short, inDomain := strings.CutSuffix(name, "."+d.Domain)
-	otherDomain := !inDomain && strings.Contains(name, ".")
-	if otherDomain || name == "" {
-		return nil, false
-	}
-	addrs := zone.Lookup(short)
-	if len(addrs) == 0 {
-		m.Rcode = dns.RcodeNameError
-		return m, true
-	}
-	for _, a := range addrs {
-		switch {
-		case a.Is4() && request.Qtype == dns.TypeA:
-			m.Answer = append(m.Answer, &dns.A{Hdr: head, A: a.AsSlice()})
-		case a.Is6() && request.Qtype == dns.TypeAAAA:
-			m.Answer = append(m.Answer, &dns.AAAA{Hdr: head, AAAA: a.AsSlice()})
+
+		r.query = slices.Clone(r.query)
+		r.reply = func(m message) error {
+			_, err := conn.WriteToUDPAddrPort(m, from)
+			return err
 		}
+		handlers.Go(func() {
+			defer s.queries.release(clientOf(r.zone), r.cost())
+			_ = s.answer(work, r) // the client asks again
+		})
 	}
-	return m, true
 }
 
-// forward tries the upstream servers in order and returns the first response.
-func (d DNS) forward(q *dns.Msg, stream bool) *dns.Msg {
-	c := &dns.Client{Timeout: 2 * time.Second}
-	if stream {
-		c.Net = "tcp"
-	}
-	for _, server := range d.Upstream {
-		if _, _, err := net.SplitHostPort(server); err != nil {
-			server = net.JoinHostPort(server, "53")
+// serveTCP is like serveUDP.
+func (s *Server) serveTCP(ctx, work context.Context, listener *net.TCPListener) {
+	var handlers sync.WaitGroup
+	defer handlers.Wait()
+
+	for ctx.Err() == nil {
+		conn, err := listener.AcceptTCP()
+		if err != nil {
+			_ = wait.Sleep(ctx, errorPause)
+			continue
 		}
-		if m, _, err := c.Exchange(q, server); err == nil {
-			m.Id = q.Id
-			return m
+		from := conn.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()
+		client := clientOf(s.conf.Zone(from))
+		if !s.connections.take(client, 1) {
+			conn.Close()
+			continue
 		}
+
+		handlers.Go(func() {
+			defer s.connections.release(client, 1)
+			defer conn.Close()
+			defer context.AfterFunc(ctx, func() { _ = conn.CloseRead() })()
+			defer context.AfterFunc(work, func() { conn.Close() })()
+			s.serveConnection(work, conn, from)
+		})
 	}
-	return new(dns.Msg).SetRcode(q, dns.RcodeServerFailure)
 }
 
-// reverseAddr parses the address in an in-addr.arpa or ip6.arpa name.
-func reverseAddr(name string) (netip.Addr, bool) {
-	name = strings.ToLower(name)
-	if s, ok := strings.CutSuffix(name, ".in-addr.arpa."); ok {
-		parts := strings.Split(s, ".")
-		slices.Reverse(parts)
-		a, err := netip.ParseAddr(strings.Join(parts, "."))
-		return a, err == nil
+// serveConnection answers queries in the order in which the answers arrive. It also does so after the client has
+// closed its direction.
+func (s *Server) serveConnection(ctx context.Context, conn *net.TCPConn, from netip.Addr) {
+	_ = conn.SetWriteBuffer(dns.MaxMsgSize) // the kernel would keep megabytes for a client that does not read
+	reply := func(m message) error {
+		_ = conn.SetDeadline(time.Now().Add(idleTimeout))
+		_, err := conn.Write(m.framed())
+		if err != nil {
+			conn.Close() // a part of the message may have been sent
+		}
+		return err
 	}
-	s, ok := strings.CutSuffix(name, ".ip6.arpa.")
-	if !ok {
-		return netip.Addr{}, false
+
+	var handlers errgroup.Group
+	handlers.SetLimit(maxPipelined)
+	for {
+		_ = conn.SetReadDeadline(time.Now().Add(idleTimeout))
+		query, err := readFramed(conn)
+		if err != nil || !query.isQuery() {
+			break
+		}
+		r := request{query: query, zone: s.conf.Zone(from), stream: true, reply: reply}
+		if !s.queries.take(clientOf(r.zone), r.cost()) {
+			break
+		}
+
+		handlers.Go(func() error {
+			defer s.queries.release(clientOf(r.zone), r.cost())
+			if s.answer(ctx, r) != nil {
+				return conn.CloseRead() // the client must notice that a zone transfer has stopped
+			}
+			return nil
+		})
 	}
-	digits := strings.Split(s, ".")
-	slices.Reverse(digits)
-	raw, err := hex.DecodeString(strings.Join(digits, ""))
-	if err != nil || len(raw) != 16 || len(digits) != 32 {
-		return netip.Addr{}, false
+	_ = handlers.Wait()
+}
+
+// answer replies to a request. An error means that the reply may be incomplete.
+func (s *Server) answer(ctx context.Context, r request) error {
+	s.pacer.wait(ctx, clientOf(r.zone))
+	v := decide(r.query, r.zone, s.conf.Domain)
+	if !v.forward {
+		return r.reply(r.compose(v))
 	}
-	return netip.AddrFrom16([16]byte(raw)), true
+
+	failure := verdict{rcode: dns.RcodeServerFailure}
+	if !s.forwarded.take(clientOf(r.zone), r.cost()) {
+		return r.reply(r.compose(failure))
+	}
+	defer s.forwarded.release(clientOf(r.zone), r.cost())
+
+	got := s.upstream.forward(ctx, r.query, r.stream)
+	defer got.close()
+	switch {
+	case got.answer == nil:
+		return r.reply(r.compose(failure))
+	case v.exists && got.answer.rcode() == dns.RcodeNameError:
+		// A cache in the container would conclude that the name has no address either.
+		return r.reply(r.compose(v))
+	case got.stream && len(got.answer) > r.maxAnswer(): // the host has "options use-vc"
+		return r.reply(r.compose(verdict{truncated: true}))
+	}
+
+	if err := r.reply(got.answer); err != nil {
+		return err
+	}
+	continues := r.query.isTransfer() && got.answer.rcode() == dns.RcodeSuccess
+	if r.stream && continues {
+		return got.relayRest(ctx, r.reply)
+	}
+	return nil
 }

@@ -380,15 +380,14 @@ func resolver(cfg config.Config, sockets *handover.Sockets, log *slog.Logger) ag
 		host = p.Addr().String()
 	}
 	return func(ctx context.Context, zone func(netip.Addr) *runtime.Zone) {
+		server := nameserver.New(nameserver.Config{
+			Domain: spec.DNSDomain, Zone: zone, Upstream: cfg.Network.DNS, Bind: sockets.Bind,
+		})
 		var servers sync.WaitGroup
 		defer servers.Wait()
 		for _, at := range []string{host, runtime.Resolver(true).String(), runtime.Resolver(false).String()} {
 			servers.Go(func() {
-				err := nameserver.ServeDNS(ctx,
-					nameserver.DNS{
-						Addr: net.JoinHostPort(at, "53"), Domain: spec.DNSDomain, Upstream: cfg.Network.DNS, Zone: zone,
-						Bind: sockets.Bind,
-					})
+				err := server.Serve(ctx, net.JoinHostPort(at, "53"))
 				if err != nil && !errors.Is(err, syscall.EAFNOSUPPORT) { // a host may have no IPv6
 					log.Error("failed to serve DNS for containers", "address", at, "error", err)
 				}

@@ -36,6 +36,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/cluster/trust"
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -64,7 +65,8 @@ type Deps struct {
 	Addresses func() ([]netip.Addr, error) // the host's IP addresses, in order; nil: they are not reported
 	MACs      func() []string              // of the interfaces that have those addresses; may be nil
 	ProcFS    ProcFS                       // nil: containers see the host's /proc values
-	Doctor    func(ctx context.Context) []api.Finding
+	// Doctor checks the host. The state is nil outside of a cluster.
+	Doctor    func(context.Context, *state.State) []api.Finding
 	RecentLog func(ctx context.Context) string // returns the end of the log; nil: there is none
 	Log       *slog.Logger                     // nil: discarded
 	Version   string

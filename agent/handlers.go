@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // handleStatus serves the status until the host belongs to a cluster.
@@ -55,10 +56,15 @@ func (a *Agent) handleDoctor(r *http.Request) (any, error) { return a.findings(r
 
 func (a *Agent) findings(ctx context.Context) []api.Finding {
 	findings := []api.Finding{}
-	if a.deps.Doctor != nil {
-		findings = append(findings, a.deps.Doctor(ctx)...)
+	n := a.node.Load()
+	var known *state.State
+	if n != nil {
+		known = n.store.State()
 	}
-	if n := a.node.Load(); n != nil && !n.witness {
+	if a.deps.Doctor != nil {
+		findings = append(findings, a.deps.Doctor(ctx, known)...)
+	}
+	if n != nil && !n.witness {
 		findings = append(findings, cachedLayersFinding(n.migrator.Runner.CachedLayers()))
 		if fault := n.repairs.Fault(); fault.Exists() {
 			findings = append(findings, api.Finding{

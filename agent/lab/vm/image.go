@@ -21,6 +21,9 @@ import (
 //go:embed image.sh
 var recipe string
 
+// agentPackages are the dependencies of the agent, which the recipe installs only if it gets no list of packages.
+const agentPackages = "nftables,libseccomp2,libnet1,libnl-3-200,libprotobuf-c1"
+
 // DefaultCache is the directory of the cached image. `vzcluster setup remove` deletes its parent.
 const DefaultCache = "/var/cache/vzcluster/vm"
 

@@ -1,6 +1,7 @@
 package vm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,6 +29,7 @@ type Options struct {
 	Ahead    []time.Duration   // how far each host's wall clock is ahead of this machine's
 	CPUs     []CPU             // of each host; may be shorter than Hosts
 	Suites   map[int]string    // by the index of a host, its Debian release if that is not "trixie"
+	Packages []string          // Debian packages to install besides the agent's dependencies
 	Encrypt  bool              // the default network is an encrypted overlay, instead of the LAN
 	Progress func(step string) // called before each step; may be nil
 }
@@ -57,6 +59,10 @@ func Up(ctx context.Context, o Options) (*Lab, error) {
 		return nil, err
 	}
 	l, err := up(ctx, o, copies, texts, func(i int) (Image, error) {
+		if len(o.Packages) > 0 {
+			suite := cmp.Or(o.Suites[i], "trixie")
+			return Ensure(ctx, o.Cache+"-extended-"+suite, suite, agentPackages+","+strings.Join(o.Packages, ","))
+		}
 		if suite, other := o.Suites[i]; other {
 			return Ensure(ctx, o.Cache+"-agent-"+suite, suite)
 		}

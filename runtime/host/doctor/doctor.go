@@ -59,10 +59,9 @@ type Facts struct {
 	UnsearchableDir string           // the first directory above the containers' roots that other users cannot search
 	Bridge          Link
 	Uplink          Link
-	LAN             string   // interface of the default route, empty: none
-	DroppingChains  []string // firewall chains that drop forwarded container traffic, as `nft` names them
-	Group           bool     // the socket's group exists
-	InspectError    string   // the error of Config.Inspect; empty: none
+	LAN             string // interface of the default route, empty: none
+	Group           bool   // the socket's group exists
+	InspectError    string // the error of Config.Inspect; empty: none
 	WireGuard       WireGuard
 
 	MissingExtensions []string // of CRIU

@@ -235,10 +235,6 @@ func TestFindings(t *testing.T) {
 			"eth0 does not exist", "network.uplink",
 		},
 		{
-			"a firewall like Docker's", func(_ *Config, f *Facts) { f.DroppingChains = []string{"ip filter FORWARD"} },
-			"firewall", true, "ip filter FORWARD", `ip filter FORWARD iifname '"vz*"' accept`,
-		},
-		{
 			"uplink elsewhere", func(_ *Config, f *Facts) { f.Uplink.Master = "bond0" }, "network.uplink", false,
 			"belongs to bond0", "network.bridge",
 		},

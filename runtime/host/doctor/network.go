@@ -32,7 +32,7 @@ func network(c Config, f Facts) []Finding {
 		}
 		all = append(all, good(forwarding, found))
 	}
-	return append(all, firewalls(c, f)...)
+	return all
 }
 
 const forwarding = "net.ipv4.ip_forward"

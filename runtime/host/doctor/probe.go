@@ -52,9 +52,6 @@ func Probe(ctx context.Context, c Config) Facts {
 			f.Sysctls[l.key] = n
 		}
 	}
-	if f.Root {
-		f.DroppingChains, _ = droppingChains(c.Bridge) // features reports it if nftables is missing
-	}
 	if c.Tunnel != nil && f.Root {
 		f.WireGuard = probeWireGuard(c.Tunnel)
 	}

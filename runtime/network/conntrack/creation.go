@@ -26,7 +26,7 @@ func (e Entry) Creation() []byte {
 		b = append(b, translation(ctaDestinationNAT, reply, reply.source, nl.CTA_PROTO_SRC_PORT)...)
 	}
 
-	const settable = seenReply | assured | confirmed | fixedTimeout
+	const settable = seenReply | assured | confirmed | FixedTimeout
 	b = append(b, attribute(nl.CTA_STATUS, nl.BEUint32Attr(status&settable))...)
 
 	if tcp := e.tcp(); len(tcp) > 0 {

@@ -30,7 +30,7 @@ const (
 	confirmed             = 1 << 3
 	sourceTranslated      = 1 << 4
 	destinationTranslated = 1 << 5
-	fixedTimeout          = 1 << 10
+	FixedTimeout          = 1 << 10
 )
 
 // Entry is the body of a message that lists one entry: a struct nfgenmsg and attributes. Its methods read a missing
@@ -42,7 +42,7 @@ func NewEntry(f runtime.Flow, state uint8, status, timeout uint32) Entry {
 	original := f.Ends[0]
 	reply := f.Ends[1]
 
-	status = status&(seenReply|assured) | confirmed
+	status = status&(seenReply|assured|FixedTimeout) | confirmed
 	if original.From != reply.To {
 		status |= sourceTranslated
 	}

@@ -75,9 +75,7 @@ func initCluster(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 	if !command.HumanOutput(c) {
 		return showStatus(e, c, st)
 	}
-	if p.NAT {
-		warnOfFirewall(ctx, e, cl)
-	}
+	warnOfFirewall(ctx, e, cl)
 	return e.Show(c, st, view.View{Text: nextSteps(ctx, e, cl, st)})
 }
 
@@ -107,12 +105,13 @@ func describeProposal(p api.NetworkProposal) string {
 	return text + "No other machine or DHCP server may use these addresses.\n"
 }
 
-// warnOfFirewall reports chains of other programs, such as Docker and ufw, that would break NAT.
+// warnOfFirewall reports the firewalls of other programs, such as Docker and ufw, that block the cluster.
 func warnOfFirewall(ctx context.Context, e *command.Env, cl *client.Client) {
 	found, _ := cl.Doctor(ctx) // only advice is lost
 	for _, f := range found {
-		if f.Name == "firewall" && !f.OK {
-			e.Progressf("warning: %s, so containers cannot reach the outside; allow it with:\n  %s", f.Found, f.Remedy)
+		aboutFirewall := f.Name == "firewall" || f.Name == "cluster ports"
+		if aboutFirewall && !f.OK {
+			e.Progressf("warning: %s; fix it with:\n  %s", f.Found, f.Remedy)
 		}
 	}
 }

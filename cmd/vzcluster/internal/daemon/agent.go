@@ -178,7 +178,7 @@ func runAgent(ctx context.Context, cfg config.Config, file, faults string, n *no
 	}
 	deps.Log = log
 	deps.Version = command.Version().Version
-	deps.Doctor = hostDoctor(cfg, file, false)
+	deps.Doctor = agentDoctor(cfg, file)
 	deps.Addresses = network.HostAddresses
 	deps.MACs = network.HostMACs
 	deps.RecentLog = recentLog(&tail)

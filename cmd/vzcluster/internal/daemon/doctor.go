@@ -79,6 +79,7 @@ func diagnose(e *command.Env, c *cli.Context) ([]api.Finding, error) {
 		return append([]api.Finding{file}, hostDoctor(cfg, c.String("config"), c.Bool("witness"))(c.Context)...), nil
 	}
 	found := hostDoctor(cfg, c.String("config"), c.Bool("witness"))(c.Context)
+	found = append(found, localFirewall(c.Context, cfg)...)
 	if err := agent.CheckFormats(cfg); errors.Is(err, formatversion.ErrNewer) {
 		found = append(found, api.Finding{
 			Name: "stored data", Found: err.Error(), Impact: "the agent does not start",

@@ -51,8 +51,10 @@ func (q *quota) release(client, n int) {
 	}
 }
 
-// queriesPerSecond bounds the CPU time that one client costs the agent. It is also the size of a burst.
-const queriesPerSecond = 2000
+const (
+	queriesPerSecond = 2000 // bounds the CPU time that one client costs the agent
+	queryBurst       = 64   // fits into the default socket buffer of a name server
+)
 
 // pacer delays the queries of a client that exceeds queriesPerSecond.
 type pacer struct {
@@ -73,9 +75,9 @@ func (p *pacer) limiter(client int) *rate.Limiter {
 		p.clients = map[int]*rate.Limiter{}
 	}
 	if p.clients[client] == nil {
-		idle := func(_ int, l *rate.Limiter) bool { return l.Tokens() >= queriesPerSecond }
+		idle := func(_ int, l *rate.Limiter) bool { return l.Tokens() >= queryBurst }
 		maps.DeleteFunc(p.clients, idle)
-		p.clients[client] = rate.NewLimiter(queriesPerSecond, queriesPerSecond)
+		p.clients[client] = rate.NewLimiter(queriesPerSecond, queryBurst)
 	}
 	return p.clients[client]
 }

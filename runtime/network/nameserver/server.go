@@ -142,6 +142,10 @@ func (s *Server) serveUDP(ctx, work context.Context, conn *net.UDPConn) {
 	var handlers sync.WaitGroup
 	defer handlers.Wait()
 
+	flood := floodFilter{conn: conn, period: blockPeriod}
+	flood.clear() // the socket may come from the previous agent
+	defer flood.clear()
+
 	buf := make(message, dns.MaxMsgSize)
 	for ctx.Err() == nil {
 		n, from, err := conn.ReadFromUDPAddrPort(buf)
@@ -150,7 +154,8 @@ func (s *Server) serveUDP(ctx, work context.Context, conn *net.UDPConn) {
 			continue
 		}
 		r := request{query: buf[:n], zone: s.conf.Zone(from.Addr().Unmap())}
-		if !r.query.isQuery() || !s.queries.take(clientOf(r.zone), r.cost()) {
+		if !s.queries.take(clientOf(r.zone), r.cost()) {
+			flood.block(from.Addr().Unmap())
 			continue
 		}
 
@@ -212,7 +217,7 @@ func (s *Server) serveConnection(ctx context.Context, conn *net.TCPConn, from ne
 	for {
 		_ = conn.SetReadDeadline(time.Now().Add(idleTimeout))
 		query, err := readFramed(conn)
-		if err != nil || !query.isQuery() {
+		if err != nil {
 			break
 		}
 		r := request{query: query, zone: s.conf.Zone(from), stream: true, reply: reply}
@@ -234,6 +239,10 @@ func (s *Server) serveConnection(ctx context.Context, conn *net.TCPConn, from ne
 // answer replies to a request. An error means that the reply may be incomplete.
 func (s *Server) answer(ctx context.Context, r request) error {
 	s.pacer.wait(ctx, clientOf(r.zone))
+	if !r.query.isQuery() {
+		return errors.New("the message is not a query")
+	}
+
 	v := decide(r.query, r.zone, s.conf.Domain)
 	if !v.forward {
 		return r.reply(r.compose(v))

@@ -6,6 +6,7 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/miekg/dns"
 )
@@ -44,6 +45,15 @@ func (s *site) holdSlow() (arrived, release chan struct{}) {
 	return arrived, release
 }
 
+func (s *site) await(arrived chan struct{}) {
+	s.t.Helper()
+	select {
+	case <-arrived:
+	case <-time.After(30 * time.Second):
+		s.t.Fatal("the query was not forwarded")
+	}
+}
+
 func (s *site) wantClosed(conn *dns.Conn) {
 	s.t.Helper()
 	if m, err := conn.ReadMsgHeader(nil); !errors.Is(err, io.EOF) {
@@ -74,7 +84,7 @@ func TestStoppingServerAnswersWhatItHasRead(t *testing.T) {
 	s := newSite(t)
 	arrived, release := s.holdSlow()
 	conn := s.send(guest, "udp", 0, query("slow.", dns.TypeA))
-	<-arrived
+	s.await(arrived)
 	s.stop()
 	close(release)
 	s.read(conn)
@@ -90,7 +100,7 @@ func TestClientAtItsLimitsHarmsNoOther(t *testing.T) {
 	slow := query("slow.", dns.TypeA)
 	s.send(guest, "tcp", 0, slow, slow, slow)
 	for range 3 {
-		<-arrived
+		s.await(arrived)
 	}
 
 	s.wantClosed(s.send(guest, "tcp", 0))

@@ -28,6 +28,7 @@ func (a *Agent) wireLeases(n *node) error {
 	a.wireReplication(n)
 	n.enforcer = &lease.Enforcer{
 		Renewer: n.renewer, Locks: n.locks, Applied: n.applied, Spec: n.spec, SyncNow: n.syncer.SyncForFailover,
+		Record: n.events.Record,
 	}
 	n.standby = &lease.Standby{
 		Host: a.cfg.Name, Store: n.store, Log: a.log, Duration: duration,

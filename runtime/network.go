@@ -244,6 +244,18 @@ type Leases interface {
 	Release(id int) error
 	// Announce announces the addresses of the open ports again.
 	Announce(id int, nics []NIC) error
+	Disconnector
+}
+
+// Disconnector cuts off containers that have a lease without relying on their fence, which other programs can remove.
+type Disconnector interface {
+	// Restore attaches the fences that were found out of force, and returns the errors by CTID. It is cheap otherwise.
+	Restore() map[int]error
+	// Disconnect stops all frames of a container's present and future NICs, and the host's answers for its addresses.
+	// It outlives the agent, and only Reconnect and Leases.Release end it (idempotent).
+	Disconnect(id int) error
+	// Reconnect ends that. It fails unless the fence is in force, and opens no port that is held (idempotent).
+	Reconnect(id int) error
 }
 
 // NetworkTransfer carries the network state and packets of a container through a checkpoint.

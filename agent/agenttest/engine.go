@@ -85,6 +85,7 @@ func NewEngine(dir string) *Engine {
 	e := &Engine{Dir: dir, cts: map[int]*fakeContainer{}}
 	e.sleeper = fakeSleeper{engine: e, standIns: map[int][][]byte{}, received: map[int][]string{}}
 	e.fence.engine = e
+	e.fence.disconnected = map[int]bool{}
 	e.fence.expiry = map[int]time.Duration{}
 	return e
 }
@@ -577,6 +578,7 @@ func (e *Engine) With(do func(*Engine)) {
 func (e *Engine) Forget() {
 	e.With(func(e *Engine) {
 		clear(e.fence.expiry)
+		clear(e.fence.disconnected)
 		clear(e.sleeper.standIns)
 		clear(e.cts)
 	})

@@ -12,8 +12,54 @@ import (
 
 // fakeFence is the fence of a Engine, and is guarded by its mutex.
 type fakeFence struct {
-	engine *Engine
-	expiry map[int]time.Duration
+	engine       *Engine
+	expiry       map[int]time.Duration
+	disconnected map[int]bool
+	faults       FenceFaults
+}
+
+// FenceFaults says what is wrong with all fences of a host.
+type FenceFaults struct {
+	Open                       bool  // they drop nothing
+	Restore, Disconnect, Pause error // the results of these calls
+}
+
+// BreakFences replaces the faults of the fences.
+func (e *Engine) BreakFences(faults FenceFaults) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.fence.faults = faults
+}
+
+func (f *fakeFence) Restore() map[int]error {
+	f.engine.mu.Lock()
+	defer f.engine.mu.Unlock()
+	lost := map[int]error{}
+	if f.faults.Restore != nil {
+		for id := range f.expiry {
+			lost[id] = f.faults.Restore
+		}
+	}
+	return lost
+}
+
+func (f *fakeFence) Disconnect(id int) error {
+	f.engine.mu.Lock()
+	defer f.engine.mu.Unlock()
+	if f.faults.Disconnect == nil {
+		f.disconnected[id] = true
+	}
+	return f.faults.Disconnect
+}
+
+func (f *fakeFence) Reconnect(id int) error {
+	f.engine.mu.Lock()
+	defer f.engine.mu.Unlock()
+	if f.disconnected[id] && f.faults.Restore != nil {
+		return f.faults.Restore
+	}
+	delete(f.disconnected, id)
+	return nil
 }
 
 func (f *fakeFence) Lease(expiry map[int]time.Duration) error {
@@ -33,6 +79,7 @@ func (f *fakeFence) Release(id int) error {
 	f.engine.mu.Lock()
 	defer f.engine.mu.Unlock()
 	delete(f.expiry, id)
+	delete(f.disconnected, id)
 	return nil
 }
 
@@ -43,6 +90,9 @@ func (f *fakeFence) Unpause(_ context.Context, s runtime.Spec) error { return f.
 func (f *fakeFence) setPaused(id int, paused bool) error {
 	f.engine.mu.Lock()
 	defer f.engine.mu.Unlock()
+	if paused && f.faults.Pause != nil {
+		return f.faults.Pause
+	}
 	if c := f.engine.cts[id]; c != nil {
 		c.paused = paused
 	}
@@ -70,11 +120,14 @@ func (e *Engine) Lease(id int) (expiry time.Duration, leased bool) {
 	return expiry, leased
 }
 
-// Sends reports whether a container runs, and its fence lets its packets out.
+// Sends reports whether a container runs, is connected, and its fence lets its packets out.
 func (e *Engine) Sends(id int) bool {
-	expiry, leased := e.Lease(id)
-	fenced := leased && kernel.BootTime() >= expiry
-	return e.Runs(id) && !fenced
+	e.mu.Lock()
+	expiry, leased := e.fence.expiry[id]
+	fenced := leased && kernel.BootTime() >= expiry && !e.fence.faults.Open
+	disconnected := e.fence.disconnected[id]
+	e.mu.Unlock()
+	return e.Runs(id) && !fenced && !disconnected
 }
 
 // IfWritable calls write if a container can write to its disks: it runs, is not fenced, and its disks work. The engine

@@ -48,7 +48,8 @@ func (h Host) fenceContainers(ctx context.Context) {
 	}
 	cutOff := h.Fencer.Lease(expired)
 	for id := range expired {
-		if err := errors.Join(cutOff, h.Fencer.Pause(ctx, id)); err != nil && ctx.Err() == nil {
+		err := errors.Join(cutOff, h.Fencer.Disconnect(id), h.Fencer.Pause(ctx, id))
+		if err != nil && ctx.Err() == nil {
 			h.Log.Error("failed to fence a container, so it is killed", "container", id, "error",
 				errors.Join(err, h.Lifecycle.Kill(ctx, id)))
 		}

@@ -223,6 +223,7 @@ type Volumes interface {
 // happens to the agent. Leases outlive the agent and the container's processes, but not a reboot of the host. The
 // methods may be called at any time, also during other calls for the same container.
 type Fencer interface {
+	runtime.Disconnector
 	// Lease sets the expiry of each container's lease, as a value of kernel.BootTime. The expiry is absolute, so a
 	// call that is delayed extends nothing. An expiry may move in either direction, and 0 closes the fence at once. A
 	// container need not run or exist yet: the lease covers all NICs that it has or gets. A container without a lease

@@ -28,6 +28,8 @@ type Lease struct {
 	// Outdated means that the claim is from an earlier cluster epoch, so the state may be older than it. The caller
 	// sets it.
 	Outdated bool `json:"outdated,omitempty"`
+	// Withdrawn means that the holder lets the standby take over. The next agent decides that anew.
+	Withdrawn bool `json:"-"`
 
 	Ended   uint64 `json:"ended,omitempty"`   // the highest failover attempt that is known to be over
 	Attempt uint64 `json:"attempt,omitempty"` // the pending failover, or 0
@@ -51,6 +53,12 @@ func (l Lease) NeedsSync() bool {
 }
 
 func (l Lease) active() bool { return !l.Superseded && !l.Released }
+
+// defended reports whether the holder asks for grants and aborts failovers. A yielding one always does.
+func (l Lease) defended() bool {
+	givenUp := l.Withdrawn && !l.Yielding
+	return l.active() && !givenUp
+}
 
 // Holder keeps the leases of one host. After each call that may change them, the caller stores Leases and passes their
 // expiry to the kernel, before it acts on any other result.
@@ -142,6 +150,21 @@ func (h *Holder) claim(now time.Duration, c Claim) *Lease {
 // Forget deletes a released lease, or a superseded one whose copy is gone and is not being started.
 func (h *Holder) Forget(id int) { delete(h.leases, id) }
 
+// Withdraw ends a lease and its renewals until Resume. The container must be cut off and frozen.
+func (h *Holder) Withdraw(id int) {
+	if l := h.leases[id]; l != nil {
+		l.Withdrawn = true
+		l.Expiry = 0
+	}
+}
+
+// Resume undoes Withdraw. The lease stays expired until the next grant.
+func (h *Holder) Resume(id int) {
+	if l := h.leases[id]; l != nil {
+		l.Withdrawn = false
+	}
+}
+
 // Observe learns from a view of any age. It relies only on numbers that never decrease.
 func (h *Holder) Observe(now time.Duration, v View) {
 	l := h.leases[v.ID]
@@ -187,7 +210,7 @@ func (l *Lease) observeFailover(v View) {
 // Requests returns the requests of one renewal, ordered by CTID. Each goes to the standby that it names.
 func (h *Holder) Requests() (all []Request) {
 	for _, l := range h.Leases() {
-		if r := (Request{Claim: l.Claim}); l.active() {
+		if r := (Request{Claim: l.Claim}); l.defended() {
 			if l.YieldedAt != 0 {
 				r.Yielded = l.Attempt
 				r.Unsynced = l.Unsynced
@@ -232,6 +255,9 @@ func (h *Holder) renew(l *Lease, asked time.Duration) bool {
 	if !l.active() || l.Yielding || l.Outdated {
 		return false
 	}
+	if l.Withdrawn { // the request was sent before
+		return false
+	}
 	l.Expiry = max(l.Expiry, asked+h.duration.Valid())
 	return true
 }
@@ -259,7 +285,7 @@ func (h *Holder) Skipped(now time.Duration, id int, attempt uint64) {
 // last sync failed, or if the standby has not taken over in time. An owner whose disk has failed gains nothing by that.
 func (h *Holder) Aborts(now time.Duration) (all []state.AbortFailover) {
 	for _, l := range h.Leases() {
-		if !l.active() || l.Attempt == 0 {
+		if !l.defended() || l.Attempt == 0 {
 			continue
 		}
 		late := l.YieldedAt != 0 && !l.DiskFailed && now > l.YieldedAt+2*h.duration.Grant()

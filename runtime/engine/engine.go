@@ -107,7 +107,7 @@ func New(c Config) (e Engine) {
 	waits := new(sync.Map)
 	freezer := &sharedFreezer{Cgroups: c.Cgroups, dir: dir}
 	c.Cgroups = freezer
-	e.Fencer = &Fencer{leases: c.Leases, network: c.Network, oci: c.OCI, freezer: freezer}
+	e.Fencer = &Fencer{Disconnector: c.Leases, leases: c.Leases, network: c.Network, oci: c.OCI, freezer: freezer}
 	guests := &guestReader{oci: c.OCI, disks: c.Disks}
 	e.Inspector = &Inspector{
 		dir: dir, oci: c.OCI, cgroups: freezer, roots: c.Roots, disks: c.Disks, network: c.Network, guests: guests,

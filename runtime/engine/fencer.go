@@ -16,6 +16,7 @@ import (
 
 // Fencer enforces leases and pauses the containers whose lease has expired. Its calls may overlap with any other.
 type Fencer struct {
+	runtime.Disconnector
 	leases  runtime.Leases
 	network runtime.Ports
 	oci     runtime.OCI

@@ -22,6 +22,9 @@ import (
 func (n *Network) announce(
 	id int, s runtime.Segment, bridge netlink.Link, mac net.HardwareAddr, addrs []netip.Prefix,
 ) error {
+	if n.fence.Disconnected(id) {
+		return nil
+	}
 	leased, err := n.fence.Claim(id, bridge, addrs)
 	if err != nil {
 		return err

@@ -13,7 +13,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/fence"
+	"github.com/vzcluster/vzcluster/runtime/network/drift"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
 	"github.com/vzcluster/vzcluster/runtime/network/wireguard"
 )
@@ -83,23 +83,12 @@ func (n *Network) confine(r runtime.Routes) (err error) {
 	for _, g := range r.Gateways {
 		hosts = append(hosts, g.Addresses...)
 	}
+	want := map[string][]netip.Addr{}
 	for vni := range r.Overlays {
-		bridge, failed := find(naming.Overlay(vni))
-		err = errors.Join(err, failed)
-		if bridge == nil {
-			continue
-		}
-		var to []netip.Addr
+		want[naming.Overlay(vni)] = nil
 		if r.Overlay(vni).Encrypted {
-			to = hosts
+			want[naming.Overlay(vni)] = hosts
 		}
-		if was, known := n.confined[bridge.Attrs().Index]; known && slices.Equal(was, to) {
-			continue
-		}
-		if failed = fence.DropTo(bridge, to); failed == nil {
-			n.confined[bridge.Attrs().Index] = to
-		}
-		err = errors.Join(err, failed)
 	}
-	return err
+	return drift.Apply(n.drops.Compare(want))
 }

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/drift"
 	"github.com/vzcluster/vzcluster/runtime/network/fence"
 	"github.com/vzcluster/vzcluster/runtime/network/filter"
 	"github.com/vzcluster/vzcluster/runtime/network/flows"
@@ -128,7 +129,7 @@ func (f *floating) install() (err error) {
 			return err
 		}
 	}
-	if err := f.gate.Guard(places); err != nil {
+	if err := drift.Apply(f.gate.Compare(places)); err != nil {
 		return err
 	}
 	if err := f.rules(func(h *filter.Host) { h.FloatingLANs = lans }); err != nil {
@@ -189,11 +190,7 @@ func (f *floating) fenced(a netip.Addr) (netlink.Link, error) {
 	if err != nil {
 		return nil, err
 	}
-	places, err := f.gate.Places()
-	if err == nil && !slices.Contains(places, fence.Place{Link: link.Attrs().Index, Address: a}) {
-		err = fmt.Errorf("%s is not set up on %s yet", a, link.Attrs().Name)
-	}
-	return link, err
+	return link, f.gate.Check(fence.Place{Link: link.Attrs().Index, Address: a})
 }
 
 func (f *floating) Check(addresses []netip.Addr) error {

@@ -8,6 +8,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/drift"
 	"github.com/vzcluster/vzcluster/runtime/network/fence"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
@@ -51,6 +52,11 @@ func (l leases) announceIfOpen(id int, nic runtime.NIC) error {
 		return err
 	}
 	return l.network.announce(id, nic.Segment, bridge, mac, nic.Addresses)
+}
+
+// guard puts a port under the lease of its container, if that has one.
+func (n *Network) guard(id int, port netlink.Link) error {
+	return drift.Apply(n.fence.Compare([]fence.Container{{ID: id, Ports: []string{port.Attrs().Name}}}))
 }
 
 // fencedHost implements fence.Host for a network, whose bridge Connect may change.

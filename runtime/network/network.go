@@ -70,11 +70,11 @@ type Network struct {
 	prepared sync.Map // CTID to the NICs whose rules Prepare has installed
 	known    sync.Map // CTID to the []learned of a restored container, until Open
 
-	routesMu        sync.Mutex                       // guards the next six fields and the rules that they describe
-	mayHaveForwards bool                             // forwarding rules may exist
-	forwards        []runtime.Forward                // the installed forwards
-	relays          relays                           // the forwards on the loopback addresses
-	confined        map[int][]netip.Addr             // what confine has installed, by the index of the bridge
+	routesMu        sync.Mutex        // guards the next six fields and the rules that they describe
+	mayHaveForwards bool              // forwarding rules may exist
+	forwards        []runtime.Forward // the installed forwards
+	relays          relays            // the forwards on the loopback addresses
+	drops           fence.Drops
 	egress          atomic.Pointer[[]runtime.Egress] // the last requested egress; nil before the first request
 
 	overlayMu sync.Mutex // held while the VXLAN interface of an overlay is created or deleted
@@ -105,7 +105,6 @@ func New(c Config) (*Network, error) {
 	n := &Network{
 		floating: newFloating(), relays: relays{},
 		conf: c, initial: c, log: c.Log, mayHaveForwards: true, rules: filter.New(),
-		confined: map[int][]netip.Addr{},
 	}
 	n.fence = fence.New(fencedHost{&n.conf})
 	n.steering = filter.NewSteering(n.rules)
@@ -220,11 +219,11 @@ func (n *Network) plug(id, pid int, nic runtime.NIC) error {
 	if err := netlink.LinkSetARPOff(veth); err != nil {
 		return fmt.Errorf("cannot disable ARP on %s: %w", port, err)
 	}
-	if err := n.fence.Guard(id, veth); err != nil {
+	if err := n.guard(id, veth); err != nil {
 		return err
 	}
 	if nic.Rates.In > 0 {
-		if err := limitIn(veth, nic.Rates.In); err != nil {
+		if err := fence.LimitIn(veth, nic.Rates.In); err != nil {
 			return fmt.Errorf("cannot limit the inbound rate: %w", err)
 		}
 	}
@@ -264,7 +263,7 @@ func (n *Network) open(id int, nic runtime.NIC) error {
 	if err != nil {
 		return err
 	}
-	if err := n.fence.Guard(id, port); err != nil { // an agent may have crashed in plug
+	if err := n.guard(id, port); err != nil { // an agent may have crashed in plug
 		return err
 	}
 	if err := waitUp(name); err != nil {

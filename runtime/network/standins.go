@@ -87,7 +87,7 @@ func (s *standIns) connect(id int, nic runtime.NIC, ports *runtime.OpenPorts) er
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(tap.Configure(identity, ports), n.fence.Guard(id, link)); err != nil {
+	if err := errors.Join(tap.Configure(identity, ports), n.guard(id, link)); err != nil {
 		return err
 	}
 	if err := joinAsStandIn(link, bridge); err != nil {

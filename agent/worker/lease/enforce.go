@@ -9,6 +9,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
+	"github.com/vzcluster/vzcluster/cluster"
 	protocol "github.com/vzcluster/vzcluster/cluster/lease"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -26,6 +27,7 @@ type Enforcer struct {
 	Locks   *lock.Table
 	Applied *applied.Records
 	Spec    worker.SpecFunc
+	Record  func(cluster.TimelineEvent)
 	// SyncNow returns when the standby has everything that a container has written, or reports that there is nothing
 	// to send.
 	SyncNow func(ctx context.Context, id int) (skipped bool, err error)
@@ -64,18 +66,23 @@ func (r *Enforcer) enforce(ctx context.Context, retry bool) (changed <-chan stru
 		if l.Expiry > now {
 			next = min(next, l.Expiry)
 		}
-		if l.Released || !l.Open(now) || r.interrupted[l.ID] {
+		_, cutOff := r.cutOff[l.ID]
+		stopped := cutOff || r.interrupted[l.ID]
+		if l.Released || r.mustStop(l) || stopped {
 			r.tasks.start("fence", l.ID, func() {
 				if err := r.settle(ctx, l.ID); err != nil && ctx.Err() == nil {
 					r.Log.Error("failed to freeze or thaw a container for its lease", "container", l.ID, "error", err)
 				}
 			})
 		}
-		if at, known := r.installed[l.ID]; l.NeedsSync() && known && at == 0 {
+		at, known := r.installed[l.ID]
+		closed := known && at == 0
+		if l.NeedsSync() && closed && r.cutOff[l.ID] {
 			r.tasks.start("sync", l.ID, func() { r.yield(ctx, l) })
 		}
 	}
 	if retry {
+		r.tasks.start("restore", 0, r.restoreFences)
 		for _, command := range r.holder.Aborts(now) {
 			r.tasks.start("abort", command.ID, func() { r.abort(ctx, command) })
 		}
@@ -83,9 +90,13 @@ func (r *Enforcer) enforce(ctx context.Context, retry bool) (changed <-chan stru
 	return r.changed, time.After(next - now)
 }
 
-// settle freezes a container whose lease has expired, and thaws it once the lease is renewed or released.
+// settle disconnects and freezes a container whose lease has expired or whose fence is lost. It undoes both once the
+// container has a fence and a lease again, or needs none.
 func (r *Enforcer) settle(ctx context.Context, id int) error {
 	l, held := r.lease(id)
+	if wasGranted := l.Expiry != 0 || l.Yielding; wasGranted { // otherwise this would only delay a start
+		_ = r.disconnect(id) // first, because the status may wait for a disk; stop reports the error
+	}
 	// The holder of the lock records a start, and the status shows it, so they are read in this order.
 	unused := l.Superseded && !r.Locks.Held(id, lock.Queued|lock.Migration) && !r.Applied.Has(id)
 	status, err := r.Inspector.Status(id)
@@ -99,14 +110,10 @@ func (r *Enforcer) settle(ctx context.Context, id int) error {
 		return r.thaw(ctx, l, status)
 	case unused && !status.Running:
 		return r.remove(l, true)
-	case l.Open(kernel.BootTime()):
+	case !r.Fenced(id):
 		return r.thaw(ctx, l, status)
-	case !status.Running || status.Paused:
-		return nil
 	}
-	r.Log.Warn("fenced a container, because its lease has expired", "container", id, "standby", l.Standby, "forced",
-		l.Yielding)
-	return r.Fencer.Pause(ctx, id)
+	return r.stop(ctx, l, status)
 }
 
 // remove removes the kernel's lease, unless the container has a new one. With forget it also deletes the record.
@@ -122,9 +129,13 @@ func (r *Renewer) remove(l protocol.Lease, forget bool) error {
 	err := r.Fencer.Release(l.ID)
 	return r.update(func(h *protocol.Holder, _ time.Duration) error {
 		delete(r.changing, l.ID)
+		if err == nil {
+			delete(r.cutOff, l.ID)
+		}
 		if now, _ := h.Lease(l.ID); err == nil && forget && now == l {
 			h.Forget(l.ID)
 			delete(r.interrupted, l.ID)
+			delete(r.unfenced, l.ID)
 		}
 		return err
 	})
@@ -132,6 +143,9 @@ func (r *Renewer) remove(l protocol.Lease, forget bool) error {
 
 // thaw lets a container continue. It then deletes a released lease.
 func (r *Enforcer) thaw(ctx context.Context, l protocol.Lease, status runtime.Status) error {
+	if err := r.reconnect(l.ID); err != nil {
+		return err
+	}
 	if status.Running {
 		c := r.Store.State().Container(l.ID)
 		if c == nil {
@@ -157,7 +171,7 @@ func (r *Enforcer) thaw(ctx context.Context, l protocol.Lease, status runtime.St
 	return nil
 }
 
-// yield sends the last sync of a failover to which this host gives way. The kernel's fence is closed.
+// yield sends the last sync of a failover to which this host gives way. The container is cut off.
 func (r *Enforcer) yield(ctx context.Context, l protocol.Lease) {
 	timeout := lastSyncTimeout
 	if l.DiskFailed {

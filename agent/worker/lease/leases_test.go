@@ -51,9 +51,13 @@ func TestAFenceIsReversible(t *testing.T) {
 	_, hosts := agenttest.NewLeaseCluster(t, 3)
 	r := hosts[0].Replicate("web", time.Second)
 	starts := r.Owner.Engine.StartCount()
+	r.Owner.Engine.BreakFences(agenttest.FenceFaults{Open: true})
 	hosts[1].Stop()
 	hosts[2].Stop()
 	agenttest.WaitUntil(t, "it is frozen", r.Paused)
+	if r.Owner.Engine.Sends(r.ID) {
+		t.Error("the agent relies on the filter alone")
+	}
 	if c, err := r.Owner.Container(t.Context(), "web"); err != nil || c.State != cluster.Fenced {
 		t.Errorf("its host shows it as %s, %v", c.State, err)
 	}

@@ -59,6 +59,8 @@ type Renewer struct {
 	installed   map[int]time.Duration // the expiry that the kernel has
 	changing    map[int]bool          // a goroutine attaches or removes the filters, and no other may set the expiry
 	interrupted map[int]bool          // the lease may have expired since the container was last resumed
+	unfenced    map[int]error         // why the fence cannot be restored
+	cutOff      map[int]bool          // has the containers that may be disconnected; true: that is certain
 	changed     chan struct{}         // closed and replaced by update
 }
 
@@ -87,6 +89,8 @@ func (r *Renewer) Open() error {
 	r.installed = map[int]time.Duration{}
 	r.changing = map[int]bool{}
 	r.interrupted = map[int]bool{}
+	r.unfenced = map[int]error{}
+	r.cutOff = map[int]bool{}
 	return nil
 }
 
@@ -240,7 +244,10 @@ func (r *Renewer) Await(ctx context.Context, id int) error {
 	for first := true; ; first = false {
 		r.mu.Lock()
 		l, held := r.holder.Lease(id)
-		open := !l.Released && kernel.BootTime() < min(l.Expiry, r.installed[id])
+		valid := !l.Released && kernel.BootTime() < min(l.Expiry, r.installed[id])
+		_, cutOff := r.cutOff[id]
+		unfenced := r.unfenced[id]
+		open := valid && !cutOff && unfenced == nil
 		changed := r.changed
 		r.mu.Unlock()
 		switch {
@@ -254,6 +261,9 @@ func (r *Renewer) Await(ctx context.Context, id int) error {
 		select {
 		case <-changed:
 		case <-ctx.Done():
+			if unfenced != nil {
+				return fmt.Errorf("%s cannot restore its fence (%v): %w", r.Host, unfenced, ctx.Err())
+			}
 			return fmt.Errorf("neither its standby %s nor the quorum granted one: %w", l.Standby, ctx.Err())
 		}
 	}
@@ -265,10 +275,20 @@ func (r *Renewer) lease(id int) (protocol.Lease, bool) {
 	return r.holder.Lease(id)
 }
 
-// Fenced reports whether the lease of a container has expired on this host.
+// Fenced reports whether the lease of a container has expired on this host, or is about to be withdrawn.
 func (r *Renewer) Fenced(id int) bool {
-	l, held := r.lease(id)
-	return held && !l.Open(kernel.BootTime())
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	l, held := r.holder.Lease(id)
+	return held && r.mustStop(l)
+}
+
+// mustStop reports whether a container must be disconnected and frozen. It needs mu.
+func (r *Renewer) mustStop(l protocol.Lease) bool {
+	if l.Released {
+		return false
+	}
+	return !l.Open(kernel.BootTime()) || r.unfenced[l.ID] != nil
 }
 
 // Status returns the value of api.HA.Lease for a container on this host.

@@ -2,27 +2,65 @@ package fence
 
 import (
 	"encoding/binary"
+	"errors"
+	"maps"
 	"net/netip"
 	"slices"
+	"sync"
 
 	"github.com/cilium/ebpf/asm"
 	"github.com/vishvananda/netlink"
+
+	"github.com/vzcluster/vzcluster/runtime/network/drift"
 )
 
-func destinationFilter() filterID { return filterID{"vzcluster_hosts", 0x767c, 3} }
+func dropKind() kind { return kind{"vzcluster_hosts", 0x767c, 3} }
 
-// DropTo makes the host drop the packets for these addresses that it receives on an interface. Unlike an nftables rule,
-// the filter survives a flush of the ruleset. It replaces the earlier list atomically, and outlives the process.
-func DropTo(link netlink.Link, addresses []netip.Addr) error {
-	id := destinationFilter()
+// Drops makes the host drop the packets for some addresses that it receives on an interface. Unlike an nftables rule,
+// the filter survives a flush of the ruleset. The zero value is ready, and may be used concurrently.
+type Drops struct {
+	mu        sync.Mutex
+	addresses []netip.Addr // of the program that was loaded last
+	program   *program
+}
+
+// Compare compares the filters of the named interfaces. One without addresses should have none. A new list replaces the
+// earlier one atomically.
+func (d *Drops) Compare(want map[string][]netip.Addr) (all []drift.Difference, err error) {
+	links, err := find(slices.Sorted(maps.Keys(want))...)
+	for _, link := range links {
+		found, failed := d.compare(link, want[link.Attrs().Name])
+		all = append(all, found...)
+		err = errors.Join(err, failed)
+	}
+	return all, err
+}
+
+func (d *Drops) compare(link netlink.Link, addresses []netip.Addr) ([]drift.Difference, error) {
 	if len(addresses) > 0 {
-		return id.attach(link, destinationProgram(addresses), ingress)
+		want, err := d.load(addresses)
+		if err != nil {
+			return nil, err
+		}
+		return filter{kind: dropKind(), link: link, programs: map[direction]*program{ingress: want}}.compare()
 	}
-	program, err := id.attached(link, ingress)
-	if program == 0 {
-		return err
+	have, err := hook{dropKind(), link, ingress}.read()
+	if have.tc == 0 && have.tcx == 0 {
+		return nil, ignoreGone(err)
 	}
-	return netlink.FilterDel(id.filter(link, ingress, -1))
+	found := finding{object: "tc filter " + dropKind().on(link), problem: drift.Unwanted}
+	return found.difference(nil, func() error { return dropKind().detach(link) }), nil
+}
+
+func (d *Drops) load(addresses []netip.Addr) (_ *program, err error) {
+	addresses = slices.SortedFunc(slices.Values(addresses), netip.Addr.Compare)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.program == nil || !slices.Equal(d.addresses, addresses) {
+		d.addresses = addresses
+		d.program, err = dropKind().load(destinationProgram(addresses))
+	}
+	return d.program, err
 }
 
 // destinationProgram drops the IP packets whose destination is one of the addresses.

@@ -14,6 +14,8 @@ import (
 	"github.com/cilium/ebpf/asm"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/network/drift"
 )
 
 // Gate enforces the leases of addresses that move between hosts. On a guarded interface, the kernel drops the host's
@@ -25,7 +27,8 @@ type Gate struct {
 
 	mu       sync.Mutex // never held while a filter is attached, which can be slow
 	searched bool
-	expiries *ebpf.Map // claim to nanoseconds, as in slot; nil: nothing was guarded since the host booted
+	expiries *ebpf.Map              // claim to nanoseconds, as in slot; nil: nothing was guarded since the host booted
+	programs map[direction]*program // nil until they are needed
 }
 
 // Place is an address on an interface.
@@ -36,7 +39,7 @@ type Place struct {
 
 const maxPlaces = 1 << 12
 
-func gateFilter() filterID { return filterID{"vzcluster_gate", 0x767b, 2} }
+func gateKind() kind { return kind{"vzcluster_gate", 0x767b, 2} }
 
 // places calls do with the content of the table.
 func (g *Gate) places(do func(map[Place]int64) error) error {
@@ -71,20 +74,11 @@ func (g *Gate) search() error {
 	if err != nil {
 		return err
 	}
-	for _, link := range links {
-		id, err := gateFilter().attached(link, egress)
-		if err = ignoreGone(err); err != nil {
-			return err
-		}
-		if id != 0 {
-			used, err := mapsOf(id, 1)
-			if err == nil {
-				g.expiries = used[0]
-			}
-			return err
-		}
+	used, err := gateKind().findMaps(links, 1)
+	if used != nil {
+		g.expiries = used[0]
 	}
-	return nil
+	return err
 }
 
 // Places returns what is guarded.
@@ -96,56 +90,104 @@ func (g *Gate) Places() (all []Place, err error) {
 	return all, err
 }
 
-// Guard adds places. A new address has no lease. Guard is idempotent.
-func (g *Gate) Guard(wanted []Place) error {
+// Compare compares places and their filters with the kernel. A new address has no lease. Keep removes other places.
+func (g *Gate) Compare(wanted []Place) (all []drift.Difference, err error) {
 	if len(wanted) == 0 {
-		return nil
+		return nil, nil
 	}
-	var table *ebpf.Map
-	err := g.places(func(map[Place]int64) (err error) {
-		if g.expiries == nil {
-			g.expiries, err = ebpf.NewMap(&ebpf.MapSpec{
-				Name: "vz_floating", Type: ebpf.Hash, KeySize: uint32(binary.Size(claim{})), ValueSize: 8,
-				MaxEntries: maxPlaces, Flags: unix.BPF_F_NO_PREALLOC,
+	have, err := g.Places()
+	if err != nil {
+		return nil, err
+	}
+	compared := map[int]bool{}
+	for _, p := range wanted {
+		want, failed := g.filter(p.Link)
+		if failed != nil {
+			err = errors.Join(err, ignoreGone(failed))
+			continue
+		}
+		if !compared[p.Link] {
+			compared[p.Link] = true
+			found, failed := want.compare()
+			all = append(all, found...)
+			err = errors.Join(err, failed)
+		}
+		if !slices.Contains(have, p) {
+			all = append(all, drift.Difference{
+				Object: fmt.Sprintf("fence of %s on %s", p.Address, want.link.Attrs().Name), Problem: drift.Missing,
+				Apply: func() error { return g.add(p) },
 			})
 		}
-		table = g.expiries
-		return err
-	})
-	for _, p := range wanted { // first, so that a place in the table has its filters
-		if err == nil {
-			err = attachGate(p.Link, table)
-		}
 	}
+	return all, err
+}
+
+// Check fails unless the kernel enforces the lease of a place now.
+func (g *Gate) Check(p Place) error {
+	want, err := g.filter(p.Link)
 	if err != nil {
 		return err
 	}
-	return g.places(func(have map[Place]int64) (err error) {
-		expiries := map[netip.Addr]int64{}
-		for p, expiry := range have {
-			expiries[p.Address] = expiry
-		}
-		for _, p := range wanted {
-			if _, ok := have[p]; !ok {
-				err = errors.Join(err, table.Put(p.key(), expiries[p.Address]))
+	have, err := g.Places()
+	if err != nil {
+		return err
+	}
+	if !slices.Contains(have, p) {
+		return fmt.Errorf("%s is not set up on %s yet", p.Address, want.link.Attrs().Name)
+	}
+	found, err := want.inspect()
+	if found.bypassed {
+		return fmt.Errorf("%s %s", found.object, found.problem)
+	}
+	return err
+}
+
+// add guards a place with the lease that its address has elsewhere, such as on a bridge that was deleted.
+func (g *Gate) add(p Place) error {
+	return g.places(func(have map[Place]int64) error {
+		var expiry int64
+		for other, at := range have {
+			if other.Address == p.Address {
+				expiry = at
 			}
 		}
-		return err
+		return g.expiries.Put(p.key(), expiry)
 	})
 }
 
-func attachGate(index int, table *ebpf.Map) error {
+// filter returns the desired filter of the interface with an index.
+func (g *Gate) filter(index int) (want filter, err error) {
 	link, err := netlink.LinkByIndex(index)
-	for _, direction := range []uint32{egress, ingress} {
-		var id ebpf.ProgramID
-		if err == nil {
-			id, err = gateFilter().attached(link, direction)
-		}
-		if err == nil && id == 0 {
-			err = gateFilter().attach(link, gateProgram(table, direction), direction)
+	if err != nil {
+		return want, err
+	}
+	err = g.places(func(map[Place]int64) error {
+		err := g.load()
+		want = filter{kind: gateKind(), link: link, programs: g.programs}
+		return err
+	})
+	return want, err
+}
+
+// load creates the table and the programs, unless they exist. It needs mu.
+func (g *Gate) load() (err error) {
+	if g.expiries == nil {
+		g.expiries, err = ebpf.NewMap(&ebpf.MapSpec{
+			Name: "vz_floating", Type: ebpf.Hash, KeySize: uint32(binary.Size(claim{})), ValueSize: 8,
+			MaxEntries: maxPlaces, Flags: unix.BPF_F_NO_PREALLOC,
+		})
+	}
+	if err != nil || g.programs != nil {
+		return err
+	}
+	programs := map[direction]*program{}
+	for _, d := range []direction{ingress, egress} {
+		if programs[d], err = gateKind().load(gateProgram(g.expiries, d)); err != nil {
+			return err
 		}
 	}
-	return err
+	g.programs = programs
+	return nil
 }
 
 // Keep removes all other places, and the filters that are no longer needed.
@@ -165,9 +207,7 @@ func (g *Gate) Keep(wanted []Place) error {
 	}
 	for index := range unused {
 		link := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: index}}
-		for _, direction := range []uint32{ingress, egress} {
-			_ = netlink.FilterDel(gateFilter().filter(link, direction, -1)) // without places it passes everything
-		}
+		_ = gateKind().detach(link) // without places it passes everything
 	}
 	return err
 }
@@ -197,7 +237,7 @@ func (g *Gate) Lease(addresses []netip.Addr, expiry time.Duration) error {
 }
 
 // gateProgram checks the lease of a frame's source on the way out, and that of its destination on the way in.
-func gateProgram(expiries *ebpf.Map, direction uint32) asm.Instructions {
+func gateProgram(expiries *ebpf.Map, d direction) asm.Instructions {
 	const ip4Source, ip6Source = 26, 22 // the destinations follow them
 	is := func(etherType uint16, label string) asm.Instruction {
 		return asm.JEq.Imm(asm.R0,
@@ -218,7 +258,7 @@ func gateProgram(expiries *ebpf.Map, direction uint32) asm.Instructions {
 	}
 	v4 := int32(ip4Source + 4)
 	v6 := int32(ip6Source + 16)
-	if direction == egress {
+	if d == egress {
 		v4 = ip4Source
 		v6 = ip6Source
 		code = slices.Concat(code, asm.Instructions{is(unix.ETH_P_ARP, "arp"), asm.Ja.Label("pass")},

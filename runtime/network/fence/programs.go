@@ -2,9 +2,6 @@ package fence
 
 import (
 	"encoding/binary"
-	"errors"
-	"fmt"
-	"io/fs"
 	"slices"
 
 	"github.com/cilium/ebpf"
@@ -58,9 +55,24 @@ func lookup(m *ebpf.Map, key int32) asm.Instructions {
 	}
 }
 
-// portProgram drops all frames once the lease in a slot has expired.
-func portProgram(slots *ebpf.Map, slot uint32) asm.Instructions {
-	return append(asm.Instructions{asm.StoreImm(asm.RFP, slotAt, int64(slot), asm.Word)}, checkExpiry(slots)...)
+// portProgram drops all frames once the lease of a container has expired. It passes them after the slot was released,
+// because a version that knows no tcx leaves the program attached.
+func portProgram(slots, claims *ebpf.Map, slot uint32, id int) asm.Instructions {
+	const idInSlot = 8
+	return slices.Concat(
+		asm.Instructions{
+			asm.LoadMapPtr(asm.R1, claims.FD()), // only so that each filter keeps the whole table alive
+			asm.StoreImm(asm.RFP, slotAt, int64(slot), asm.Word),
+		},
+		lookup(slots, slotAt),
+		asm.Instructions{
+			asm.JEq.Imm(asm.R0, 0, "drop"),
+			asm.LoadMem(asm.R1, asm.R0, idInSlot, asm.DWord),
+			asm.LoadImm(asm.R2, int64(id), asm.DWord),
+			asm.JNE.Reg(asm.R1, asm.R2, "pass"),
+		},
+		compareClock(),
+	)
 }
 
 // bridgeProgram drops the host's ARP frames and neighbour advertisements for claimed addresses whose lease has expired.
@@ -109,110 +121,4 @@ func copyBytes(from, to, length int32) asm.Instructions {
 func requireByte(offset, value int32) asm.Instructions {
 	return append(copyBytes(offset, byteAt, 1), asm.LoadMem(asm.R0, asm.RFP, byteAt, asm.Byte),
 		asm.JNE.Imm(asm.R0, value, "pass"))
-}
-
-// filterID identifies one kind of our filters on an interface.
-type filterID struct {
-	name     string
-	handle   uint32
-	priority uint16
-}
-
-func fenceFilter() filterID { return filterID{"vzcluster_fence", 0x767a, 1} }
-
-// The directions of a filter, as seen from the host.
-const ingress, egress uint32 = netlink.HANDLE_MIN_INGRESS, netlink.HANDLE_MIN_EGRESS
-
-func (id filterID) filter(link netlink.Link, direction uint32, program int) *netlink.BpfFilter {
-	return &netlink.BpfFilter{
-		FilterAttrs: netlink.FilterAttrs{
-			LinkIndex: link.Attrs().Index, Parent: direction, Handle: id.handle, Priority: id.priority,
-			Protocol: unix.ETH_P_ALL,
-		},
-		Fd: program, Name: id.name, DirectAction: true,
-	}
-}
-
-func clsact(link netlink.Link) netlink.Qdisc {
-	return &netlink.Clsact{QdiscAttrs: netlink.QdiscAttrs{
-		LinkIndex: link.Attrs().Index, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT,
-	}}
-}
-
-// attach makes code the filter of an interface. It replaces an earlier one atomically. The filter outlives the process.
-func (id filterID) attach(link netlink.Link, code asm.Instructions, directions ...uint32) error {
-	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Name: id.name, Type: ebpf.SchedCLS, Instructions: code})
-	if err != nil {
-		return fmt.Errorf("failed to load the fence: %w", err)
-	}
-	defer program.Close()
-	if err = netlink.QdiscAdd(clsact(link)); errors.Is(err, fs.ErrExist) {
-		err = netlink.QdiscReplace(clsact(link)) // keeps a clsact with its filters, and fails for an ingress qdisc
-	}
-	for _, d := range directions {
-		if err == nil {
-			err = netlink.FilterReplace(id.filter(link, d, program.FD()))
-		}
-	}
-	if err != nil {
-		return fmt.Errorf("failed to attach the fence to %s (the kernel needs sch_ingress and cls_bpf, and the "+
-			"interface must have no qdisc named ingress): %w", link.Attrs().Name, err)
-	}
-	return nil
-}
-
-// attached returns the ID of the program of our filter, or 0.
-func (id filterID) attached(link netlink.Link, direction uint32) (ebpf.ProgramID, error) {
-	filters, err := netlink.FilterList(link, direction)
-	for _, f := range filters {
-		if f, ok := f.(*netlink.BpfFilter); ok && f.Handle == id.handle && f.Name == id.name {
-			return ebpf.ProgramID(f.Id), nil
-		}
-	}
-	return 0, err
-}
-
-// detach removes the filters of a port. It is idempotent.
-func detach(port netlink.Link) error {
-	id, err := fenceFilter().attached(port, ingress)
-	if id != 0 {
-		err = netlink.QdiscDel(clsact(port))
-	}
-	return ignoreGone(err)
-}
-
-// ignoreGone ignores that a port has disappeared, which happens whenever its container exits.
-func ignoreGone(err error) error {
-	if errors.Is(err, unix.ENODEV) {
-		return nil
-	}
-	return err
-}
-
-// mapsOf opens the maps of a program, in the order of their use. It fails unless there are count of them.
-func mapsOf(id ebpf.ProgramID, count int) (all []*ebpf.Map, err error) {
-	program, err := ebpf.NewProgramFromID(id)
-	if err != nil {
-		return nil, err
-	}
-	defer program.Close()
-	info, err := program.Info()
-	if err != nil {
-		return nil, err
-	}
-	ids, _ := info.MapIDs()
-	if len(ids) != count {
-		return nil, fmt.Errorf("BPF program %d has %d maps instead of %d", id, len(ids), count)
-	}
-	for _, id := range ids {
-		m, err := ebpf.NewMapFromID(id)
-		if err != nil {
-			for _, opened := range all {
-				err = errors.Join(err, opened.Close())
-			}
-			return nil, err
-		}
-		all = append(all, m)
-	}
-	return all, nil
 }

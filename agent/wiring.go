@@ -177,7 +177,7 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 	a.wireReconciler(n)
 	a.wireMigrator(n)
 	a.wireSleep(n)
-	n.routes = &reconcile.RouteSyncer{Isolator: isolator, Reconciler: n.reconciler, Log: log}
+	n.routes = &reconcile.RouteSyncer{Isolator: isolator, Log: log}
 	n.dhcp = &dhcp.Keeper{Host: host, Store: st, Client: rt.DHCP, Log: log}
 	n.translator = &nat.Translator{
 		Host: host, Store: st, Peers: peers, Flows: rt.Flows, Timing: a.deps.Timing, Log: log,

@@ -190,9 +190,6 @@ type Network interface {
 type HostNetwork interface {
 	// Setup creates the bridge and the shared rules (idempotent).
 	Setup(ctx context.Context) error
-	// Flushed reports whether the host's rules were flushed since the last call, for example by a firewall restart. It
-	// restores the shared rules. The caller must then call Change for each container, SetRoutes and Isolate.
-	Flushed(ctx context.Context) (bool, error)
 	// SetRoutes replaces the host's routes to containers (idempotent).
 	SetRoutes(r Routes) error
 	// Isolate replaces the rules that say whom containers may reach (idempotent).

@@ -16,7 +16,7 @@ type NetworkReport struct {
 }
 
 // NetworkDifference is a kernel object of the host that is not as the agent wants it. Nothing that a guest can do
-// causes one.
+// causes a fault.
 type NetworkDifference struct {
 	Object     string // its kind and name, which identify it: "interface vzx7"
 	Problem    string // continues the sentence that Object begins: "is missing"

@@ -311,8 +311,6 @@ func (e *Engine) Isolate(runtime.Isolation) error { return nil }
 
 func (e *Engine) BeforeConnect(func() error) {}
 
-func (e *Engine) Flushed(context.Context) (bool, error) { return false, nil }
-
 func (e *Engine) Connect(id int, nics []runtime.NIC) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()

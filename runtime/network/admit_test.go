@@ -98,6 +98,7 @@ func TestOverlayFollowsTheHostAddress(t *testing.T) {
 	remote := runtime.RemoteNIC{ID: 102, MAC: "02:00:00:00:00:66", Host: netip.MustParseAddr("10.77.0.9")}
 	for _, local := range []string{"10.77.0.1", "10.77.0.2"} {
 		n.conf.Local = netip.MustParseAddr(local)
+		n = restarted(t, n)
 		if err := n.SetRoutes(runtime.Routes{Overlays: map[int][]runtime.RemoteNIC{10: {remote}}}); err != nil {
 			t.Fatal(err)
 		}

@@ -1,17 +1,93 @@
 package network
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
+	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/desired"
+	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/object"
 	"github.com/vzcluster/vzcluster/runtime/network/packet"
 )
+
+// attract waits until the interfaces that take a container's traffic forward, and tells the network where they are.
+func (h *host) attract(id int, c desired.Container, timeout time.Duration) (err error) {
+	if !c.Reachable() || h.fence.Disconnected(id) {
+		return nil
+	}
+	for _, nic := range c.NICs {
+		ctx, cancel := context.WithTimeout(context.Background(), timeout)
+		if c.Diverted && c.Served {
+			err = errors.Join(err, h.attractToStandIn(ctx, id, nic))
+		} else if c.Stage == desired.Open {
+			err = errors.Join(err, h.attractToPort(ctx, id, nic))
+		}
+		cancel()
+	}
+	return err
+}
+
+func (h *host) attractToPort(ctx context.Context, id int, nic runtime.NIC) error {
+	name := naming.Port(id, nic.Index)
+	port, err := netlink.LinkByName(name)
+	if err != nil {
+		return fmt.Errorf("interface %s: %w", name, err)
+	}
+	if err := cmp.Or(waitUp(ctx, name), waitForwarding(ctx, name)); err != nil {
+		return err
+	}
+	if nic.Segment.Routed {
+		_, _ = netlink.LinkByName(naming.Router) // a query applies a pending change of the carrier
+		if err := waitUp(ctx, naming.Router); err != nil {
+			return err
+		}
+		return h.announceNIC(id, nic)
+	}
+	// The bridge learned the MAC on its uplink while the container was on another host.
+	mac := object.ParseMAC(nic.MAC)
+	if err := learn(port, mac[:]); err != nil || nic.Unfiltered { // only AnnounceOwn knows the MAC of such a NIC
+		return err
+	}
+	return h.announceNIC(id, nic)
+}
+
+func (h *host) attractToStandIn(ctx context.Context, id int, nic runtime.NIC) error {
+	port := naming.Port(id, nic.Index)
+	_, _ = netlink.LinkByName(naming.StandIn(port)) // a query applies a pending change of the carrier
+	if err := waitForwarding(ctx, naming.StandIn(port)); err != nil {
+		return err
+	}
+	if exists(port) { // the network knows where the container is
+		return nil
+	}
+	return h.announceNIC(id, nic)
+}
+
+// announceNIC announces the addresses of a NIC in its segment, or those of a routed one on the LAN with the host's MAC.
+func (h *host) announceNIC(id int, nic runtime.NIC) error {
+	segment := nic.Segment
+	if segment.Routed {
+		segment = runtime.Segment{}
+	}
+	bridge, err := h.bridge(segment)
+	if err != nil {
+		return err
+	}
+	mac := object.ParseMAC(nic.MAC)
+	if nic.Segment.Routed {
+		copy(mac[:], bridge.Attrs().HardwareAddr)
+	}
+	return h.announce(id, segment, bridge, mac[:], nic.Addresses)
+}
 
 // announce sends gratuitous ARP and unsolicited neighbour advertisements, so that bridges and switches learn the
 // container's new location. The frames have the container's MAC as source and go to all ports of the bridge.
@@ -19,18 +95,18 @@ import (
 // ARP is sent as both request and reply, because neighbours differ in which they accept. The reply goes only to the
 // uplink, if that is known: containers accept the request, and flooding a frame to a thousand of them takes
 // milliseconds. With a lease all frames go to the bridge, where the fence checks them.
-func (n *Network) announce(
+func (h *host) announce(
 	id int, s runtime.Segment, bridge netlink.Link, mac net.HardwareAddr, addrs []netip.Prefix,
 ) error {
-	if n.fence.Disconnected(id) {
+	if h.fence.Disconnected(id) {
 		return nil
 	}
-	leased, err := n.fence.Claim(id, bridge, addrs)
+	leased, err := h.fence.Claim(id, bridge, addrs)
 	if err != nil {
 		return err
 	}
 	lan := bridge
-	if uplink := n.uplink(s); uplink != "" && !leased {
+	if uplink := h.uplink(s); uplink != "" && !leased {
 		if l, err := find(uplink); err == nil && l != nil {
 			lan = l
 		}

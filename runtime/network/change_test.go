@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/nftables"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
@@ -234,37 +233,5 @@ func TestSeveralNICs(t *testing.T) {
 		if _, err := os.Stat("/sys/class/net/" + name + "/brport"); err == nil {
 			t.Errorf("port %s is open", name)
 		}
-	}
-}
-
-// A restart of the host's firewall flushes the containers' rules.
-func TestFlushedRulesAreReinstalled(t *testing.T) {
-	n := newNetwork(t, Config{Address: "10.77.0.1/16"})
-	a := newContainer(t, 1)
-	plug(t, n, 101, a, false)
-	flushed := func(want bool) {
-		t.Helper()
-		if got, err := n.Flushed(t.Context()); err != nil || got != want {
-			t.Errorf("they were flushed: %v, %v", got, err)
-		}
-	}
-	_, _ = n.Flushed(t.Context()) // the first network of a host finds no rules either
-	flushed(false)
-	c, err := nftables.New()
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.FlushRuleset()
-	if err := c.Flush(); err != nil {
-		t.Fatal(err)
-	}
-	flushed(true)
-	flushed(false)
-	if err := n.Change(101, a.pid, []runtime.NIC{a.nic}); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := c.ListChain(&nftables.Table{Family: nftables.TableFamilyBridge, Name: naming.Table},
-		naming.Port(101, 0)); err != nil {
-		t.Errorf("the rules of the container are not there: %v", err)
 	}
 }

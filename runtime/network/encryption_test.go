@@ -12,6 +12,9 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/desired"
+	"github.com/vzcluster/vzcluster/runtime/network/drift"
+	"github.com/vzcluster/vzcluster/runtime/network/fence"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
 	"github.com/vzcluster/vzcluster/runtime/network/wireguard"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
@@ -43,7 +46,7 @@ func encryptedRoutes(mtu int, host string) runtime.Routes {
 
 func dropOverlayAfter(t *testing.T, vni string) {
 	t.Cleanup(func() {
-		for _, name := range []string{vxlanPrefix + vni, naming.OverlayPrefix + vni} {
+		for _, name := range []string{naming.VXLANPrefix + vni, naming.OverlayPrefix + vni} {
 			_ = netlink.LinkDel(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: name}}) // it may not exist
 		}
 	})
@@ -100,7 +103,9 @@ func TestEncryptedOverlayIsNotRoutedToHosts(t *testing.T) {
 	for _, mtu := range []int{1370, 0} {
 		r := encryptedRoutes(mtu, "192.0.2.2")
 		r.Gateways = []runtime.Gateway{{Addresses: parseAddrs("192.0.2.9", "192.0.2.2", "2001:db8:2::2")}}
-		if err := n.confine(r); err != nil {
+		in := desired.Inputs{Routes: &r} // the kernel may have no WireGuard, so only the filters are applied
+		overlay := in.Part(desired.ID{Kind: desired.Segment, Segment: r.Overlay(21)})
+		if err := drift.Apply(new(fence.Drops).Compare(overlay.Drops)); err != nil {
 			t.Fatal(err)
 		}
 		for to, want := range map[string]bool{
@@ -225,7 +230,7 @@ func TestEncryptedOverlayAcceptsOnlyPeers(t *testing.T) {
 				t.Fatal(err)
 			}
 			set(encryptedRoutes(0, c.there))
-			if l, _ := find("vzx21"); l == nil || wireguard.Carries(l) || l.Attrs().MTU != 1430 || here.Exists() {
+			if l, _ := find("vzx21"); l == nil || l.Attrs().NetNsID >= 0 || l.Attrs().MTU != 1430 || here.Exists() {
 				t.Errorf("the next network with that VXLAN ID has %+v; the tunnel exists: %t", l, here.Exists())
 			}
 		})

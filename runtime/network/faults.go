@@ -15,7 +15,7 @@ import (
 )
 
 // Faults implements runtime.Ports.
-func (*Network) Faults(pid int, nics []runtime.NIC) (faults []string, err error) {
+func (*ports) Faults(pid int, nics []runtime.NIC) (faults []string, err error) {
 	err = InNamespace(pid, func() (err error) {
 		faults, err = findFaults(nics)
 		return err

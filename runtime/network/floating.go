@@ -7,36 +7,22 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/drift"
+	"github.com/vzcluster/vzcluster/runtime/network/desired"
 	"github.com/vzcluster/vzcluster/runtime/network/fence"
-	"github.com/vzcluster/vzcluster/runtime/network/filter"
 	"github.com/vzcluster/vzcluster/runtime/network/flows"
-	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/rtnl"
 )
 
 // floating implements runtime.FloatingHost.
 type floating struct {
-	gate   fence.Gate
-	routes atomic.Pointer[runtime.Routes] // nil: not known yet, so the rules of an earlier agent stay
-
-	mu     sync.Mutex // serializes install
-	rules  func(func(*filter.Host)) error
-	failed atomic.Bool // the last install did
-}
-
-func newFloating() *floating {
-	return &floating{
-		gate: fence.Gate{Links: hostLinks},
-	}
+	host *host
+	gate fence.Gate
 }
 
 // Floating returns the floating addresses of this host.
@@ -52,118 +38,12 @@ func hostLinks() ([]netlink.Link, error) {
 		func(l netlink.Link) bool { return l.Type() == "veth" && l.Attrs().MasterIndex != 0 }), err
 }
 
-// linkOf returns the Ethernet interface on whose subnet an address is, or nil.
-func linkOf(a netip.Addr) (netlink.Link, error) {
-	routes, err := netlink.RouteList(nil, nl.GetIPFamily(a.AsSlice()))
-	if err != nil {
-		return nil, fmt.Errorf("cannot read the routes: %w", err)
-	}
-	index := 0
-	longest := 0
-	for _, r := range routes {
-		onLink := r.Gw == nil && r.Via == nil && r.LinkIndex != 0
-		if onLink && r.Dst != nil && r.Dst.Contains(a.AsSlice()) {
-			if bits, _ := r.Dst.Mask.Size(); bits > longest {
-				index = r.LinkIndex
-				longest = bits
-			}
-		}
-	}
-	if index == 0 {
-		return nil, nil
-	}
-	link, err := netlink.LinkByIndex(index)
-	if err != nil || link.Attrs().EncapType != "ether" {
-		return nil, err
-	}
-	return link, nil
-}
-
 func mustLinkOf(a netip.Addr) (netlink.Link, error) {
-	link, err := linkOf(a)
+	link, err := rtnl.SubnetOf(a)
 	if link == nil && err == nil {
 		err = fmt.Errorf("%s is in the subnet of none of its Ethernet interfaces", a)
 	}
 	return link, err
-}
-
-// setRoutes fences the addresses before any rule uses them. It must follow the creation of the overlays.
-func (f *floating) setRoutes(r runtime.Routes) error {
-	f.routes.Store(&r)
-	return f.install()
-}
-
-func (f *floating) install() (err error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	defer func() {
-		if f.failed.Store(err != nil); err != nil {
-			err = fmt.Errorf("cannot set up the floating addresses: %w", err)
-		}
-	}()
-	r := f.routes.Load()
-	have, err := f.gate.Places()
-	if err != nil || r == nil {
-		return err
-	}
-	if len(have) == 0 && len(r.Floating) == 0 {
-		return nil
-	}
-	var places []fence.Place
-	lans := map[netip.Addr]string{}
-	for _, fl := range r.Floating {
-		overlay, err := find(naming.Overlay(fl.VNI))
-		for _, a := range fl.Reserved {
-			lan, failed := linkOf(a)
-			err = errors.Join(err, failed)
-			if lan != nil {
-				places = append(places, fence.Place{Link: lan.Attrs().Index, Address: a})
-				lans[a] = lan.Attrs().Name
-			}
-			err = errors.Join(err, disableBridgeNetfilter(a.Is6())) // it would track flows on their way to the holder
-			if overlay != nil {                                     // for the containers that connect to the address
-				places = append(places, fence.Place{Link: overlay.Attrs().Index, Address: a})
-			}
-		}
-		if err != nil {
-			return err
-		}
-	}
-	if err := drift.Apply(f.gate.Compare(places)); err != nil {
-		return err
-	}
-	if err := f.rules(func(h *filter.Host) { h.FloatingLANs = lans }); err != nil {
-		return err
-	}
-	for _, p := range have {
-		if !slices.Contains(places, p) {
-			err = errors.Join(err, removeAddress(p))
-		}
-	}
-	if err != nil {
-		return err
-	}
-	return f.gate.Keep(places)
-}
-
-// lanAddress returns a floating address as an interface has it. It is deprecated, so that the host's own IPv6
-// connections do not choose it.
-func lanAddress(a netip.Addr) *netlink.Addr {
-	address := &netlink.Addr{IPNet: ipNet(netip.PrefixFrom(a, a.BitLen())), Broadcast: net.IPv4zero}
-	if a.Is6() {
-		address.Flags = unix.IFA_F_NODAD | unix.IFA_F_NOPREFIXROUTE
-		address.ValidLft = 1<<32 - 1
-	}
-	return address
-}
-
-func removeAddress(p fence.Place) error {
-	err := netlink.AddrDel(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: p.Link}}, lanAddress(p.Address))
-	gone := errors.Is(err, unix.EADDRNOTAVAIL) || errors.Is(err, unix.ENODEV) || errors.Is(err, unix.ENXIO)
-	if err != nil && !gone {
-		return fmt.Errorf("cannot remove the address %s: %w", p.Address, err)
-	}
-	return nil
 }
 
 func (f *floating) Addresses() (all []netip.Addr, err error) {
@@ -194,14 +74,11 @@ func (f *floating) fenced(a netip.Addr) (netlink.Link, error) {
 }
 
 func (f *floating) Check(addresses []netip.Addr) error {
-	f.mu.Lock() // an install in progress has fenced the addresses, but not written their rules
-	failed := f.failed.Load()
-	f.mu.Unlock()
 	for _, a := range addresses {
 		link, err := f.fenced(a)
-		needsInstall := err != nil || failed // the interface may be newer than the routes
+		needsInstall := err != nil || !f.host.state.Translates(a) // the interface may be newer than the routes
 		if link != nil && needsInstall {
-			if err = f.install(); err == nil {
+			if err = f.host.state.Apply(desired.ID{Kind: desired.Floating}); err == nil {
 				_, err = f.fenced(a)
 			}
 		}
@@ -220,6 +97,9 @@ func (f *floating) Lease(addresses []netip.Addr, expiry time.Duration) error {
 }
 
 func (f *floating) Raise(addresses []netip.Addr) error {
+	if err := f.host.state.SetRaised(addresses, true); err != nil {
+		return err
+	}
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return fmt.Errorf("cannot announce the floating addresses: %w", err)
@@ -230,7 +110,6 @@ func (f *floating) Raise(addresses []netip.Addr) error {
 		if err != nil {
 			return err
 		}
-		err = netlink.AddrReplace(link, lanAddress(a))
 		for _, frame := range announcements(link.Attrs().HardwareAddr,
 			[]netip.Prefix{netip.PrefixFrom(a, a.BitLen())}) {
 			if err == nil {
@@ -245,13 +124,7 @@ func (f *floating) Raise(addresses []netip.Addr) error {
 }
 
 func (f *floating) Lower(addresses []netip.Addr) error {
-	places, err := f.gate.Places()
-	for _, p := range places {
-		if slices.Contains(addresses, p.Address) {
-			err = errors.Join(err, removeAddress(p))
-		}
-	}
-	return err
+	return f.host.state.SetRaised(addresses, false)
 }
 
 func (f *floating) Flows(addresses []netip.Addr, closed bool) ([]byte, error) {
@@ -270,7 +143,7 @@ func (f *floating) Reset(addresses []netip.Addr) error {
 }
 
 func (f *floating) Nudge(pid int) error {
-	r := f.routes.Load()
+	r := f.host.state.Inputs().Routes
 	if r == nil {
 		return nil
 	}

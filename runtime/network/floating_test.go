@@ -216,7 +216,7 @@ func TestFloatingPicksUpUnknownConnections(t *testing.T) {
 func TestFloatingIsSilentWithoutALease(t *testing.T) {
 	h := newFloatingHost(t)
 	all := h.open("tcp", "udp")
-	next := newFloating() // the lease outlives its agent
+	next := restarted(t, h.n).floating // the lease outlives its agent
 	h.must(next.Lease(h.addresses, kernel.BootTime()+time.Nanosecond))
 	silent := make(chan error)
 	for _, ends := range all {
@@ -277,7 +277,7 @@ func TestFloatingHidesTheHostAndLeavesNothing(t *testing.T) {
 	h.routes.Floating = nil
 	h.must(h.n.SetRoutes(h.routes))
 	own, err := HostAddresses()
-	installed, failed := newFloating().Addresses()
+	installed, failed := restarted(t, h.n).floating.Addresses()
 	if h.must(err, failed); len(installed) > 0 || slices.Contains(own, h.addresses[0]) ||
 		slices.Contains(own, h.addresses[1]) {
 		t.Errorf("the host still has %v and fences %v", own, installed)

@@ -1,10 +1,7 @@
 package network
 
 import (
-	"errors"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -78,37 +75,5 @@ func TestPublishedPortsForwardToOverlays(t *testing.T) {
 	}
 	if c := asks.connect(t, "10.77.0.1:8080", long); c == nil || !echoes(c) {
 		t.Error("the published port does not forward to another host")
-	}
-}
-
-// A host that forwards IPv6 keeps accepting router advertisements on every interface that did before.
-func TestHostKeepsAcceptingRouterAdvertisements(t *testing.T) {
-	conf := t.TempDir()
-	want := map[string]string{
-		"all": "1", "default": "1", "eth0": "2", "eth1": "0", "router": "1", "vzbr0": "2", "vz101": "1",
-	}
-	for name := range want {
-		was := "1"
-		if name == "eth1" { // disabled by the administrator
-			was = "0"
-		}
-		if err := errors.Join(os.Mkdir(filepath.Join(conf, name), 0o700),
-			os.WriteFile(filepath.Join(conf, name, "accept_ra"), []byte(was), 0o600)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for _, name := range []string{"router", "vzbr0"} {
-		if err := os.WriteFile(filepath.Join(conf, name, "forwarding"), []byte("1\n"), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := errors.Join(keepAcceptingRA(conf, "vzbr0"),
-		keepAcceptingRA(filepath.Join(conf, "none"), "vzbr0")); err != nil {
-		t.Fatal(err)
-	}
-	for name, value := range want {
-		if got, err := os.ReadFile(filepath.Join(conf, name, "accept_ra")); err != nil || string(got) != value {
-			t.Errorf("%s has %q, want %q: %v", name, got, value, err)
-		}
 	}
 }

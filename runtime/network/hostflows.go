@@ -2,8 +2,6 @@ package network
 
 import (
 	"context"
-	"errors"
-	"fmt"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/network/filter"
@@ -24,14 +22,3 @@ func (hostFlows) Tracked(e []runtime.FlowEnd) (map[runtime.FlowEnd]runtime.Flow,
 }
 
 func (hostFlows) Reset(ctx context.Context, f []runtime.Flow) error { return flows.Reset(ctx, f) }
-
-func (n *Network) anchorsOf(nics []runtime.NIC) ([]runtime.Anchor, error) {
-	return n.steering.AnchorsOf(nics,
-		filter.Gateway{Floating: n.floating.Addresses, MAC: func(s runtime.Segment) (string, error) {
-			vxlan, err := find(n.uplink(s))
-			if vxlan == nil {
-				return "", errors.Join(err, fmt.Errorf("overlay %d has no interface", s.VNI))
-			}
-			return vxlan.Attrs().HardwareAddr.String(), nil
-		}})
-}

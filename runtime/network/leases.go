@@ -2,13 +2,13 @@ package network
 
 import (
 	"errors"
-	"net"
 	"net/netip"
+	"time"
 
 	"github.com/vishvananda/netlink"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/drift"
+	"github.com/vzcluster/vzcluster/runtime/network/converge"
 	"github.com/vzcluster/vzcluster/runtime/network/fence"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
@@ -35,28 +35,43 @@ func (l leases) announceIfOpen(id int, nic runtime.NIC) error {
 	if port == nil || port.Attrs().MasterIndex == 0 || nic.Unfiltered { // as in open
 		return err
 	}
-	if nic.Segment.Routed {
-		nic.Segment = runtime.Segment{}
-		lan, err := l.network.segment(nic.Segment)
-		if err != nil {
-			return err
-		}
-		return l.network.announce(id, nic.Segment, lan, lan.Attrs().HardwareAddr, nic.Addresses)
-	}
-	mac, err := net.ParseMAC(nic.MAC)
-	if err != nil {
-		return err
-	}
-	bridge, err := l.network.segment(nic.Segment)
-	if err != nil {
-		return err
-	}
-	return l.network.announce(id, nic.Segment, bridge, mac, nic.Addresses)
+	return l.network.announceNIC(id, nic)
 }
 
-// guard puts a port under the lease of its container, if that has one.
-func (n *Network) guard(id int, port netlink.Link) error {
-	return drift.Apply(n.fence.Compare([]fence.Container{{ID: id, Ports: []string{port.Attrs().Name}}}))
+// Lease implements runtime.Leases.
+func (l leases) Lease(expiry map[int]time.Duration) error {
+	err := l.Fence.Lease(expiry)
+	for id := range expiry {
+		l.network.state.SetLeased(id, true)
+	}
+	return err
+}
+
+// Disconnect implements runtime.Leases.
+func (l leases) Disconnect(id int) error {
+	err := l.Fence.Disconnect(id) // first, because the lock may be taken
+	c := l.network.state.Lock(id)
+	defer c.Unlock()
+	return errors.Join(err, c.Disconnect())
+}
+
+// Reconnect implements runtime.Leases.
+func (l leases) Reconnect(id int) error {
+	if !l.Disconnected(id) {
+		return nil
+	}
+	c := l.network.state.Lock(id)
+	defer c.Unlock()
+	if err := l.Fence.Reconnect(id); err != nil {
+		return err
+	}
+	return c.Apply()
+}
+
+// Release implements runtime.Leases.
+func (l leases) Release(id int) error {
+	l.network.state.SetLeased(id, false)
+	return l.Fence.Release(id)
 }
 
 // fencedHost implements fence.Host for a network, whose bridge Connect may change.
@@ -76,11 +91,9 @@ func (fencedHost) Ports(id int) (found []netlink.Link, err error) {
 }
 
 func (fencedHost) Proxied(id int) (addresses []netip.Prefix, err error) {
-	routes, err := containerRoutes()
-	for _, r := range routes {
-		if r.Priority == id {
-			addresses = append(addresses, netip.PrefixFrom(r.to, r.to.BitLen()))
-		}
+	routed, err := converge.Routed()
+	for _, a := range routed[id] {
+		addresses = append(addresses, netip.PrefixFrom(a, a.BitLen()))
 	}
 	return addresses, err
 }

@@ -34,7 +34,10 @@ func InNamespace(pid int, f func() error) error {
 
 // configure brings up loopback and the NICs in the current network namespace. A NIC that is already configured ends up
 // with exactly the requested addresses.
-func configure(nics []runtime.NIC) error {
+func configure(nics []runtime.NIC) error { return configureSome(nics, nics) }
+
+// configureSome is configure for some of a container's NICs.
+func configureSome(some, nics []runtime.NIC) error {
 	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
 		return err
@@ -47,7 +50,7 @@ func configure(nics []runtime.NIC) error {
 	if err := h.LinkSetUp(lo); err != nil {
 		return fmt.Errorf("cannot bring loopback up: %w", err)
 	}
-	for _, nic := range nics {
+	for _, nic := range some {
 		if err := configureNIC(h, nic); err != nil {
 			return err
 		}
@@ -143,4 +146,116 @@ func defaultRoute(h *netlink.Handle, link netlink.Link, addrs []netip.Prefix, ga
 
 func ipNet(p netip.Prefix) *net.IPNet {
 	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
+}
+
+// routeOut routes everything that a routed NIC sends to its host, regardless of the default route. It runs in the
+// container's namespace.
+func routeOut(h *netlink.Handle, link netlink.Link, nic runtime.NIC) error {
+	table := 100 + nic.Index
+	rules, err := h.RuleList(netlink.FAMILY_ALL)
+	if err != nil {
+		return fmt.Errorf("cannot list the routing rules: %w", err)
+	}
+	for _, r := range rules {
+		if r.Table == table {
+			if err := h.RuleDel(&r); err != nil {
+				return fmt.Errorf("cannot remove a routing rule: %w", err)
+			}
+		}
+	}
+	for _, p := range nic.Addresses {
+		a := p.Addr()
+		gateway := runtime.Router(a.Is4())
+		rule := netlink.NewRule()
+		rule.Src = ipNet(netip.PrefixFrom(a, a.BitLen()))
+		rule.Table = table
+		rule.Priority = table
+		everywhere := netip.PrefixFrom(netip.IPv6Unspecified(), 0)
+		if a.Is4() {
+			everywhere = netip.PrefixFrom(netip.IPv4Unspecified(), 0)
+		}
+		err := h.NeighSet(&netlink.Neigh{
+			LinkIndex: link.Attrs().Index, State: netlink.NUD_PERMANENT, HardwareAddr: naming.RouterMAC(),
+			IP: gateway.AsSlice(),
+		})
+		if err == nil {
+			err = h.RouteReplace(&netlink.Route{
+				LinkIndex: link.Attrs().Index, Dst: ipNet(everywhere), Gw: gateway.AsSlice(), Table: table,
+				Flags: int(netlink.FLAG_ONLINK),
+			})
+		}
+		if err == nil {
+			err = h.RuleAdd(rule)
+		}
+		if err != nil {
+			return fmt.Errorf("cannot route traffic from %s: %w", a, err)
+		}
+	}
+	return nil
+}
+
+func resolverNet(v4 bool) *net.IPNet {
+	a := runtime.Resolver(v4)
+	return ipNet(netip.PrefixFrom(a, a.BitLen()))
+}
+
+// routeToResolver routes the resolver addresses through the first overlay NIC that has an address of their version. It
+// runs in the container's namespace.
+func routeToResolver(h *netlink.Handle, nics []runtime.NIC) error {
+	for _, v4 := range []bool{true, false} {
+		at := slices.IndexFunc(nics, func(nic runtime.NIC) bool {
+			return nic.Segment.VNI != 0 &&
+				slices.ContainsFunc(nic.Addresses, func(p netip.Prefix) bool { return p.Addr().Is4() == v4 })
+		})
+		if at < 0 {
+			continue
+		}
+		link, err := h.LinkByName(naming.Inside(nics[at]))
+		if err != nil {
+			return err
+		}
+		err = h.NeighSet(&netlink.Neigh{
+			LinkIndex: link.Attrs().Index, State: netlink.NUD_PERMANENT, HardwareAddr: naming.RouterMAC(),
+			IP: runtime.Resolver(v4).AsSlice(),
+		})
+		if err == nil {
+			err = h.RouteReplace(&netlink.Route{
+				LinkIndex: link.Attrs().Index, Dst: resolverNet(v4), Scope: netlink.SCOPE_LINK,
+			})
+		}
+		if err != nil {
+			return fmt.Errorf("cannot route to the name server: %w", err)
+		}
+	}
+	return nil
+}
+
+// configureIfChanged configures the NICs inside the container unless they already got this configuration, which
+// preserves changes that the container has made since. The hash of the configuration is stored in the alias of each
+// port, so it survives an agent restart.
+func configureIfChanged(id, pid int, nics []runtime.NIC) error {
+	now := configHash(nics)
+	var stale []netlink.Link
+	var changed []runtime.NIC
+	for _, nic := range nics {
+		port, err := netlink.LinkByName(naming.Port(id, nic.Index))
+		if err != nil {
+			return err
+		}
+		if port.Attrs().Alias != now {
+			stale = append(stale, port)
+			changed = append(changed, nic)
+		}
+	}
+	if len(stale) == 0 && len(nics) > 0 {
+		return nil
+	}
+	err := InNamespace(pid, func() error { return configureSome(changed, nics) })
+	if err != nil {
+		now = "unknown" // partly configured
+	}
+	for _, port := range stale {
+		err = errors.Join(err, netlink.LinkSetAlias(port, now))
+	}
+	return err
 }

@@ -2,12 +2,9 @@ package network
 
 import (
 	"fmt"
-	"net"
 	"net/netip"
-	"slices"
+	"strings"
 	"testing"
-
-	"github.com/vishvananda/netlink"
 
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -23,30 +20,26 @@ func TestOverlayEntriesFollowTheRemoteNICs(t *testing.T) {
 			Addresses: parseAddrs(fmt.Sprint("10.10.0.", i+1), fmt.Sprint("10.10.1.", i+1)),
 		})
 	}
-	all := slices.Clone(remote)
 	check := func(step string) {
 		t.Helper()
 		if err := n.SetRoutes(runtime.Routes{Overlays: map[int][]runtime.RemoteNIC{997: remote}}); err != nil {
 			t.Fatal(err)
 		}
-		bridge, _ := netlink.LinkByName("vzo997")
-		vxlan, _ := netlink.LinkByName("vzx997")
-		o, err := readOverlayEntries(bridge, vxlan)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, f := range slices.Concat(all, remote) {
-			mac, _ := net.ParseMAC(f.MAC)
-			for _, e := range o.entriesFor(mac, f) {
-				same := func(have netlink.Neigh) bool { return keyOf(have) == keyOf(e) }
-				want := slices.ContainsFunc(remote, func(r runtime.RemoteNIC) bool {
-					return r.ID == f.ID && slices.ContainsFunc(o.entriesFor(mac, r), same)
-				})
-				if got := slices.ContainsFunc(slices.Concat(o.forwarding, o.neighbours), same); got != want {
-					t.Errorf("%s: the kernel has %+v: %t, want %t", step, e, got, want)
+		have := output(t, "bridge fdb show dev vzx997; ip neigh show dev vzo997")
+		for _, nic := range remote {
+			for _, want := range []string{
+				fmt.Sprintf("%s dst %s", nic.MAC, nic.Host), nic.MAC + " sticky master",
+				fmt.Sprintf("%s lladdr %s", nic.Addresses[0], nic.MAC),
+			} {
+				if !strings.Contains(have, want) {
+					t.Errorf("%s: no %q in\n%s", step, want, have)
 				}
 			}
 		}
+		if len(remote) == 2 && strings.Contains(have, "02:00:00:00:00:02") {
+			t.Errorf("%s: entries are left:\n%s", step, have)
+		}
+		wantNoRepairs(t, n, step)
 	}
 	check("at first")
 	shell(t, "ip neigh del 10.10.0.1 dev vzo997; bridge fdb del 02:00:00:00:00:01 dev vzx997 master")

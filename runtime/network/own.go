@@ -19,7 +19,7 @@ const maxOwnAddresses = 256
 
 // AnnounceOwn implements runtime.Network. It sends from inside the container. The frames therefore get the VLAN tag of
 // their interface, pass the fence and the guard like any other, and teach the host's bridge their MAC.
-func (n *Network) AnnounceOwn(id, pid int, nics []runtime.NIC) {
+func (p *ports) AnnounceOwn(id, pid int, nics []runtime.NIC) {
 	for _, nic := range nics {
 		if !nic.HasOwnAddresses() {
 			continue
@@ -30,7 +30,7 @@ func (n *Network) AnnounceOwn(id, pid int, nics []runtime.NIC) {
 			err = InNamespace(pid, func() error { return announceOwn(port.Attrs().ParentIndex, nic) })
 		}
 		if err != nil {
-			n.log.Warn("failed to announce the addresses that a container has given itself", "container", id,
+			p.log.Warn("failed to announce the addresses that a container has given itself", "container", id,
 				"interface", naming.Inside(nic), "error", err)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -17,6 +18,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/converge"
+	"github.com/vzcluster/vzcluster/runtime/network/desired"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
 	"github.com/vzcluster/vzcluster/runtime/network/packet"
 )
@@ -48,12 +51,12 @@ type nicBuffer struct {
 
 // Hold implements runtime.Network. It captures frames on the uplink: those from the LAN as they arrive, and those from
 // this host's containers as the bridge floods them. Capturing stops when the container announces itself on the target.
-func (n *Network) Hold(nics []runtime.NIC) (runtime.BufferedPackets, error) {
+func (t *transfer) Hold(nics []runtime.NIC) (runtime.BufferedPackets, error) {
 	var all packetBuffer
 	for _, nic := range nics {
-		uplink := n.uplink(nic.Segment)
+		uplink := t.uplink(nic.Segment)
 		if uplink == "" {
-			uplink = outerPort(cmp.Or(nic.Segment.Bridge, n.conf.Bridge))
+			uplink = outerPort(cmp.Or(nic.Segment.Bridge, t.conf.Bridge))
 		}
 		if uplink == "" {
 			continue
@@ -63,7 +66,7 @@ func (n *Network) Hold(nics []runtime.NIC) (runtime.BufferedPackets, error) {
 			sources = append(sources, naming.Overlay(nic.Segment.VNI))
 		}
 		for _, source := range sources {
-			h, err := n.bufferNIC(nic, source)
+			h, err := t.bufferNIC(nic, source)
 			if err != nil {
 				all.Close()
 				return nil, err
@@ -92,7 +95,7 @@ func outerPort(bridge string) (name string) {
 	return name
 }
 
-func (n *Network) bufferNIC(nic runtime.NIC, uplink string) (*nicBuffer, error) {
+func (t *transfer) bufferNIC(nic runtime.NIC, uplink string) (*nicBuffer, error) {
 	mac, err := net.ParseMAC(nic.MAC)
 	if err != nil {
 		return nil, fmt.Errorf("failed to buffer packets: %w", err)
@@ -111,7 +114,7 @@ func (n *Network) bufferNIC(nic runtime.NIC, uplink string) (*nicBuffer, error) 
 		onMigrated: func() {},
 	}
 	if nic.Segment.Routed {
-		h.onMigrated = func() { n.releaseRoutes(nic) }
+		h.onMigrated = sync.OnceFunc(func() { t.releaseRoutes(nic) })
 	}
 	if err := listenFor(fd, mac, link.Attrs().Index); err != nil {
 		h.f.Close()
@@ -119,6 +122,24 @@ func (n *Network) bufferNIC(nic runtime.NIC, uplink string) (*nicBuffer, error) 
 	}
 	go h.collect()
 	return h, nil
+}
+
+// releaseRoutes removes the routes to a routed NIC that has migrated away, although its port may still exist.
+func (t *transfer) releaseRoutes(nic runtime.NIC) {
+	routed, err := converge.Routed()
+	for id, addresses := range routed {
+		isRouted := func(p netip.Prefix) bool { return slices.Contains(addresses, p.Addr()) }
+		if !slices.ContainsFunc(nic.Addresses, isRouted) {
+			continue
+		}
+		c := t.state.Lock(id)
+		c.Left = c.Stage != desired.Open
+		err = errors.Join(err, c.Disconnect())
+		c.Unlock()
+	}
+	if err != nil {
+		t.log.Warn("failed to remove the routes to a migrated container", "error", err)
+	}
 }
 
 // frameFilter returns a BPF filter for the frames that concern a MAC, so that the others of a busy host stay in the
@@ -290,7 +311,7 @@ func (h *nicBuffer) close() {
 
 // Replay implements runtime.Network. A restored container has an empty neighbour table, so Replay first introduces the
 // sender of each frame. Otherwise the container's replies would wait for address resolution.
-func (n *Network) Replay(id int, nics []runtime.NIC, frames [][]byte) error {
+func (t *transfer) Replay(id int, nics []runtime.NIC, frames [][]byte) error {
 	if len(frames) == 0 {
 		return nil
 	}

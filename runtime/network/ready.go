@@ -24,13 +24,13 @@ const resolved = unix.NUD_REACHABLE | unix.NUD_STALE | unix.NUD_DELAY | unix.NUD
 
 // Ready implements runtime.Network. A reply from the container's own MAC is no conflict, because it still runs on the
 // source.
-func (n *Network) Ready(ctx context.Context, nics []runtime.NIC) (string, error) {
+func (t *transfer) Ready(ctx context.Context, nics []runtime.NIC) (string, error) {
 	own, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
 	if err != nil {
 		return "", fmt.Errorf("failed to list this host's addresses: %w", err)
 	}
 	for _, nic := range nics {
-		bridge, err := n.segment(nic.Segment)
+		bridge, err := t.segment(nic.Segment)
 		if errors.As(err, &netlink.LinkNotFoundError{}) {
 			return fmt.Sprintf("there is no %s", strings.SplitN(err.Error(), ":", 2)[0]), nil
 		}

@@ -48,7 +48,7 @@ func (m testContainer) seesRouted(t *testing.T) {
 // dropRouter removes what routed containers share.
 func dropRouter(t *testing.T) {
 	t.Helper()
-	for _, name := range []string{naming.Router, routerDummyPort} {
+	for _, name := range []string{naming.Router, "vzrk0"} {
 		if l, _ := find(name); l != nil {
 			if err := netlink.LinkDel(l); err != nil {
 				t.Error(err)

@@ -3,25 +3,24 @@ package network
 import (
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"sync"
 
 	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/object"
 	"github.com/vzcluster/vzcluster/runtime/network/standin"
 )
 
-// standIns implements runtime.StandIns. Each NIC has a tap in its bridge, which shares the rules of the NIC's port. A
-// forwarding entry chooses between the two, so no frame is lost when one takes over from the other.
+// standIns implements runtime.StandIns. It serves the tap that each NIC of a sleeping container has in its bridge.
 type standIns struct {
-	network *Network
-	events  runtime.StandInEvents
-	taps    sync.Map // the name of an interface to its *standin.Tap
-	bridged sync.Map // the name of a port that is not routed to the []netlink.Neigh of its addresses
+	*host
+	replay func(id int, nics []runtime.NIC, frames [][]byte) error
+	events runtime.StandInEvents
+	taps   sync.Map // the name of an interface to its *standin.Tap
+	open   sync.Map // CTID to its *runtime.OpenPorts
 }
 
 // StandIns returns the stand-ins of this host.
@@ -31,123 +30,87 @@ func (n *Network) StandIns() runtime.StandIns { return n.standIns }
 func (s *standIns) Notify(events runtime.StandInEvents) { s.events = events }
 
 // Exists implements runtime.StandIns.
-func (*standIns) Exists(id int) bool { return slices.ContainsFunc(naming.StandIns(id), exists) }
-
-// Begin implements runtime.StandIns.
-func (s *standIns) Begin(id int, nics []runtime.NIC, ports *runtime.OpenPorts) error {
-	n := s.network
-	if err := n.mayConnect(); err != nil {
-		return err
+func (s *standIns) Exists(id int) bool {
+	if c := s.state.Inputs().Containers[id]; c != nil && c.StandIn {
+		return true
 	}
-	if err := n.rules.SetPorts(id, nics); err != nil {
-		return err
-	}
-	for index, port := range naming.Ports(id) {
-		var err error
-		if i := slices.IndexFunc(nics, func(nic runtime.NIC) bool { return nic.Index == index }); i >= 0 {
-			err = s.connect(id, nics[i], ports)
-		} else if exists(naming.StandIn(port)) { // the NIC was removed
-			err = errors.Join(s.remove(port), n.unplug([]string{port}))
-		}
-		if err != nil {
-			return fmt.Errorf("cannot stand in for container %d: %w", id, err)
-		}
-	}
-	return errors.Join(n.addRoutes(id, nics), n.steering.SetPresent(id, nics))
+	return slices.ContainsFunc(naming.StandIns(id), exists)
 }
 
-// connect directs the frames for a NIC to its tap.
-func (s *standIns) connect(id int, nic runtime.NIC, ports *runtime.OpenPorts) error {
-	n := s.network
-	port := naming.Port(id, nic.Index)
-	mac, err := net.ParseMAC(nic.MAC)
-	if err != nil {
+// Begin implements runtime.StandIns.
+func (s *standIns) Begin(id int, nics []runtime.NIC, ports *runtime.OpenPorts) (err error) {
+	c := s.state.Lock(id)
+	defer c.Unlock()
+	if err := s.mayConnect(); err != nil {
 		return err
 	}
-	bridge, err := n.segment(nic.Segment)
-	if err != nil {
-		return err
+	s.open.Store(id, ports)
+	for index, name := range naming.StandIns(id) {
+		at := slices.IndexFunc(nics, func(nic runtime.NIC) bool { return nic.Index == index })
+		if at < 0 {
+			s.close(name)
+		} else if exists(name) { // SetNICs creates the others
+			err = errors.Join(err, s.serve(id, nics[at]))
+		}
 	}
-	tap := s.tap(port)
+	c.StandIn = true
+	c.Served = true
+	c.Diverted = true
+	c.Left = false
+	if err = errors.Join(err, c.SetNICs(nics)); err == nil {
+		err = s.attract(id, c.Container, requestTimeout)
+	}
+	if err != nil {
+		return fmt.Errorf("cannot stand in for container %d: %w", id, err)
+	}
+	return nil
+}
+
+// serve answers on the tap of a NIC, which it creates if necessary.
+func (s *standIns) serve(id int, nic runtime.NIC) (err error) {
+	name := naming.StandIn(naming.Port(id, nic.Index))
+	tap := s.tap(name)
 	if tap == nil {
-		wanted := func(cause string) { s.events.Wanted(id, cause) }
-		if tap, err = standin.Open(naming.StandIn(port), wanted); err != nil {
+		if tap, err = standin.Open(name, func(cause string) { s.events.Wanted(id, cause) }); err != nil {
 			return err
 		}
-		s.taps.Store(port, tap)
+		s.taps.Store(name, tap)
 	}
-	identity := standin.Identity{MAC: mac}
+	stored, _ := s.open.Load(id)
+	ports, _ := stored.(*runtime.OpenPorts)
+	return tap.Configure(identityOf(nic), ports)
+}
+
+// reopen implements converge.Hooks. The frames that a deleted tap held are lost, and their senders repeat them.
+func (s *standIns) reopen(name string) error {
+	s.close(name)
+	id, _ := naming.ContainerOf(name)
+	for _, nic := range s.state.Inputs().Containers[id].NICs {
+		if naming.StandIn(naming.Port(id, nic.Index)) == name {
+			return s.serve(id, nic)
+		}
+	}
+	return nil
+}
+
+// close stops serving a tap (idempotent).
+func (s *standIns) close(name string) {
+	if tap := s.tap(name); tap != nil {
+		s.taps.Delete(name)
+		_ = tap.Close() // nothing is buffered for writing
+	}
+}
+
+func identityOf(nic runtime.NIC) standin.Identity {
+	mac := object.ParseMAC(nic.MAC)
+	identity := standin.Identity{MAC: mac[:]}
 	for _, p := range nic.Addresses {
 		identity.Addresses = append(identity.Addresses, p.Addr())
 	}
 	if runtime.HasIPv6(nic.Addresses) {
-		identity.Addresses = append(identity.Addresses, naming.LinkLocal(mac))
+		identity.Addresses = append(identity.Addresses, naming.LinkLocal(identity.MAC))
 	}
-	link, err := netlink.LinkByName(naming.StandIn(port))
-	if err != nil {
-		return err
-	}
-	if err := errors.Join(tap.Configure(identity, ports), n.guard(id, link)); err != nil {
-		return err
-	}
-	if err := joinAsStandIn(link, bridge); err != nil {
-		return err
-	}
-	if nic.Segment.Routed {
-		return isolatePort(link, mac)
-	}
-	var neighbours []netlink.Neigh
-	for _, a := range identity.Addresses {
-		neighbours = append(neighbours, netlink.Neigh{
-			LinkIndex: bridge.Attrs().Index, State: netlink.NUD_REACHABLE, HardwareAddr: mac, IP: a.AsSlice(),
-		})
-	}
-	s.bridged.Store(port, neighbours)
-	// Sticky, because the container may still send, which would move the entry back.
-	err = netlink.NeighSet(&netlink.Neigh{
-		LinkIndex: link.Attrs().Index, Family: unix.AF_BRIDGE, State: netlink.NUD_NOARP,
-		Flags: netlink.NTF_MASTER | netlink.NTF_STICKY, HardwareAddr: mac,
-	})
-	if err != nil {
-		return fmt.Errorf("cannot add %s to the bridge's forwarding database: %w", mac, err)
-	}
-	if exists(port) { // the network knows where the container is
-		return nil
-	}
-	return n.announce(id, nic.Segment, bridge, mac, nic.Addresses)
-}
-
-// joinAsStandIn adds a tap to a bridge (idempotent), and waits until it forwards.
-func joinAsStandIn(tap, bridge netlink.Link) error {
-	name := tap.Attrs().Name
-	if tap.Attrs().MasterIndex != bridge.Attrs().Index {
-		// A bridge takes the lowest MAC and MTU of its ports.
-		err := netlink.LinkSetHardwareAddr(tap, net.HardwareAddr{0xfe, 0xff, 0xff, 0xff, 0xff, 0xff})
-		if err == nil {
-			err = netlink.LinkSetMTU(tap, bridge.Attrs().MTU)
-		}
-		if err == nil {
-			err = netlink.LinkSetMaster(tap, bridge)
-		}
-		if err != nil {
-			return fmt.Errorf("cannot add %s to bridge %s: %w", name, bridge.Attrs().Name, err)
-		}
-	} else if err := netlink.LinkSetBrNeighSuppress(tap, false); err != nil { // undoes LeaveStandIns
-		return fmt.Errorf("cannot set up %s: %w", name, err)
-	}
-	// Without learning, a late reply of the tap does not take the traffic from a container that has woken.
-	err := netlink.LinkSetLearning(tap, false)
-	if err == nil {
-		err = netlink.LinkSetFlood(tap, false)
-	}
-	if err == nil {
-		err = netlink.LinkSetUp(tap)
-	}
-	if err != nil {
-		return fmt.Errorf("cannot set up %s: %w", name, err)
-	}
-	_, _ = netlink.LinkByName(name) // a query applies a pending change of the carrier
-	return waitForwarding(name)
+	return identity
 }
 
 // LeaveStandIns makes the bridges answer address resolution for the sleeping containers, until the next agent serves
@@ -155,33 +118,51 @@ func joinAsStandIn(tap, bridge netlink.Link) error {
 // router would report the address as unreachable after three seconds. The entries expire like any others. Routed
 // addresses need none, because the kernel always answers for them.
 func (n *Network) LeaveStandIns() (failed error) {
-	n.standIns.bridged.Range(func(port, neighbours any) bool {
-		tap, err := find(naming.StandIn(port.(string)))
-		if tap != nil {
-			err = netlink.LinkSetBrNeighSuppress(tap, true)
-			for _, neighbour := range neighbours.([]netlink.Neigh) {
-				err = errors.Join(err, netlink.NeighSet(&neighbour))
+	for id := range n.state.Inputs().Containers {
+		c := n.state.Lock(id)
+		if c.Served {
+			c.Served = false
+			c.Record()
+			for _, nic := range c.NICs {
+				failed = errors.Join(failed, answerFor(naming.Port(id, nic.Index), nic))
 			}
 		}
-		if err != nil {
-			failed = fmt.Errorf("cannot make the bridge answer for %s: %w", port, err)
-		}
-		return true
-	})
+		c.Unlock()
+	}
 	return failed
 }
 
-// tap returns the open tap of a port, or nil.
-func (s *standIns) tap(port string) *standin.Tap {
-	found, _ := s.taps.Load(port)
+func answerFor(port string, nic runtime.NIC) error {
+	tap, err := find(naming.StandIn(port))
+	if tap == nil || nic.Segment.Routed {
+		return err
+	}
+	err = netlink.LinkSetBrNeighSuppress(tap, true)
+	identity := identityOf(nic)
+	for _, a := range identity.Addresses {
+		err = errors.Join(err, netlink.NeighSet(&netlink.Neigh{
+			LinkIndex: tap.Attrs().MasterIndex, State: netlink.NUD_REACHABLE,
+			HardwareAddr: identity.MAC, IP: a.AsSlice(),
+		}))
+	}
+	if err != nil {
+		return fmt.Errorf("cannot make the bridge answer for %s: %w", port, err)
+	}
+	return nil
+}
+
+// tap returns the open tap with a name, or nil.
+func (s *standIns) tap(name string) *standin.Tap {
+	found, _ := s.taps.Load(name)
 	tap, _ := found.(*standin.Tap)
 	return tap
 }
 
 // Listen implements runtime.StandIns.
 func (s *standIns) Listen(id int, ports runtime.OpenPorts) (wanted bool) {
-	for _, port := range naming.Ports(id) {
-		if tap := s.tap(port); tap != nil && tap.Listen(&ports) {
+	s.open.Store(id, &ports)
+	for _, name := range naming.StandIns(id) {
+		if tap := s.tap(name); tap != nil && tap.Listen(&ports) {
 			wanted = true
 		}
 	}
@@ -190,8 +171,8 @@ func (s *standIns) Listen(id int, ports runtime.OpenPorts) (wanted bool) {
 
 // take returns the held frames of a container, each after an empty virtio_net_hdr.
 func (s *standIns) take(id int) (frames [][]byte) {
-	for _, port := range naming.Ports(id) {
-		if tap := s.tap(port); tap != nil {
+	for _, name := range naming.StandIns(id) {
+		if tap := s.tap(name); tap != nil {
 			for _, frame := range tap.Take() {
 				frames = append(frames, append(make([]byte, vnetHeader), frame...))
 			}
@@ -205,11 +186,13 @@ func (s *standIns) End(id int, nics []runtime.NIC) (err error) {
 	if !s.Exists(id) {
 		return nil
 	}
+	c := s.state.Lock(id)
+	defer c.Unlock()
 	deliver := func() {
 		if frames := s.take(id); len(frames) > 0 && nics == nil {
 			s.events.Undelivered(id, frames)
-		} else if err := s.network.Replay(id, runtime.WithoutFirewalls(nics), frames); err != nil {
-			s.network.log.Warn("failed to deliver the frames that woke a container", "container", id, "error", err)
+		} else if err := s.replay(id, runtime.WithoutFirewalls(nics), frames); err != nil {
+			s.log.Warn("failed to deliver the frames that woke a container", "container", id, "error", err)
 		}
 	}
 	deliver()
@@ -219,21 +202,16 @@ func (s *standIns) End(id int, nics []runtime.NIC) (err error) {
 		}
 	}
 	deliver()
-	for _, port := range naming.Ports(id) {
-		err = errors.Join(err, s.remove(port))
-	}
-	if nics == nil && err == nil {
-		return s.network.Unplug(id)
-	}
-	return err
-}
 
-// remove deletes the tap of a port (idempotent).
-func (s *standIns) remove(port string) error {
-	s.bridged.Delete(port)
-	if tap := s.tap(port); tap != nil {
-		s.taps.Delete(port)
-		_ = tap.Close() // nothing is buffered for writing
+	for _, name := range naming.StandIns(id) {
+		s.close(name)
 	}
-	return deleteLink(naming.StandIn(port))
+	s.open.Delete(id)
+	c.StandIn = false
+	c.Served = false
+	c.Diverted = false
+	if nics == nil {
+		return errors.Join(err, s.unplug(c))
+	}
+	return errors.Join(err, c.Apply())
 }

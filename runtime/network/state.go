@@ -7,9 +7,13 @@ import (
 	"fmt"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/filter"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
 	"github.com/vzcluster/vzcluster/runtime/network/netstate"
 )
+
+// transfer implements runtime.NetworkTransfer.
+type transfer struct{ *host }
 
 // layout adds what the host knows to a container's own layout.
 type layout struct {
@@ -30,7 +34,7 @@ func configHash(nics []runtime.NIC) string {
 }
 
 // Settings implements runtime.Network.
-func (*Network) Settings(pid int, nics []runtime.NIC) (b []byte, err error) {
+func (*transfer) Settings(pid int, nics []runtime.NIC) (b []byte, err error) {
 	err = InNamespace(pid, func() error {
 		changed, err := netstate.ReadSysctls(nics)
 		if err == nil {
@@ -45,12 +49,12 @@ func (*Network) Settings(pid int, nics []runtime.NIC) (b []byte, err error) {
 }
 
 // SaveState implements runtime.Network.
-func (n *Network) SaveState(id, pid int, nics []runtime.NIC) (own runtime.NetworkState, err error) {
+func (t *transfer) SaveState(id, pid int, nics []runtime.NIC) (own runtime.NetworkState, err error) {
 	l := layout{ConfigHash: configHash(nics)}
-	if l.Anchors, err = n.anchorsOf(nics); err != nil {
+	if l.Anchors, err = t.anchorsOf(nics); err != nil {
 		return own, fmt.Errorf("failed to list the connections through NAT of container %d: %w", id, err)
 	}
-	if l.Exchanges, err = n.rules.Exchanges(id, nics); err != nil {
+	if l.Exchanges, err = t.rules.Exchanges(id, nics); err != nil {
 		return own, fmt.Errorf("failed to read the firewall's UDP exchanges of container %d: %w", id, err)
 	}
 	var f netstate.Firewall
@@ -73,7 +77,7 @@ func (n *Network) SaveState(id, pid int, nics []runtime.NIC) (own runtime.Networ
 }
 
 // RestoreState implements runtime.Network.
-func (n *Network) RestoreState(id, pid int, nics []runtime.NIC, own runtime.NetworkState, whole bool) error {
+func (t *transfer) RestoreState(id, pid int, nics []runtime.NIC, own runtime.NetworkState, whole bool) error {
 	var set map[string]string
 	var l layout
 	for b, to := range map[*[]byte]any{&own.Settings: &set, &own.Layout: &l} {
@@ -81,13 +85,13 @@ func (n *Network) RestoreState(id, pid int, nics []runtime.NIC, own runtime.Netw
 			return fmt.Errorf("failed to decode the network state of container %d: %w", id, err)
 		}
 	}
-	if err := errors.Join(n.steering.Replace(nics, l.Anchors),
-		n.rules.AllowExchanges(id, nics, l.Exchanges)); err != nil {
+	if err := errors.Join(t.steering.Replace(nics, l.Anchors),
+		t.rules.AllowExchanges(id, nics, l.Exchanges)); err != nil {
 		return err
 	}
-	n.known.Store(id, l.Neighbours)
+	t.known.Store(id, l.Neighbours)
 	return InNamespace(pid, func() error {
-		if err := n.reportLost(id, l.Write(set, func() error { return configure(nics) }), whole); err != nil {
+		if err := t.reportLost(id, l.Write(set, func() error { return configure(nics) }), whole); err != nil {
 			return err
 		}
 		if l.ConfigHash != "" && l.ConfigHash != configHash(nics) { // the NICs changed while it was suspended
@@ -98,28 +102,28 @@ func (n *Network) RestoreState(id, pid int, nics []runtime.NIC, own runtime.Netw
 }
 
 // RestoreFirewall implements runtime.Network.
-func (n *Network) RestoreFirewall(id, pid int, saved []byte, whole bool) error {
+func (t *transfer) RestoreFirewall(id, pid int, saved []byte, whole bool) error {
 	var f netstate.Firewall
 	if err := json.Unmarshal(saved, &f); err != nil {
 		return fmt.Errorf("failed to decode the firewall of container %d: %w", id, err)
 	}
-	return InNamespace(pid, func() error { return n.reportLost(id, f.Write(pid), whole) })
+	return InNamespace(pid, func() error { return t.reportLost(id, f.Write(pid), whole) })
 }
 
 // reportLost returns an error for a part of the state that was not restored if whole is set, and logs it otherwise.
-func (n *Network) reportLost(id int, lost error, whole bool) error {
+func (t *transfer) reportLost(id int, lost error, whole bool) error {
 	if lost != nil && whole {
 		return fmt.Errorf("cannot restore the network configuration that container %d made itself; "+
 			"remove it, or migrate with --offline: %w", id, lost)
 	}
 	if lost != nil {
-		n.log.Warn("failed to restore part of a container's own network configuration", "container", id, "error", lost)
+		t.log.Warn("failed to restore part of a container's own network configuration", "container", id, "error", lost)
 	}
 	return nil
 }
 
 // Immovable implements runtime.Network.
-func (*Network) Immovable(id, pid int) (found []string, err error) {
+func (*transfer) Immovable(id, pid int) (found []string, err error) {
 	var ends []uint32
 	for _, name := range naming.Ports(id) {
 		if port, _ := find(name); port != nil {
@@ -134,4 +138,15 @@ func (*Network) Immovable(id, pid int) (found []string, err error) {
 		return nil, fmt.Errorf("failed to inspect the network of process %d: %w", pid, err)
 	}
 	return found, nil
+}
+
+func (t *transfer) anchorsOf(nics []runtime.NIC) ([]runtime.Anchor, error) {
+	return t.steering.AnchorsOf(nics,
+		filter.Gateway{Floating: t.floating.Addresses, MAC: func(s runtime.Segment) (string, error) {
+			vxlan, err := find(t.uplink(s))
+			if vxlan == nil {
+				return "", errors.Join(err, fmt.Errorf("overlay %d has no interface", s.VNI))
+			}
+			return vxlan.Attrs().HardwareAddr.String(), nil
+		}})
 }

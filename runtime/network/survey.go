@@ -21,7 +21,7 @@ import (
 )
 
 // Survey describes the host's own network. It changes nothing.
-func (n *Network) Survey() (s runtime.Survey, err error) {
+func (co *connector) Survey() (s runtime.Survey, err error) {
 	links, err := netlink.LinkList()
 	if err != nil {
 		return s, fmt.Errorf("cannot list the interfaces: %w", err)
@@ -32,10 +32,10 @@ func (n *Network) Survey() (s runtime.Survey, err error) {
 	}
 	names := map[int]string{}
 	ours := regexp.MustCompile(`^vz[oxvu]?[0-9.]+$`)
-	bridge := &netlink.LinkAttrs{Name: n.conf.Bridge, Index: math.MaxInt32}
+	bridge := &netlink.LinkAttrs{Name: co.conf.Bridge, Index: math.MaxInt32}
 	for _, l := range links {
 		names[l.Attrs().Index] = l.Attrs().Name
-		if l.Attrs().Name == n.conf.Bridge {
+		if l.Attrs().Name == co.conf.Bridge {
 			bridge = l.Attrs()
 		}
 	}

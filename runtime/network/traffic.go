@@ -3,12 +3,11 @@ package network
 import (
 	"errors"
 	"fmt"
-
-	"github.com/vishvananda/netlink"
+	"slices"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/converge"
 	"github.com/vzcluster/vzcluster/runtime/network/fence"
-	"github.com/vzcluster/vzcluster/runtime/network/filter"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
 
@@ -24,47 +23,51 @@ func (n *Network) Forget(id int) error {
 func (n *Network) Drops() (map[int][]runtime.Drop, error) { return n.rules.Drops() }
 
 // Shape implements runtime.Network. The same rates apply to each NIC of a container separately.
-func (n *Network) Shape(id int, r runtime.Rates) (old runtime.Rates, err error) {
-	for i, name := range naming.Ports(id) {
-		port, err := find(name)
-		if err != nil {
-			return old, err
-		}
-		if port == nil {
-			continue
-		}
-		was, err := n.shape(port, r)
-		if i == 0 {
-			old = was
-		}
-		if err != nil {
-			return old, err
-		}
+func (p *ports) Shape(id int, r runtime.Rates) (old runtime.Rates, err error) {
+	c := p.state.Lock(id)
+	defer c.Unlock()
+	if c.Plugged() && c.Unknown {
+		return r, p.checkRates(id, r)
+	}
+	if !c.Plugged() || len(c.NICs) == 0 {
+		return old, nil
+	}
+	if old = c.NICs[0].Rates; old == r {
+		return old, nil
+	}
+	if err := setRates(c, r); err != nil {
+		return old, errors.Join(fmt.Errorf("cannot limit the rates of container %d: %w", id, err), setRates(c, old))
 	}
 	return old, nil
 }
 
-func (n *Network) shape(port netlink.Link, r runtime.Rates) (old runtime.Rates, err error) {
-	name := port.Attrs().Name
-	if old, err = n.currentRates(port); err != nil || old == r {
-		return old, err
+func setRates(c *converge.Container, r runtime.Rates) error {
+	c.NICs = slices.Clone(c.NICs)
+	for i, nic := range c.NICs {
+		c.NICs[i].Rates = r
+		port, err := find(naming.Port(c.ID(), nic.Index))
+		if port != nil && r.In == 0 { // a comparison leaves the queue of a port without a limit to the administrator
+			err = fence.LimitIn(port, 0)
+		}
+		if err != nil {
+			return err
+		}
 	}
-	if err := fence.LimitIn(port, r.In); err != nil {
-		return old, fmt.Errorf("cannot limit the inbound rate of %s: %w", name, err)
-	}
-	if err := n.rules.LimitOut(name, r.Out); err != nil {
-		return old, errors.Join(fmt.Errorf("cannot limit the outbound rate of %s: %w", name, err),
-			fence.LimitIn(port, old.In))
-	}
-	return old, nil
+	return c.Apply()
 }
 
-// currentRates reads the rate limits of a port.
-func (n *Network) currentRates(port netlink.Link) (r runtime.Rates, err error) {
-	name := port.Attrs().Name
-	if r.In, err = fence.RateIn(port); err != nil {
-		return r, err
+// checkRates refuses other rates for a container whose NICs are not known, as in the first seconds after an upgrade.
+func (p *ports) checkRates(id int, r runtime.Rates) error {
+	port, err := find(naming.Port(id, 0))
+	if port == nil {
+		return err
 	}
-	r.Out, err = n.rules.OutLimit(name)
-	return r, err
+	var have runtime.Rates
+	if have.In, err = fence.RateIn(port); err != nil {
+		return err
+	}
+	if have.Out, err = p.rules.OutLimit(port.Attrs().Name); err != nil || have == r {
+		return err
+	}
+	return fmt.Errorf("the agent has no record of the NICs of container %d; try again, or restart the container", id)
 }

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/drift"
 )
 
 // How long Connect waits for a gateway before and after it moves the uplink.
@@ -23,11 +24,44 @@ const (
 	gatewayAfter  = 5 * time.Second
 )
 
+// connector attaches the host to its LAN.
+type connector struct {
+	*host
+	initial Config // before Connect
+}
+
+// Setup creates the bridge, moves the uplink into it and installs the nftables tables. It is idempotent and completes a
+// setup that a crash interrupted.
+func (co *connector) Setup(context.Context) error {
+	if co.conf.Deferred {
+		return nil
+	}
+	if _, err := co.setupBridge(); err != nil {
+		return err
+	}
+	if err := co.state.Resume(); err != nil {
+		return err
+	}
+	if err := co.rules.LimitConntrack(); err != nil {
+		co.log.Warn("failed to limit the conntrack entries of containers; the kernel needs CONFIG_NFT_CONNLIMIT",
+			"error", err)
+	}
+	return nil
+}
+
+// setupBridge returns nil for an administrator's bridge that has been removed.
+func (co *connector) setupBridge() (netlink.Link, error) {
+	if err := co.state.Attach(co.config()); err != nil {
+		return nil, fmt.Errorf("cannot set up bridge %s: %w", co.conf.Bridge, err)
+	}
+	return find(co.conf.Bridge)
+}
+
 // Connect is the first Setup of a host that enters a cluster. Before it changes anything, it passes to save what Undo
 // needs. It fails if a gateway that answered through the uplink does not answer through the bridge. After an error or a
 // crash, call Undo if save was called. Neither method may be called concurrently with others.
-func (n *Network) Connect(ctx context.Context, at runtime.Attachment, save func(runtime.Rollback) error) error {
-	r, err := n.rollback(at)
+func (co *connector) Connect(ctx context.Context, at runtime.Attachment, save func(runtime.Rollback) error) error {
+	r, err := co.rollback(at)
 	if err != nil {
 		return err
 	}
@@ -43,10 +77,11 @@ func (n *Network) Connect(ctx context.Context, at runtime.Attachment, save func(
 	if err := save(r); err != nil {
 		return err
 	}
-	n.conf.Bridge = at.Bridge
-	n.conf.Uplink = at.Uplink
-	n.conf.Deferred = false
-	bridge, err := n.setupBridge()
+	co.state.Detach()
+	co.conf.Bridge = at.Bridge
+	co.conf.Uplink = at.Uplink
+	co.conf.Deferred = false
+	bridge, err := co.setupBridge()
 	if err != nil {
 		return err
 	}
@@ -64,17 +99,17 @@ func (n *Network) Connect(ctx context.Context, at runtime.Attachment, save func(
 			return err != nil || up.Attrs().RawFlags&unix.IFF_RUNNING != 0
 		})
 	}
-	return n.Setup(ctx)
+	return co.Setup(ctx)
 }
 
 // rollback describes what Connect is about to change.
-func (n *Network) rollback(at runtime.Attachment) (runtime.Rollback, error) {
+func (co *connector) rollback(at runtime.Attachment) (runtime.Rollback, error) {
 	bridge, err := find(at.Bridge)
 	if err != nil {
 		return runtime.Rollback{}, err
 	}
 	r := runtime.Rollback{Bridge: at.Bridge, NewBridge: bridge == nil}
-	if address, invalid := netip.ParsePrefix(n.conf.Address); invalid == nil && bridge != nil {
+	if address, invalid := netip.ParsePrefix(co.conf.Address); invalid == nil && bridge != nil {
 		addrs, err := movableAddresses(bridge)
 		if err != nil {
 			return r, fmt.Errorf("cannot list the addresses of %s: %w", at.Bridge, err)
@@ -113,10 +148,11 @@ func routeKey(r netlink.Route) string {
 }
 
 // Undo reverses a Connect from any of its steps, also that of another process. It can be repeated after a crash.
-func (n *Network) Undo(r runtime.Rollback) error {
-	n.conf.Bridge = n.initial.Bridge
-	n.conf.Uplink = n.initial.Uplink
-	n.conf.Deferred = n.initial.Deferred
+func (co *connector) Undo(r runtime.Rollback) error {
+	co.state.Detach()
+	co.conf.Bridge = co.initial.Bridge
+	co.conf.Uplink = co.initial.Uplink
+	co.conf.Deferred = co.initial.Deferred
 	bridge, err := find(r.Bridge)
 	if bridge == nil {
 		return err
@@ -180,20 +216,37 @@ func answers(ctx context.Context, link netlink.Link, a netip.Addr, within time.D
 	return false
 }
 
+// compareUplink implements converge.Hooks.
+func compareUplink(uplink, bridge string) ([]drift.Difference, error) {
+	up, err := find(uplink)
+	if up == nil {
+		return nil, err
+	}
+	master, err := find(bridge)
+	if master == nil {
+		return nil, err
+	}
+	addresses, err := movableAddresses(up)
+	if errors.Is(err, netlink.ErrDumpInterrupted) { // an event follows
+		err = nil
+	}
+	if len(addresses) == 0 {
+		return nil, err
+	}
+	return []drift.Difference{{
+		Object: "interface " + uplink, Problem: "has addresses that belong on " + bridge,
+		Apply: func() error { return enslave(up, master) },
+	}}, nil
+}
+
 // enslave moves the uplink's addresses and routes to the bridge. It adds each to the bridge before removing it from the
 // uplink, so a crash loses none. The host may then be unreachable until Setup completes the work or Undo reverses it.
-func (n *Network) enslave(bridge netlink.Link) error {
-	up, err := netlink.LinkByName(n.conf.Uplink)
+func enslave(up, bridge netlink.Link) error {
+	own, err := addressingOf(up)
 	if err != nil {
 		return err
 	}
-	if up.Attrs().MasterIndex != 0 && up.Attrs().MasterIndex != bridge.Attrs().Index {
-		return errors.New(
-			"it belongs to another bridge or bond; set network.bridge to that, or remove the uplink from it",
-		)
-	}
-	own, err := addressingOf(up)
-	if err != nil {
+	if err := netlink.LinkSetUp(bridge); err != nil {
 		return err
 	}
 	if err := own.addAddresses(bridge); err != nil {

@@ -184,8 +184,8 @@ func TestUndoAfterCrash(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		h.conf.Uplink = "up0"
-		bridge, err := h.ensureBridge()
+		shell(t, "ip link add vzbr0 address $(cat /sys/class/net/up0/address) up type bridge")
+		bridge, err := find("vzbr0")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -268,7 +268,7 @@ func TestOverlayFitsTheUnderlay(t *testing.T) {
 	newBehind(t, "up0", "10.66.0.1/24", "10.66.0.11/24")
 	shell(t, "ip link set up0 mtu 1400")
 	n := newNetwork(t, Config{Local: netip.MustParseAddr("10.66.0.11")})
-	bridge, err := n.overlay(runtime.Segment{VNI: 998})
+	bridge, err := n.segment(runtime.Segment{VNI: 998})
 	defer shell(t, "ip link del vzx998; ip link del vzo998")
 	if err != nil || bridge.Attrs().MTU != 1330 {
 		t.Errorf("%+v, %v", bridge, err)

@@ -31,19 +31,17 @@ type Records struct {
 	bootToken    string       // see BootToken
 	bootLeftover map[int]bool // the part of found that a killed agent left unhandled; nil if none
 
-	mu         sync.Mutex
-	states     map[int]State
-	changed    chan struct{} // closed and replaced when states or found change
-	present    map[int]bool
-	needsRules map[int]bool
-	found      map[int]bool // containers that were here at boot and are not handled yet; nil until known
+	mu      sync.Mutex
+	states  map[int]State
+	changed chan struct{} // closed and replaced when states or found change
+	present map[int]bool
+	found   map[int]bool // containers that were here at boot and are not handled yet; nil until known
 }
 
 // Entry is what the records say about a container at one instant.
 type Entry struct {
 	State
 	Present     bool // processes, a cgroup or a layer exist here
-	NeedsRules  bool // the firewall rules of its NICs were flushed
 	BootPending bool // it was here at boot and is not handled yet
 	BootUnknown bool // the containers that were here at boot are not known yet
 }
@@ -73,6 +71,9 @@ func Open(dir string, log *slog.Logger) (*Records, error) {
 		var a State
 		raw, err := os.ReadFile(r.path(id))
 		if err == nil && json.Unmarshal(raw, &a) == nil && a.Boot == r.boot {
+			if !a.PortsRecorded { // the NICs are applied once more, so that the network learns them
+				a.Network = ""
+			}
 			r.states[id] = a
 		}
 	}
@@ -86,7 +87,7 @@ func (r *Records) path(id int) string { return filepath.Join(r.dir, strconv.Itoa
 func (r *Records) Get(id int) Entry {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return Entry{r.states[id], r.present[id], r.needsRules[id], r.found[id], r.found == nil}
+	return Entry{r.states[id], r.present[id], r.found[id], r.found == nil}
 }
 
 // Has reports whether a container has data or a record on this host.
@@ -100,6 +101,7 @@ func (r *Records) Has(id int) bool {
 // Record saves the state of a container. The file is not synced, because a reboot invalidates it.
 func (r *Records) Record(id int, a State) error {
 	a.Boot = r.boot
+	a.PortsRecorded = true
 	raw, err := json.Marshal(a)
 	if err != nil {
 		return err
@@ -151,21 +153,6 @@ func (r *Records) Present() []int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Collect(maps.Keys(r.present))
-}
-
-// LoseRules records that the firewall rules of all containers were flushed, and reports whether there are any.
-func (r *Records) LoseRules() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.needsRules = maps.Clone(r.present)
-	return len(r.needsRules) > 0
-}
-
-// RestoreRules records that the firewall rules of a container are applied again.
-func (r *Records) RestoreRules(id int) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	delete(r.needsRules, id)
 }
 
 // Run identifies one run of a container. A migration or a restart starts a new one.

@@ -20,7 +20,6 @@ type observedState struct {
 	Task        bool // a task is pending
 	Memory      runtime.Suspension
 	Network     string // fingerprint of the desired NICs
-	NeedsRules  bool   // the firewall rules of its NICs were flushed
 	BootPending bool   // it was here at boot and is not handled yet
 	BootUnknown bool   // the containers that were here at boot are not known yet
 	Applied     applied.State
@@ -208,7 +207,7 @@ func keepRunning(c *cluster.Container, l observedState) action {
 		return action{Do: doAdopt}
 	case l.Applied.Limits != c.Limits || l.Applied.Guarantee != c.Rules.Guarantee:
 		return action{Do: doUpdate}
-	case l.Applied.Network != l.Network || l.NeedsRules:
+	case l.Applied.Network != l.Network:
 		return action{Do: doConnect}
 	case l.Applied.DNS != spec.ResolverFingerprint(c):
 		return action{Do: doResolve}

@@ -55,9 +55,6 @@ func TestDecide(t *testing.T) {
 		"running after the agent's record was lost": {
 			ct(nil), with(up, func(l *observedState) { l.Applied = applied.State{} }), action{Do: doAdopt},
 		},
-		"somebody has flushed the host's firewall": {
-			ct(nil), with(up, func(l *observedState) { l.NeedsRules = true }), action{Do: doConnect},
-		},
 		"restart":                 {ct(func(c *cluster.Container) { c.Epoch = 6 }), up, action{Do: doStop}},
 		"restart, stopped by now": {ct(func(c *cluster.Container) { c.Epoch = 6 }), down, action{Do: doStart}},
 		"stop": {

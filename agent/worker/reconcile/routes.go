@@ -13,14 +13,12 @@ import (
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
-// RouteSyncer keeps the host's routes and firewall rules in line with the replicated state.
+// RouteSyncer passes the routes and the isolation of the replicated state to the host's network, which keeps them.
 type RouteSyncer struct {
 	*Isolator
-	Reconciler *Reconciler
-	Log        *slog.Logger
+	Log *slog.Logger
 }
 
 // Isolator installs the rules that say whom containers may reach.
@@ -34,17 +32,13 @@ type Isolator struct {
 	checked  *state.State       // the state that isolated was last compared with
 }
 
-const (
-	routeRetry        = 5 * time.Second // delay before retrying a failed update
-	ruleCheckInterval = 5 * time.Second // how often to check for flushed rules
-)
+// routeRetry is the delay before a failed update is repeated.
+const routeRetry = 5 * time.Second
 
 // Run updates the host's routes whenever the state changes, until ctx ends.
 func (rs *RouteSyncer) Run(ctx context.Context) error {
 	applied := ""
-	rules := time.NewTimer(ruleCheckInterval)
 	var routed *state.State // the state that applied was last compared with
-	defer rules.Stop()
 	for {
 		changed := rs.Store.Changed()
 		failed := rs.isolate() // first, so that a port is filtered before it is published
@@ -75,14 +69,6 @@ func (rs *RouteSyncer) Run(ctx context.Context) error {
 			return nil
 		case <-changed:
 		case <-again:
-		case <-rules.C:
-			rules.Reset(wait.Aligned(ruleCheckInterval))
-			if rs.checkFlushed(ctx) {
-				applied = ""
-				rs.mu.Lock()
-				rs.isolated = nil
-				rs.mu.Unlock()
-			}
 		}
 	}
 }
@@ -116,18 +102,4 @@ func (rs *Isolator) isolate() error {
 	}
 	rs.checked = s
 	return nil
-}
-
-// checkFlushed reports whether the host's firewall was flushed, for example by `systemctl restart nftables`. If so, it
-// schedules reapplying the containers' rules.
-func (rs *RouteSyncer) checkFlushed(ctx context.Context) bool {
-	flushed, err := rs.Network.Flushed(ctx)
-	if err != nil {
-		rs.Log.Warn("failed to check the firewall rules of containers", "error", err)
-	}
-	if flushed && rs.Reconciler.Applied.LoseRules() {
-		rs.Reconciler.EnqueueAll()
-		rs.Log.Info("the firewall rules of containers were missing; reapplying them")
-	}
-	return flushed
 }

@@ -28,7 +28,7 @@ func whileAsleep(c *cluster.Container, l observedState) action {
 		return stayOff(l)
 	case l.Running || !l.Applied.Current(c) || l.Applied.Asleep == nil:
 		return action{Do: doStandIn}
-	case l.Applied.Network != l.Network || l.NeedsRules:
+	case l.Applied.Network != l.Network:
 		return action{Do: doStandIn}
 	}
 	return action{Do: doNothing}
@@ -144,7 +144,6 @@ func (ss *SleepSteps) standIn(ctx context.Context, c *cluster.Container, l obser
 		return err
 	}
 
-	rc.Applied.RestoreRules(c.ID)
 	a := l.Applied
 	if !a.Current(c) {
 		a = applied.State{Generation: c.Generation, Epoch: c.Epoch, DNS: unknownDNS}

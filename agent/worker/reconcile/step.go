@@ -224,7 +224,7 @@ func (rc *Reconciler) observeCached(s *state.State, id int) (observedState, erro
 	e := rc.Applied.Get(id)
 	return observedState{
 		Uptime: uptime(), Network: network, Task: s.ActiveTask(id) != nil, Watched: rc.exits.watched(id),
-		Applied: e.State, Present: e.Present, NeedsRules: e.NeedsRules,
+		Applied: e.State, Present: e.Present,
 		BootPending: e.BootPending, BootUnknown: e.BootUnknown, RootLocked: rc.Locks.Held(id, lock.Root),
 		Migrating: migrating,
 	}, nil

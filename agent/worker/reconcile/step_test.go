@@ -45,17 +45,12 @@ func TestUpToDate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, tc := range []struct{ watched, flushed, want bool }{
-		{true, false, true}, {true, true, false}, {false, false, false},
-	} {
+	for _, tc := range []struct{ watched, want bool }{{true, true}, {false, false}} {
 		rc := &Reconciler{Host: c.Host, Locks: &lock.Table{}}
 		rc.Applied = recordsWith(t, c.ID,
 			applied.State{Generation: c.Generation, Epoch: c.Epoch, Limits: c.Limits, Network: network})
 		if tc.watched {
 			rc.exits.Store(c.ID, &exit{})
-		}
-		if tc.flushed {
-			rc.Applied.LoseRules()
 		}
 		if got := rc.upToDate(s, c.ID); got != tc.want {
 			t.Errorf("%+v: upToDate = %v", tc, got)

@@ -90,7 +90,6 @@ func (rc *Reconciler) updateNetwork(s *state.State, c *cluster.Container, a appl
 	nics = spec.WithRates(nics, spec.Limits(c).Net)
 	a.Network = spec.Fingerprint(nics)
 	a.NetworkError = ""
-	rc.Applied.RestoreRules(c.ID) // first, because the rules may be flushed again meanwhile
 	if err := rc.Updater.Connect(c.ID, nics); err != nil {
 		a.NetworkError = "the kernel rejected the network settings: " + err.Error()
 		rc.Log.Warn("failed to update the network of a container", "container", c.ID, "error", err)

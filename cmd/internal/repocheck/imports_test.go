@@ -162,6 +162,23 @@ func rules() []rule {
 			"the packages below runtime/network are parts of that adapter",
 		},
 		{
+			"runtime/network/converge", append(system, "runtime/network/..."),
+			"it applies all kinds of kernel objects",
+		},
+		{
+			"runtime/network/desired",
+			[]string{
+				"runtime", "runtime/network/naming", "runtime/network/object", "runtime/network/fence",
+				"runtime/network/filter",
+			},
+			"it only computes values",
+		},
+		{
+			"runtime/network/rtnl",
+			[]string{"runtime/network/drift", "runtime/network/object"},
+			"it reads and writes values, and knows no containers",
+		},
+		{
 			"runtime/network/...",
 			append(system, "runtime/network/naming", "runtime/network/flows", "runtime/network/packet",
 				"runtime/network/conntrack", "runtime/network/drift", "runtime/network/nft"),

@@ -21,11 +21,49 @@ const (
 	Router        = "vzr0"      // the bridge of routed NICs
 	OverlayPrefix = "vzo"       // of the bridge of an overlay; the VNI follows it
 	VLANPrefix    = "vzv"       // of the bridge of a VLAN; its number follows it
+	VXLANPrefix   = "vzx"       // of the VXLAN interface of an overlay; the VNI follows it
 	VXLANPort     = 4789        // assigned by IANA
 )
 
 // Overlay returns the name of an overlay's bridge.
 func Overlay(vni int) string { return OverlayPrefix + strconv.Itoa(vni) }
+
+// Bridge returns the name of a segment's bridge on a host whose main bridge is lan.
+func Bridge(s runtime.Segment, lan string) string {
+	switch {
+	case s.Routed:
+		return Router
+	case s.VLAN != 0:
+		return VLANPrefix + strconv.Itoa(s.VLAN)
+	case s.VNI != 0:
+		return Overlay(s.VNI)
+	case s.Bridge != "":
+		return s.Bridge
+	}
+	return lan
+}
+
+// Uplink returns the interface on which a segment's frames arrive from other hosts, or "" if it is unknown. That of the
+// main bridge is lan.
+func Uplink(s runtime.Segment, lan string) string {
+	switch {
+	case s.Routed:
+		return Router
+	case s.VLAN != 0:
+		return "vzu" + strconv.Itoa(s.VLAN)
+	case s.VNI != 0:
+		return VXLANPrefix + strconv.Itoa(s.VNI)
+	case s.Bridge != "":
+		return ""
+	}
+	return lan
+}
+
+// ContainerOf returns the CTID of a port or of a stand-in.
+func ContainerOf(name string) (id int, ok bool) {
+	id, _, ok = ParsePort(strings.Replace(name, StandIn("vz"), "vz", 1))
+	return id, ok
+}
 
 // RouterMAC returns the MAC at which containers reach their host as a gateway. It is the same on every host.
 func RouterMAC() net.HardwareAddr { return net.HardwareAddr{2, 0x76, 0x79, 0, 0, 1} }

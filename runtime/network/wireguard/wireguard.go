@@ -157,9 +157,6 @@ func (t *Tunnel) AddLink(vxlan netlink.Vxlan) error {
 	return nil
 }
 
-// Carries reports whether AddLink has created a VXLAN interface: only then its socket is in another namespace.
-func Carries(vxlan netlink.Link) bool { return vxlan.Attrs().NetNsID >= 0 }
-
 // Configure sets up the tunnel for overlays with an MTU of at most mtu, and replaces its peers. The sessions with
 // unchanged peers continue. Packets for any other host are dropped.
 func (t *Tunnel) Configure(mtu int, peers []runtime.WireGuardPeer) error {

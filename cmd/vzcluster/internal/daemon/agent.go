@@ -240,7 +240,7 @@ func hostDeps(
 	nics, err := network.New(network.Config{
 		Bridge: at.Bridge, Uplink: at.Uplink, Address: cfg.Network.Address, Deferred: !agent.IsMember(cfg),
 		Local: localAddress(cfg), Near: cfg.Network.NearNetworks(), NAT: cfg.Network.NAT, Log: log,
-		Tunnel: tunnel(cfg),
+		Tunnel: tunnel(cfg), RunDir: filepath.Join(cfg.RunDir, "network"),
 	})
 	if err != nil {
 		return agent.Deps{}, err
@@ -276,6 +276,7 @@ func hostDeps(
 	deps := agent.Deps{Connector: nics, Images: images, CPUClass: class.Name(), WireGuard: nics.WireGuard()}
 	deps.KernelLacks = cluster.NewKernelFeatures(c.KernelLacks)
 	deps.Resolver = resolver(cfg, fillers.sockets, log)
+	deps.NetworkReconciler = nics.Reconciler()
 	fillers.network = nics
 	var hook migrate.Hook
 	tracer := newTracer(log)

@@ -6,25 +6,7 @@ import (
 	"slices"
 
 	"github.com/vishvananda/netlink"
-
-	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/filter"
 )
-
-// Isolate implements runtime.Network.
-func (n *Network) Isolate(i runtime.Isolation) error {
-	return n.setRules(func(h *filter.Host) { h.Isolation = &i })
-}
-
-// BeforeConnect implements runtime.Network.
-func (n *Network) BeforeConnect(f func() error) { n.beforeConnect.Store(&f) }
-
-func (n *Network) mayConnect() error {
-	if f := n.beforeConnect.Load(); f != nil {
-		return (*f)()
-	}
-	return nil
-}
 
 // HostAddresses returns the addresses of this host in order, without loopback and link-local ones.
 func HostAddresses() ([]netip.Addr, error) {

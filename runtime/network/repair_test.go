@@ -1,0 +1,244 @@
+package network
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
+)
+
+func output(t *testing.T, script string) string {
+	t.Helper()
+	out, err := exec.Command("sh", "-ec", script).CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s: %v: %s", script, err, out)
+	}
+	return string(out)
+}
+
+func succeed(t *testing.T, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// reconcile runs the loop until done accepts a report.
+func reconcile(t *testing.T, n *Network, done func(runtime.NetworkReport) bool) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	succeed(t, n.Reconciler().Run(ctx, func(r runtime.NetworkReport) {
+		if ctx.Err() == nil && done(r) {
+			cancel()
+		}
+	}))
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		t.Fatal("the expected report did not come")
+	}
+}
+
+// repairOnce returns the repairs of one full comparison.
+func repairOnce(t *testing.T, n *Network) (repairs string) {
+	t.Helper()
+	reconcile(t, n, func(r runtime.NetworkReport) bool {
+		for _, d := range r.Repairs {
+			repairs += d.Object + " " + d.Problem + "\n"
+		}
+		return true
+	})
+	return repairs
+}
+
+func wantNoRepairs(t *testing.T, n *Network, when string) {
+	t.Helper()
+	if repairs := repairOnce(t, n); repairs != "" {
+		t.Errorf("%s, the loop has repaired:\n%s", when, repairs)
+	}
+}
+
+// fullHost has an uplink, and containers on the LAN (101), routed (102), in an overlay (103) and asleep (104).
+type fullHost struct {
+	*Network
+	routes                              runtime.Routes
+	gateway, lan, routed, inner, asleep testContainer
+}
+
+type noEvents struct{}
+
+func (noEvents) Wanted(int, string)        {}
+func (noEvents) Undelivered(int, [][]byte) {}
+
+func newFullHost(t *testing.T) *fullHost {
+	t.Helper()
+	testenv.NeedRoot(t)
+	h := &fullHost{
+		lan: newContainer(t, 1), routed: newRouted(t, 2), inner: newInner(t, 21, 3), asleep: newContainer(t, 4),
+		gateway: newBehind(t, "up0", "10.77.0.9/16", "10.77.0.1/16"),
+	}
+	shell(t, "ip route add 10.60.0.0/16 via 10.77.0.9; ip link add other up type bridge")
+	t.Cleanup(func() {
+		shell(t, "ip link del other")
+		dropTransit(t)
+	})
+	dropOverlayAfter(t, "21")
+	h.Network = newNetwork(t, Config{Uplink: "up0", Local: netip.MustParseAddr("10.77.0.1"), RunDir: t.TempDir()})
+	exits := []runtime.Egress{egressOf(21, "10.21.0.0/24", "10.21.0.1"), egressOf(21, "fd21::/64", "fd21::1")}
+	h.routes = runtime.Routes{
+		Overlays: map[int][]runtime.RemoteNIC{21: {{
+			ID: 200, MAC: "02:00:00:00:00:09", Addresses: parseAddrs("10.21.0.9"),
+			Host: netip.MustParseAddr("10.77.0.9"),
+		}}},
+		Exits: exits, OverlayPools: map[int][]netip.Prefix{21: {exits[0].Pool, exits[1].Pool}},
+		Routed: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")},
+	}
+	succeed(t, h.SetRoutes(h.routes))
+	t.Cleanup(func() { succeed(t, h.SetRoutes(runtime.Routes{})) })
+	plug(t, h.Network, 101, h.lan, false)
+	plug(t, h.Network, 102, h.routed, false)
+	plug(t, h.Network, 103, h.inner, false)
+	h.StandIns().Notify(noEvents{})
+	succeed(t, h.StandIns().Begin(104, []runtime.NIC{h.asleep.nic}, &runtime.OpenPorts{}))
+	return h
+}
+
+func TestChangesAreRepaired(t *testing.T) {
+	h := newFullHost(t)
+	wantNoRepairs(t, h.Network, "after the requests")
+	for _, c := range []struct{ change, repair string }{
+		{"ip link del vzbr0", "route to 10.60.0.0/16 is missing"},
+		{"ip link del vzbr0; ip link add vzbr0 type bridge", "interface vz101 is not a port of vzbr0"},
+		{"ip link set vzbr0 down", "proxy neighbour 203.0.113.2 on vzbr0 is missing"},
+		{"ip link set vzbr0 type bridge stp_state 1", "interface vzbr0 has other bridge options"},
+		{"ip link set vzbr0 mtu 1300", "interface vzbr0 has the MTU 1300"},
+		{"ip link set up0 master other", "interface up0 is not a port of vzbr0"},
+		{"ip addr add 10.77.0.1/16 dev up0", "interface up0 has addresses that belong on vzbr0"},
+		{"ip link del vz101", "interface vz101 is missing"},
+		{"ip link set vz101 down; ip link set vz101 name x", "interface vz101 was renamed to x"},
+		{"bridge link set dev vz101 state 0", "interface vz101 is disabled in vzbr0"},
+		{"bridge link set dev vz102 isolated off", "interface vz102 has other bridge options"},
+		{"ip link del vzs104", "interface vzs104 is missing"},
+		{"ip link del vzr0; ip link del vzrk1", "route to 203.0.113.2/32 is missing"},
+		{"ip route replace 203.0.113.2 dev other metric 102", "route to 203.0.113.2/32 is missing"},
+		{"ip link del vzo21", "route to fd21::/64 in table 7653 is missing"},
+		{"ip link set vzo21 address 02:00:00:00:00:77", "neighbour 10.21.0.9 on vzo21 is missing"},
+		{"ip link set vzx21 type vxlan local 10.77.0.2", "interface vzx21 was changed"},
+		{"bridge fdb replace 02:00:00:00:00:09 dev vzx21 dst 10.77.0.8", "02:00:00:00:00:09 on vzx21 was changed"},
+		{"ip addr add 10.22.0.1/24 dev vzo21", "address 10.22.0.1/24 on vzo21 should not exist"},
+		{"ip route del 10.21.0.0/24", "route to 10.21.0.0/24 is missing"},
+		{ // as an earlier version has made it
+			"ip rule del pref 7653; ip rule add pref 7653 table 7653 from " + runtime.Resolver(true).String(),
+			"routing rule 7653",
+		},
+		{"echo 0 >/proc/sys/net/ipv4/conf/vzr0/forwarding", "sysctl net.ipv4.conf.vzr0.forwarding was changed"},
+		{"nft flush ruleset", "is missing"},
+	} {
+		shell(t, c.change)
+		if repairs := repairOnce(t, h.Network); !strings.Contains(repairs, c.repair) {
+			t.Errorf("%s: want %q among the repairs:\n%s", c.change, c.repair, repairs)
+		}
+		wantNoRepairs(t, h.Network, "after the repair of '"+c.change+"'")
+	}
+	for _, pair := range [][2]testContainer{{h.gateway, h.lan}, {h.lan, h.routed}, {h.inner, h.gateway}} {
+		if !pair[0].reaches(t, pair[1], soon) {
+			t.Errorf("%s does not reach %s", pair[0].addr(), pair[1].addr())
+		}
+	}
+}
+
+func TestNextAgentRepairsButKeepsHeldPortsClosed(t *testing.T) {
+	h := newFullHost(t)
+	succeed(t, h.Close(102))
+	wantNoRepairs(t, restarted(t, h.Network), "after a restart")
+
+	shell(t, "ip link del vzbr0; ip link del vz103; ip link set vz102 arp on master vzr0")
+	next := restarted(t, h.Network)
+	repairOnce(t, next)
+	if !h.gateway.reaches(t, h.lan, soon) || output(t, "ip route show 10.60.0.0/16") == "" {
+		t.Error("the bridge has not got back its ports and routes")
+	}
+	if !exists("vz103/master") {
+		t.Error("a deleted NIC was not plugged again")
+	}
+	if exists("vz102/master") || next.answersFor(t, h.routed.nic.Addresses[0].Addr()) {
+		t.Error("a held container is connected")
+	}
+}
+
+func TestCloseWinsOverRepairs(t *testing.T) {
+	n := newNetwork(t, Config{})
+	m := newContainer(t, 1)
+	plug(t, n, 101, m, false)
+	for range 10 {
+		shell(t, "ip link set vz101 nomaster")
+		closed := wait.Async(func() error { return n.Close(101) })
+		repairOnce(t, n)
+		if succeed(t, closed()); exists("vz101/master") {
+			t.Fatal("a closed port is in its bridge")
+		}
+		succeed(t, n.Open(101, []runtime.NIC{m.nic}))
+	}
+}
+
+func TestContainerWithALostLeaseStaysDisconnected(t *testing.T) {
+	n := newNetwork(t, Config{RunDir: t.TempDir()})
+	plug(t, n, 101, newContainer(t, 1), false)
+	lease(t, n, 101, time.Hour)
+	shell(t, "ip link del vzbr0; ip link del vz101") // with all filters that keep the leases
+	next := restarted(t, n)
+	if repairOnce(t, next); exists("vz101") {
+		t.Fatal("it was connected without a fence")
+	}
+	lease(t, next, 101, time.Hour)
+	if repairOnce(t, next); !exists("vz101/master") {
+		t.Error("it was not connected under its next lease")
+	}
+}
+
+func TestAdministratorsBridgeIsWaitedFor(t *testing.T) {
+	testenv.NeedRoot(t)
+	const ifup = "ip link add vzbr0 up type bridge"
+	shell(t, ifup)
+	n := newNetwork(t, Config{RunDir: t.TempDir()})
+	plug(t, n, 101, newContainer(t, 1), false)
+	shell(t, "ip link del vzbr0")
+	restored := false
+	reconcile(t, restarted(t, n), func(r runtime.NetworkReport) bool {
+		if !restored && strings.Contains(fmt.Sprint(r.Faults), "interface vzbr0 is missing") {
+			shell(t, ifup)
+			restored = true
+		}
+		return restored && len(r.Faults) == 0
+	})
+	if !exists("vz101/master") || output(t, "cat /sys/class/net/vzbr0/bridge/multicast_snooping") != "1\n" {
+		t.Error("the port has not joined the bridge, or the bridge was changed")
+	}
+}
+
+// Each change must be noticed long before the next full comparison.
+func TestChangesAreNoticed(t *testing.T) {
+	testenv.NeedLong(t)
+	h := newFullHost(t)
+	changes := []string{
+		"ip link set vz101 down", "ip link set vz101 nomaster", "ip neigh del 10.21.0.9 dev vzo21",
+		"bridge fdb del 02:00:00:00:00:09 dev vzx21", "ip neigh del proxy 203.0.113.2 dev vzbr0",
+		"echo 80 >/proc/sys/net/ipv4/neigh/vzbr0/proxy_delay", "ip -6 rule del pref 7653",
+	}
+	reconcile(t, h.Network, func(runtime.NetworkReport) bool {
+		if len(changes) == 0 {
+			return true
+		}
+		change := exec.Command("sh", "-c", "sleep 2; "+changes[0]) // after the round that the last repair has caused
+		go change.Run()                                            //nolint:errcheck // the report would be missing
+		changes = changes[1:]
+		return false
+	})
+}

@@ -14,7 +14,7 @@ import (
 
 const (
 	// blockPeriod is shorter than the time that the pacer needs for a full quota of queries.
-	blockPeriod = 250 * time.Millisecond
+	blockPeriod = 750 * time.Millisecond
 	maxBlocked  = 64 // keeps the program below net.core.optmem_max
 )
 

@@ -52,32 +52,43 @@ func (q *quota) release(client, n int) {
 }
 
 const (
-	queriesPerSecond = 2000 // bounds the CPU time that one client costs the agent
-	queryBurst       = 64   // fits into the default socket buffer of a name server
+	queriesPerSecond = 1000 // bounds the CPU time that one client costs the agent
+	queryBurst       = 32   // fits into the default socket buffer of a name server
 )
 
 // pacer delays the queries of a client that exceeds queriesPerSecond.
 type pacer struct {
 	mu      sync.Mutex
-	clients map[int]*rate.Limiter
+	clients map[int]*limiter
+}
+
+// limiter paces one client.
+type limiter struct {
+	*rate.Limiter
+	// turn lets one query wait at a time. On a busy host, hundreds would become due together and delay other clients.
+	turn sync.Mutex
 }
 
 // wait returns when it is the turn of the client's next query, or ctx is done.
 func (p *pacer) wait(ctx context.Context, client int) {
-	_ = p.limiter(client).Wait(ctx)
+	l := p.limiter(client)
+	l.turn.Lock()
+	defer l.turn.Unlock()
+
+	_ = l.Wait(ctx)
 }
 
-func (p *pacer) limiter(client int) *rate.Limiter {
+func (p *pacer) limiter(client int) *limiter {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
 	if p.clients == nil {
-		p.clients = map[int]*rate.Limiter{}
+		p.clients = map[int]*limiter{}
 	}
 	if p.clients[client] == nil {
-		idle := func(_ int, l *rate.Limiter) bool { return l.Tokens() >= queryBurst }
+		idle := func(_ int, l *limiter) bool { return l.Tokens() >= queryBurst }
 		maps.DeleteFunc(p.clients, idle)
-		p.clients[client] = rate.NewLimiter(queriesPerSecond, queryBurst)
+		p.clients[client] = &limiter{Limiter: rate.NewLimiter(queriesPerSecond, queryBurst)}
 	}
 	return p.clients[client]
 }

@@ -127,19 +127,3 @@ func (l layout) PartOfElement(t nft.Table, set, key string) string {
 	}
 	return l.PartOf(t, set)
 }
-
-// LimitOut limits the bytes per second that a port sends. Zero means no limit.
-func (r *Rules) LimitOut(port string, rate int64) error {
-	id, _, _ := naming.ParsePort(port)
-	known, ok := r.nics.Load(id)
-	if !ok {
-		return fmt.Errorf("the rules of %s are not known yet", port)
-	}
-	nics := slices.Clone(known.([]runtime.NIC))
-	for i := range nics {
-		if naming.Port(id, nics[i].Index) == port {
-			nics[i].Rates.Out = rate
-		}
-	}
-	return r.SetPorts(id, nics)
-}

@@ -63,6 +63,13 @@ type Flows interface {
 	Probe(ends []FlowEnd) error
 	// Anchors returns the anchors on this host, which arrive with the checkpoints of containers.
 	Anchors() ([]Anchor, error)
-	// Unanchor removes anchors (idempotent).
+	// Clients returns the anchors that this host has learned from the packets of the clients of published ports. They
+	// take precedence over the others. The cost grows with the containers and their connections.
+	Clients() ([]Anchor, error)
+	// Strays returns the ends on this host that have just answered a client whose anchor is lost.
+	Strays() ([]FlowEnd, error)
+	// AddClients adds to the result of Clients. An end that is there keeps its gateway.
+	AddClients(anchors []Anchor) error
+	// Unanchor removes anchors of both kinds (idempotent).
 	Unanchor(anchors []Anchor) error
 }

@@ -148,8 +148,8 @@ type Forward struct {
 	Proto byte
 	Port  uint16
 	To    netip.AddrPort
-	// Link is set if a container on the LAN sends everything outside of this prefix through this host. Clients outside
-	// of it then keep their address.
+	// Link is set if the container's answers to the clients outside of this prefix pass this host. Those clients then
+	// keep their address.
 	Link netip.Prefix
 }
 

@@ -108,6 +108,9 @@ func (f *noFlows) Flows() (_ []runtime.Flow, err error) {
 }
 
 func (*noFlows) Anchors() ([]runtime.Anchor, error)                                  { return nil, nil }
+func (*noFlows) Clients() ([]runtime.Anchor, error)                                  { return nil, nil }
+func (*noFlows) Strays() ([]runtime.FlowEnd, error)                                  { return nil, nil }
+func (*noFlows) AddClients([]runtime.Anchor) error                                   { return nil }
 func (*noFlows) Probe([]runtime.FlowEnd) error                                       { return nil }
 func (*noFlows) Untrack([]runtime.Flow) error                                        { return nil }
 func (*noFlows) Unanchor([]runtime.Anchor) error                                     { return nil }

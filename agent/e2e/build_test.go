@@ -14,6 +14,7 @@ var recipes = map[string]struct{ suite, packages string }{
 	debian13:  {debian13, "mariadb-server"},
 	workloads: {debian, "cron,nginx,postgresql,python3,redis-server"},
 	routers:   {debian, "dnsmasq-base,keepalived,openvpn"},
+	guarded:   {debian13, "fail2ban,nftables,python3-systemd"},
 	everyday: {
 		debian,
 		"busybox,iputils-ping,less,openssh-client,openvpn,screen,sudo,tmux,vim-tiny,wireguard-go,wireguard-tools",

@@ -3,6 +3,7 @@ package e2e
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -10,12 +11,14 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/runtime/network"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -145,10 +148,8 @@ func (k *natLab) open(hosts ...string) {
 				return fmt.Sprintf("%s-%s-on-%s-%d", proto, kind, here, k.opened)
 			}
 			for _, host := range hosts {
-				f, seenAs, want := natFlow{name: name("to-" + address(host)), via: host}, "", address(host)
-				if f.Conn, seenAs = k.dial(proto, address(host), f.name); host == here {
-					want = address(lab.Outside)
-				}
+				f, seenAs, want := natFlow{name: name("to-" + address(host)), via: host}, "", address(lab.Outside)
+				f.Conn, seenAs = k.dial(proto, address(host), f.name)
 				if proto == "tcp" && seenAs != want {
 					k.t.Errorf("%s: the container sees %s, want %s", f.name, seenAs, want)
 				}
@@ -200,6 +201,60 @@ func (k *natLab) checkFlows(when string) {
 			k.t.Fatalf("%s does not work %s: %v", f.name, when, err)
 		}
 	}
+}
+
+// checkServerSpeaksFirst makes the container write to all of its TCP connections.
+func (k *natLab) checkServerSpeaksFirst(when string) {
+	k.t.Helper()
+	k.inside("echo", "kill -USR1 $(pidof echo)")
+	for _, f := range k.flows {
+		if !f.isTCP() {
+			continue
+		}
+		_ = f.SetDeadline(time.Now().Add(recoveryTimeout))
+		if _, err := f.Read(make([]byte, 1)); err != nil {
+			k.t.Fatalf("%s gets nothing from the container %s: %v", f.name, when, err)
+		}
+	}
+}
+
+// keepConnecting opens short connections through all hosts until stop is called. Each must show the client's address.
+func (k *natLab) keepConnecting() (stop func()) {
+	pid, err := k.lab.InitPID(lab.Outside)
+	if err != nil {
+		k.t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(k.t.Context())
+	var clients sync.WaitGroup
+	for _, host := range k.lab.Hosts() {
+		clients.Go(func() {
+			for wait.Sleep(ctx, 20*time.Millisecond) == nil {
+				if err := network.InNamespace(pid, func() error { return k.connectOnce(host) }); err != nil {
+					k.t.Errorf("a connection through %s: %v", host, err)
+				}
+			}
+		})
+	}
+	k.t.Cleanup(clients.Wait)
+	return func() {
+		cancel()
+		clients.Wait()
+	}
+}
+
+func (k *natLab) connectOnce(host string) error {
+	c, err := net.DialTimeout("tcp", k.lab.Address(host)+":7007", recoveryTimeout)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	_ = c.SetDeadline(time.Now().Add(recoveryTimeout))
+	fmt.Fprintln(c)
+	seen, err := bufio.NewReader(c).ReadString('\n')
+	if err == nil && !strings.HasPrefix(seen, k.lab.Address(lab.Outside)+":") {
+		err = fmt.Errorf("the container sees %s", seen)
+	}
+	return err
 }
 
 // take removes the flows of a host from the list, and returns those that use TCP and the others.
@@ -267,7 +322,10 @@ func TestFlowsThroughNAT(t *testing.T) {
 	}
 	for _, to := range []string{"host2", "host3", "host1", "host2"} {
 		k.open(k.lab.Hosts()...)
+		stop := k.keepConnecting()
 		k.migrate("echo", to, "--mode", "live")
+		stop()
+		k.checkServerSpeaksFirst("after the migration to " + to)
 		k.checkFlows("after the migration to " + to)
 		if to == "host3" {
 			k.restartAgent("host3")
@@ -276,7 +334,10 @@ func TestFlowsThroughNAT(t *testing.T) {
 	}
 	k.vz("suspend", "echo")
 	k.vz("resume", "echo")
+	k.checkServerSpeaksFirst("after a suspend")
 	k.checkFlows("after a suspend")
+	k.on("host2", fmt.Sprintf("nft flush map bridge vzcluster-steering vz%d-clients4", k.show("echo").ID))
+	k.checkServerSpeaksFirst("after its host has lost the clients")
 
 	tcp, udp := k.take("host1")
 	r := k.try("drain", "host1", "--yes")
@@ -293,16 +354,17 @@ func TestFlowsThroughNAT(t *testing.T) {
 	}
 	k.checkFlows("after the drain of host1")
 	k.take("host1")
-	if out, _ := k.on("host2",
-		"nft list table bridge vzcluster-steering"); strings.Count(out, k.gatewayMAC("host1")) != 2 {
-		t.Errorf("want host1 only in the maps of hosts: %s", out)
+	const anchors = "nft list map bridge vzcluster-steering anchors"
+	out, code := k.on("host2", anchors+"4 && "+anchors+"6")
+	if code != 0 || strings.Contains(out, k.gatewayMAC("host1")) {
+		t.Errorf("want no anchor of host1: %s", out)
 	}
 
 	if tcp, _ = k.take("host3"); testenv.Long() {
 		if err := k.lab.PowerOff(t.Context(), "host3"); err != nil {
 			t.Fatal(err)
 		}
-		k.wantResetInside(slices.DeleteFunc(tcp, func(f natFlow) bool { return !strings.Contains(f.name, "on-host3") }))
+		k.wantResetInside(tcp)
 	} else {
 		if r := k.at("host3", nil, "shutdown"); r.code != 0 || !strings.Contains(r.String(), "through NAT") {
 			t.Error(r)

@@ -9,7 +9,6 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/leader/containers"
-	"github.com/vzcluster/vzcluster/agent/leader/standbys"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -277,7 +276,7 @@ func (ca *containerAPI) create(r *http.Request, req api.CreateRequest) (any, err
 		}
 	}
 	v := ca.views.container(ca.Store.State(), c)
-	v.Notes = append(dhcpNotes(c), standbys.Notes(ca.Store.State(), nil, c)...)
+	v.Notes = append(dhcpNotes(c), containers.Notes(ca.Store.State(), nil, c)...)
 	return v, nil
 }
 
@@ -305,7 +304,7 @@ func newCreated(s *state.State, c *cluster.Container) api.Created {
 		ID: c.ID, Name: c.Name, Project: cluster.ProjectName(c.Project), Host: c.Host, State: c.State,
 		Addresses: c.Addresses, Why: cmp.Or(c.Placement, c.Detail),
 	}
-	v.Notes = standbys.Notes(s, nil, c)
+	v.Notes = containers.Notes(s, nil, c)
 	return v
 }
 

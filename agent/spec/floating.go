@@ -36,7 +36,7 @@ func addFloating(r *runtime.Routes, s *state.State, reserved func(runtime.Forwar
 }
 
 // forwardsInto returns the published ports of the containers with an address in a pool. Clients keep their address
-// unless the container has a second NIC, through which it might answer them.
+// unless the container might answer them through another NIC.
 func forwardsInto(s *state.State, pool netip.Prefix) (all []runtime.Forward) {
 	for c := range s.With(state.PublishesPorts) {
 		if c.InTrash() {
@@ -50,9 +50,10 @@ func forwardsInto(s *state.State, pool netip.Prefix) (all []runtime.Forward) {
 		if i < 0 {
 			continue
 		}
+		way, _ := onlyWayOut(s, c, own[i])
 		for _, p := range c.Ports {
 			f := runtime.Forward{Proto: hostPort(p).Proto, Port: p.Host, To: netip.AddrPortFrom(own[i], p.Container)}
-			if len(c.NICs) == 0 {
+			if way != nil {
 				f.Link = pool
 			}
 			all = append(all, f)

@@ -109,12 +109,25 @@ func egress(vni int, prefix netip.Prefix, pool cluster.AddressPool) runtime.Egre
 	return e
 }
 
-// forwardsTo returns the port forwards from host to the first reachable IPv4 and IPv6 address of c, which it prefers
-// outside of overlays. They do not depend on where c runs.
+// forwardsTo returns the port forwards from host to c.
 func forwardsTo(s *state.State, c *cluster.Container, host string) (all []runtime.Forward) {
 	if len(c.Ports) == 0 || c.InTrash() {
 		return nil
 	}
+	for _, to := range forwardTargets(s, c) {
+		link := linkBehind(s, c, host, to)
+		for _, p := range c.Ports {
+			all = append(all, runtime.Forward{
+				Proto: hostPort(p).Proto, Port: p.Host, To: netip.AddrPortFrom(to, p.Container), Link: link,
+			})
+		}
+	}
+	return all
+}
+
+// forwardTargets returns the first reachable IPv4 and IPv6 address of c, which it prefers outside of overlays. They do
+// not depend on where c runs.
+func forwardTargets(s *state.State, c *cluster.Container) []netip.Addr {
 	var direct, inOverlays []netip.Addr
 	for _, n := range c.AllNICs() {
 		switch network := s.Network(n.Network); {
@@ -125,15 +138,7 @@ func forwardsTo(s *state.State, c *cluster.Container, host string) (all []runtim
 			direct = append(direct, addrs(n.Addresses)...)
 		}
 	}
-	for _, to := range firstOfEachVersion(append(direct, inOverlays...)) {
-		for _, p := range c.Ports {
-			all = append(all, runtime.Forward{
-				Proto: hostPort(p).Proto, Port: p.Host, To: netip.AddrPortFrom(to, p.Container),
-				Link: linkBehind(s, c, host, to),
-			})
-		}
-	}
-	return all
+	return firstOfEachVersion(append(direct, inOverlays...))
 }
 
 func firstOfEachVersion(all []netip.Addr) (first []netip.Addr) {
@@ -143,25 +148,6 @@ func firstOfEachVersion(all []netip.Addr) (first []netip.Addr) {
 		}
 	}
 	return first
-}
-
-// linkBehind returns the pool of an address of c on the LAN if host is the only way from c to everything else. Replies
-// then pass that host without source NAT. A routed container does not qualify, because its replies would bypass the
-// host after a migration.
-func linkBehind(s *state.State, c *cluster.Container, host string, a netip.Addr) netip.Prefix {
-	n := s.Network(c.Network)
-	h := s.Host(host)
-	mayHaveOtherRoutes := len(c.NICs) > 0 || c.DHCP
-	if mayHaveOtherRoutes || n == nil || h == nil {
-		return netip.Prefix{}
-	}
-	for _, pool := range n.Pools {
-		p, _ := netip.ParsePrefix(pool.Prefix)
-		if p.Contains(a) && n.Kind == cluster.NetworkLAN && slices.Contains(h.Addresses, pool.Gateway) {
-			return p
-		}
-	}
-	return netip.Prefix{}
 }
 
 func hostAddress(s *state.State, name string) (netip.Addr, bool) {

@@ -317,7 +317,12 @@ func (t *transfer) Replay(id int, nics []runtime.NIC, frames [][]byte) error {
 	}
 	var lost error
 	for _, nic := range nics { // continue with the other NICs after an error
-		if err := replay(naming.Port(id, nic.Index), nic, framesFor(nic, frames)); err != nil {
+		own := framesFor(nic, frames)
+		parsed := make([]packet.Frame, len(own))
+		for i, b := range own {
+			parsed[i], _ = parseBuffered(b)
+		}
+		if err := errors.Join(t.steering.Learn(nic, parsed), replay(naming.Port(id, nic.Index), nic, own)); err != nil {
 			lost = fmt.Errorf("failed to replay packets to container %d: %w", id, err)
 		}
 	}

@@ -21,6 +21,7 @@ type layout struct {
 	netstate.Layout
 	Neighbours []learned
 	Anchors    []runtime.Anchor
+	Clients    []runtime.Anchor    `json:",omitempty"` // the anchors that were learned from packets
 	Exchanges  map[string][][]byte // UDP exchanges that its firewall allows, by the MAC of the NIC
 }
 
@@ -54,6 +55,9 @@ func (t *transfer) SaveState(id, pid int, nics []runtime.NIC) (own runtime.Netwo
 	if l.Anchors, err = t.anchorsOf(nics); err != nil {
 		return own, fmt.Errorf("failed to list the connections through NAT of container %d: %w", id, err)
 	}
+	if l.Clients, err = t.steering.ClientsOf(id, nics); err != nil {
+		return own, fmt.Errorf("failed to list the clients of container %d: %w", id, err)
+	}
 	if l.Exchanges, err = t.rules.Exchanges(id, nics); err != nil {
 		return own, fmt.Errorf("failed to read the firewall's UDP exchanges of container %d: %w", id, err)
 	}
@@ -85,7 +89,7 @@ func (t *transfer) RestoreState(id, pid int, nics []runtime.NIC, own runtime.Net
 			return fmt.Errorf("failed to decode the network state of container %d: %w", id, err)
 		}
 	}
-	if err := errors.Join(t.steering.Replace(nics, l.Anchors),
+	if err := errors.Join(t.steering.Replace(nics, l.Anchors), t.steering.RestoreClients(nics, l.Clients),
 		t.rules.AllowExchanges(id, nics, l.Exchanges)); err != nil {
 		return err
 	}

@@ -91,7 +91,8 @@ func (cc *Controller) Set(
 			return nil, nil, err
 		}
 	}
-	return now, append(cc.applyRemaining(ctx, old, now), standbys.Notes(cc.Store.State(), old, now)...), nil
+	remaining := cc.applyRemaining(ctx, old, now)
+	return now, append(remaining, Notes(cc.Store.State(), old, now)...), nil
 }
 
 // newSet returns the command that applies a patch to old.
@@ -294,4 +295,9 @@ func inverse(old, now *cluster.Container) state.SetContainer {
 // Difference returns the elements of the first slice that are not in the second.
 func Difference[T comparable](all, exclude []T) []T {
 	return slices.DeleteFunc(slices.Clone(all), func(v T) bool { return slices.Contains(exclude, v) })
+}
+
+// Notes returns what the user should know about the settings of a changed container. old is nil for a new one.
+func Notes(s *state.State, old, now *cluster.Container) []string {
+	return append(standbys.Notes(s, old, now), spec.ClientNotes(s, old, now)...)
 }

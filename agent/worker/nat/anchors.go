@@ -22,7 +22,7 @@ import (
 )
 
 // Anchors removes the anchors of this host whose flows have ended. If a flow was lost with its host, it resets the
-// container's end.
+// container's end. It also restores the lost anchors of clients.
 type Anchors struct {
 	Host   string
 	Store  *store.Store
@@ -32,7 +32,13 @@ type Anchors struct {
 	Log    *slog.Logger
 
 	silent map[string]time.Time // since when the kernel of a host has not answered
+	swept  time.Time            // when the anchors of clients were last checked
+	dead   int                  // the number of hosts that were not alive then
 }
+
+// sweepInterval is how often the anchors of clients are checked while no host fails or returns. The kernel removes
+// those of closed connections by itself.
+const sweepInterval = 2 * time.Minute
 
 // unanchorRequest says that a host has given up flows.
 type unanchorRequest struct {
@@ -58,7 +64,7 @@ func (an *Anchors) remove(gateway string, ends []runtime.FlowEnd) error {
 // Run checks the anchors until ctx ends.
 func (an *Anchors) Run(ctx context.Context) error {
 	for wait.Sleep(ctx, wait.Aligned(20*an.Timing.Retry)) == nil {
-		if err := an.check(ctx); err != nil && ctx.Err() == nil {
+		if err := errors.Join(an.findStrays(ctx), an.check(ctx)); err != nil && ctx.Err() == nil {
 			an.Log.Warn("failed to check the connections through NAT on other hosts", "error", err)
 		}
 	}
@@ -66,7 +72,7 @@ func (an *Anchors) Run(ctx context.Context) error {
 }
 
 func (an *Anchors) check(ctx context.Context) error {
-	all, err := an.Flows.Anchors()
+	all, err := an.due()
 	byGateway := map[string][]runtime.FlowEnd{}
 	for _, a := range all {
 		byGateway[a.Gateway] = append(byGateway[a.Gateway], a.FlowEnd)
@@ -89,10 +95,93 @@ func (an *Anchors) check(ctx context.Context) error {
 			}
 			ends = gone
 		}
-		err = errors.Join(err, an.Flows.Reset(ctx, an.ofRunning(ends)), an.remove(gateway, ends))
+		err = errors.Join(err, an.end(ctx, gateway, ends))
 	}
 	an.silent = silent
 	return err
+}
+
+// due returns the anchors to check now.
+func (an *Anchors) due() ([]runtime.Anchor, error) {
+	all, err := an.Flows.Anchors()
+	dead := 0
+	for _, h := range an.Store.State().Hosts() {
+		if !an.Peers.Alive(h.Name) {
+			dead++
+		}
+	}
+	calm := dead == an.dead && len(an.silent) == 0
+	if calm && time.Since(an.swept) < sweepInterval {
+		return all, err
+	}
+	an.swept = time.Now()
+	an.dead = dead
+	clients, failed := an.Flows.Clients()
+	return append(all, clients...), errors.Join(err, failed)
+}
+
+// end resets the ends whose flows a gateway has lost, and removes their anchors. It spares a newer connection that has
+// the same ports and another gateway.
+func (an *Anchors) end(ctx context.Context, gateway string, ends []runtime.FlowEnd) error {
+	if len(ends) == 0 {
+		return nil
+	}
+	clients, err := an.Flows.Clients()
+	if err != nil {
+		return err
+	}
+	elsewhere := map[runtime.FlowEnd]bool{}
+	for _, c := range clients {
+		elsewhere[c.FlowEnd] = c.Gateway != gateway
+	}
+	here, err := an.Flows.Tracked(ends)
+	if err != nil {
+		return err
+	}
+	lost := slices.DeleteFunc(slices.Clone(ends), func(e runtime.FlowEnd) bool {
+		return elsewhere[e] || isOpenClient(here[e], e)
+	})
+	return errors.Join(an.Flows.Reset(ctx, an.ofRunning(lost)), an.remove(gateway, ends))
+}
+
+// isOpenClient reports whether a flow is an open connection through a published port to an end.
+func isOpenClient(f runtime.Flow, server runtime.FlowEnd) bool {
+	return f.Open && f.Translated() && f.Ends[1] == server
+}
+
+// findStrays asks all hosts for the connections whose anchors are lost, as after a flush of the rules. Otherwise such a
+// connection would stall until its client sends.
+func (an *Anchors) findStrays(ctx context.Context) error {
+	strays, err := an.Flows.Strays()
+	if len(strays) == 0 {
+		return err
+	}
+	here, err := an.Flows.Tracked(strays)
+	if err != nil {
+		return err
+	}
+	strays = slices.DeleteFunc(strays, func(e runtime.FlowEnd) bool { return isOpenClient(here[e], e) })
+	var found []runtime.Anchor
+	for _, h := range an.Store.State().Workers() {
+		if h.Name == an.Host || !an.Peers.Alive(h.Name) {
+			continue
+		}
+		unknown, err := an.ask(ctx, h.Name, strays)
+		if err != nil { // the next retransmission makes them strays again
+			continue
+		}
+		isUnknown := map[runtime.FlowEnd]bool{}
+		for _, e := range unknown {
+			isUnknown[e] = true
+		}
+		for _, e := range strays {
+			if !isUnknown[e] {
+				found = append(found, runtime.Anchor{FlowEnd: e, Gateway: spec.GatewayMAC(h.Name)})
+			}
+		}
+		strays = unknown
+	}
+	return an.Flows.AddClients(found)
 }
 
 // ask returns the ends whose flows a host does not track.

@@ -2,6 +2,7 @@ package filter
 
 import (
 	"net/netip"
+	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
@@ -16,75 +17,103 @@ import (
 // packet that reaches another host is therefore translated to the floating address too, and then dropped by the fence.
 const floatingTable = "vzcluster-floating"
 
-// floatingRules returns the table of one version.
+// floatingChains collects the table of one version.
+type floatingChains struct {
+	ipVersion
+	published, out, input, forward chain
+	sets                           map[string]set
+}
+
+// floatingRules returns the table of one version. lans has the interface of each address that this host could hold.
 func (v ipVersion) floatingRules(r runtime.Routes, lans map[netip.Addr]string) table {
 	const early = 2 // before the NAT of the hosts' own addresses
-	published := chain{name: "published"}
-	out := chain{
-		name: "postrouting", nat: true, hook: nftables.ChainHookPostrouting,
-		priority: *nftables.ChainPriorityNATSource - early,
+	c := floatingChains{
+		ipVersion: v,
+		published: chain{name: "published"},
+		out:       natChain("postrouting", nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource-early),
+		input:     chain{name: "input", hook: nftables.ChainHookInput, priority: *nftables.ChainPriorityFilter},
+		forward:   chain{name: "forward", hook: nftables.ChainHookForward, priority: *nftables.ChainPriorityFilter},
+		sets:      map[string]set{hostSet + v.suffix: v.gatewaySet(r).keys()},
 	}
-	input := chain{name: "input", hook: nftables.ChainHookInput, priority: *nftables.ChainPriorityFilter}
-	forward := chain{name: "forward", hook: nftables.ChainHookForward, priority: *nftables.ChainPriorityFilter}
-	drop := verdict(expr.VerdictDrop)
+	var forwards []runtime.Forward
 	for _, fl := range r.Floating {
+		overlay := naming.Overlay(fl.VNI)
 		for _, e := range fl.Exits {
-			if !v.has(e.Address) || lans[e.Address] == "" {
+			if !v.has(e.Address) {
 				continue
 			}
-			address := e.Address.AsSlice()
-			to := header(v.destination, address)
-			source := v.translate(expr.NATTypeSourceNAT,
-				netip.AddrPortFrom(e.Address, 0))
-			fromPool := join(comesFrom(naming.Padded(naming.Overlay(fl.VNI))), inPool(e.Pool, true, expr.CmpOpEq))
-			leaves := join(inPool(e.Pool, true, expr.CmpOpEq), goesTo(naming.Padded(lans[e.Address])))
-			arrives := []expr.Any{
-				&expr.Ct{Key: expr.CtKeyDST, Register: 1}, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: address},
+			// oifname OVERLAY ct status dnat ct original daddr != ADDRESS meta mark set SIGN
+			c.forward.add(goesTo(naming.Padded(overlay)), wasDNATed(), contacted(e.Address, expr.CmpOpNeq),
+				setMark(signMark))
+			if lan := lans[e.Address]; lan != "" {
+				c.addPorts(e, overlay)
+				c.addSources(e, overlay, lan, r.Pools)
+				forwards = append(forwards, e.Forwards...)
 			}
-			arrives = join(goesTo(naming.Padded(naming.Overlay(fl.VNI))), arrives)
-			// The container would send its answers to these clients another way.
-			out.add(arrives, v.in(v.source, hostSet), source)
-			for _, f := range e.Forwards {
-				published.add(to, toThisHost(), service(f.Proto, f.Port), v.translate(expr.NATTypeDestNAT, f.To))
-				if f.Link.IsValid() {
-					out.add(arrives, keepsAddress(f, r.Pools), v.load(v.source),
-						[]expr.Any{&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(v.family), RegAddrMin: 1}})
-				}
-				if f.Proto == unix.IPPROTO_TCP { // continues a client's connection that an earlier holder had accepted
-					answers := join(header(v.source, f.To.Addr().AsSlice()), protocol(f.Proto),
-						transport(0, binaryutil.BigEndian.PutUint16(f.To.Port())), notSYN())
-					out.add(leaves, answers, v.translate(expr.NATTypeSourceNAT, netip.AddrPortFrom(e.Address, f.Port)))
-				}
-			}
-			out.add(arrives, source)
-			out.add(leaves, source)
-			// The ports of other networks and the host's own services would not move with the address.
-			published.add(to, toThisHost(), v.translate(expr.NATTypeDestNAT, netip.AddrPortFrom(e.Address, 0)))
-			// A late segment of a live connection.
-			input.add(to, protocol(unix.IPPROTO_TCP), hasState(expr.CtStateBitINVALID), drop)
-			input.add(to, protocol(unix.IPPROTO_TCP), hasState(expr.CtStateBitNEW),
-				[]expr.Any{&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}})
-			input.add(to, protocol(unix.IPPROTO_UDP), hasState(expr.CtStateBitNEW), drop)
-			// NAT would skip it.
-			forward.add(fromPool, inPool(e.Pool, false, expr.CmpOpNeq), hasState(expr.CtStateBitINVALID), drop)
 		}
 	}
-	if len(out.rules) == 0 {
+	if len(c.forward.rules) == 0 {
 		return table{}
 	}
-	t := table{
-		sets:   map[string]set{hostSet + v.suffix: v.gatewaySet(r).keys()},
-		chains: []chain{published, out, input, forward},
-	}
+	c.sets[directSet+v.suffix] = v.directSet(forwards)
 	arriving := func(name string, hook *nftables.ChainHook) chain {
-		return chain{
-			name: name, nat: true, hook: hook, priority: *nftables.ChainPriorityNATDest - early,
-			rules: [][]expr.Any{goTo(published.name)},
-		}
+		ch := natChain(name, hook, *nftables.ChainPriorityNATDest-early)
+		ch.add(goTo(c.published.name))
+		return ch
 	}
-	t.chains = append(t.chains, arriving("prerouting", nftables.ChainHookPrerouting),
-		arriving("output", nftables.ChainHookOutput))
-	return t
+	return table{sets: c.sets, chains: []chain{
+		c.published, c.out, c.input, c.forward,
+		arriving("prerouting", nftables.ChainHookPrerouting), arriving("output", nftables.ChainHookOutput),
+	}}
+}
+
+// addPorts forwards the published ports of an address, and closes its others.
+func (c *floatingChains) addPorts(e runtime.FloatingExit, overlay string) {
+	drop := verdict(expr.VerdictDrop)
+	to := header(c.destination, e.Address.AsSlice())
+	for _, p := range portProtocols() {
+		name := overlay + "-" + p.name
+		c.sets[name] = c.portMap(e.Forwards, p.number)
+		// ip daddr ADDRESS meta l4proto tcp fib daddr type local dnat to tcp dport map @OVERLAY-tcp
+		c.published.add(to, protocol(p.number), toThisHost(), loadPort(p.number),
+			c.translateBy(expr.NATTypeDestNAT, name))
+	}
+	// The ports of other networks and the host's own services would not move with the address.
+	c.published.add(to, toThisHost(), c.translate(expr.NATTypeDestNAT, netip.AddrPortFrom(e.Address, 0)))
+	// A late segment of a live connection.
+	c.input.add(to, protocol(unix.IPPROTO_TCP), hasState(expr.CtStateBitINVALID), drop)
+	c.input.add(to, protocol(unix.IPPROTO_TCP), hasState(expr.CtStateBitNEW),
+		[]expr.Any{&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}})
+	c.input.add(to, protocol(unix.IPPROTO_UDP), hasState(expr.CtStateBitNEW), drop)
+}
+
+// addSources chooses the source of the flows that arrive at an address or leave from it.
+func (c *floatingChains) addSources(e runtime.FloatingExit, overlay, lan string, pools []runtime.AddressRange) {
+	source := c.translate(expr.NATTypeSourceNAT, netip.AddrPortFrom(e.Address, 0))
+	fromPool := inPool(e.Pool, true, expr.CmpOpEq)
+	leaves := join(fromPool, goesTo(naming.Padded(lan)))
+	arrives := join(goesTo(naming.Padded(overlay)), contacted(e.Address, expr.CmpOpEq))
+	// The container would send its answers to a host another way.
+	c.out.add(arrives, c.notIn(c.source, hostSet), c.keepsAddress(e.Pool, pools), c.keepSource(false))
+	c.out.add(arrives, source)
+
+	answers := set{key: c.targetType(), value: c.endType(), elements: map[string]string{}}
+	for _, f := range slices.Backward(e.Forwards) { // the first port of a target counts
+		answers.elements[targetKey(f.Proto, f.To)] = endKey(netip.AddrPortFrom(e.Address, f.Port))
+	}
+	c.sets[overlay+"-answers"] = answers
+	// This continues a client's connection that an earlier holder had accepted.
+	c.out.add(leaves, protocol(unix.IPPROTO_TCP), notSYN(), c.loadTarget(true),
+		c.translateBy(expr.NATTypeSourceNAT, overlay+"-answers"))
+	c.out.add(leaves, source)
+	// NAT would skip it.
+	c.forward.add(comesFrom(naming.Padded(overlay)), fromPool, inPool(e.Pool, false, expr.CmpOpNeq),
+		hasState(expr.CtStateBitINVALID), verdict(expr.VerdictDrop))
+}
+
+// contacted compares the address to which a connection was opened.
+func contacted(a netip.Addr, op expr.CmpOp) []expr.Any {
+	return []expr.Any{&expr.Ct{Key: expr.CtKeyDST, Register: 1}, &expr.Cmp{Op: op, Register: 1, Data: a.AsSlice()}}
 }
 
 // translate replaces an address, and the port unless that is 0.

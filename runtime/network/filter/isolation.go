@@ -154,15 +154,10 @@ func frameRules(i runtime.Isolation) (table, error) {
 		}
 	}
 	if len(i.Groups) > 0 {
-		byPort := func(key expr.MetaKey, name string) []expr.Any {
-			return []expr.Any{
-				&expr.Meta{Key: key, Register: 1}, &expr.Lookup{SourceRegister: 1, IsDestRegSet: true, SetName: name},
-			}
-		}
-		sent.rules = append(sent.rules, byPort(expr.MetaKeyIIFNAME, "sent"))
+		sent.rules = append(sent.rules, jumpByPort(expr.MetaKeyIIFNAME, "sent"))
 		t.chains = append(t.chains, chain{
 			name: "postrouting", hook: nftables.ChainHookPostrouting, priority: priority,
-			rules: append([][]expr.Any{byPort(expr.MetaKeyOIFNAME, "received")}, unknownBroadcasts(i)...),
+			rules: append([][]expr.Any{jumpByPort(expr.MetaKeyOIFNAME, "received")}, unknownBroadcasts(i)...),
 		})
 		if err := t.addGroups(i.Groups); err != nil {
 			return t, err
@@ -263,7 +258,8 @@ func packetRules(i runtime.Isolation) table {
 		t.sets[hostSet+v.suffix] = v.set(i.Hosts)
 		t.sets[containerSet+v.suffix] = v.set(i.Containers)
 	}
-	t.chains = slices.Concat(inputChains(i), forwardChains(i), clientChains(i.Filters))
+	t.chains = slices.Concat(inputChains(i), forwardChains(i))
+	t.addPortFilters(i.Filters)
 	return t
 }
 
@@ -330,12 +326,12 @@ func forwardChains(i runtime.Isolation) []chain {
 	return []chain{ch}
 }
 
-// clientChains apply the firewalls of containers to the clients of published ports, on the first host that a client's
-// packet passes. The container's own firewall admits all hosts to such a port. Therefore these chains also check what
-// the host sends or routes directly to the container.
-func clientChains(filters []runtime.PortFilter) []chain {
+// addPortFilters applies the firewalls of containers to the clients of published ports, on the first host that a
+// client's packet passes. The container's own firewall admits all hosts to such a port. Therefore these chains also
+// check what the host sends or routes directly to the container.
+func (t *table) addPortFilters(filters []runtime.PortFilter) {
 	if len(filters) == 0 {
-		return nil
+		return
 	}
 	const priority = -150 // after connection tracking, before destination NAT
 	accept := verdict(expr.VerdictAccept)
@@ -351,35 +347,77 @@ func clientChains(filters []runtime.PortFilter) []chain {
 			join(checked, v.in(v.destination, containerSet), accept))
 	}
 	in.rules = append(in.rules, goTo(check.name))
-	all := []chain{
-		in, {name: "output", hook: nftables.ChainHookOutput, priority: priority, rules: [][]expr.Any{goTo(check.name)}},
-	}
-	for i, f := range filters {
-		clients := chain{name: "clients-" + strconv.Itoa(i)}
-		for _, r := range f.Clients {
-			var match []expr.Any
-			if a := r.Peer.Addr(); r.Peer.IsValid() {
-				match = join(family(versionOf(a).family), within(versionOf(a).source, a.AsSlice(), r.Peer.Bits()))
-			}
-			if r.Deny {
-				clients.add(match, verdict(expr.VerdictDrop))
-			} else {
-				clients.add(match, accept)
+	out := chain{name: "output", hook: nftables.ChainHookOutput, priority: priority}
+	out.add(goTo(check.name))
+	chains := t.addClientChains(filters)
+	for _, p := range portProtocols() {
+		ports := set{key: nftables.TypeInetService, value: nftables.TypeVerdict, elements: map[string]string{}}
+		for i, f := range filters {
+			if f.Proto == p.number {
+				ports.elements[portKey(f.Number)] = chains[i]
 			}
 		}
-		published := service(f.Proto, f.Number)
-		decide := goTo(clients.name)
-		check.add(published, toThisHost(), decide)
+		t.sets[p.name+"-clients"] = ports
+		t.sets[p.name+"-ports"] = ports.keys()
+		published := join(loadPort(p.number), lookup(p.name+"-ports", false))
+		decide := join(loadPort(p.number), verdictOf(p.name+"-clients"))
 		for _, v := range ipVersions() {
-			check.add(published, family(v.family), v.in(v.destination, hostSet), decide)
+			// ip daddr @hosts tcp dport vmap @tcp-clients
+			check.add(family(v.family), published, v.in(v.destination, hostSet), decide)
 		}
-		for _, to := range f.To {
-			v := versionOf(to.Addr())
-			check.add(service(f.Proto, to.Port()), family(v.family), header(v.destination, to.Addr().AsSlice()), decide)
-		}
-		all = append(all, clients)
+		// tcp dport @tcp-ports fib daddr type local tcp dport vmap @tcp-clients
+		check.add(published, toThisHost(), decide)
 	}
-	return append(all, check)
+	for _, v := range ipVersions() {
+		t.sets[targetSet+v.suffix] = v.filteredTargets(filters, chains)
+		// ip daddr . meta l4proto . th dport vmap @targets
+		check.add(family(v.family), v.loadTarget(false), verdictOf(targetSet+v.suffix))
+	}
+	t.chains = append(t.chains, in, out, check)
+}
+
+// filteredTargets maps the containers' ends of filtered ports to their chains.
+func (v ipVersion) filteredTargets(filters []runtime.PortFilter, chains []string) set {
+	s := set{key: v.targetType(), value: nftables.TypeVerdict, elements: map[string]string{}}
+	for i, f := range filters {
+		for _, to := range f.To {
+			if v.has(to.Addr()) {
+				s.elements[targetKey(f.Proto, to)] = chains[i]
+			}
+		}
+	}
+	return s
+}
+
+// addClientChains adds a chain for each distinct list of clients, and returns the name of each filter's chain.
+func (t *table) addClientChains(filters []runtime.PortFilter) (names []string) {
+	byClients := map[string]string{}
+	for _, f := range filters {
+		key := fmt.Sprint(f.Clients)
+		if byClients[key] == "" {
+			name := "clients-" + strconv.Itoa(len(byClients))
+			byClients[key] = name
+			t.addChain(name, peerRules(f.Clients))
+		}
+		names = append(names, byClients[key])
+	}
+	return names
+}
+
+// peerRules accept or drop a packet by its source.
+func peerRules(clients []runtime.FirewallRule) (rules [][]expr.Any) {
+	for _, r := range clients {
+		var match []expr.Any
+		if a := r.Peer.Addr(); r.Peer.IsValid() {
+			match = join(family(versionOf(a).family), within(versionOf(a).source, a.AsSlice(), r.Peer.Bits()))
+		}
+		decision := expr.VerdictAccept
+		if r.Deny {
+			decision = expr.VerdictDrop
+		}
+		rules = append(rules, join(match, verdict(decision)))
+	}
+	return rules
 }
 
 // notReply matches packets in the direction in which their connection was opened.

@@ -96,7 +96,8 @@ type layout struct{}
 // PartOf implements nft.Layout.
 func (layout) PartOf(t nft.Table, name string) string {
 	port, _, _ := strings.Cut(name, "-")
-	if _, _, isPort := naming.ParsePort(port); isPort && t == guardID() {
+	hasPorts := t == guardID() || t == bridgeSteering()
+	if _, _, isPort := naming.ParsePort(port); isPort && hasPorts {
 		return port
 	}
 	return nft.Main
@@ -115,6 +116,16 @@ func (l layout) PartOfElement(t nft.Table, set, key string) string {
 	if t.Name == conntrackTable && set == chosenSet {
 		return isolationPart
 	}
+	link := strings.TrimRight(key, "\x00")
+	port := strings.Replace(link, naming.StandIn("vz"), "vz", 1)
+	if t.Name == steeringTable {
+		switch strings.TrimRight(set, "46") {
+		case anchorSet:
+			return anchorPart
+		case senderMap, receiverMap:
+			return l.PartOf(t, port)
+		}
+	}
 	if t != guardID() {
 		return nft.Main
 	}
@@ -122,8 +133,7 @@ func (l layout) PartOfElement(t nft.Table, set, key string) string {
 	case hostSet + "4", hostSet + "6":
 		return isolationPart
 	case guardMap, filterMap, directions()[0].name, directions()[1].name:
-		link := strings.TrimRight(key, "\x00")
-		return l.PartOf(t, strings.Replace(link, naming.StandIn("vz"), "vz", 1))
+		return l.PartOf(t, port)
 	}
 	return l.PartOf(t, set)
 }

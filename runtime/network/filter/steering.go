@@ -15,23 +15,50 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/network/flows"
+	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/nft"
 )
 
 // Steering keeps the flows through NAT with the hosts that translate them; steeringrules.go has the rules. It holds the
-// anchors, and the addresses whose clients need no source NAT. Both are read back from the kernel after a restart.
+// anchors that have come with containers, and reads them back from the kernel after a restart. Only the kernel holds
+// those that it learns from clients.
 type Steering struct {
-	mu      sync.Mutex
-	rules   *Rules
-	written bool                       // rules has the tables of the next fields
-	routes  *runtime.Routes            // nil: not known yet, so the tables stay as they are
-	anchors map[runtime.FlowEnd]string // to the bytes of a MAC; nil: not read yet
-	present map[netip.Addr]int         // to the CTID
+	rules *Rules
+
+	mu        sync.Mutex
+	routes    *runtime.Routes            // nil: not known yet, so the tables stay as they are
+	published map[netip.Addr]bool        // the publishedAddresses of routes
+	gateways  map[string]string          // the elements of gatewaySet; never modified
+	anchors   map[runtime.FlowEnd]string // to the bytes of a MAC; nil: not read yet
+	present   map[int][]runtime.NIC      // by CTID
+	// servers holds what is written, by CTID. The value is nil for the rules of an earlier agent.
+	servers map[int]map[netip.Addr]server
+	stale   staleParts
+}
+
+// staleParts says what must be written.
+type staleParts struct {
+	main, anchors bool
+	containers    []int
+}
+
+// anchorPart is the part of both tables that holds the elements of anchorSet.
+const anchorPart = "anchors"
+
+func bridgeSteering() nft.Table {
+	return nft.Table{Family: nftables.TableFamilyBridge, Name: steeringTable}
+}
+
+func inetSteering() nft.Table {
+	return nft.Table{Family: nftables.TableFamilyINet, Name: steeringTable}
 }
 
 // NewSteering returns a Steering that has read nothing yet. It is safe for concurrent use.
-func NewSteering(rules *Rules) *Steering { return &Steering{rules: rules} }
+func NewSteering(rules *Rules) *Steering {
+	return &Steering{rules: rules, present: map[int][]runtime.NIC{}, servers: map[int]map[netip.Addr]server{}}
+}
 
-// update calls change, and writes the tables if it returns true.
+// update calls change, which reports whether it has changed the anchors, and writes the stale parts.
 func (s *Steering) update(change func() bool) (err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -46,42 +73,118 @@ func (s *Steering) update(change func() bool) (err error) {
 		}
 	}
 	if change() {
-		s.written = false
+		s.stale.anchors = true
 	}
-	if s.written || s.routes == nil {
+	if s.routes == nil {
 		return nil
 	}
-	sources := sourceRules(*s.routes, s.anchors, s.present)
-	if err := s.rules.put(nftables.TableFamilyINet, steeringTable, sources); err != nil {
+	return s.write()
+}
+
+// write changes each table in one transaction. The bridge table comes first, because the other relies on it.
+func (s *Steering) write() (err error) {
+	var bridge, inet []nft.Part
+	if s.stale.main {
+		frames := steeringRules(*s.routes)
+		sources := sourceRules(*s.routes)
+		err = errors.Join(frames.checkLookups(), sources.checkLookups())
+		bridge = append(bridge, frames.part(nft.Main))
+		inet = append(inet, sources.part(nft.Main))
+	}
+	if s.stale.anchors {
+		bridge = append(bridge, s.anchorElements(true))
+		inet = append(inet, s.anchorElements(false))
+	}
+	changed := s.changedServers()
+	for id, servers := range changed {
+		parts, failed := serverParts(id, servers)
+		err = errors.Join(err, failed)
+		bridge = append(bridge, parts...)
+	}
+	if err == nil && len(bridge) > 0 {
+		err = s.rules.writer.Put(bridgeSteering(), bridge...)
+	}
+	if err != nil {
 		return err
 	}
-	err = s.rules.put(nftables.TableFamilyBridge, steeringTable, steeringRules(*s.routes, s.anchors))
-	s.written = err == nil
-	return err
+	for id, servers := range changed {
+		s.servers[id] = servers
+		if len(servers) == 0 {
+			delete(s.servers, id)
+		}
+	}
+	if len(inet) > 0 {
+		if err := s.rules.writer.Put(inetSteering(), inet...); err != nil {
+			return err
+		}
+	}
+	s.stale = staleParts{}
+	return nil
+}
+
+// changedServers returns the wanted servers of the containers whose rules must change.
+func (s *Steering) changedServers() map[int]map[netip.Addr]server {
+	changed := map[int]map[netip.Addr]server{}
+	if !steers(*s.routes) {
+		for id := range s.servers {
+			changed[id] = nil
+		}
+		return changed
+	}
+	for _, id := range s.stale.containers {
+		want := serversOf(id, s.present[id], s.published)
+		have, exists := s.servers[id]
+		inherited := exists && have == nil
+		if inherited || !maps.Equal(have, want) {
+			changed[id] = want
+		}
+	}
+	return changed
+}
+
+func (s *Steering) anchorElements(withMACs bool) nft.Part {
+	var t table
+	if !steers(*s.routes) {
+		return t.part(anchorPart)
+	}
+	versions := ipVersions()
+	for end, mac := range s.anchors {
+		e := nftables.SetElement{Key: []byte(flowKey(end))}
+		if withMACs {
+			e.Val = []byte(mac)
+		}
+		for _, v := range versions {
+			if v.has(end.From.Addr()) {
+				t.addElements(anchorSet+v.suffix, e)
+			}
+		}
+	}
+	return t.part(anchorPart)
 }
 
 // read loads what an earlier agent has left in the kernel.
 func (s *Steering) read() error {
 	anchors := map[runtime.FlowEnd]string{}
-	present := map[netip.Addr]int{}
 	for _, v := range ipVersions() {
-		list, err := s.rules.elements(nftables.TableFamilyBridge, steeringTable, anchorSet+v.suffix)
+		elements, err := s.rules.writer.Elements(bridgeSteering(), anchorSet+v.suffix)
 		if err != nil {
 			return err
 		}
-		for _, e := range list {
-			anchors[parseFlowKey(e.Key)] = string(e.Val)
+		for key, mac := range elements {
+			if v.isFlowKey(key) {
+				anchors[parseFlowKey([]byte(key))] = mac
+			}
 		}
-		if list, err = s.rules.elements(nftables.TableFamilyINet, steeringTable, presentSet+v.suffix); err != nil {
+		if elements, err = s.rules.writer.Elements(bridgeSteering(), senderMap+v.suffix); err != nil {
 			return err
 		}
-		for _, e := range list {
-			a, _ := netip.AddrFromSlice(e.Key)
-			present[a] = int(binary.NativeEndian.Uint32(e.Val))
+		for name := range elements {
+			if id, _, isPort := naming.ParsePort(unix.ByteSliceToString([]byte(name))); isPort {
+				s.servers[id] = nil
+			}
 		}
 	}
 	s.anchors = anchors
-	s.present = present
 	return nil
 }
 
@@ -91,6 +194,10 @@ func (s *Steering) SetRoutes(r runtime.Routes) error {
 	err := s.update(func() bool {
 		failed = s.anchorOpenFlows(r)
 		s.routes = &r
+		s.published = publishedAddresses(r)
+		s.gateways = macSets(r)[gatewaySet].elements
+		s.stale.main = true
+		s.stale.containers = slices.AppendSeq(s.stale.containers, maps.Keys(s.present))
 		return true
 	})
 	return errors.Join(err, failed)
@@ -129,18 +236,18 @@ func (s *Steering) anchorOpenFlows(r runtime.Routes) error {
 	return err
 }
 
-// SetPresent records the NICs of a container whose ports are open, or none. A container with a second NIC may answer
-// its clients through that one.
+// SetPresent records the NICs of a container that has ports or stand-ins on this host, or is about to get them. Without
+// NICs, the host forgets the container's clients.
 func (s *Steering) SetPresent(id int, nics []runtime.NIC) error {
 	return s.update(func() bool {
-		was := maps.Clone(s.present)
-		maps.DeleteFunc(s.present, func(_ netip.Addr, owner int) bool { return owner == id })
-		if len(nics) == 1 {
-			for _, a := range behindGateway(nics) {
-				s.present[a] = id
-			}
+		s.present[id] = nics
+		if len(nics) == 0 {
+			delete(s.present, id)
 		}
-		return !maps.Equal(was, s.present)
+		if !slices.Contains(s.stale.containers, id) {
+			s.stale.containers = append(s.stale.containers, id)
+		}
+		return false
 	})
 }
 
@@ -189,7 +296,7 @@ func (s *Steering) Replace(nics []runtime.NIC, anchors []runtime.Anchor) error {
 
 // Unanchor removes anchors, unless they have another gateway by now.
 func (s *Steering) Unanchor(anchors []runtime.Anchor) error {
-	return s.update(func() bool {
+	err := s.update(func() bool {
 		for _, a := range anchors {
 			if net.HardwareAddr(s.anchors[a.FlowEnd]).String() == a.Gateway {
 				delete(s.anchors, a.FlowEnd)
@@ -197,6 +304,7 @@ func (s *Steering) Unanchor(anchors []runtime.Anchor) error {
 		}
 		return len(anchors) > 0
 	})
+	return errors.Join(err, s.changeClients(clientSet, anchors, s.rules.writer.DeleteElements))
 }
 
 // Gateway describes this host to AnchorsOf.
@@ -215,7 +323,7 @@ func (s *Steering) AnchorsOf(nics []runtime.NIC, host Gateway) (all []runtime.An
 	if all, err = s.Anchors(); err != nil {
 		return nil, err
 	}
-	all = slices.DeleteFunc(all, func(a runtime.Anchor) bool { return !slices.Contains(own, a.From.Addr()) })
+	all = ownedBy(nics, all)
 	floating, err := host.Floating() // their flows follow them
 	if err != nil {
 		return nil, err

@@ -3,6 +3,7 @@ package filter
 import (
 	"net"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/google/nftables"
@@ -12,19 +13,31 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/packet"
 )
 
 // steeringTable is the name of two tables. The one of the bridge family readdresses a container's frames from the MAC
-// that all gateways share to the MAC of one host. The one of the inet family chooses the source address of a flow
-// that this host opens into an overlay, so that the answers find this host.
+// that all gateways share to the MAC of one host. The one of the inet family chooses the source of a flow that this
+// host opens into an overlay; see sourceRules.
 const steeringTable = "vzcluster-steering"
 
 // Names of sets, which come in pairs with the suffixes 4 and 6.
 const (
 	anchorSet   = "anchors"   // the container's end of a flow, to the MAC of a host
 	fragmentSet = "fragments" // a fragmented datagram, to the MAC that its first fragment was sent to
-	presentSet  = "present"   // the address of a container on this host, to its CTID
+	senderMap   = "senders"   // the port of a server, to its chain
+	receiverMap = "receivers"
 )
+
+// Names of the sets of the hosts' MACs.
+const (
+	gatewaySet = "gateways"
+	pairSet    = "pairs" // two MACs that stand for the same host
+)
+
+// signMark is the packet mark that asks for a signature in a pool with a floating address. The flows of that address
+// get none, because they move with it.
+const signMark = 0x767a0002
 
 // overlayExits returns the pools of the overlays with NAT that have this version.
 func (v ipVersion) overlayExits(r runtime.Routes) (all []runtime.Egress) {
@@ -36,76 +49,203 @@ func (v ipVersion) overlayExits(r runtime.Routes) (all []runtime.Egress) {
 	return all
 }
 
-// steeringRules returns the bridge table.
-func steeringRules(r runtime.Routes, anchors map[runtime.FlowEnd]string) table {
+// isFloating reports whether a pool has a floating address.
+func isFloating(r runtime.Routes, pool netip.Prefix) bool {
+	return slices.ContainsFunc(r.Floating, func(f runtime.Floating) bool {
+		return slices.ContainsFunc(f.Exits, func(e runtime.FloatingExit) bool { return e.Pool == pool })
+	})
+}
+
+// steers reports whether the steering tables exist.
+func steers(r runtime.Routes) bool {
+	return slices.ContainsFunc(r.Exits, func(e runtime.Egress) bool { return e.VNI != 0 })
+}
+
+// steeringRules returns the bridge table without its anchors and servers.
+func steeringRules(r runtime.Routes) table {
+	if !steers(r) {
+		return table{}
+	}
 	const priority = -200 // after the guard and the isolation, which must see the frame as it was sent
-	t := table{sets: map[string]set{}}
+	t := table{sets: macSets(r)}
+	readdressed := join(link(0, naming.RouterMAC(), expr.CmpOpNeq), verdict(expr.VerdictAccept))
 	sent := chain{name: "prerouting", hook: nftables.ChainHookPrerouting, priority: priority}
-	sent.rules = [][]expr.Any{join(link(0, naming.RouterMAC(), expr.CmpOpNeq), verdict(expr.VerdictAccept))}
+	sent.add(readdressed)
 	for _, v := range ipVersions() {
-		exits := v.overlayExits(r)
-		if len(exits) == 0 {
-			continue
-		}
+		t.sets[hostSet+v.suffix] = v.gatewaySet(r)
+		t.sets[hostAddressSet+v.suffix] = v.gatewaySet(r).keys()
+		t.sets[targetSet+v.suffix] = v.targetSet(r.Forwards)
+		t.sets[anchorSet+v.suffix] = set{key: v.flowType(), value: nftables.TypeEtherAddr}
+		t.sets[fragmentSet+v.suffix] = v.fragmentSet()
+		t.sets[senderMap+v.suffix] = set{key: nftables.TypeIFName}
+		t.sets[receiverMap+v.suffix] = set{key: nftables.TypeIFName}
 		steer := v.steer()
-		for _, e := range exits {
+		t.chains = append(t.chains, steer...)
+
+		sent.add(ether(v.etherType), jumpByPort(expr.MetaKeyIIFNAME, senderMap+v.suffix))
+		sent.add(readdressed)
+		for _, e := range v.overlayExits(r) {
 			from := join(ether(v.etherType), inPool(e.Pool, true, expr.CmpOpEq))
 			if exit, err := net.ParseMAC(e.Exit); err == nil {
 				resolver := runtime.Resolver(e.Pool.Addr().Is4()).AsSlice()
 				beyond := join(inPool(e.Pool, false, expr.CmpOpNeq),
-					payload(expr.PayloadBaseNetworkHeader, v.destination, resolver, expr.CmpOpNeq))
-				sent.add(from, beyond, []expr.Any{&expr.Immediate{Register: 1, Data: exit}}, readdress())
+					payload(networkHeader, v.destination, resolver, expr.CmpOpNeq))
+				sent.add(from, beyond, setMAC(0, exit))
 			}
-			sent.add(from, goTo(steer.name))
+			sent.add(from, goTo(steer[0].name))
 		}
-		t.sets[hostSet+v.suffix] = v.gatewaySet(r)
-		t.sets[anchorSet+v.suffix] = v.anchorSet(anchors)
-		t.sets[fragmentSet+v.suffix] = set{
-			key: nftables.MustConcatSetType(v.key, v.key, nftables.TypeMark), value: nftables.TypeEtherAddr,
-			timeout: 2 * time.Second,
-		}
-		t.chains = append(t.chains, steer)
 	}
-	if len(t.chains) > 0 {
-		t.chains = append(t.chains, sent)
-	}
+	t.chains = slices.Concat(t.chains, []chain{sent}, signingChains(r))
 	return t
 }
 
-// steer returns the chain that readdresses a frame by its destination or by its flow. Only the first fragment of a
-// datagram has ports, so the others follow it.
-func (v ipVersion) steer() chain {
-	accept := verdict(expr.VerdictAccept)
-	words := v.key.Bytes / 4
-	to := func(name string) []expr.Any { return join(valueOf(name+v.suffix), readdress()) }
-	const first = unix.NFT_REG32_00
-	datagram := []expr.Any{
-		&expr.Payload{DestRegister: first, Base: expr.PayloadBaseNetworkHeader, Offset: v.source, Len: v.key.Bytes},
-		&expr.Payload{
-			DestRegister: first + words, Base: expr.PayloadBaseNetworkHeader, Offset: v.destination, Len: v.key.Bytes,
-		},
+// signingChains sign the frames of clients, and pass frames to the chains of their servers; see clientrules.go.
+func signingChains(r runtime.Routes) []chain {
+	own, err := net.ParseMAC(r.Self.MAC)
+	if err != nil {
+		return nil
 	}
-	later := laterFragment6()
-	more := anyBit(fragmentOffset6(), 1)
+	const priority = 10 // after the container's firewall, so that a denied client leaves no entry
+	accept := verdict(expr.VerdictAccept)
+	routed := link(etherSource, naming.RouterMAC(), expr.CmpOpEq)
+	out := chain{name: "postrouting", hook: nftables.ChainHookPostrouting, priority: priority}
+	leaves := chain{name: "leaves"}
+	sign := chain{name: "sign"}
+	if len(r.Floating) > 0 {
+		// meta mark SIGN meta mark set 0 jump sign
+		out.add(through(expr.MetaKeyMARK, expr.CmpOpEq, binaryutil.NativeEndian.PutUint32(signMark)), setMark(0),
+			jump(sign.name))
+	}
+	out.add(goesTo([]byte(naming.VXLANPrefix)), routed, goTo(leaves.name))
+	out.add(routed, tcpFlags(packet.SYN, 0), accept)                       // most frames need no lookup
+	out.add(goesTo([]byte(naming.StandIn(""))), routed, jump(leaves.name)) // it may wake on another host
+	for _, v := range ipVersions() {
+		out.add(ether(v.etherType), jumpByPort(expr.MetaKeyOIFNAME, receiverMap+v.suffix))
+		for _, e := range v.overlayExits(r) {
+			if !isFloating(r, e.Pool) {
+				leaves.add(ether(v.etherType), inPool(e.Pool, false, expr.CmpOpEq), goTo(sign.name))
+			}
+		}
+		// ip daddr . meta l4proto . th dport @targets ip saddr != @host-addresses ether saddr set OWN
+		sign.add(ether(v.etherType), v.isTarget(false), v.notIn(v.source, hostAddressSet), setMAC(etherSource, own))
+	}
+	return []chain{out, leaves, sign}
+}
+
+// hostAddressSet has the keys of the map hostSet, which Linux 6.1 cannot use as a set.
+const hostAddressSet = "host-addresses"
+
+// macSets returns gatewaySet and pairSet.
+func macSets(r runtime.Routes) map[string]set {
+	single := set{key: nftables.TypeEtherAddr, elements: map[string]string{}}
+	pairs := set{key: nftables.MustConcatSetType(single.key, single.key), elements: map[string]string{}}
+	padded := func(mac net.HardwareAddr) string { return string(mac) + "\x00\x00" }
+	for _, g := range append([]runtime.Gateway{r.Self}, r.Gateways...) {
+		mac, err := net.ParseMAC(g.MAC)
+		if err != nil {
+			continue
+		}
+		single.elements[string(mac)] = ""
+		pairs.elements[padded(mac)+padded(mac)] = ""
+		if g.MAC == r.Self.MAC && len(r.Floating) == 0 { // a client without a signature has come through this host
+			pairs.elements[padded(mac)+padded(naming.RouterMAC())] = ""
+		}
+	}
+	return map[string]set{gatewaySet: single, pairSet: pairs}
+}
+
+// steer returns the chains that readdress a frame by its destination or by its anchor. Frames enter the first.
+func (v ipVersion) steer() []chain {
+	accept := verdict(expr.VerdictAccept)
+	to := func(name string) []expr.Any { return join(valueOf(name+v.suffix), storeMAC(0)) }
+	segments := chain{name: "steer" + v.suffix}
+	others := chain{name: "steer-other" + v.suffix}
+	segments.add(v.load(v.destination), to(hostSet), accept)
+	segments.add(through(expr.MetaKeyL4PROTO, expr.CmpOpNeq, []byte{unix.IPPROTO_TCP}), goTo(others.name))
+	segments.add(v.loadFlow(false), to(anchorSet))
+	others.add(v.laterFragment(), v.loadDatagram(), to(fragmentSet))
+	others.add(v.laterFragment(), accept)
+	others.add(v.loadFlow(false), to(anchorSet), v.leadFragments(fragmentSet+v.suffix))
+	others.add(v.loadQuotedFlow(), to(anchorSet))
+	return []chain{segments, others}
+}
+
+func (v ipVersion) fragmentSet() set {
+	key := nftables.MustConcatSetType(v.key, v.key, nftables.TypeMark)
+	return set{key: key, value: nftables.TypeEtherAddr, timeout: 2 * time.Second}
+}
+
+func (v ipVersion) laterFragment() []expr.Any {
+	if v.family == unix.NFPROTO_IPV4 {
+		return laterFragment()
+	}
+	return laterFragment6()
+}
+
+// loadDatagram loads the key of fragmentSet.
+func (v ipVersion) loadDatagram() []expr.Any {
+	const first = unix.NFT_REG32_00
+	words := v.key.Bytes / 4
 	var id expr.Any = &expr.Exthdr{DestRegister: first + 2*words, Type: unix.IPPROTO_FRAGMENT, Offset: 4, Len: 4}
 	if v.family == unix.NFPROTO_IPV4 {
-		later = laterFragment()
-		more = anyBit(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: 6, Len: 2}, 0x2000)
-		id = &expr.Payload{DestRegister: first + 2*words, Base: expr.PayloadBaseNetworkHeader, Offset: 4, Len: 2}
+		id = &expr.Payload{DestRegister: first + 2*words, Base: networkHeader, Offset: 4, Len: 2}
 	}
-	datagram = append(datagram, id)
-	remember := []expr.Any{
+	return []expr.Any{
+		&expr.Payload{DestRegister: first, Base: networkHeader, Offset: v.source, Len: v.key.Bytes},
+		&expr.Payload{DestRegister: first + words, Base: networkHeader, Offset: v.destination, Len: v.key.Bytes},
+		id,
+	}
+}
+
+// leadFragments records the destination MAC of a first fragment in a map. The others have no ports, so they follow it.
+func (v ipVersion) leadFragments(name string) []expr.Any {
+	more := anyBit(fragmentOffset6(), 1)
+	if v.family == unix.NFPROTO_IPV4 {
+		more = anyBit(&expr.Payload{DestRegister: 1, Base: networkHeader, Offset: 6, Len: 2}, 0x2000)
+	}
+	return join(more, v.loadDatagram(), []expr.Any{
 		&expr.Payload{DestRegister: 4, Base: expr.PayloadBaseLLHeader, Len: 6},
-		&expr.Dynset{
-			SrcRegKey: 1, SrcRegData: 4, SetName: fragmentSet + v.suffix, Operation: unix.NFT_DYNSET_OP_UPDATE,
-		},
+		&expr.Dynset{SrcRegKey: 1, SrcRegData: 4, SetName: name, Operation: unix.NFT_DYNSET_OP_UPDATE},
+	})
+}
+
+// loadQuotedFlow matches an ICMP error, and loads the flowKey of the receiver of the packet that it quotes.
+func (v ipVersion) loadQuotedFlow() []expr.Any {
+	const first, quote = unix.NFT_REG32_00, 8
+	const unreachable, firstInformation6 = 3, 128
+	isError := join(protocol(unix.IPPROTO_ICMP), transport(0, []byte{unreachable}))
+	proto := uint32(9)
+	if v.family == unix.NFPROTO_IPV6 {
+		isError = join(protocol(unix.IPPROTO_ICMPV6),
+			payload(expr.PayloadBaseTransportHeader, 0, []byte{firstInformation6}, expr.CmpOpLt))
+		proto = 6
 	}
-	return chain{name: "steer" + v.suffix, rules: [][]expr.Any{
-		join(v.load(v.destination), to(hostSet), accept),
-		join(later, datagram, to(fragmentSet), accept),
-		join(later, accept),
-		join(v.loadFlow(false), to(anchorSet), more, datagram, remember),
-	}}
+	field := func(word, offset, size uint32) expr.Any {
+		return &expr.Payload{
+			DestRegister: first + word, Base: expr.PayloadBaseTransportHeader, Offset: quote + offset, Len: size,
+		}
+	}
+	words := v.key.Bytes / 4
+	ports := v.destination + v.key.Bytes
+	return append(isError, field(0, v.destination, v.key.Bytes), field(words, v.source, v.key.Bytes),
+		field(2*words, proto, 1), field(2*words+1, ports+2, 2), field(2*words+2, ports, 2))
+}
+
+// jumpByPort jumps to the chain that a map has for the input or output interface.
+func jumpByPort(way expr.MetaKey, name string) []expr.Any {
+	return join([]expr.Any{&expr.Meta{Key: way, Register: 1}}, verdictOf(name))
+}
+
+// verdictOf applies the verdict that a map has for the key in the first register.
+func verdictOf(name string) []expr.Any {
+	return []expr.Any{&expr.Lookup{SourceRegister: 1, IsDestRegSet: true, SetName: name}}
+}
+
+func setMark(mark uint32) []expr.Any {
+	return []expr.Any{
+		&expr.Immediate{Register: 1, Data: binaryutil.NativeEndian.PutUint32(mark)},
+		&expr.Meta{Key: expr.MetaKeyMARK, SourceRegister: true, Register: 1},
+	}
 }
 
 // valueOf replaces the key in the first register with its value in a map. It does not match if the map lacks the key.
@@ -113,11 +253,15 @@ func valueOf(name string) []expr.Any {
 	return []expr.Any{&expr.Lookup{SourceRegister: 1, DestRegister: 1, IsDestRegSet: true, SetName: name}}
 }
 
-// readdress sets the destination MAC of a frame to the first register.
-func readdress() []expr.Any {
-	return []expr.Any{
-		&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: 1, Base: expr.PayloadBaseLLHeader, Len: 6},
-	}
+// storeMAC sets the MAC at an offset of a frame to the first register.
+func storeMAC(offset uint32) []expr.Any {
+	return []expr.Any{&expr.Payload{
+		OperationType: expr.PayloadWrite, SourceRegister: 1, Base: expr.PayloadBaseLLHeader, Offset: offset, Len: 6,
+	}}
+}
+
+func setMAC(offset uint32, mac []byte) []expr.Any {
+	return join([]expr.Any{&expr.Immediate{Register: 1, Data: mac}}, storeMAC(offset))
 }
 
 // loadFlow loads the flowKey of a packet's sender, or of its receiver.
@@ -156,16 +300,10 @@ func (v ipVersion) gatewaySet(r runtime.Routes) set {
 	return s
 }
 
-func (v ipVersion) anchorSet(anchors map[runtime.FlowEnd]string) set {
-	key := nftables.MustConcatSetType(v.key, v.key, nftables.TypeInetProto, nftables.TypeInetService,
-		nftables.TypeInetService)
-	s := set{key: key, value: nftables.TypeEtherAddr, elements: map[string]string{}}
-	for end, mac := range anchors {
-		if v.has(end.From.Addr()) {
-			s.elements[flowKey(end)] = mac
-		}
-	}
-	return s
+// flowType returns the type of a flowKey.
+func (v ipVersion) flowType() nftables.SetDatatype {
+	port := nftables.TypeInetService
+	return nftables.MustConcatSetType(v.key, v.key, nftables.TypeInetProto, port, port)
 }
 
 func (v ipVersion) has(a netip.Addr) bool { return a.BitLen() == 8*int(v.key.Bytes) }
@@ -178,60 +316,4 @@ func (v ipVersion) pick(addrs []netip.Addr) netip.Addr {
 		}
 	}
 	return netip.Addr{}
-}
-
-// sourceRules returns the inet table. A client of a published port keeps its address only if the container's answers
-// come to this host without a rule: the container is here, the client is no host, and no anchor has the same addresses
-// and ports. Other flows get this host's own address. That includes those that open during a migration's downtime,
-// which its anchors miss.
-func sourceRules(r runtime.Routes, anchors map[runtime.FlowEnd]string, present map[netip.Addr]int) table {
-	t := table{sets: map[string]set{}}
-	priority := *nftables.ChainPriorityNATSource - 1 // before the masquerade of a client in another overlay
-	out := chain{name: "postrouting", nat: true, hook: nftables.ChainHookPostrouting, priority: priority}
-	for _, v := range ipVersions() {
-		exits := v.overlayExits(r)
-		if len(exits) == 0 {
-			continue
-		}
-		keeps := join(notFromThisHost(), v.notIn(v.source, hostSet), v.load(v.destination),
-			valueOf(presentSet+v.suffix), v.loadFlow(true), lookup(anchorSet+v.suffix, true))
-		for _, pool := range r.Pools { // the receiver would drop the address of another project
-			if v.has(pool.First) {
-				keeps = join(keeps, v.inRange(v.source, pool, expr.CmpOpNeq))
-			}
-		}
-		translate := []expr.Any{&expr.Masq{}}
-		if own := v.pick(r.Self.Addresses); own.IsValid() {
-			translate = v.translate(expr.NATTypeSourceNAT, netip.AddrPortFrom(own, 0))
-		}
-		for _, e := range exits {
-			into := join(family(v.family), goesTo(naming.Padded(naming.Overlay(e.VNI))),
-				inPool(e.Pool, false, expr.CmpOpEq))
-			if e.Exit == "" {
-				out.add(into, inPool(e.Pool, true, expr.CmpOpNeq), keeps, verdict(expr.VerdictAccept))
-			}
-			out.rules = append(out.rules, join(into, wasDNATed(), translate),
-				join(into, header(v.source, e.Gateway.AsSlice()), translate))
-		}
-		here := set{key: v.key, value: nftables.TypeMark, elements: map[string]string{}}
-		for a, id := range present {
-			if v.has(a) {
-				here.elements[string(a.AsSlice())] = string(binaryutil.NativeEndian.PutUint32(uint32(id)))
-			}
-		}
-		t.sets[presentSet+v.suffix] = here
-		t.sets[anchorSet+v.suffix] = v.anchorSet(anchors).keys()
-		t.sets[hostSet+v.suffix] = v.gatewaySet(r).keys()
-	}
-	if len(out.rules) > 0 {
-		t.chains = []chain{out}
-	}
-	return t
-}
-
-func notFromThisHost() []expr.Any {
-	return []expr.Any{
-		&expr.Fib{Register: 1, FlagSADDR: true, ResultADDRTYPE: true},
-		&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: binaryutil.NativeEndian.PutUint32(unix.RTN_LOCAL)},
-	}
 }

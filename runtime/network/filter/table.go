@@ -1,6 +1,7 @@
 package filter
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -48,16 +49,17 @@ func natChain(name string, hook *nftables.ChainHook, priority nftables.ChainPrio
 	return chain{name: name, nat: true, hook: hook, priority: priority}
 }
 
-// set holds keys. In a set of interface names, each key has a chain to jump to.
+// set holds keys. In a set of interface names, and with verdicts as values, each key has a chain to jump to.
 type set struct {
 	key      nftables.SetDatatype
 	value    nftables.SetDatatype // zero: the keys have no values
 	timeout  time.Duration        // not zero: rules add the elements, which expire
+	size     uint32               // the most elements that rules add; zero: 65,536
 	elements map[string]string
 }
 
 func (s set) in(t *nftables.Table, name string) *nftables.Set {
-	if s.key == nftables.TypeIFName {
+	if s.key == nftables.TypeIFName || s.value == nftables.TypeVerdict {
 		return &nftables.Set{Table: t, Name: name, KeyType: s.key, IsMap: true, DataType: nftables.TypeVerdict}
 	}
 	out := &nftables.Set{Table: t, Name: name, KeyType: s.key, IsMap: s.value.Bytes > 0, DataType: s.value}
@@ -65,7 +67,7 @@ func (s set) in(t *nftables.Table, name string) *nftables.Set {
 		out.Dynamic = true
 		out.HasTimeout = true
 		out.Timeout = s.timeout
-		out.Size = 1 << 16
+		out.Size = cmp.Or(s.size, 1<<16)
 	}
 	return out
 }

@@ -32,7 +32,8 @@ type Writer struct {
 	layout Layout
 
 	mu               sync.Mutex
-	requests, events *socket // nil: not connected; they stay open, because closing one waits for an RCU grace period
+	requests, events *socket   // nil: not connected; they stay open, because closing one waits for an RCU grace period
+	readers          []*socket // unused ones, for Elements
 	tables           map[Table]*table
 	wake             func() // of Watch; nil: none
 }

@@ -1,6 +1,7 @@
 // Command echo returns what it receives on port 7, over TCP and UDP. The first line of a TCP client names the
 // connection. With "NAME dial NETWORK ADDRESS" it opens a connection, greets the server, and echoes there instead.
-// It prints the name of each connection that ends.
+// It prints the name of each connection that ends. SIGUSR1 makes it send one byte on each TCP connection that has a
+// name.
 package main
 
 import (
@@ -9,7 +10,10 @@ import (
 	"io"
 	"log"
 	"net"
+	"os"
+	"os/signal"
 	"strings"
+	"syscall"
 )
 
 func main() {
@@ -46,9 +50,22 @@ func serve(c net.Conn) {
 		}
 		fmt.Fprintln(c, "hello")
 	}
+	if len(words) > 0 {
+		go speakOnSignal(c)
+	}
 	_, err := io.CopyBuffer(struct{ io.Writer }{c}, struct{ io.Reader }{c}, make([]byte, 1<<16))
 	if len(words) > 0 {
 		fmt.Println(words[0], "ended:", err)
+	}
+}
+
+func speakOnSignal(c net.Conn) {
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, syscall.SIGUSR1)
+	for range signals {
+		if c.LocalAddr().Network() == "tcp" {
+			fmt.Fprint(c, "!")
+		}
 	}
 }
 

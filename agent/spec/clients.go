@@ -1,0 +1,103 @@
+package spec
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
+)
+
+// learnsClients is the level from which a host returns a container's answers to the host that the client has contacted.
+const learnsClients cluster.Level = 2
+
+// linkBehind returns the pool of an address of c if the answers to the clients outside of it pass host without source
+// NAT. A routed container does not qualify, because its answers would bypass the host after a migration.
+func linkBehind(s *state.State, c *cluster.Container, host string, a netip.Addr) netip.Prefix {
+	n, pool := onlyWayOut(s, c, a)
+	h := s.Host(host)
+	if n == nil || h == nil {
+		return netip.Prefix{}
+	}
+	passes := false
+	switch n.Kind {
+	case cluster.NetworkLAN:
+		passes = slices.Contains(h.Addresses, pool.Gateway)
+	case cluster.NetworkOverlay:
+		passes = c.Host == host || len(s.HostsBelow(learnsClients)) == 0
+	}
+	if !passes {
+		return netip.Prefix{}
+	}
+	p, _ := netip.ParsePrefix(pool.Prefix)
+	return p
+}
+
+// onlyWayOut returns the network and the pool of an address of c if c sends all answers to clients through the gateway
+// of that pool. Otherwise the network is nil.
+func onlyWayOut(s *state.State, c *cluster.Container, a netip.Addr) (way *cluster.Network, own cluster.AddressPool) {
+	for _, nic := range c.AllNICs() {
+		n := s.Network(nic.Network)
+		if n == nil || nic.DHCP {
+			return nil, own
+		}
+		addresses := addrs(nic.Addresses)
+		mayReachClients := n.Kind != cluster.NetworkOverlay && !slices.Contains(addresses, a)
+		if mayReachClients {
+			return nil, own
+		}
+		for _, pool := range n.Pools {
+			p, _ := netip.ParsePrefix(pool.Prefix)
+			used := p.Addr().Is4() == a.Is4() && slices.ContainsFunc(addresses, p.Contains)
+			hasDefaultRoute := used && way == nil && pool.Gateway != ""
+			if !hasDefaultRoute {
+				continue
+			}
+			if !p.Contains(a) {
+				return nil, own
+			}
+			way = n
+			own = pool
+		}
+	}
+	return way, own
+}
+
+// ClientNotes tells the user if a change has published a port whose clients c cannot tell apart, or has made that true
+// of its ports. old is nil for a new container.
+func ClientNotes(s *state.State, old, c *cluster.Container) []string {
+	note := hiddenClients(s, c)
+	if note == "" {
+		return nil
+	}
+	isNew := func(p cluster.PublishedPort) bool { return !slices.Contains(old.Ports, p) }
+	known := old != nil && hiddenClients(s, old) == note && !slices.ContainsFunc(c.Ports, isNew)
+	if known {
+		return nil
+	}
+	return []string{note}
+}
+
+// hiddenClients says why c does not see the addresses of its clients through every host, or returns "".
+func hiddenClients(s *state.State, c *cluster.Container) string {
+	const effect = "behind its published ports, it sees a host's address instead of the client's address, "
+	const advice = "; let clients connect to its own address, or put it only into an overlay with --nat"
+	if len(c.Ports) == 0 {
+		return ""
+	}
+	targets := forwardTargets(s, c)
+	overlaysOnly := !c.DHCP // it may have no address yet
+	for _, a := range targets {
+		n, _ := onlyWayOut(s, c, a)
+		overlaysOnly = overlaysOnly && n != nil && n.Kind == cluster.NetworkOverlay
+	}
+	switch {
+	case !overlaysOnly && len(c.NICs) > 0:
+		return effect + "because its answers may leave through an interface that is in no overlay with NAT" + advice
+	case !overlaysOnly:
+		return effect + "because its network is no overlay with NAT" + advice
+	case len(targets) > 0 && len(s.HostsBelow(learnsClients)) > 0:
+		return effect + "except through its own host, until all hosts are upgraded"
+	}
+	return ""
+}

@@ -66,10 +66,10 @@ type Flows interface {
 	// Clients returns the anchors that this host has learned from the packets of the clients of published ports. They
 	// take precedence over the others. The cost grows with the containers and their connections.
 	Clients() ([]Anchor, error)
-	// Strays returns the ends on this host that have just answered a client whose anchor is lost.
+	// Strays returns the ends whose answers to a client have just come to this host, which did not know their flows.
 	Strays() ([]FlowEnd, error)
-	// AddClients adds to the result of Clients. An end that is there keeps its gateway.
-	AddClients(anchors []Anchor) error
+	// Remind makes the hosts of these ends learn that this host translates their TCP connections.
+	Remind(ends []FlowEnd) error
 	// Unanchor removes anchors of both kinds (idempotent).
 	Unanchor(anchors []Anchor) error
 }

@@ -107,10 +107,12 @@ func (f *noFlows) Flows() (_ []runtime.Flow, err error) {
 	return nil, err
 }
 
-func (*noFlows) Anchors() ([]runtime.Anchor, error)                                  { return nil, nil }
-func (*noFlows) Clients() ([]runtime.Anchor, error)                                  { return nil, nil }
+func (*noFlows) Anchors() ([]runtime.Anchor, error) { return nil, nil }
+
+func (*noFlows) Clients() ([]runtime.Anchor, error) { return nil, nil }
+
 func (*noFlows) Strays() ([]runtime.FlowEnd, error)                                  { return nil, nil }
-func (*noFlows) AddClients([]runtime.Anchor) error                                   { return nil }
+func (*noFlows) Remind([]runtime.FlowEnd) error                                      { return nil }
 func (*noFlows) Probe([]runtime.FlowEnd) error                                       { return nil }
 func (*noFlows) Untrack([]runtime.Flow) error                                        { return nil }
 func (*noFlows) Unanchor([]runtime.Anchor) error                                     { return nil }

@@ -313,6 +313,7 @@ const (
 	RoutePeerFlows           Route = "GET /v1/local/flows"
 	RoutePeerReleaseFlows    Route = "POST /v1/local/flows/release"
 	RoutePeerLostFlows       Route = "POST /v1/local/flows/lost"
+	RoutePeerStrayFlows      Route = "POST /v1/local/flows/stray"
 	RoutePeerUnanchor        Route = "POST /v1/local/flows/unanchor"
 	RoutePeerLeave           Route = "POST /v1/local/leave"
 	RoutePeerBlob            Route = "GET /v1/blobs/{digest}"
@@ -873,6 +874,7 @@ func Routes() []RouteInfo {
 			nil, nil,
 		},
 		{RoutePeerLostFlows, "Find the flows that the host no longer tracks", ByMember, PeersOnly, nil, nil},
+		{RoutePeerStrayFlows, "Restore the anchors of flows that the host tracks", ByMember, PeersOnly, nil, nil},
 		{RoutePeerUnanchor, "Stop sending flows to the host that translated them", ByMember, PeersOnly, nil, nil},
 		{RoutePeerLeave, "Prepare the host for its removal", ByMember, PeersOnly, nil, nil},
 		{RoutePeerBlob, "Download a template archive, or its image (?bundle=DIGEST)", ByMember, PeersOnly, nil, nil},

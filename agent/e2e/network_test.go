@@ -22,7 +22,9 @@ func TestNetworks(t *testing.T) {
 		k.vz("set", name, "--nic-add", "eth1,network=inner", "--nic-add", "eth2,network=office", "--ip-add",
 			"10.77.9."+map[string]string{"a": "1", "b": "2"}[name])
 	}
-	k.vz("set", "b", "--publish", "8080:80")
+	if r := k.try("set", "b", "--publish", "8080:80"); r.code != 0 || !strings.Contains(r.stderr, "client's address") {
+		t.Errorf("want a note that the LAN hides the clients: %s", r)
+	}
 	k.mustFail(1, []string{"8080", "b ("}, "set", "a", "--publish", "8080:81")
 	k.mustFail(1, []string{"10.77.9.2", "taken"}, "set", "a", "--ip-add", "10.77.9.2")
 	k.inside("b", "mkdir -p /tmp/www && echo hello >/tmp/www/index.html && httpd -p 80 -h /tmp/www")

@@ -13,9 +13,10 @@ func (n *Network) Flows() runtime.Flows { return hostFlows{n.steering} }
 
 type hostFlows struct{ *filter.Steering }
 
-func (hostFlows) Flows() ([]runtime.Flow, error)  { return flows.List() }
-func (hostFlows) Untrack(f []runtime.Flow) error  { return flows.Untrack(f) }
-func (hostFlows) Probe(e []runtime.FlowEnd) error { return flows.Probe(e) }
+func (hostFlows) Flows() ([]runtime.Flow, error)   { return flows.List() }
+func (hostFlows) Untrack(f []runtime.Flow) error   { return flows.Untrack(f) }
+func (hostFlows) Probe(e []runtime.FlowEnd) error  { return flows.Probe(e) }
+func (hostFlows) Remind(e []runtime.FlowEnd) error { return flows.Remind(e) }
 
 func (hostFlows) Tracked(e []runtime.FlowEnd) (map[runtime.FlowEnd]runtime.Flow, error) {
 	return flows.Tracked(e)

@@ -162,7 +162,7 @@ func TestEncryptedOverlay(t *testing.T) {
 	k.inside("caller", "ping -c 1 -W 20 "+vm.Gateway) // one of the two containers is not on the holder
 	tap.check(t, "through the floating address on "+holder)
 
-	// The container answers to the address of host1. Without rules, nothing steers that into the overlay.
+	// Without rules, nothing steers the container's answers to host1, and its host loses what it has learned.
 	client = k.count(host1.Address + ":9000")
 	k.on("host2", "systemctl kill --signal=STOP --kill-whom=main vzcluster; nft flush ruleset; sleep 3; "+
 		"systemctl kill --signal=CONT --kill-whom=main vzcluster")

@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
@@ -64,7 +65,7 @@ func (an *Anchors) remove(gateway string, ends []runtime.FlowEnd) error {
 // Run checks the anchors until ctx ends.
 func (an *Anchors) Run(ctx context.Context) error {
 	for wait.Sleep(ctx, wait.Aligned(20*an.Timing.Retry)) == nil {
-		if err := errors.Join(an.findStrays(ctx), an.check(ctx)); err != nil && ctx.Err() == nil {
+		if err := errors.Join(an.reportStrays(ctx), an.check(ctx)); err != nil && ctx.Err() == nil {
 			an.Log.Warn("failed to check the connections through NAT on other hosts", "error", err)
 		}
 	}
@@ -149,39 +150,37 @@ func isOpenClient(f runtime.Flow, server runtime.FlowEnd) bool {
 	return f.Open && f.Translated() && f.Ends[1] == server
 }
 
-// findStrays asks all hosts for the connections whose anchors are lost, as after a flush of the rules. Otherwise such a
-// connection would stall until its client sends.
-func (an *Anchors) findStrays(ctx context.Context) error {
+// reportStrays tells all hosts of the connections whose anchors are lost, as after a flush of the rules. Otherwise such
+// a connection would stall until its client sends.
+func (an *Anchors) reportStrays(ctx context.Context) error {
 	strays, err := an.Flows.Strays()
 	if len(strays) == 0 {
 		return err
 	}
-	here, err := an.Flows.Tracked(strays)
-	if err != nil {
-		return err
-	}
-	strays = slices.DeleteFunc(strays, func(e runtime.FlowEnd) bool { return isOpenClient(here[e], e) })
-	var found []runtime.Anchor
-	for _, h := range an.Store.State().Workers() {
+	s := an.Store.State()
+	for _, h := range s.Workers() {
 		if h.Name == an.Host || !an.Peers.Alive(h.Name) {
 			continue
 		}
-		unknown, err := an.ask(ctx, h.Name, strays)
-		if err != nil { // the next retransmission makes them strays again
-			continue
+		ctx, cancel := context.WithTimeout(ctx, peer.DialTimeout)
+		for batch := range slices.Chunk(strays, maxBatch) { // after a failure, retransmissions make them strays again
+			_ = an.Peers.Call(ctx, h.Name, api.RoutePeerStrayFlows, batch, nil)
 		}
-		isUnknown := map[runtime.FlowEnd]bool{}
-		for _, e := range unknown {
-			isUnknown[e] = true
-		}
-		for _, e := range strays {
-			if !isUnknown[e] {
-				found = append(found, runtime.Anchor{FlowEnd: e, Gateway: spec.GatewayMAC(h.Name)})
-			}
-		}
-		strays = unknown
+		cancel()
 	}
-	return an.Flows.AddClients(found)
+	return errors.Join(err, remind(s, an.Flows, strays))
+}
+
+// remind restores the anchors of those strays whose clients have contacted an address of this host.
+func remind(s *state.State, flows runtime.Flows, strays []runtime.FlowEnd) error {
+	tracked, err := flows.Tracked(strays)
+	var own []runtime.FlowEnd
+	for e, f := range tracked {
+		if isOpenClient(f, e) && !floats(s, f) {
+			own = append(own, e)
+		}
+	}
+	return errors.Join(err, flows.Remind(own))
 }
 
 // ask returns the ends whose flows a host does not track.

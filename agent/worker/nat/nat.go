@@ -51,6 +51,9 @@ func (tr *Translator) Handlers() rpc.Handlers {
 		api.RoutePeerLostFlows: rpc.WithBody(func(_ *http.Request, ends []runtime.FlowEnd) (any, error) {
 			return untracked(tr.Flows, ends)
 		}),
+		api.RoutePeerStrayFlows: rpc.WithBody(func(_ *http.Request, ends []runtime.FlowEnd) (any, error) {
+			return nil, remind(tr.Store.State(), tr.Flows, ends)
+		}),
 	}
 }
 
@@ -97,10 +100,8 @@ func (tr *Translator) dependent(off bool) ([]runtime.Flow, error) {
 	all, err := tr.Flows.Flows()
 	s := tr.Store.State()
 	return slices.DeleteFunc(all, func(f runtime.Flow) bool {
-		for _, e := range f.Ends {
-			if s.FloatingAt(e.To.Addr()) != nil && f.Uses(e.To.Addr()) { // it moves with that address
-				return true
-			}
+		if floats(s, f) {
+			return true
 		}
 		cs := containersOf(s, f)
 		if len(cs) == 0 {
@@ -112,6 +113,13 @@ func (tr *Translator) dependent(off bool) ([]runtime.Flow, error) {
 		local := slices.ContainsFunc(cs, func(c *cluster.Container) bool { return c.Host == tr.Host })
 		return local || openedBy(s.Host(tr.Host), f)
 	}), err
+}
+
+// floats reports whether a flow moves with a floating address.
+func floats(s *state.State, f runtime.Flow) bool {
+	return slices.ContainsFunc(f.Ends[:], func(e runtime.FlowEnd) bool {
+		return s.FloatingAt(e.To.Addr()) != nil && f.Uses(e.To.Addr())
+	})
 }
 
 // containersOf returns the containers for which the host translates a flow: a client whose source it replaces, and a

@@ -126,22 +126,13 @@ func (s *Steering) Strays() (all []runtime.FlowEnd, err error) {
 			}
 		}
 	}
-	if len(all) == 0 {
-		return nil, err
-	}
-	servers := s.allServers()
-	return slices.DeleteFunc(all, func(e runtime.FlowEnd) bool { return servers[e.From.Addr()].port == "" }), err
-}
-
-// AddClients implements runtime.Flows.
-func (s *Steering) AddClients(anchors []runtime.Anchor) error {
-	return s.changeClients(clientSet, anchors, s.rules.writer.AddElements)
+	return all, err
 }
 
 // RestoreClients adds a result of ClientsOf. It ignores other addresses than those of the NICs, because the anchors
 // come from a checkpoint.
 func (s *Steering) RestoreClients(nics []runtime.NIC, anchors []runtime.Anchor) error {
-	return s.AddClients(ownedBy(nics, anchors))
+	return s.changeClients(clientSet, ownedBy(nics, anchors), s.rules.writer.AddElements)
 }
 
 func ownedBy(nics []runtime.NIC, anchors []runtime.Anchor) []runtime.Anchor {

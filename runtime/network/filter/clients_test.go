@@ -16,6 +16,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/network/drift"
+	"github.com/vzcluster/vzcluster/runtime/network/flows"
 	"github.com/vzcluster/vzcluster/runtime/network/packet"
 )
 
@@ -101,8 +102,7 @@ func TestClientsKeepTheirAddress(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			c := clientTest{t: t, version: i % 2, ways: []int{1, 2, 3}}
-			floats := strings.Contains(name, "floating")
-			if floats {
+			if strings.Contains(name, "floating") {
 				c.overlay = newOverlay(t, withFloating)
 				c.raiseFloating()
 				c.ways = append(c.ways, floatingHost)
@@ -122,9 +122,7 @@ func TestClientsKeepTheirAddress(t *testing.T) {
 			c.checkVanishedClient()
 			c.checkForgery()
 			c.checkPathMTU()
-			if !floats {
-				c.checkFlush()
-			}
+			c.checkFlush()
 			c.hosts[1].run("nft -f -", "list ruleset")
 		})
 	}
@@ -259,10 +257,13 @@ func (c clientTest) checkFlush() {
 		Proto: unix.IPPROTO_TCP, From: netip.MustParseAddrPort(conn.server.LocalAddr().String()),
 		To: c.address(9, 6002),
 	}
+	if slices.Contains(c.ways, floatingHost) {
+		h = c.hosts[3]
+	}
 	h.do(func() error {
 		for limit := time.Now().Add(patience); time.Now().Before(limit); {
 			if strays, _ := h.Strays(); slices.Contains(strays, want) {
-				return h.AddClients([]runtime.Anchor{{FlowEnd: want, Gateway: gatewayOf(2).MAC}})
+				return c.hosts[2].try(func() error { return flows.Remind([]runtime.FlowEnd{want}) })
 			}
 		}
 		return errors.New("the answer without an entry is no stray")

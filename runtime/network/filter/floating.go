@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/flows"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
 
@@ -44,7 +45,7 @@ func (v ipVersion) floatingRules(r runtime.Routes, lans map[netip.Addr]string) t
 			}
 			// oifname OVERLAY ct status dnat ct original daddr != ADDRESS meta mark set SIGN
 			c.forward.add(goesTo(naming.Padded(overlay)), wasDNATed(), contacted(e.Address, expr.CmpOpNeq),
-				setMark(signMark))
+				setMark(flows.SignMark))
 			if lan := lans[e.Address]; lan != "" {
 				c.addPorts(e, overlay)
 				c.addSources(e, overlay, lan, r.Pools)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/packet"
 )
 
 // Names of sets, which come in pairs with the suffixes 4 and 6.
@@ -94,6 +95,11 @@ func answerChain(r runtime.Routes) chain {
 	}
 	ch := chain{name: "forward", hook: nftables.ChainHookForward, priority: priority}
 	ch.add(hasStatus(assured), accept)
+	for _, v := range ipVersions() {
+		// tcp flags rst FLOW @strays drop; the stray has left from a floating address
+		ch.add(tcpFlags(packet.RST|packet.ACK, packet.RST), family(v.family), v.loadFlow(true),
+			lookup(straySet+v.suffix, false), drop)
+	}
 	ch.add(notFrom([]byte(naming.OverlayPrefix)), accept)
 	ethernet := through(expr.MetaKeyIIFTYPE, expr.CmpOpEq, binaryutil.NativeEndian.PutUint16(unix.ARPHRD_ETHER))
 	ch.add(ethernet, link(etherSource, takenMAC(), expr.CmpOpNeq), hasStatus(translated), accept)
@@ -105,16 +111,15 @@ func answerChain(r runtime.Routes) chain {
 	ch.add(refusal, drop)
 	for _, v := range ipVersions() {
 		for _, e := range v.overlayExits(r) {
-			if isFloating(r, e.Pool) { // a new holder continues connections from such packets
-				continue
-			}
 			stray := join(family(v.family), inPool(e.Pool, true, expr.CmpOpEq), inPool(e.Pool, false, expr.CmpOpNeq),
 				protocol(unix.IPPROTO_TCP), notSYN(), v.isTarget(true))
 			rate := &expr.Limit{Type: expr.LimitTypePkts, Rate: 200, Unit: expr.LimitTimeSecond, Burst: 2000}
-			// FLOW != @strays update @stray-rates { ip saddr limit rate 200/second } update @strays { FLOW }
-			ch.add(stray, v.loadFlow(false), lookup(straySet+v.suffix, true), v.load(v.source),
-				record(strayRateSet+v.suffix, rate), v.loadFlow(false), record(straySet+v.suffix))
-			ch.add(stray, drop)
+			// update @stray-rates { ip saddr limit rate 200/second } update @strays { FLOW }
+			ch.add(stray, v.load(v.source), record(strayRateSet+v.suffix, rate), v.loadFlow(false),
+				record(straySet+v.suffix))
+			if !isFloating(r, e.Pool) { // a new holder continues connections from such packets
+				ch.add(stray, drop)
+			}
 		}
 	}
 	return ch

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/flows"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
 	"github.com/vzcluster/vzcluster/runtime/network/packet"
 )
@@ -34,10 +35,6 @@ const (
 	gatewaySet = "gateways"
 	pairSet    = "pairs" // two MACs that stand for the same host
 )
-
-// signMark is the packet mark that asks for a signature in a pool with a floating address. The flows of that address
-// get none, because they move with it.
-const signMark = 0x767a0002
 
 // overlayExits returns the pools of the overlays with NAT that have this version.
 func (v ipVersion) overlayExits(r runtime.Routes) (all []runtime.Egress) {
@@ -113,8 +110,8 @@ func signingChains(r runtime.Routes) []chain {
 	sign := chain{name: "sign"}
 	if len(r.Floating) > 0 {
 		// meta mark SIGN meta mark set 0 jump sign
-		out.add(through(expr.MetaKeyMARK, expr.CmpOpEq, binaryutil.NativeEndian.PutUint32(signMark)), setMark(0),
-			jump(sign.name))
+		out.add(through(expr.MetaKeyMARK, expr.CmpOpEq, binaryutil.NativeEndian.PutUint32(flows.SignMark)),
+			setMark(0), jump(sign.name))
 	}
 	out.add(goesTo([]byte(naming.VXLANPrefix)), routed, goTo(leaves.name))
 	out.add(routed, tcpFlags(packet.SYN, 0), accept)                       // most frames need no lookup

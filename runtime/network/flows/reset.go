@@ -42,7 +42,7 @@ func Reset(ctx context.Context, all []runtime.Flow) (err error) {
 	if len(pending) == 0 {
 		return nil
 	}
-	return withSender(func(s sender) error {
+	return withSender(untrackedMark, func(s sender) error {
 		answers, err := capture()
 		if err != nil {
 			return err
@@ -103,11 +103,20 @@ func (s sender) resetRound(answers *os.File, pending map[runtime.FlowEnd]runtime
 }
 
 // Probe implements runtime.Flows.
-func Probe(ends []runtime.FlowEnd) error {
+func Probe(ends []runtime.FlowEnd) error { return probe(ends, untrackedMark) }
+
+// SignMark is the packet mark that makes the steering rules sign a client's packet in a pool with a floating address.
+// The flows of that address get no signature, because they move with it.
+const SignMark = 0x767a0002
+
+// Remind implements runtime.Flows.
+func Remind(ends []runtime.FlowEnd) error { return probe(ends, SignMark) }
+
+func probe(ends []runtime.FlowEnd, mark uint32) error {
 	if len(ends) == 0 {
 		return nil
 	}
-	return withSender(func(s sender) error {
+	return withSender(mark, func(s sender) error {
 		for _, e := range ends {
 			if e.Proto == unix.IPPROTO_TCP {
 				s.probe(e)
@@ -127,7 +136,7 @@ const untrackedMark = 0x767a0001
 // sending guards the nftables table that exempts the mark.
 var sending sync.Mutex
 
-func withSender(do func(sender) error) (err error) {
+func withSender(mark uint32, do func(sender) error) (err error) {
 	sending.Lock()
 	defer sending.Unlock()
 	defer func() {
@@ -146,7 +155,7 @@ func withSender(do func(sender) error) (err error) {
 	})
 	c.AddRule(&nftables.Rule{Table: t, Chain: out, Exprs: []expr.Any{
 		&expr.Meta{Key: expr.MetaKeyMARK, Register: 1},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.NativeEndian.PutUint32(untrackedMark)},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.NativeEndian.PutUint32(mark)},
 		&expr.Notrack{},
 	}})
 	if err := c.Flush(); err != nil {
@@ -167,7 +176,7 @@ func withSender(do func(sender) error) (err error) {
 		}
 		defer unix.Close(fd)
 		_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, bufferSize) // refused in a user namespace
-		if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_MARK, untrackedMark); err != nil {
+		if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_MARK, int(mark)); err != nil {
 			return err
 		}
 		s[family] = fd

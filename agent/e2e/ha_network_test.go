@@ -5,17 +5,22 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-// strand makes a program on the owner detach the container's port again and again. It waits until the fault was shown,
-// the container answers on another host, and the fault has ended.
+// keepDetaching makes a program on a host detach an interface from its bridge for as long as the interface exists.
+func (h *haLab) keepDetaching(host, name string) {
+	h.on(host, "setsid sh -c 'while ip link set "+name+" nomaster; do sleep 0.5; done' </dev/null >/dev/null 2>&1 &")
+}
+
+// strand breaks the container's port. It waits until the fault was shown, the owner is empty, the fault has ended, and
+// the container answers again.
 func (h *haLab) strand() {
 	h.t.Helper()
 	old := h.ct
-	loop := fmt.Sprintf("while ip link set vz%d nomaster; do sleep 0.5; done", old.ID)
-	h.on(old.Host, "setsid sh -c '"+loop+"' </dev/null >/dev/null 2>&1 &")
+	h.keepDetaching(old.Host, fmt.Sprint("vz", old.ID))
 	h.waitForNetworkFault(old.Name, fmt.Sprint("vz", old.ID))
 	if text := h.vz("status"); !strings.Contains(text, "warning: "+old.Host+" has a network fault") {
 		h.t.Errorf("the status has no warning:\n%s", text)
@@ -38,7 +43,15 @@ func (h *haLab) strand() {
 func TestHALeavesANetworkFault(t *testing.T) {
 	testenv.NeedLong(t)
 	h := newHALab(t, "hafault", 3, "busybox", "--ram", "128M", "--disk", "100M")
+	sleeper := vzJSON[api.Container](h.kit,
+		"run", "sleeper", "--template", "busybox", "--ha", "--ram", "32M", "--disk", "32M", "--host", h.ct.Host)
+	h.vz("sleep", sleeper.Name)
+	h.keepDetaching(sleeper.Host, fmt.Sprint("vzs", sleeper.ID))
 	h.strand()
+	if got := h.show(sleeper.Name); got.State != cluster.Sleeping || got.Restarted != 0 {
+		t.Errorf("the sleeping container is %s: %+v", got.State, got.History)
+	}
+	h.vz("destroy", "-y", "-f", "--now", sleeper.Name)
 	h.waitProtected()
 	if move := h.ct.LastMove; move == nil || move.Mode != cluster.ModeLive || h.ct.Restarted != 0 {
 		t.Fatalf("it has not migrated live: %+v", h.ct.History)

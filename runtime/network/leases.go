@@ -62,7 +62,7 @@ func (l leases) Reconnect(id int) error {
 	}
 	c := l.network.state.Lock(id)
 	defer c.Unlock()
-	if err := l.Fence.Reconnect(id); err != nil {
+	if err := l.Fence.Reconnect(id); err != nil || !c.Reachable() {
 		return err
 	}
 	return c.Apply()
@@ -71,7 +71,15 @@ func (l leases) Reconnect(id int) error {
 // Release implements runtime.Leases.
 func (l leases) Release(id int) error {
 	l.network.state.SetLeased(id, false)
-	return l.Fence.Release(id)
+	if !l.Disconnected(id) {
+		return l.Fence.Release(id)
+	}
+	c := l.network.state.Lock(id)
+	defer c.Unlock()
+	if err := l.Fence.Release(id); err != nil || !c.Reachable() {
+		return err
+	}
+	return c.Apply()
 }
 
 // fencedHost implements fence.Host for a network, whose bridge Connect may change.

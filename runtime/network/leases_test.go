@@ -8,9 +8,12 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/link"
 	"github.com/google/nftables"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -242,6 +245,57 @@ func TestFenceSilencesTheHostsProxy(t *testing.T) {
 	if heard(heir.nic); n.Leases().Announce(104, []runtime.NIC{heir.nic}) != nil || heard(heir.nic) == 0 {
 		t.Fatal("the addresses stay fenced for their next user")
 	}
+}
+
+// The leases stay valid, so the filters drop nothing.
+func TestNothingConnectsADisconnectedContainer(t *testing.T) {
+	h := newFullHost(t)
+	each := func(do func(id int) error) { succeed(t, do(101), do(102), do(104)) }
+	want := func(open bool, when string) {
+		t.Helper()
+		wantNoRepairs(t, h.Network, when)
+		connected(t, open, h.lan, h.gateway, when)
+		answers := strings.Contains(shell(t, "ip neigh show proxy"), h.routed.addr())
+		standsIn := strings.Contains(shell(t, "bridge link show dev vzs104"), "forwarding")
+		if answers != open || standsIn != open {
+			t.Fatalf("%s: the host answers for a routed address: %v, a stand-in forwards: %v", when, answers, standsIn)
+		}
+	}
+	each(func(id int) error { lease(t, h.Network, id, time.Hour); return nil })
+	each(h.Leases().Disconnect)
+	want(false, "after Disconnect")
+	succeed(t, h.Close(101), h.Open(101, []runtime.NIC{h.lan.nic}), h.Open(102, []runtime.NIC{h.routed.nic}))
+	want(false, "after Open")
+	shell(t, "ip link del vzbr0; ip link set vz101 mode default state up")
+	repairOnce(t, h.Network)
+	want(false, "after a repair")
+	each(h.Leases().Reconnect)
+	want(true, "after Reconnect")
+	each(h.Leases().Disconnect)
+	each(h.Leases().Release)
+	want(true, "after Release")
+}
+
+func TestLoopFindsADetachedTCXProgram(t *testing.T) {
+	testenv.NeedLong(t)
+	n := newNetwork(t, Config{})
+	plug(t, n, 101, newContainer(t, 1), false)
+	lease(t, n, 101, time.Hour)
+	succeed(t, poll(t.Context(), "no tcx program", func() bool { return n.fence.WithTCX()["vz101"] != 0 }))
+	index := n.fence.WithTCX()["vz101"]
+	all, err := link.QueryPrograms(link.QueryOptions{Target: index, Attach: ebpf.AttachTCXIngress})
+	if err != nil {
+		t.Skip("tcx needs Linux 6.6")
+	}
+	program, err := ebpf.NewProgramFromID(all.Programs[0].ID)
+	succeed(t, err)
+	defer program.Close()
+	reconcile(t, n, func(r runtime.NetworkReport) bool {
+		succeed(t, link.RawDetachProgram(link.RawDetachProgramOptions{
+			Target: index, Program: program, Attach: ebpf.AttachTCXIngress,
+		}))
+		return len(r.Faults) > 0 // only if it has found each repetition
+	})
 }
 
 // pipe connects a to b.

@@ -84,7 +84,7 @@ func newFullHost(t *testing.T) *fullHost {
 		lan: newContainer(t, 1), routed: newRouted(t, 2), inner: newInner(t, 21, 3), asleep: newContainer(t, 4),
 		gateway: newBehind(t, "up0", "10.77.0.9/16", "10.77.0.1/16"),
 	}
-	shell(t, "ip route add 10.60.0.0/16 via 10.77.0.9; ip link add other up type bridge")
+	shell(t, "ip link set lo up; ip route add 10.60.0.0/16 via 10.77.0.9; ip link add other up type bridge")
 	t.Cleanup(func() {
 		shell(t, "ip link del other")
 		dropTransit(t)

@@ -49,8 +49,9 @@ func (r *Enforcer) stop(ctx context.Context, l protocol.Lease, status runtime.St
 	r.interrupted[l.ID] = true
 	r.mu.Unlock()
 	if unfenced != nil && !l.Withdrawn {
+		cutErr := r.disconnect(l.ID)
 		// A container also counts as paused after a freeze that has failed.
-		if err := errors.Join(r.disconnect(l.ID), r.Fencer.Pause(ctx, l.ID)); err != nil {
+		if err := errors.Join(cutErr, r.Fencer.Pause(ctx, l.ID)); err != nil {
 			return err
 		}
 		r.withdraw(ctx, l.ID, unfenced)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime/network/desired"
 	"github.com/vzcluster/vzcluster/runtime/network/drift"
+	"github.com/vzcluster/vzcluster/runtime/network/fence"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
 	"github.com/vzcluster/vzcluster/runtime/network/object"
 	"github.com/vzcluster/vzcluster/runtime/network/rtnl"
@@ -23,6 +24,9 @@ type repairer struct {
 	planned *desired.Inputs // from which silent and tunnel were computed
 	silent  object.Set      // the wanted entries whose changes send no event
 	tunnel  *desired.Tunnel
+
+	filtered []string             // the interfaces with gates or drops
+	tcx      map[string][2]uint64 // the revisions of the tcx programs at the last poll, by interface
 }
 
 // round compares the parts in a scope and those that have failed before. It returns the repairs and all failures.
@@ -182,6 +186,7 @@ func (r *repairer) changedSilently() bool {
 		r.plan(*in)
 	}
 	r.view.Reset()
+	r.pollTCX()
 	found, err := r.view.CompareEntries(r.silent, object.Sysctls, object.Proxies)
 	if len(found) == 0 && r.tunnel != nil { // it is in another network namespace
 		found, err = r.host.kernel.Tunnel.Compare(r.tunnel.MTU, r.tunnel.Peers)
@@ -189,13 +194,42 @@ func (r *repairer) changedSilently() bool {
 	return len(found) > 0 || err != nil
 }
 
+// pollTCX adds the interfaces whose tcx programs have changed to the next round.
+func (r *repairer) pollTCX() {
+	links := r.host.kernel.Fence.WithTCX()
+	for _, name := range r.filtered {
+		if link, _ := r.view.Link(name); link != nil { // its removal has sent an event
+			links[name] = link.Index
+		}
+	}
+	before := r.tcx
+	r.tcx = map[string][2]uint64{}
+	for name, index := range links {
+		r.tcx[name] = fence.TCXRevisions(index)
+		if r.tcx[name] != before[name] {
+			r.host.pending.notice(rtnl.Event{Link: name})
+		}
+	}
+}
+
 func (r *repairer) plan(in desired.Inputs) {
 	in.Facts = r.facts
 	r.silent = object.Set{}
 	r.tunnel = nil
+	r.filtered = nil
 	for _, part := range desired.Host(&in) {
 		r.silent.Add(slices.DeleteFunc(part.Entries, rtnl.HasEvents)...)
 		r.silent.Unwanted = append(r.silent.Unwanted, slices.DeleteFunc(part.Unwanted, rtnl.HasEvents)...)
+		for name, addresses := range part.Drops {
+			if len(addresses) > 0 {
+				r.filtered = append(r.filtered, name)
+			}
+		}
+		if part.Gates != nil {
+			for _, g := range *part.Gates {
+				r.filtered = append(r.filtered, g.Link)
+			}
+		}
 		if part.Tunnel != nil && part.Tunnel.MTU != 0 {
 			r.tunnel = part.Tunnel
 		}

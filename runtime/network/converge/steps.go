@@ -54,6 +54,7 @@ func allSteps(c *comparison) []step {
 		step{write: c.writePortRules, guards: true},
 		step{compare: c.links(object.Existence)},
 		step{compare: c.filters, guards: true},
+		step{compare: c.rates},
 		step{write: c.writeTables, guards: true},
 		step{compare: c.uplink, guards: true},
 		step{compare: c.links(object.Settings)},
@@ -223,6 +224,10 @@ func (c *comparison) filters() ([]drift.Difference, error) {
 		return c.Gate.Compare(places)
 	}
 	return nil, nil
+}
+
+func (c *comparison) rates() ([]drift.Difference, error) {
+	return fence.CompareRates(c.want.Filters, c.view.Qdiscs)
 }
 
 // places returns the wanted gates whose interfaces exist.

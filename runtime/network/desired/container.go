@@ -27,12 +27,17 @@ func (p *Part) addContainer(in *Inputs) {
 	for index, port := range naming.Ports(id) {
 		at := slices.IndexFunc(c.NICs, func(nic runtime.NIC) bool { return nic.Index == index })
 		mayExist := at >= 0 || c.Unknown
+		if mayExist && c.Plugged() {
+			filters.Ports = append(filters.Ports, port)
+		}
+		if mayExist && c.StandIn {
+			filters.StandIns = append(filters.StandIns, naming.StandIn(port))
+		}
 		switch {
 		case !mayExist || !c.Plugged():
 			p.Links = append(p.Links, object.Link{Name: port, Role: object.Removed})
 		case at >= 0:
 			p.addPort(in, c, c.NICs[at])
-			filters.Ports = append(filters.Ports, port)
 			filters.RateIn = c.NICs[at].Rates.In
 		case c.Stage == Held:
 			p.Links = append(p.Links, object.Link{Name: port, Role: object.Optional, NoARP: true})
@@ -42,7 +47,6 @@ func (p *Part) addContainer(in *Inputs) {
 			p.Links = append(p.Links, object.Link{Name: naming.StandIn(port), Role: object.Removed})
 		} else if c.Served {
 			p.addStandIn(in, c, c.NICs[at])
-			filters.StandIns = append(filters.StandIns, naming.StandIn(port))
 		}
 	}
 	if c.Reachable() {

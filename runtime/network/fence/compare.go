@@ -3,6 +3,7 @@ package fence
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -21,10 +22,9 @@ type Container struct {
 	Proxied         []netip.Prefix // the addresses for which the host answers on the main bridge
 }
 
-// Compare compares the qdiscs and filters of containers with the kernel. A container without a lease, a rate limit and
-// proxied addresses costs no system call.
-func (f *Fence) Compare(want []Container) ([]drift.Difference, error) {
-	all, err := compareRates(want)
+// Compare compares the fences of containers with the kernel. A container without a lease and proxied addresses costs no
+// system call.
+func (f *Fence) Compare(want []Container) (all []drift.Difference, err error) {
 	for _, c := range want {
 		failed := f.with(func(t *table) error {
 			fences, err := f.compareFence(t, c)
@@ -154,6 +154,16 @@ func (f *Fence) CompareBridges() (all []drift.Difference, err error) {
 	return all, err
 }
 
+// WithTCX returns the indexes of the interfaces that should have tcx programs by now, by their names.
+func (f *Fence) WithTCX() map[string]int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if t := f.table.Load(); t != nil {
+		return maps.Clone(t.expectsTCX)
+	}
+	return map[string]int{}
+}
+
 // Restore attaches the fences that a comparison has found out of force, and returns the errors by CTID. Without such a
 // fence it makes no system call.
 func (f *Fence) Restore() map[int]error {
@@ -215,9 +225,6 @@ func (f *Fence) attach(t *table, want filter) error {
 			t.completing = true
 			go f.complete(t)
 		}
-	}
-	if found, err := want.inspect(); err == nil && found.problem == "" {
-		return nil
 	}
 	return want.restore()
 }

@@ -154,12 +154,15 @@ func (f *Fence) unguard(id int) error {
 func (f *Fence) Claim(id int, bridge netlink.Link, addresses []netip.Prefix) (leased bool, err error) {
 	err = f.with(func(t *table) error {
 		leased = t.leases[id] != nil
-		if leased {
-			if err := f.attach(t, t.bridgeFilter(bridge)); err != nil {
-				return err
-			}
+		if err := t.claim(id, bridge, addresses); err != nil || !leased {
+			return err
 		}
-		return t.claim(id, bridge, addresses)
+		want := t.bridgeFilter(bridge)
+		found, err := want.inspect()
+		if found.bypassed || want.tcxLater {
+			return f.attach(t, want)
+		}
+		return err
 	})
 	return leased, err
 }

@@ -104,6 +104,9 @@ func (h *host) apply(compare func() ([]drift.Difference, error)) (text string) {
 func (h *host) repair() string {
 	h.Helper()
 	text := h.apply(func() ([]drift.Difference, error) { return h.fence.Compare([]Container{h.want}) })
+	text += h.apply(func() ([]drift.Difference, error) {
+		return CompareRates([]Container{h.want}, func() ([]netlink.Qdisc, error) { return netlink.QdiscList(nil) })
+	})
 	for busy := true; busy; time.Sleep(time.Millisecond) {
 		h.must(h.fence.with(func(t *table) error { busy = t.completing; return nil }))
 	}

@@ -83,7 +83,11 @@ func (f filter) compare() ([]drift.Difference, error) {
 func (f filter) restore() error {
 	var failed error
 	for range 3 { // another program may be in the middle of its changes
-		failed = errors.Join(f.restoreTC(), f.restoreTCX())
+		failed = f.restoreTC()
+		if found, err := f.inspect(); err == nil && found.problem == "" {
+			return nil
+		}
+		failed = errors.Join(failed, f.restoreTCX())
 		found, err := f.inspect()
 		if err == nil && !found.bypassed {
 			return nil
@@ -109,8 +113,12 @@ func (f filter) restoreTC() error {
 
 // attachTC replaces an earlier filter atomically.
 func (f filter) attachTC() error {
+	empty := netlink.QdiscAdd(&netlink.Clsact{QdiscAttrs: filterQdisc(f.link)}) == nil
 	for d, want := range f.programs {
 		h := hook{f.kind, f.link, d}
+		if empty && netlink.FilterAdd(h.tcFilter(want.loaded.FD())) == nil { // a migration waits for this
+			continue
+		}
 		have, err := h.read()
 		if err != nil {
 			return err
@@ -128,7 +136,7 @@ func (f filter) attachTC() error {
 			}
 			_ = netlink.FilterDel(&netlink.GenericFilter{FilterAttrs: attrs, FilterType: other.Type()})
 		}
-		if err := addClsact(f.link); err != nil {
+		if err := ensureClsact(f.link); err != nil {
 			return fmt.Errorf("cannot add a clsact qdisc, for which the kernel needs sch_ingress: %w", err)
 		}
 		if err := netlink.FilterReplace(h.tcFilter(want.loaded.FD())); err != nil {

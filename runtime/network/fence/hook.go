@@ -3,7 +3,6 @@ package fence
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"runtime"
 	"slices"
 	"strings"
@@ -113,6 +112,17 @@ func (h hook) readTCX(have *attached) error {
 		}
 	}
 	return nil
+}
+
+// TCXRevisions returns numbers that change with the tcx programs of an interface, or zeros. The kernel sends no event
+// for such a change, and this is much cheaper than a comparison.
+func TCXRevisions(index int) (revisions [2]uint64) {
+	for i, d := range []direction{ingress, egress} {
+		if all, err := bpflink.QueryPrograms(bpflink.QueryOptions{Target: index, Attach: d.tcx()}); err == nil {
+			revisions[i] = all.Revision
+		}
+	}
+	return revisions
 }
 
 // problemOf compares the program that is attached in one of the two ways.
@@ -245,18 +255,13 @@ func filterQdisc(link netlink.Link) netlink.QdiscAttrs {
 	}
 }
 
-// addClsact keeps an existing clsact with its filters, and fails for an ingress qdisc.
-func addClsact(link netlink.Link) error {
-	clsact := &netlink.Clsact{QdiscAttrs: filterQdisc(link)}
-	err := netlink.QdiscAdd(clsact)
-	if errors.Is(err, fs.ErrExist) {
-		return netlink.QdiscReplace(clsact)
-	}
-	return err
+// ensureClsact keeps an existing clsact with its filters, and fails for an ingress qdisc.
+func ensureClsact(link netlink.Link) error {
+	return netlink.QdiscReplace(&netlink.Clsact{QdiscAttrs: filterQdisc(link)})
 }
 
 func hasIngressQdisc(link netlink.Link) bool {
-	all, _ := netlink.QdiscList(link) // after an error, addClsact finds it
+	all, _ := netlink.QdiscList(link) // after an error, ensureClsact finds it
 	return slices.ContainsFunc(all, func(q netlink.Qdisc) bool { return q.Type() == "ingress" })
 }
 

@@ -43,40 +43,40 @@ func LimitIn(port netlink.Link, rate int64) error {
 
 // RateIn returns the limit that the kernel has for a port.
 func RateIn(port netlink.Link) (int64, error) {
-	all, err := readQueues()
-	for _, q := range all[port.Attrs().Index] {
+	all, err := netlink.QdiscList(port)
+	if err != nil {
+		return 0, fmt.Errorf("failed to read the qdiscs of %s: %w", port.Attrs().Name, err)
+	}
+	for _, q := range all {
 		if tbf, ok := q.(*netlink.Tbf); ok {
 			return int64(tbf.Rate), nil
 		}
 	}
-	return 0, err
+	return 0, nil
 }
 
-// readQueues returns the outbound qdiscs other than the default ones by the index of their interface, the root first.
-// The kernel cannot list those of one interface.
-func readQueues() (map[int][]netlink.Qdisc, error) {
-	all, err := netlink.QdiscList(nil)
-	if err != nil {
-		return nil, fmt.Errorf("failed to read the qdiscs: %w", err)
-	}
-	queues := map[int][]netlink.Qdisc{}
+// queuesOf returns the outbound qdiscs of a port other than the default ones, the root first.
+func queuesOf(port netlink.Link, all []netlink.Qdisc) (queues []netlink.Qdisc) {
 	for _, q := range all {
-		if attrs := q.Attrs(); attrs.Handle != 0 && attrs.Parent != netlink.HANDLE_CLSACT {
-			queues[attrs.LinkIndex] = append(queues[attrs.LinkIndex], q)
+		attrs := q.Attrs()
+		isQueue := attrs.Handle != 0 && attrs.Parent != netlink.HANDLE_CLSACT
+		if isQueue && attrs.LinkIndex == port.Attrs().Index {
+			queues = append(queues, q)
 		}
 	}
-	return queues, nil
+	return queues
 }
 
-// compareRates leaves the ports without a limit to the host's administrator.
-func compareRates(want []Container) (all []drift.Difference, err error) {
+// CompareRates compares the rate limits of containers with the qdiscs of all interfaces, which list returns. It leaves
+// the ports without a limit to the host's administrator.
+func CompareRates(want []Container, list func() ([]netlink.Qdisc, error)) (all []drift.Difference, err error) {
 	limited := slices.DeleteFunc(slices.Clone(want), func(c Container) bool { return c.RateIn == 0 })
 	if len(limited) == 0 {
 		return nil, nil
 	}
-	queues, err := readQueues()
+	queues, err := list()
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("failed to read the qdiscs: %w", err)
 	}
 	for _, c := range limited {
 		ports, err := find(c.Ports...)
@@ -84,7 +84,7 @@ func compareRates(want []Container) (all []drift.Difference, err error) {
 			return all, err
 		}
 		for _, port := range ports {
-			all = append(all, compareRate(c, port, queues[port.Attrs().Index])...)
+			all = append(all, compareRate(c, port, queuesOf(port, queues))...)
 		}
 	}
 	return all, nil

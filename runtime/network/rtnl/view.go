@@ -11,8 +11,10 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/mdlayher/netlink"
+	iproute "github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/network/drift"
@@ -26,6 +28,7 @@ type View struct {
 	byIndex  map[int]*Link
 	complete bool // the maps hold all interfaces
 	lists    map[object.List]*object.Listing
+	qdiscs   func() ([]iproute.Qdisc, error)
 }
 
 // Open returns an empty view.
@@ -47,8 +50,12 @@ func (v *View) Reset() {
 	v.byName = map[string]*Link{}
 	v.byIndex = map[int]*Link{}
 	v.complete = false
+	v.qdiscs = sync.OnceValues(func() ([]iproute.Qdisc, error) { return iproute.QdiscList(nil) })
 	v.lists = map[object.List]*object.Listing{}
 }
+
+// Qdiscs returns those of all interfaces, because the kernel cannot list those of one.
+func (v *View) Qdiscs() ([]iproute.Qdisc, error) { return v.qdiscs() }
 
 // CompareLinks returns a difference for each interface in which diff finds a problem. Create makes a missing one.
 func (v *View) CompareLinks(

@@ -118,7 +118,7 @@ func (o observer) forwarding(in *desired.Inputs) error {
 			continue
 		}
 		if v6 {
-			in.Advertised = advertised("/proc/sys/net/ipv6/conf", in.Bridge)
+			in.Owned.Advertised = advertised("/proc/sys/net/ipv6/conf", in.Bridge, in.Owned.Advertised)
 		}
 		on := object.Set{Entries: []object.Entry{desired.ForwardingSysctl(v6)}}
 		off, err := o.view.CompareEntries(on, object.Sysctls)
@@ -155,7 +155,7 @@ func external(links []*rtnl.Link, lan string) []string {
 }
 
 // advertised returns the host's interfaces that accept router advertisements. Conf has a directory for each interface.
-func advertised(conf, lan string) (names []string) {
+func advertised(conf, lan string, before []string) (names []string) {
 	interfaces, _ := os.ReadDir(conf) // a host may have no IPv6
 	for _, i := range interfaces {
 		name := i.Name()
@@ -167,7 +167,7 @@ func advertised(conf, lan string) (names []string) {
 			b, _ := os.ReadFile(filepath.Join(conf, name, key))
 			return strings.TrimSpace(string(b))
 		}
-		ignoresThem := name != lan && read("forwarding") == "1"
+		ignoresThem := name != lan && !slices.Contains(before, name) && read("forwarding") == "1"
 		if accept := read("accept_ra"); accept != "0" && !ignoresThem {
 			names = append(names, name)
 		}

@@ -20,7 +20,7 @@ const (
 	settleTime   = 200 * time.Millisecond // after an event, for the other changes of the same command
 	restTime     = 500 * time.Millisecond // between two rounds, which limits the cost of a fight
 	pollInterval = 4 * time.Second        // for the objects that have no events, and for failed repairs
-	fullInterval = 2 * time.Minute        // for anything else that has sent no event
+	fullInterval = 4 * time.Minute        // for anything else that has sent no event
 )
 
 // scope says which parts a round compares.

@@ -59,7 +59,7 @@ func allSteps(c *comparison) []step {
 		step{compare: c.uplink, guards: true},
 		step{compare: c.links(object.Settings)},
 		step{compare: c.entries(object.Sysctls)},
-		step{compare: c.entries(object.Addresses)},
+		step{compare: c.entries(object.ForwardingSysctls, object.Addresses)},
 		step{compare: c.entries(object.TunnelEntries, object.BridgeEntries, object.Neighbours, object.Routes,
 			object.Rules, object.Proxies)},
 		step{compare: c.tunnel},
@@ -131,7 +131,7 @@ func unchecked(id desired.ID, err error) drift.Outcome {
 
 // differs reports whether converge has anything to do. It changes nothing, and needs no lock.
 func (c *comparison) differs() bool {
-	if c.tablesAreStale() {
+	if c.inputsAreStale() {
 		return true
 	}
 	return slices.ContainsFunc(repairSteps(c), func(s step) bool {
@@ -193,19 +193,21 @@ func (c *comparison) writeTables() error {
 		return c.host.Request(func(in *desired.Inputs) {
 			in.External = c.in.External
 			in.Owned.Forwarding = c.in.Owned.Forwarding
+			in.Owned.Advertised = c.in.Owned.Advertised
 		}, tables)
 	}
 	return nil
 }
 
-// tablesAreStale reports whether the interfaces that the shared rules name have changed.
-func (c *comparison) tablesAreStale() bool {
+// inputsAreStale reports whether the interfaces that writeTables has recorded have changed.
+func (c *comparison) inputsAreStale() bool {
 	written := c.host.Inputs()
 	switch c.want.Kind {
 	case desired.Floating:
 		return !maps.Equal(written.Fenced, c.in.Subnets)
 	case desired.Forwarding:
-		return !slices.Equal(written.External, c.in.External)
+		sameAdvertised := slices.Equal(written.Owned.Advertised, c.in.Owned.Advertised)
+		return !sameAdvertised || !slices.Equal(written.External, c.in.External)
 	}
 	return false
 }

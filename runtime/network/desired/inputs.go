@@ -42,7 +42,8 @@ type Owned struct {
 	Addresses  []netip.Prefix // moved from the uplink to the bridge
 	Routes     []object.Route // likewise
 
-	Forwarding [2]bool // the agent has turned it on, for IPv4 and IPv6
+	Forwarding [2]bool  // the agent has turned it on, for IPv4 and IPv6
+	Advertised []string // the interfaces that accepted IPv6 router advertisements before that
 }
 
 // Facts holds what is read from the kernel before a comparison.
@@ -51,8 +52,7 @@ type Facts struct {
 	Underlay string         // the interface that has the address Local
 	Outer    string         // the only port of an administrator's bridge that leads to other machines
 
-	Advertised []string // the interfaces that accept IPv6 router advertisements
-	Overlays   []string // the existing bridges of overlays
+	Overlays []string // the existing bridges of overlays
 
 	Subnets map[netip.Addr]string // the interface on whose subnet each floating address is
 	Gates   []Gate                // those that exist

@@ -128,7 +128,7 @@ func (p *Part) addForwarding(in *Inputs) {
 		conf := "ipv4/conf"
 		if v6 {
 			conf = "ipv6/conf"
-			for _, name := range in.Advertised { // or forwarding would remove the default routes learned there
+			for _, name := range in.Owned.Advertised { // or forwarding would remove the default routes learned there
 				p.Add(sysctl("2", conf, name, "accept_ra"))
 			}
 		}

@@ -38,7 +38,8 @@ type Kind int
 
 // The kinds.
 const (
-	Sysctls Kind = iota
+	Sysctls           Kind = iota
+	ForwardingSysctls      // those of single interfaces, which the switch for all interfaces overwrites
 	Addresses
 	Routes
 	Rules
@@ -76,7 +77,13 @@ type Sysctl struct{ Path, Value string }
 func (s Sysctl) String() string { return "sysctl net." + strings.ReplaceAll(s.Path, "/", ".") }
 
 // List implements Entry.
-func (s Sysctl) List() List { return List{Kind: Sysctls, Sysctl: s.Path} }
+func (s Sysctl) List() List {
+	if strings.HasSuffix(s.Path, "/forwarding") && !strings.Contains(s.Path, "/all/") {
+		return List{Kind: ForwardingSysctls, Sysctl: s.Path}
+	}
+	return List{Kind: Sysctls, Sysctl: s.Path}
+}
+
 func (s Sysctl) key() Entry { return Sysctl{Path: s.Path} }
 
 // Address is a permanent IP address whose scope is not the link.

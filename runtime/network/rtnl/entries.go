@@ -24,7 +24,7 @@ func (v *View) List(l object.List) (listing *object.Listing, err error) {
 	if listing, known := v.lists[l]; known {
 		return listing, nil
 	}
-	if l.Kind == object.Sysctls {
+	if l.Sysctl != "" {
 		listing, err = readSysctl(l.Sysctl)
 	} else {
 		listing, err = v.readList(l)

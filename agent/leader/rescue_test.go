@@ -147,7 +147,7 @@ func TestNetworkFaultMovesNothingWithoutALastSync(t *testing.T) {
 	repair := r.Jam()
 	r.Write("last")
 	r.Owner.BreakNetwork(r.ID)
-	r.Owner.WantEvent(cluster.TypeFailoverBlocked, "the dump failed", "its last sync failed")
+	r.Owner.WantEvent(cluster.TypeFailoverBlocked, "its last sync failed", "near-live migration: the dump failed")
 
 	repair()
 	r = r.WaitForTakeover()

@@ -78,7 +78,7 @@ func (d *Duty) start(ctx context.Context, c *cluster.Container, now time.Time) {
 	}
 
 	// A container that cannot move must not take the turn of one that can.
-	m := &move{Controller: d.Controller, container: c}
+	m := &move{Controller: d.Controller, lease: d.Timing.Lease, container: c}
 	if next := decide(m.observe()); len(next.methods) == 0 {
 		d.finish(a, m, next.why)
 		return

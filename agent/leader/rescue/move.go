@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
 
@@ -29,6 +30,7 @@ func (f failure) Error() string { return f.why }
 // move is one attempt to move a container.
 type move struct {
 	*migrations.Controller
+	lease     time.Duration
 	container *cluster.Container // its latest record
 	tried     bool               // a method has failed
 }
@@ -85,9 +87,9 @@ func (m *move) observe() view {
 	}
 }
 
-// try returns nil once the container has moved.
+// try returns nil once the container has moved, or should not move any more.
 func (m *move) try(ctx context.Context, how method, targets []string) error {
-	if err := m.checkOwner(ctx); err != nil {
+	if err := m.waitForLease(ctx); err != nil || !m.refresh() {
 		return err
 	}
 	if how == failover {
@@ -96,18 +98,21 @@ func (m *move) try(ctx context.Context, how method, targets []string) error {
 	return m.migrate(ctx, how, targets)
 }
 
-// checkOwner fails unless the owner answers and holds the lease. Package failover handles the other cases.
-func (m *move) checkOwner(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, store.ReadTimeout)
+// waitForLease fails unless the owner answers and holds the lease. Package failover handles the other cases. After an
+// aborted failover, the container stays fenced until the next renewal.
+func (m *move) waitForLease(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, m.lease)
 	defer cancel()
-	var fenced []int
-	if err := m.Peers.Call(ctx, m.container.Host, api.RoutePeerFenced, nil, &fenced); err != nil {
-		return errors.New("its host does not respond")
+	for {
+		var fenced []int
+		err := m.Peers.Call(ctx, m.container.Host, api.RoutePeerFenced, nil, &fenced)
+		if err == nil && !slices.Contains(fenced, m.container.ID) {
+			return nil
+		}
+		if wait.Sleep(ctx, m.lease/50) != nil {
+			return errors.New("it is fenced, or its host does not respond")
+		}
 	}
-	if slices.Contains(fenced, m.container.ID) {
-		return errors.New("it is fenced")
-	}
-	return nil
 }
 
 func (m *move) migrate(ctx context.Context, how method, targets []string) error {

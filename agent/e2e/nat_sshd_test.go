@@ -43,7 +43,7 @@ func logInFrom(k *kit, from, host, password string) (*ssh.Client, error) {
 	return ssh.NewClient(c, channels, requests), conn.SetDeadline(time.Now().Add(10 * time.Minute))
 }
 
-// TestWrongPasswordsLockOutOneClient runs sshd and fail2ban with Debian's settings behind a published port.
+// TestWrongPasswordsLockOutOneClient runs sshd and fail2ban with Debian's limits behind a published port.
 func TestWrongPasswordsLockOutOneClient(t *testing.T) {
 	testenv.NeedLong(t)
 	const intruder = "10.77.0.66"
@@ -53,7 +53,9 @@ func TestWrongPasswordsLockOutOneClient(t *testing.T) {
 	k.vz("network", "create", "inner", "--overlay", "--nat", "--pool", "10.30.0.0/24")
 	k.run("server", guarded, "--host", "host1", "--network", "inner", "--publish", "2222:22", "--ram", "512M",
 		"--cpus", "1")
-	k.inside("server", "useradd -m anna && echo anna:secret | chpasswd && systemctl start ssh fail2ban")
+	// Hosts that share a kernel cannot keep the device number of an open SQLite database.
+	k.inside("server", `printf '[DEFAULT]\ndbfile = :memory:\n' >/etc/fail2ban/fail2ban.local`)
+	k.inside("server", "useradd -m anna && echo anna:secret | chpasswd && systemctl restart ssh fail2ban")
 	jailHas := func(text string) error {
 		r := k.try("exec", "server", "--", "fail2ban-client", "status", "sshd")
 		if !strings.Contains(r.String(), text) {

@@ -28,11 +28,11 @@ func TestMoveToOlderKernelIsRefused(t *testing.T) {
 	k.on("host1", `tar -ch /usr/bin/bash $(ldd /usr/bin/bash | grep -o '/[^ ]*') | vzcluster exec web -- tar -xC /`)
 	k.inside("web", `setsid /usr/bin/bash -c 'echo $SRANDOM >/drawn; sleep 9999; true' </dev/null >/dev/null 2>&1 &
 		until [ -s /drawn ]; do sleep 1; done`)
-	for _, command := range []string{"migrate web host2", "host drain host1"} {
+	for _, refusal := range [][2]string{{"migrate web host2", "MAP_DROPPABLE"}, {"host drain host1", "older kernel"}} {
+		command, why := refusal[0], refusal[1]
 		_, err := k.try(nil, strings.Fields(command)...)
-		t.Log(err)
-		if err == nil || !strings.Contains(err.Error(), "MAP_DROPPABLE") {
-			t.Errorf("%s: want a refusal that names MAP_DROPPABLE, got %v", command, err)
+		if err == nil || !strings.Contains(err.Error(), why) {
+			t.Errorf("%s: want a refusal with %q, got %v", command, why, err)
 		}
 	}
 	k.inside("web", "pidof bash")

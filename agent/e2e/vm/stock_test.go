@@ -19,7 +19,14 @@ func TestGuestMatchesStockBetweenKernels(t *testing.T) {
 	}
 	k.vz("template", "import", suite, archive)
 	k.run(name, suite, "--ram", "256M", "--host", "host1")
-	inside := func(script string) string { return k.inside(name, script) }
+	inside := func(script string) string {
+		// A boot keeps an emulated host busy for longer than the timeouts of the agent and of D-Bus.
+		k.waitFor("the container's host responds", func() error {
+			_, err := k.try(nil, "exec", name, "--", "true")
+			return err
+		})
+		return k.inside(name, "export SYSTEMD_BUS_TIMEOUT=300\n"+script)
+	}
 	comparison := stocktest.Start(t, "../../../docs/guests.md", archive, inside)
 
 	k.migrate(name)

@@ -24,6 +24,8 @@ func TestOtherNetworkPrograms(t *testing.T) {
 	k := ownLab(t, vm.Options{
 		Hosts: 1, Binary: shared.vzcluster, Memory: 1536 << 20, Suites: map[int]string{0: "bookworm"},
 		Packages: []string{"ufw", "firewalld", "docker.io", "ifupdown", "bridge-utils"},
+		// Those programs must not start at the boot.
+		CPUs: []vm.CPU{{KernelArgs: "systemd.unit=basic.target systemd.wants=lab.service systemd.wants=ssh.service"}},
 	})
 	k.handBridgeToIfupdown()
 	k.runInEachNetwork()
@@ -81,7 +83,7 @@ func (k *kit) administer(script string) {
 }
 
 func (k *kit) handBridgeToIfupdown() {
-	k.administer(`systemctl stop docker.socket docker containerd firewalld vzcluster; ` + clearIPTables + `
+	k.administer(`systemctl stop vzcluster
 		printf '%s\n' 'auto br0' 'iface br0 inet static' 'address ` + firstHost + `/16' 'gateway ` + vm.Gateway + `' \
 			'bridge_ports eth0' 'bridge_hw eth0' 'bridge_fd 0' >/etc/network/interfaces.d/br0
 		sed -i 's/vzbr0/br0/; s/uplink: eth0/uplink: ""/' /etc/vzcluster/agent.yaml
@@ -108,8 +110,8 @@ func (k *kit) runInEachNetwork() {
 	k.vz("network", "add-pool", "inner", "fd09::/64")
 	k.vz("network", "create", "public", "--routed", "--pool", "203.0.113.0/28")
 	for _, c := range [][3]string{
-		{"web", "inner", "10.9.0.10,fd09::10"},
-		{"peer", "inner", "10.9.0.11"},
+		{"web", "inner", "10.9.0.200,auto6"},
+		{"peer", "inner", "10.9.0.201"},
 		{"lan", "default", "10.78.1.10"},
 		{"routed", "public", "203.0.113.5"},
 	} {
@@ -141,7 +143,7 @@ func (k *kit) realTraffic() map[string]bool {
 	overlay := k.on("host1", "cd /sys/class/net; echo vzo*")
 	return map[string]bool{
 		"outbound traffic of " + overlay: from("web", get+vm.Gateway),
-		"bridged traffic in " + overlay:  from("web", get+"10.9.0.11"),
+		"bridged traffic in " + overlay:  from("web", get+"10.9.0.201"),
 		"DNS queries from " + overlay:    from("peer", resolve) && from("web", resolve+" fd76:7a63::53"),
 		"published ports":                len(web.Ports) == 0 || to(firstHost+":8080"),
 		"bridged traffic in br0":         to("10.78.1.10:80") && from("lan", get+vm.Gateway),

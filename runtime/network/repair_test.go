@@ -100,6 +100,7 @@ func newFullHost(t *testing.T) *fullHost {
 		Exits: exits, OverlayPools: map[int][]netip.Prefix{21: {exits[0].Pool, exits[1].Pool}},
 		Routed: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")},
 	}
+	h.routes.Self.MAC = "02:00:00:00:00:aa"
 	succeed(t, h.SetRoutes(h.routes))
 	t.Cleanup(func() { succeed(t, h.SetRoutes(runtime.Routes{})) })
 	plug(t, h.Network, 101, h.lan, false)
@@ -119,6 +120,9 @@ func TestChangesAreRepaired(t *testing.T) {
 		{"ip link set vzbr0 down", "proxy neighbour 203.0.113.2 on vzbr0 is missing"},
 		{"ip link set vzbr0 type bridge stp_state 1", "interface vzbr0 has other bridge options"},
 		{"ip link set vzbr0 mtu 1300", "interface vzbr0 has the MTU 1300"},
+		{"bridge fdb del $(cat /sys/class/net/vzbr0/address) dev vzbr0 self", "on vzbr0 is missing"},
+		{"bridge fdb replace $(cat /sys/class/net/vzo21/address) dev vz103 master static", "on vzo21 was changed"},
+		{"bridge fdb del 02:00:00:00:00:aa dev vzx21 master", "02:00:00:00:00:aa on vzx21 is missing"},
 		{"ip link set up0 master other", "interface up0 is not a port of vzbr0"},
 		{"ip addr add 10.77.0.1/16 dev up0", "interface up0 has addresses that belong on vzbr0"},
 		{"ip link del vz101", "interface vz101 is missing"},
@@ -161,7 +165,9 @@ func TestNextAgentRepairsButKeepsHeldPortsClosed(t *testing.T) {
 
 	shell(t, "ip link del vzbr0; ip link del vz103; ip link set vz102 arp on master vzr0")
 	next := restarted(t, h.Network)
-	repairOnce(t, next)
+	if repairs := repairOnce(t, next); !strings.Contains(repairs, "interface vzbr0 is missing") {
+		t.Errorf("the bridge is not among the repairs:\n%s", repairs)
+	}
 	if !h.gateway.reaches(t, h.lan, soon) || output(t, "ip route show 10.60.0.0/16") == "" {
 		t.Error("the bridge has not got back its ports and routes")
 	}
@@ -221,6 +227,47 @@ func TestAdministratorsBridgeIsWaitedFor(t *testing.T) {
 	if !exists("vz101/master") || output(t, "cat /sys/class/net/vzbr0/bridge/multicast_snooping") != "1\n" {
 		t.Error("the port has not joined the bridge, or the bridge was changed")
 	}
+}
+
+func TestHostBecomesARouterWithoutAReboot(t *testing.T) {
+	testenv.NeedLong(t)
+	testenv.NeedRoot(t)
+	shell(t, "echo 0 >/proc/sys/net/ipv4/ip_forward")
+	h := newFullHost(t)
+	output(t, "nft list tables | grep transit")
+	shell(t, "nft list tables | sed -n '/transit/s/^/delete /p' | nft -f -; rm "+h.conf.RunDir+"/host.json")
+	next := restarted(t, h.Network)
+	succeed(t, next.SetRoutes(h.routes))
+	wantNoRepairs(t, next, "on a router")
+	if strings.Contains(output(t, "nft list tables"), "transit") {
+		t.Error("forwarding is restricted again")
+	}
+}
+
+func TestUplinkByItsAlternativeName(t *testing.T) {
+	testenv.NeedRoot(t)
+	newBehind(t, "up0", "10.77.0.9/16", "10.77.0.1/16")
+	shell(t, "ip link property add dev up0 altname enp0s3")
+	n := newNetwork(t, Config{Uplink: "enp0s3"})
+	wantNoRepairs(t, n, "after the setup")
+	if !exists("up0/master") || n.uplink(runtime.Segment{}) != "up0" {
+		t.Error("the uplink is not in the bridge under its own name")
+	}
+}
+
+func TestLostCarrierIsAFault(t *testing.T) {
+	testenv.NeedLong(t)
+	testenv.NeedRoot(t)
+	shell(t, "ip link add up0 type veth peer name switch0")
+	t.Cleanup(func() { shell(t, "ip link del up0") })
+	restored := false
+	reconcile(t, newNetwork(t, Config{Uplink: "up0"}), func(r runtime.NetworkReport) bool {
+		if strings.Contains(fmt.Sprint(r.Faults), "interface up0 has no carrier") {
+			shell(t, "ip link set switch0 up")
+			restored = true
+		}
+		return restored && len(r.Faults) == 0
+	})
 }
 
 // Each change must be noticed long before the next full comparison.

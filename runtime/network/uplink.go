@@ -51,6 +51,11 @@ func (co *connector) Setup(context.Context) error {
 
 // setupBridge returns nil for an administrator's bridge that has been removed.
 func (co *connector) setupBridge() (netlink.Link, error) {
+	if co.conf.Uplink != "" { // rules and sysfs do not know the alternative names that udev gives to a NIC
+		if up, err := netlink.LinkByName(co.conf.Uplink); err == nil && up.Attrs().Name != co.conf.Uplink {
+			co.conf.Uplink = up.Attrs().Name
+		}
+	}
 	if err := co.state.Attach(co.config()); err != nil {
 		return nil, fmt.Errorf("cannot set up bridge %s: %w", co.conf.Bridge, err)
 	}
@@ -132,7 +137,7 @@ func (co *connector) rollback(at runtime.Attachment) (runtime.Rollback, error) {
 	if err != nil {
 		return r, fmt.Errorf("cannot read the configuration of %s: %w", at.Uplink, err)
 	}
-	r.Uplink = at.Uplink
+	r.Uplink = up.Attrs().Name
 	for _, a := range own.addrs {
 		r.Addresses = append(r.Addresses, prefixOf(a.IPNet))
 	}

@@ -38,12 +38,33 @@ func (h *Host) Attach(conf desired.Config) error {
 		in.Config = conf
 		in.Owned = owned
 	}
-	err = h.Request(configure, desired.ID{Kind: desired.MainBridge})
-	if err != nil && !first { // the containers need their agent, and the loop reports the fault
-		h.log.Warn("failed to restore the bridge", "error", err)
-		return nil
+	if first {
+		return h.Request(configure, desired.ID{Kind: desired.MainBridge})
 	}
-	return err
+	h.restoreBridge(configure)
+	return nil
+}
+
+// restoreBridge repairs what was changed while no agent ran. It does not fail, because the containers need their agent.
+// The loop reports the repairs, and a lasting failure.
+func (h *Host) restoreBridge(configure func(*desired.Inputs)) {
+	id := desired.ID{Kind: desired.MainBridge}
+	h.lockOf(id).Lock()
+	defer h.lockOf(id).Unlock()
+	h.edit(configure)
+	configured := object.Address{Link: h.Inputs().Bridge, Prefix: h.Inputs().Address}
+	var repairs []drift.Outcome
+	for _, o := range h.converge(id, allSteps) {
+		if o.Err != nil {
+			h.log.Warn("failed to restore the bridge", "object", o.Object, "error", o.Err)
+		} else if o.Object != configured.String() { // it may be new in the configuration
+			repairs = append(repairs, o)
+		}
+	}
+	h.pending.add(func(s *scope) {
+		s.include(id)
+		s.repaired = append(s.repaired, repairs...)
+	})
 }
 
 // Detach gives up the main bridge, and pauses the loop until the next Attach. It changes nothing in the kernel.

@@ -27,6 +27,7 @@ const (
 type scope struct {
 	all, shared bool
 	containers  map[int]bool
+	repaired    []drift.Outcome // before the round, which only reports them
 }
 
 func (s *scope) include(id desired.ID) {

@@ -38,7 +38,7 @@ func (r *repairer) round(s scope) []drift.Outcome {
 		s.include(id)
 	}
 	s.shared = s.shared || s.all
-	results := results{failed: map[desired.ID][]drift.Outcome{}}
+	results := results{all: s.repaired, failed: map[desired.ID][]drift.Outcome{}}
 	tables := desired.Part{ID: desired.ID{Kind: desired.Tables}}
 	results.add(tables.ID, applyAll(tables, r.host.kernel.Rules.Compare(), nil))
 	if s.shared {

@@ -67,8 +67,11 @@ func allSteps(c *comparison) []step {
 	)
 }
 
-// repairSteps also reports what only the administrator can repair. That is no reason to fail a request.
-func repairSteps(c *comparison) []step { return append(allSteps(c), step{compare: c.needs}) }
+// repairSteps also restores what the kernel makes by itself, and reports what only the administrator can repair. That
+// is no reason to fail a request.
+func repairSteps(c *comparison) []step {
+	return append(allSteps(c), step{compare: c.localEntries}, step{compare: c.needs})
+}
 
 // converge makes a part as desired. The caller holds its lock.
 func (h *Host) converge(id desired.ID, steps func(*comparison) []step) (all []drift.Outcome) {
@@ -151,6 +154,18 @@ func (c *comparison) links(diff object.LinkDiff) func() ([]drift.Difference, err
 
 func (c *comparison) entries(kinds ...object.Kind) func() ([]drift.Difference, error) {
 	return func() ([]drift.Difference, error) { return c.view.CompareEntries(c.want.Set, kinds...) }
+}
+
+// localEntries covers the MACs at which the host receives frames.
+func (c *comparison) localEntries() (all []drift.Difference, err error) {
+	for _, l := range c.want.Links {
+		if l.MAC != (object.MAC{}) && l.Type != object.Tap {
+			found, failed := c.view.CompareLocalEntry(l)
+			all = append(all, found...)
+			err = errors.Join(err, failed)
+		}
+	}
+	return all, err
 }
 
 func (c *comparison) create(want object.Link) error {

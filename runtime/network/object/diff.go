@@ -55,6 +55,8 @@ func Disconnect(want Link, have *Link) (all []LinkChange) {
 // Existence is the LinkDiff that gives an interface its name and its device. A new interface is down.
 func Existence(want Link, have *Link) []LinkChange {
 	switch {
+	case want.Role == Borrowed: // the wanted name may be one of its alternative names
+		return nil
 	case have != nil && have.Name != want.Name:
 		return []LinkChange{{Rename, "was renamed to " + have.Name}}
 	case want.Role != Own:

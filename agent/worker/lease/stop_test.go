@@ -7,6 +7,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 var errKernel = errors.New("the kernel refuses")
@@ -18,6 +19,9 @@ func TestLeaseWithoutAFenceExpiresOnlyAfterTheContainerIsCutOffAndFrozen(t *test
 		"freeze fails":     {Open: true, Restore: errKernel, Pause: errKernel},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if faults.Pause != nil {
+				testenv.NeedLong(t)
+			}
 			t.Parallel()
 			_, hosts := agenttest.NewLeaseCluster(t, 3)
 			r := hosts[0].Replicate("web", time.Hour)
@@ -50,13 +54,19 @@ func TestContainerContinuesWhenItsFenceIsRestored(t *testing.T) {
 	engine := r.Owner.Engine
 	starts := engine.StartCount()
 	engine.BreakFences(agenttest.FenceFaults{Open: true, Restore: errKernel})
-	r.WaitFor("a failover begins", func(c *cluster.Container) bool { return c.HA.Failover.Pending() })
+	agenttest.WaitUntil(t, "the lease is withdrawn", func() bool {
+		expiry, _ := engine.Lease(r.ID)
+		return expiry == 0 && r.Paused()
+	})
+	if testenv.Long() {
+		r.WaitFor("a failover begins", func(c *cluster.Container) bool { return c.HA.Failover.Pending() })
+	}
 	if engine.Sends(r.ID) || !r.Paused() {
 		t.Fatal("the container is connected or thawed")
 	}
 	engine.BreakFences(agenttest.FenceFaults{})
 	agenttest.WaitUntil(t, "it continues", func() bool { return !r.Paused() && engine.Sends(r.ID) })
-	r.WaitFor("the failover is aborted", func(c *cluster.Container) bool { return !c.HA.Failover.Pending() })
+	r.WaitFor("no failover is pending", func(c *cluster.Container) bool { return !c.HA.Failover.Pending() })
 	r.Owner.WantEvent(cluster.TypeNetworkRestored)
 	if engine.StartCount() != starts {
 		t.Error("it was started again")

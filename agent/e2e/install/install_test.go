@@ -73,13 +73,17 @@ func TestPackage(t *testing.T) {
 	}
 }
 
-// builtPackage checks what a test with machines needs, and returns the path of the package.
-func builtPackage(t *testing.T) string {
+func needMachines(t *testing.T) {
 	testenv.NeedLong(t)
 	testenv.NeedRoot(t)
 	if err := vm.CheckHost(); err != nil {
 		testenv.Missing(t, err)
 	}
+}
+
+// builtPackage checks what a test with machines needs, and returns the path of the package.
+func builtPackage(t *testing.T) string {
+	needMachines(t)
 	debs, _ := filepath.Glob(testenv.Path("dist/*.deb"))
 	if len(debs) != 1 {
 		testenv.Missing(t, "needs one package in dist; run `make package`")

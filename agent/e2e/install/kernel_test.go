@@ -1,6 +1,7 @@
 package install
 
 import (
+	"path"
 	"path/filepath"
 	"testing"
 
@@ -8,18 +9,29 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-// TestNetworkOnOldestKernel runs the tests of package network on Debian 12. Its kernel refuses some nftables rules that
-// newer ones accept.
+// kernelPackages lists the packages below runtime that program the kernel's network, each with the pattern of the tests
+// whose programs the image lacks.
+var kernelPackages = []struct{ dir, skip string }{
+	{"network/filter", ""},
+	{"network/fence", ""},
+	{"network/conntrack", ""},
+	{"network/nameserver", "TestSameAnswersAsNSD"},
+	{"network/probe", "TestAdviceSuffices/(iptables|legacy)"},
+	{"network", "TestUnmigratableStateIsReported/(ipsets|owner)"},
+}
+
+// TestNetworkOnOldestKernel runs the network tests on Debian 12. Its kernel has no tcx, and refuses some nftables rules
+// that newer ones accept.
 func TestNetworkOnOldestKernel(t *testing.T) {
-	deb, dir := builtPackage(t), t.TempDir()
-	// The image has no nft, so this machine's comes with its libraries.
-	local(t, `cd "$1" && CGO_ENABLED=0 go test -c -o "$2/network.test" && cd "$2" && nft=$(command -v nft) &&
-		mkdir lib && cp "$nft" $(ldd "$nft" | grep -o '/[^ ]*') lib && tar -cf tests.tar network.test lib`,
-		testenv.Path("runtime/network"), dir)
+	needMachines(t)
+	binaries := map[string]string{}
+	for _, p := range kernelPackages {
+		name := path.Base(p.dir)
+		binaries[name] = filepath.Join(t.TempDir(), name)
+		local(t, `cd "$1" && CGO_ENABLED=0 go test -c -o "$2"`, testenv.Path("runtime/"+p.dir), binaries[name])
+	}
 	l, err := vm.UpFresh(t.Context(), vm.FreshOptions{
-		Suites: []string{"bookworm"}, Packages: imagePackages(t, deb), Memory: 1536 << 20,
-		Files:    map[string]string{"tests.tar": filepath.Join(dir, "tests.tar")},
-		Progress: func(step string) { t.Log(step) },
+		Suites: []string{"bookworm"}, Memory: 1536 << 20, Files: binaries, Progress: func(step string) { t.Log(step) },
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -29,9 +41,11 @@ func TestNetworkOnOldestKernel(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	on(t, l.Machines()[0], `mkdir /opt/tests && cd /opt/tests && tar -xf /opt/lab/tests.tar
-		printf '#!/bin/sh\nexec %s --library-path %s %s "$@"\n' $PWD/lib/ld-* $PWD/lib $PWD/lib/nft >/usr/sbin/nft
-		chmod +x /usr/sbin/nft
-		export VZCLUSTER_TEST_STRICT=1
-		./network.test -test.timeout 12m -test.skip 'TestUnmigratableStateIsReported/(ipsets|owner)' >&2`)
+	for _, p := range kernelPackages {
+		name := path.Base(p.dir)
+		t.Run(name, func(t *testing.T) {
+			on(t, l.Machines()[0],
+				"VZCLUSTER_TEST_STRICT=1 /opt/lab/"+name+" -test.timeout 12m -test.skip '"+p.skip+"' >&2")
+		})
+	}
 }

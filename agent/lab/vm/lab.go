@@ -81,7 +81,7 @@ func Up(ctx context.Context, o Options) (*Lab, error) {
 // FreshOptions configures machines on which nothing of vzcluster is installed.
 type FreshOptions struct {
 	Suites []string // the Debian release of each machine, such as "trixie"
-	// Debian packages to install in the image, because the machines reach no mirror; not empty
+	// Debian packages to install in the image, because the machines reach no mirror; empty: what the agent needs
 	Packages []string
 	Files    map[string]string // a name below /opt/lab on the machines, and the file of this machine to put there
 	Memory   int64             // bytes per machine
@@ -95,6 +95,9 @@ func UpFresh(ctx context.Context, o FreshOptions) (*Lab, error) {
 	}
 	return up(ctx, Options{Hosts: len(o.Suites), Memory: o.Memory, Progress: o.Progress}, o.Files, nil,
 		func(i int) (Image, error) {
+			if len(o.Packages) == 0 {
+				return Ensure(ctx, DefaultCache+"-agent-"+o.Suites[i], o.Suites[i])
+			}
 			return Ensure(ctx, DefaultCache+"-"+o.Suites[i], o.Suites[i], strings.Join(o.Packages, ","))
 		})
 }

@@ -34,22 +34,11 @@ func changedSettings(pid, plain int) (changed []setting, err error) {
 		if _, both := ofPlain[path]; !both {
 			like = perInterface.ReplaceAllString(path, "$1/"+uplink+"/")
 		}
-		if value != usual[like] && !derived.MatchString(path) && !isUnusedCopy(pid, path) {
+		if value != usual[like] && !derived.MatchString(path) {
 			changed = append(changed, setting{path, usual[like]})
 		}
 	}
 	return changed, errors.Join(hostErr, plainErr)
-}
-
-// isUnusedCopy reports whether a path is one of the copies of the switch for forwarding that the kernel gives each
-// interface. They have an effect only for IPv4, and only where packets arrive for routing.
-func isUnusedCopy(pid int, path string) bool {
-	name := filepath.Base(filepath.Dir(path))
-	if filepath.Base(path) != "forwarding" || name == "all" {
-		return false
-	}
-	_, notBridge := os.Stat(fmt.Sprintf("/proc/%d/root/sys/class/net/%s/bridge", pid, name))
-	return notBridge != nil || strings.Contains(path, "/ipv6/")
 }
 
 // readSettings returns the values of a machine's writable settings, by their paths.
@@ -78,6 +67,11 @@ func (o Objects) addSettings(all []setting) {
 	for _, s := range all {
 		_, name, _ := strings.Cut(s.path, "/sys/")
 		reset := func() error { return os.WriteFile(s.path, []byte(s.usual), 0) }
-		o[fmt.Sprintf("setting %s=%s", name, readValue(s.path))] = Changes{"reset": reset}
+		// The kernel copies this setting to every interface. Traffic shows which of the copies must be repaired.
+		isCopy := strings.HasSuffix(name, "/forwarding") && !strings.Contains(name, "/all/")
+		if !isCopy {
+			name += "=" + readValue(s.path)
+		}
+		o["setting "+name] = Changes{"reset": reset}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/flows"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -176,11 +177,13 @@ func TestProbesLeaveNothing(t *testing.T) {
 	h := newHost(t)
 	sh(t, siteChain("inet", "forward", "tcp dport 80 reject with tcp reset; tcp sport 80 reject with tcp reset; "+
 		"udp dport 123 reject"))
-	const state = `ip -o link | grep -oE '^[^<]*|mtu [0-9]+|ether \S+'; ip neighbour; nft list ruleset
-		cat /proc/sys/net/netfilter/nf_conntrack_count`
+	const state = `ip -o link | grep -oE '^[^<]*|mtu [0-9]+|ether \S+'; ip neighbour; nft list ruleset`
 	before := sh(t, state)
 	blocks(t, h, system{})
 	if after := sh(t, state); after != before {
 		t.Errorf("before:\n%s\nafter:\n%s", before, after)
+	}
+	if left, err := flows.List(); err != nil || len(left) > 0 {
+		t.Errorf("conntrack has the flows %v: %v", left, err)
 	}
 }

@@ -18,7 +18,7 @@ import (
 // The functions that return a lab put the test into a queue. Tests must not call t.Parallel themselves. A test that
 // asserts a duration calls runAlone first.
 var (
-	forBusyBox   = &reusedLab{queue: queue{free: 1}}
+	forBusyBox   = &reusedLab{queue: queue{free: 1, longest: true}}
 	forDebian    = &reusedLab{queue: queue{free: 1}}
 	ownLabQueue  = &queue{free: 2}
 	machineQueue = &queue{free: 3} // a test enters it when it has its turn in one of the others
@@ -39,6 +39,10 @@ type queue struct {
 	mu      sync.Mutex
 	free    int
 	waiting []chan struct{}
+
+	// The tests of the longest queue pass their turn in machineQueue to each other. Otherwise its last tests run alone.
+	longest    bool
+	hasMachine bool // only the test that has the turn uses it
 }
 
 // request returns a channel that is closed when it is the caller's turn. The caller must then call release.
@@ -64,6 +68,12 @@ func (q *queue) release() {
 	}
 	close(q.waiting[0])
 	q.waiting = q.waiting[1:]
+}
+
+func (q *queue) hasWaiting() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.waiting) > 0
 }
 
 // liftParallelLimit leaves the limit to the queues. The testing package counts a test that waits in a queue as running.
@@ -95,13 +105,20 @@ func schedule(t *testing.T, q *queue) {
 	turn := q.request()
 	t.Parallel()
 	<-turn
-	<-machineQueue.request()
+	if !q.hasMachine {
+		<-machineQueue.request()
+	}
 
 	start := time.Now()
 	t.Cleanup(func() { // runs after the test's other cleanups
 		t.Logf("ran for %.1f s after its wait in the queue", time.Since(start).Seconds())
 		scheduled.Delete(top)
-		machineQueue.release()
+		if q.longest {
+			q.hasMachine = q.hasWaiting()
+		}
+		if !q.hasMachine {
+			machineQueue.release()
+		}
 		q.release()
 	})
 }

@@ -58,6 +58,10 @@ const browser = await chromium.launch({
 });
 after(() => browser.close());
 
+/** Defines a browser test that only a long run includes. */
+export const longBrowserTest = (name, body) =>
+  process.env.VZCLUSTER_TEST_LONG === "1" ? browserTest(name, body) : test.skip(name);
+
 /**
  * Defines a test with a new browser profile. The test fails if a page throws, logs an error, violates the content
  * security policy or calls another site. `expectErrors(pattern)` excuses the errors that the test provokes.

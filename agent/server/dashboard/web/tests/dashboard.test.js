@@ -13,6 +13,7 @@ import {
   inside,
   link,
   logIn,
+  longBrowserTest,
   menu,
   more,
   notified,
@@ -299,7 +300,7 @@ browserTest("a change by the command line arrives through the event stream", asy
   await row(page, "fresh").waitFor({ state: "hidden" });
 });
 
-browserTest("a container is backed up, restored in place, and its backup is deleted", async (page) => {
+longBrowserTest("a container is backed up, restored in place, and its backup is deleted", async (page) => {
   await vz("snapshot", "create", "web", "omitted"); // another test may have made one, which changes the result
   await logIn(page);
   await choose(page, "Backups");
@@ -430,17 +431,13 @@ browserTest("a project's user sees only that project", async (page) => {
   await page.getByText("You do not have access").waitFor();
 });
 
-browserTest("every page is accessible in both themes, and fits a phone", async (page) => {
+longBrowserTest("every page is accessible in both themes, and fits a phone", async (page) => {
   await vz("set", database, "--ha");
   await logIn(page);
   const faults = [];
   const kinds = await crawl(page, async (kind) => {
     const report = (what, list) => faults.push(...list.map((fault) => `${kind} (${what}): ${fault}`));
-    const audit = async (theme, rules) => {
-      // axe needs seconds for a page.
-      const selected = process.env.VZCLUSTER_TEST_LONG === "1" || ["#", "#/containers/ID"].includes(kind);
-      if (selected) report(theme, await accessibilityFaults(page, rules));
-    };
+    const audit = async (theme, rules) => report(theme, await accessibilityFaults(page, rules));
     await audit("light");
     await screenshot(page, `light ${kind}`);
     await button(page, "Dark").click();

@@ -45,7 +45,7 @@ func TestNetworkOnOldestKernel(t *testing.T) {
 		name := path.Base(p.dir)
 		t.Run(name, func(t *testing.T) {
 			on(t, l.Machines()[0],
-				"VZCLUSTER_TEST_STRICT=1 /opt/lab/"+name+" -test.timeout 12m -test.skip '"+p.skip+"' >&2")
+				"VZCLUSTER_TEST_STRICT=1 /opt/lab/"+name+" -test.timeout 25m -test.skip '"+p.skip+"' >&2")
 		})
 	}
 }

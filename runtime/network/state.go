@@ -5,9 +5,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/network/filter"
+	"github.com/vzcluster/vzcluster/runtime/network/flows"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
 	"github.com/vzcluster/vzcluster/runtime/network/netstate"
 )
@@ -52,10 +54,20 @@ func (*transfer) Settings(pid int, nics []runtime.NIC) (b []byte, err error) {
 // SaveState implements runtime.Network.
 func (t *transfer) SaveState(id, pid int, nics []runtime.NIC) (own runtime.NetworkState, err error) {
 	l := layout{ConfigHash: configHash(nics)}
-	if l.Anchors, err = t.anchorsOf(nics); err != nil {
+	open := sync.OnceValues(func() (ends map[runtime.FlowEnd]bool, err error) {
+		err = InNamespace(pid, func() (err error) {
+			ends, err = flows.OpenEnds()
+			return err
+		})
+		return ends, err
+	})
+	if l.Anchors, err = t.anchorsOf(nics); err == nil {
+		l.Anchors, err = t.steering.WithoutClosed(l.Anchors, open)
+	}
+	if err != nil {
 		return own, fmt.Errorf("failed to list the connections through NAT of container %d: %w", id, err)
 	}
-	if l.Clients, err = t.steering.ClientsOf(id, nics); err != nil {
+	if l.Clients, err = t.steering.ClientsOf(id, nics, open); err != nil {
 		return own, fmt.Errorf("failed to list the clients of container %d: %w", id, err)
 	}
 	if l.Exchanges, err = t.rules.Exchanges(id, nics); err != nil {

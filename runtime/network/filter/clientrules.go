@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/nft"
 	"github.com/vzcluster/vzcluster/runtime/network/packet"
 )
 
@@ -25,10 +26,25 @@ const (
 	clientSet = "clients" // a flow, to the MAC of the host that translates it
 	askedSet  = "asked"   // a SYN through another host than before, to its source MAC
 	briefSet  = "brief"   // the TCP connections that the container has closed, and the UDP exchanges that are new
+
+	// Only servers with a UDP port have these.
+	spareSet   = "spare"    // like clientSet, for the new exchanges that it has not taken
+	waitingSet = "waiting"  // the exchanges whose latest datagram has no answer yet
+	sessionSet = "sessions" // the exchanges that last, and the new ones while those are few
 )
 
-// maxClients is the size of clientSet and askedSet. The kernel allocates nothing in advance for a multiple of 65,536.
-const maxClients = 2 << 16
+// maxClients is the size of a server's maps. The kernel allocates nothing in advance for a multiple of 65,536.
+const maxClients = nft.LargeSet
+
+// maxWaiting is the size of waitingSet. It is below nft.LargeSet, so its entries are freed every second.
+const maxWaiting = 3 << 16
+
+// unproven limits the entries of clientSet that a single forged packet makes. A flood then leaves half of it free.
+func unproven() []expr.Any { return atMost(2000, 10000) }
+
+func atMost(perSecond uint64, burst uint32) []expr.Any {
+	return []expr.Any{&expr.Limit{Type: expr.LimitTypePkts, Rate: perSecond, Unit: expr.LimitTimeSecond, Burst: burst}}
+}
 
 // Lifetimes of entries. The next packet of the client replaces one that has expired.
 const (
@@ -38,6 +54,7 @@ const (
 	connected      = 5 * 24 * time.Hour // as in conntrack
 	oneExchange    = 35 * time.Second   // conntrack forgets a UDP exchange after 30 s,
 	newExchange    = 2 * time.Second    // unless it has lasted this long
+	answered       = time.Second / 10   // in waitingSet; see turns.go for why it is not deleted
 )
 
 // takenMAC is the source of the reset which tells a host that a client's address and port are in use.
@@ -63,7 +80,11 @@ func (s server) addTo(t *table) {
 	t.chains = append(t.chains, s.received(), s.asks(), s.sent(), s.sentOther(), s.opensOrCloses(), s.refuses())
 	if s.udp {
 		t.sets[s.name(fragmentSet)] = s.fragmentSet()
-		t.chains = append(t.chains, s.receivedDatagram(), s.sentDatagram())
+		s.addTurns(t)
+		t.sets[s.name(spareSet)] = toMAC
+		t.sets[s.name(waitingSet)] = set{key: s.flowType(), timeout: roundTrip, size: maxWaiting}
+		t.sets[s.name(sessionSet)] = set{key: s.flowType(), timeout: flowTimeout, size: maxClients}
+		t.chains = append(t.chains, s.receivedDatagram(), s.newDatagram(), s.sentDatagram())
 	}
 }
 
@@ -121,16 +142,28 @@ func otherGateway() []expr.Any {
 func (s server) receivedDatagram() chain {
 	flow := serverFlow{s, true}
 	ch := chain{name: s.name("received-udp")}
-	// ether saddr != @gateways delete @clients { FLOW } return
-	ch.add(signed(false), flow.forget(clientSet), verdict(expr.VerdictReturn))
-	// ether daddr set FLOW map @clients
+	ch.add(s.isTarget(false), flow.keep(waitingSet, roundTrip))
+	// ether saddr != @gateways delete @clients { FLOW } delete @spare { FLOW } goto delete-turn
+	ch.add(signed(false), flow.forget(clientSet), flow.forget(spareSet), goTo(s.name("delete-turn")))
+	// ether daddr set FLOW map @spare; ether daddr set FLOW map @clients
+	ch.add(flow.key(), valueOf(s.name(spareSet)), storeMAC(0))
 	ch.add(flow.key(), valueOf(s.name(clientSet)), storeMAC(0))
-	// ether daddr . ether saddr != @pairs delete @clients { FLOW } update @clients { FLOW timeout 35s : ether saddr }
-	ch.add(otherGateway(), flow.forget(clientSet), flow.keep(clientSet, oneExchange),
-		flow.keep(briefSet, newExchange))
+	// ether daddr . ether saddr != @pairs goto new-udp
+	ch.add(otherGateway(), goTo(s.name("new-udp")))
 	ch.add(setMAC(0, []byte(s.mac)))
-	// FLOW != @brief update @clients { FLOW timeout 3m }
-	ch.add(flow.isBrief(false), flow.keep(clientSet, flowTimeout))
+	ch.add(flow.prolong())
+	return ch
+}
+
+// newDatagram returns the chain for a datagram of a new client, or through another host than before.
+func (s server) newDatagram() chain {
+	flow := serverFlow{s, true}
+	ch := chain{name: s.name("new-udp")}
+	ch.add(setMAC(0, []byte(s.mac)), flow.forget(clientSet), flow.forget(spareSet), flow.keep(briefSet, newExchange))
+	ch.add(atMost(10, fewExchanges), flow.keep(sessionSet, oneExchange))
+	ch.add(unproven(), flow.keep(clientSet, oneExchange), verdict(expr.VerdictReturn))
+	ch.add(flow.keep(spareSet, roundTrip), verdict(expr.VerdictReturn))
+	ch.add(goTo(s.name("write-turn")))
 	return ch
 }
 
@@ -154,24 +187,29 @@ func (s server) sentOther() chain {
 	flow := serverFlow{s, false}
 	done := verdict(expr.VerdictReturn)
 	ch := chain{name: s.name("sent-other")}
+	quoted := []string{askedSet, clientSet}
 	if s.udp {
 		ch.add(s.laterFragment(), s.loadDatagram(), valueOf(s.name(fragmentSet)), storeMAC(0))
 		ch.add(s.laterFragment(), done)
+		// FLOW @waiting update @waiting { FLOW timeout 100ms }
+		ch.add(flow.key(), lookup(s.name(waitingSet), false), flow.keep(waitingSet, answered))
 		ch.add(protocol(unix.IPPROTO_UDP), flow.readdress(clientSet), goTo(s.name("sent-udp")))
+		ch.add(protocol(unix.IPPROTO_UDP), flow.readdress(spareSet), goTo(s.name("sent-udp")))
+		ch.add(protocol(unix.IPPROTO_UDP), s.isTarget(true), goTo(s.name("read-turn")))
+		quoted = append(quoted, spareSet)
 	}
-	for _, name := range []string{askedSet, clientSet} {
+	for _, name := range quoted {
 		ch.add(s.loadQuotedFlow(), valueOf(s.name(name)), storeMAC(0), done)
 	}
 	return ch
 }
 
-// sentDatagram returns the chain for a datagram that clientSet has readdressed.
+// sentDatagram returns the chain for a datagram that a map has readdressed.
 func (s server) sentDatagram() chain {
 	flow := serverFlow{s, false}
 	ch := chain{name: s.name("sent-udp")}
 	ch.add(s.leadFragments(s.name(fragmentSet)))
-	// FLOW != @brief update @clients { FLOW timeout 3m }
-	ch.add(flow.isBrief(false), flow.keep(clientSet, flowTimeout))
+	ch.add(flow.prolong())
 	return ch
 }
 
@@ -181,8 +219,10 @@ func (s server) opensOrCloses() chain {
 	done := verdict(expr.VerdictReturn)
 	ch := chain{name: s.name("opens-or-closes")}
 	// tcp flags syn delete @brief { FLOW } ether daddr set FLOW map @asked, and move the entry to @clients
+	// In a flood the entry is only deleted. The ACK of a real client makes a new one.
 	ch.add(anyTCPFlag(packet.SYN), flow.forget(briefSet), flow.readdress(askedSet), flow.forget(askedSet),
-		flow.forget(clientSet), link(0, naming.RouterMAC(), expr.CmpOpNeq), flow.keep(clientSet, roundTrip), done)
+		flow.forget(clientSet), link(0, naming.RouterMAC(), expr.CmpOpNeq), unproven(),
+		flow.keep(clientSet, roundTrip), done)
 	// tcp flags rst ether daddr set FLOW map @asked return; the port is closed
 	ch.add(anyTCPFlag(packet.RST), flow.readdress(askedSet), done)
 	// tcp flags fin update @brief { FLOW }
@@ -232,20 +272,27 @@ func (f serverFlow) isBrief(want bool) []expr.Any {
 	return join(f.key(), lookup(f.server.name(briefSet), !want))
 }
 
+// prolong keeps a UDP exchange for flowTimeout, unless it is new.
+func (f serverFlow) prolong() []expr.Any {
+	return join(f.isBrief(false), f.keep(clientSet, flowTimeout), f.keep(sessionSet, flowTimeout))
+}
+
 // keep adds the flow to a set, or sets its lifetime. An entry keeps its MAC. It does not match if the set is full.
 func (f serverFlow) keep(name string, lifetime time.Duration) []expr.Any {
 	return f.change(name, &expr.Dynset{Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: lifetime})
 }
 
+const dynsetDelete = 2 // NFT_DYNSET_OP_DELETE
+
 func (f serverFlow) forget(name string) []expr.Any {
-	const remove = 2 // NFT_DYNSET_OP_DELETE
-	return f.change(name, &expr.Dynset{Operation: remove})
+	return f.change(name, &expr.Dynset{Operation: dynsetDelete})
 }
 
 func (f serverFlow) change(name string, how *expr.Dynset) []expr.Any {
 	how.SrcRegKey = 1
 	how.SetName = f.server.name(name)
-	if name == briefSet {
+	switch name {
+	case briefSet, waitingSet, sessionSet:
 		return append(f.key(), how)
 	}
 	how.SrcRegData = 4

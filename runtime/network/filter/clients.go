@@ -75,23 +75,33 @@ func (s *Steering) allServers() map[netip.Addr]server {
 // Clients implements runtime.Flows.
 func (s *Steering) Clients() (all []runtime.Anchor, err error) {
 	for _, sv := range s.allServers() {
-		some, err := s.clientsOf(sv)
+		elements, err := s.rules.writer.Elements(bridgeSteering(), sv.name(clientSet))
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, some...)
+		all = append(all, sv.parseAnchors(elements)...)
 	}
 	return all, nil
 }
 
-// ClientsOf returns the learned anchors of a container. The list is complete only while the ports are closed.
-func (s *Steering) ClientsOf(id int, nics []runtime.NIC) (all []runtime.Anchor, err error) {
+// These limits bound the work for a frozen container.
+const (
+	fewClients    = 256  // fewer anchors are all saved, without a look at the container's sockets
+	fewExchanges  = 1000 // so many new UDP exchanges are saved even if they have been answered
+	mostExchanges = 4096 // of waitingSet, and of sessionSet
+)
+
+// OpenEnds lists the ends of a container's open connections.
+type OpenEnds func() (map[runtime.FlowEnd]bool, error)
+
+// ClientsOf returns the learned anchors that a container needs on another host. Its ports must be closed.
+func (s *Steering) ClientsOf(id int, nics []runtime.NIC, open OpenEnds) (all []runtime.Anchor, err error) {
 	for _, nic := range nics {
 		if nic.Segment.VNI == 0 {
 			continue
 		}
 		for _, v := range ipVersions() { // the maps may be those of an earlier agent
-			some, err := s.clientsOf(server{ipVersion: v, port: naming.Port(id, nic.Index)})
+			some, err := s.neededClients(server{ipVersion: v, port: naming.Port(id, nic.Index)}, open)
 			if err != nil {
 				return nil, err
 			}
@@ -101,15 +111,110 @@ func (s *Steering) ClientsOf(id int, nics []runtime.NIC) (all []runtime.Anchor, 
 	return all, nil
 }
 
-func (s *Steering) clientsOf(sv server) (all []runtime.Anchor, err error) {
-	elements, err := s.rules.writer.Elements(bridgeSteering(), sv.name(clientSet))
+// neededClients does not read the whole map of a busy server, because most entries there are of flows that have ended.
+func (s *Steering) neededClients(sv server, open OpenEnds) ([]runtime.Anchor, error) {
+	w := s.rules.writer
+	found, err := w.SomeElements(bridgeSteering(), sv.name(clientSet), fewClients)
+	if err != nil {
+		return nil, err
+	}
+	var keys []string
+	if len(found) == fewClients {
+		clear(found)
+		ends, err := open()
+		if err != nil {
+			return nil, err
+		}
+		for e := range ends {
+			keys = append(keys, flowKey(e))
+		}
+	}
+	for _, name := range []string{waitingSet, sessionSet} {
+		exchanges, err := w.SomeElements(bridgeSteering(), sv.name(name), mostExchanges)
+		if err != nil {
+			return nil, err
+		}
+		keys = slices.AppendSeq(keys, maps.Keys(exchanges))
+	}
+	settled := func(key string) bool { return found[key] != "" || !sv.isFlowKey(key) }
+	for _, name := range []string{clientSet, spareSet} {
+		keys = slices.DeleteFunc(keys, settled)
+		more, err := w.Lookup(bridgeSteering(), sv.name(name), keys)
+		if err != nil {
+			return nil, err
+		}
+		maps.Copy(found, more)
+	}
+	turns, err := s.lookupTurns(sv, slices.DeleteFunc(keys, settled))
+	maps.Copy(found, turns)
+	return sv.parseAnchors(found), err
+}
+
+// dropAnswered removes the single UDP exchanges of published ports from a result of flows.From, if they are many. It
+// leaves those that wait for an answer.
+func (s *Steering) dropAnswered(a netip.Addr, ends map[runtime.FlowEnd]bool) error {
+	if len(ends) <= fewExchanges {
+		return nil
+	}
+	published := s.targets(unix.IPPROTO_UDP)
+	var single []runtime.FlowEnd
+	for e, open := range ends {
+		if !open && e.Proto == unix.IPPROTO_UDP && published[e.From] {
+			single = append(single, e)
+		}
+	}
+	sv := s.allServers()[a]
+	if len(single) <= fewExchanges || !sv.udp {
+		return nil
+	}
+	waiting, err := s.rules.writer.SomeElements(bridgeSteering(), sv.name(waitingSet), mostExchanges)
+	for _, e := range single {
+		if _, waits := waiting[flowKey(e)]; !waits {
+			delete(ends, e)
+		}
+	}
+	return err
+}
+
+// targets returns the containers' ends of the published ports of a protocol.
+func (s *Steering) targets(proto uint8) map[netip.AddrPort]bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.routes == nil {
+		return nil
+	}
+	all := map[netip.AddrPort]bool{}
+	for _, f := range s.routes.Forwards {
+		if f.Proto == proto {
+			all[f.To] = true
+		}
+	}
+	return all
+}
+
+// WithoutClosed removes the closed TCP connections to published ports from a long result of AnchorsOf.
+func (s *Steering) WithoutClosed(anchors []runtime.Anchor, open OpenEnds) ([]runtime.Anchor, error) {
+	if len(anchors) < fewClients {
+		return anchors, nil
+	}
+	ends, err := open()
+	if err != nil {
+		return nil, err
+	}
+	published := s.targets(unix.IPPROTO_TCP)
+	return slices.DeleteFunc(anchors, func(a runtime.Anchor) bool {
+		return a.Proto == unix.IPPROTO_TCP && published[a.From] && !ends[a.FlowEnd]
+	}), nil
+}
+
+func (v ipVersion) parseAnchors(elements map[string]string) (all []runtime.Anchor) {
 	for key, mac := range elements {
-		if sv.isFlowKey(key) {
+		if v.isFlowKey(key) {
 			end := parseFlowKey([]byte(key))
 			all = append(all, runtime.Anchor{FlowEnd: end, Gateway: net.HardwareAddr(mac).String()})
 		}
 	}
-	return all, err
+	return all
 }
 
 // isFlowKey is false for the keys of a set that another program has replaced.
@@ -132,7 +237,9 @@ func (s *Steering) Strays() (all []runtime.FlowEnd, err error) {
 // RestoreClients adds a result of ClientsOf. It ignores other addresses than those of the NICs, because the anchors
 // come from a checkpoint.
 func (s *Steering) RestoreClients(nics []runtime.NIC, anchors []runtime.Anchor) error {
-	return s.changeClients(clientSet, ownedBy(nics, anchors), s.rules.writer.AddElements)
+	own := ownedBy(nics, anchors)
+	add := s.rules.writer.AddElements
+	return errors.Join(s.changeClients(clientSet, own, add), s.changeClients(sessionSet, own, add))
 }
 
 func ownedBy(nics []runtime.NIC, anchors []runtime.Anchor) []runtime.Anchor {
@@ -161,6 +268,7 @@ func (s *Steering) Learn(nic runtime.NIC, frames []packet.Frame) error {
 		switch {
 		case isUDP:
 			add(clientSet, udp)
+			add(sessionSet, udp)
 		case !isTCP || tcp.Flags&packet.RST != 0:
 		case tcp.Flags&packet.ACK == 0:
 			add(askedSet, tcp.Ends)
@@ -189,6 +297,10 @@ func (s *Steering) changeClients(
 		sv, served := servers[a.From.Addr()]
 		mac, _ := net.ParseMAC(a.Gateway)
 		valid := served && len(mac) == 6 && sv.has(a.To.Addr())
+		if set == sessionSet {
+			valid = valid && sv.udp && a.Proto == unix.IPPROTO_UDP
+			mac = nil
+		}
 		name := sv.name(set)
 		if !valid || seen[a.FlowEnd] || len(bySet[name]) == maxClients {
 			continue

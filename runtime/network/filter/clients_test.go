@@ -116,6 +116,9 @@ func TestClientsKeepTheirAddress(t *testing.T) {
 
 			c.checkRestartAndRestore()
 			c.checkDatagrams()
+			c.checkAlternation()
+			c.checkRefusingMaps()
+			c.checkBusyServer()
 			c.checkClosedPorts()
 			c.checkSamePort()
 			c.checkClosing()
@@ -124,6 +127,9 @@ func TestClientsKeepTheirAddress(t *testing.T) {
 			c.checkPathMTU()
 			c.checkFlush()
 			c.hosts[1].run("nft -f -", "list ruleset")
+			if i == 0 {
+				c.checkFlood()
+			}
 		})
 	}
 }
@@ -139,12 +145,141 @@ func (c clientTest) checkRestartAndRestore() {
 	c.startAgent(1)
 	c.talk(all...)
 
+	c.saveAndRestore()
+	c.talk(all...)
+}
+
+func (c clientTest) openEnds() (ends map[runtime.FlowEnd]bool, err error) {
+	err = c.container.try(func() (err error) { ends, err = flows.OpenEnds(); return err })
+	return ends, err
+}
+
+func (c clientTest) saveAndRestore() (saved []runtime.Anchor) {
 	h := c.hosts[1]
-	h.do(func() error {
-		saved, err := h.ClientsOf(101, c.nics)
+	h.do(func() (err error) {
+		saved, err = h.ClientsOf(101, c.nics, c.openEnds)
 		return errors.Join(err, h.SetPresent(101, nil), h.SetPresent(101, c.nics), h.RestoreClients(c.nics, saved))
 	})
-	c.talk(all...)
+	return saved
+}
+
+// ask sends a datagram. The result answers it, and checks that the answer arrives.
+func (c clientTest) ask(conn net.Conn) (answer func()) {
+	data := []byte{0}
+	_, err := conn.Write(data)
+	must(c.t, err, c.udp.SetDeadline(time.Now().Add(patience)))
+	_, from, err := c.udp.ReadFromUDPAddrPort(data)
+	must(c.t, err)
+	return func() {
+		c.t.Helper()
+		_, err := c.udp.WriteToUDPAddrPort(data, from)
+		must(c.t, err, conn.SetDeadline(time.Now().Add(patience)))
+		_, err = conn.Read(data)
+		must(c.t, err)
+	}
+}
+
+func (c clientTest) dialUDP(host, from int) net.Conn {
+	conn, err := c.dial("udp", from, c.address(host, 8080))
+	must(c.t, err)
+	return conn
+}
+
+func (c clientTest) checkAlternation() {
+	all := []net.Conn{c.dialUDP(2, 3100), c.dialUDP(3, 3100), c.dialUDP(1, 3100)}
+	for i := range 600 {
+		c.ask(all[i%2])()
+	}
+	for i := range 600 {
+		c.ask(all[i%3])()
+	}
+}
+
+// checkRefusingMaps deletes the rules that fill one map, and then two, so that a new client needs the next map.
+func (c clientTest) checkRefusingMaps() {
+	sv := server{ipVersion: ipVersions()[c.version], port: "vz101"}
+	chain := fmt.Sprint(bridgeSteering(), " ", sv.name("new-udp"))
+	for i, refusing := range []string{clientSet, clientSet + "|" + spareSet} {
+		c.hosts[1].run("sh -e", `handles=$(nft -a list chain %[1]s | grep -E 'update @vz101-(%[2]s)' | grep -o '[0-9]*$')
+			for h in $handles; do nft delete rule %[1]s handle $h; done`, chain, refusing)
+		conn := c.dialUDP(2, 3101+i)
+		c.ask(conn)()
+		answer := c.ask(conn)
+		c.saveAndRestore()
+		answer()
+	}
+}
+
+// checkBusyServer saves a map in which most connections have ended.
+func (c clientTest) checkBusyServer() {
+	conn := c.open(2, 3200)
+	own := netip.MustParseAddrPort(conn.server.LocalAddr().String())
+	var anchors []runtime.Anchor
+	for port := range uint16(2 * fewClients) {
+		end := runtime.FlowEnd{Proto: unix.IPPROTO_TCP, From: own, To: c.address(9, 3200+port)}
+		anchors = append(anchors, runtime.Anchor{FlowEnd: end, Gateway: gatewayOf(2).MAC})
+	}
+	h := c.hosts[1]
+	answer := c.ask(c.dialUDP(2, 3200))
+	for range 2 {
+		h.do(func() error { return h.RestoreClients(c.nics, anchors) })
+		if saved := c.saveAndRestore(); len(saved) >= fewClients {
+			c.t.Errorf("%d entries were saved for a few open connections", len(saved))
+		}
+	}
+	answer()
+	c.talk(conn)
+	if left, err := h.WithoutClosed(anchors, c.openEnds); len(left) != 1 {
+		c.t.Errorf("%d anchors are left for one open connection: %v", len(left), err)
+	}
+}
+
+// checkFlood checks that real clients pass after floods, and that the floods are not saved.
+func (c clientTest) checkFlood() {
+	const syns = 20000
+	to := c.address(2, 8080)
+	c.client.run("nft -f -",
+		"table inet t { chain c { type filter hook input priority 0; tcp dport >= 10000 drop; }; }")
+	c.client.do(func() error {
+		raw, err := net.Dial("ip4:255", to.Addr().String())
+		if err != nil {
+			return err
+		}
+		defer raw.Close()
+		for port := range uint16(syns) {
+			_, _ = raw.Write(packet.Segment{Flags: packet.SYN, Window: 1}.Packet(c.address(9, 10000+port), to))
+		}
+		return nil
+	})
+	c.talk(c.open(2, 7000))
+	conn := c.open(3, 7001)
+	if saved := c.saveAndRestore(); len(saved) >= fewClients {
+		c.t.Errorf("%d entries were saved after a SYN flood", len(saved))
+	}
+	for port := range 4500 {
+		one := c.dialUDP(1+port%3, 10000+port)
+		c.ask(one)()
+		one.Close()
+	}
+	time.Sleep(answered) // the kernel expires the entries
+	c.ask(c.dialUDP(1, 7002))
+	c.hosts[1].do(func() error {
+		own := c.nics[0].Addresses[0].Addr()
+		ends, err := flows.From(own)
+		err = errors.Join(err, c.hosts[1].dropAnswered(own, ends))
+		port := netip.AddrPortFrom(own, 80)
+		unanswered := runtime.FlowEnd{Proto: unix.IPPROTO_UDP, From: port, To: c.address(9, 7002)}
+		if _, kept := ends[unanswered]; !kept || len(ends) >= 1500 {
+			c.t.Errorf("%d flows of the container's host are left; the unanswered one: %t", len(ends), kept)
+		}
+		return err
+	})
+	answer := c.ask(c.dialUDP(2, 7000))
+	if saved := c.saveAndRestore(); len(saved) >= 3000 {
+		c.t.Errorf("%d entries were saved after a UDP flood", len(saved))
+	}
+	answer()
+	c.talk(conn)
 }
 
 // checkDatagrams sends fragments from one port through each host in turn.

@@ -342,10 +342,13 @@ func (s *Steering) AnchorsOf(nics []runtime.NIC, host Gateway) (all []runtime.An
 		}
 		for _, p := range nic.Addresses {
 			ends, err := flows.From(p.Addr(), s.followed(p.Addr(), floating)...)
+			if err == nil {
+				err = s.dropAnswered(p.Addr(), ends)
+			}
 			if err != nil {
 				return nil, err
 			}
-			for _, e := range ends {
+			for e := range ends {
 				if !anchored[e] && s.needsAnchor(nic, p, e) {
 					all = append(all, runtime.Anchor{FlowEnd: e, Gateway: mac})
 				}

@@ -28,9 +28,10 @@ func List() (all []runtime.Flow, err error) {
 	return all, err
 }
 
-// From returns the ends of flows that send from an address. It leaves out the flows that use a floating address.
-func From(a netip.Addr, floating ...netip.Addr) (ends []runtime.FlowEnd, err error) {
-	seen := map[runtime.FlowEnd]bool{}
+// From returns the ends of flows that send from an address, each with whether its flow is open. It leaves out the
+// flows that use a floating address.
+func From(a netip.Addr, floating ...netip.Addr) (ends map[runtime.FlowEnd]bool, err error) {
+	ends = map[runtime.FlowEnd]bool{}
 	err = withTable(func(t conntrack.Table) error {
 		entries, err := t.ListFrom(a)
 		for _, entry := range entries {
@@ -39,9 +40,8 @@ func From(a netip.Addr, floating ...netip.Addr) (ends []runtime.FlowEnd, err err
 				continue
 			}
 			for _, e := range f.Ends {
-				if e.From.Addr() == a && !seen[e] {
-					ends = append(ends, e)
-					seen[e] = true
+				if e.From.Addr() == a {
+					ends[e] = ends[e] || f.Open
 				}
 			}
 		}

@@ -1,14 +1,17 @@
 package nft
 
 import (
+	"errors"
 	"fmt"
+	"math"
 	"slices"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// Element is an element of a dynamic map.
+// Element is an element of a dynamic map, or without a value, of a dynamic set.
 type Element struct {
 	Key, Value string
 	Lifetime   time.Duration
@@ -16,37 +19,85 @@ type Element struct {
 
 // Elements returns the values of a dynamic set by key, or none if it does not exist. It does not delay other calls,
 // however large the set is.
-func (w *Writer) Elements(id Table, set string) (values map[string]string, err error) {
+func (w *Writer) Elements(id Table, set string) (map[string]string, error) {
+	return w.SomeElements(id, set, math.MaxInt)
+}
+
+// SomeElements is like Elements, but returns at most limit elements. The time of a whole dump grows with the square of
+// the set's size.
+func (w *Writer) SomeElements(id Table, set string, limit int) (map[string]string, error) {
+	s, err := w.takeReader()
+	if err != nil {
+		return nil, err
+	}
+	values := map[string]string{}
+	enough := func() bool { return len(values) >= limit }
+	defer func() {
+		if enough() {
+			go s.file.Close() // nothing else ends a dump, and it can wait for an RCU grace period
+		} else {
+			w.returnReader(s)
+		}
+	}()
+
+	// The kernel continues a dump at a position. It skips elements if it has removed expired ones meanwhile.
+	const mostDumps = 3
+	dump := id.message(unix.NFT_MSG_GETSETELEM, unix.NLM_F_DUMP, text(unix.NFTA_SET_ELEM_LIST_SET, set))
+	for range mostDumps {
+		before := len(values)
+		filled := 0
+		if _, err = unix.Write(s.fd, dump); err == nil {
+			err = s.drainUntil(enough, func(m syscall.NetlinkMessage) {
+				list := attributes(m.Data[headerSize:]).get(unix.NFTA_SET_ELEM_LIST_ELEMENTS)
+				filled += min(1, len(list))
+				collect(values, list, limit)
+			})
+		}
+		if err != nil && !errors.Is(err, unix.ENOENT) {
+			return nil, fmt.Errorf("cannot read the nftables set %s: %w", set, err)
+		}
+		complete := filled <= 1 || len(values) == before
+		if complete || enough() {
+			break
+		}
+	}
+	return values, nil
+}
+
+// collect adds a list of elements to values, until those have reached a limit.
+func collect(values map[string]string, list attributes, limit int) {
+	for _, e := range list.all() {
+		if len(values) >= limit {
+			return
+		}
+		key := e.get(unix.NFTA_SET_ELEM_KEY).get(unix.NFTA_DATA_VALUE)
+		values[string(key)] = string(e.get(unix.NFTA_SET_ELEM_DATA).get(unix.NFTA_DATA_VALUE))
+	}
+}
+
+// Lookup returns the values of those keys that a set has. Its time does not depend on the size of the set.
+func (w *Writer) Lookup(id Table, set string, keys []string) (map[string]string, error) {
 	s, err := w.takeReader()
 	if err != nil {
 		return nil, err
 	}
 	defer w.returnReader(s)
-
-	// The kernel continues a dump at a position. It skips elements if it has removed expired ones meanwhile, which it
-	// does once a second.
-	const mostDumps = 3
-	values = map[string]string{}
-	for range mostDumps {
-		replies, err := s.get(id, unix.NFT_MSG_GETSETELEM, unix.NLM_F_DUMP, text(unix.NFTA_SET_ELEM_LIST_SET, set))
+	values := map[string]string{}
+	for _, key := range keys { // the kernel would end a longer request at the first missing key
+		replies, err := s.get(id, unix.NFT_MSG_GETSETELEM, 0, text(unix.NFTA_SET_ELEM_LIST_SET, set),
+			nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS, nested(unix.NFTA_LIST_ELEM, elementKey(key))))
 		if err != nil {
-			return nil, fmt.Errorf("cannot read the nftables set %s: %w", set, err)
+			return nil, fmt.Errorf("cannot search the nftables set %s: %w", set, err)
 		}
-		before := len(values)
-		filled := 0
 		for _, a := range replies {
-			list := a.get(unix.NFTA_SET_ELEM_LIST_ELEMENTS)
-			filled += min(1, len(list))
-			for _, e := range list.all() {
-				key := e.get(unix.NFTA_SET_ELEM_KEY).get(unix.NFTA_DATA_VALUE)
-				values[string(key)] = string(e.get(unix.NFTA_SET_ELEM_DATA).get(unix.NFTA_DATA_VALUE))
-			}
-		}
-		if filled <= 1 || len(values) == before {
-			break
+			collect(values, a.get(unix.NFTA_SET_ELEM_LIST_ELEMENTS), len(keys))
 		}
 	}
 	return values, nil
+}
+
+func elementKey(key string) attributes {
+	return nested(unix.NFTA_SET_ELEM_KEY, attribute(unix.NFTA_DATA_VALUE, []byte(key)))
 }
 
 func (w *Writer) takeReader() (*socket, error) {
@@ -81,7 +132,11 @@ func (w *Writer) changeElements(id Table, set string, all []Element, request uin
 	deletes := request == unix.NFT_MSG_DELSETELEM
 	for attempt := range attempts {
 		if deletes || attempt > 0 {
-			have, err := w.Elements(id, set)
+			keys := make([]string, len(all))
+			for i, e := range all {
+				keys[i] = e.Key
+			}
+			have, err := w.Lookup(id, set, keys)
 			if err != nil {
 				return err
 			}
@@ -105,11 +160,13 @@ func (w *Writer) commitElements(id Table, set string, all []Element, request uin
 	for batch := range slices.Chunk(all, perMessage) {
 		var list attributes
 		for _, e := range batch {
-			fields := nested(unix.NFTA_SET_ELEM_KEY, attribute(unix.NFTA_DATA_VALUE, []byte(e.Key)))
+			fields := elementKey(e.Key)
 			if request == unix.NFT_MSG_NEWSETELEM {
-				fields = slices.Concat(fields,
-					nested(unix.NFTA_SET_ELEM_DATA, attribute(unix.NFTA_DATA_VALUE, []byte(e.Value))),
-					number64(unix.NFTA_SET_ELEM_TIMEOUT, uint64(e.Lifetime.Milliseconds())))
+				fields = append(fields, number64(unix.NFTA_SET_ELEM_TIMEOUT, uint64(e.Lifetime.Milliseconds()))...)
+				if e.Value != "" {
+					value := attribute(unix.NFTA_DATA_VALUE, []byte(e.Value))
+					fields = append(fields, nested(unix.NFTA_SET_ELEM_DATA, value)...)
+				}
 			}
 			list = append(list, nested(unix.NFTA_LIST_ELEM, fields)...)
 		}

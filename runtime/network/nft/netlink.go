@@ -149,13 +149,18 @@ func (s *socket) ignore(other *socket) error {
 }
 
 // drain calls each for all waiting messages, which are valid only during the call. It returns the first error.
-func (s *socket) drain(each func(syscall.NetlinkMessage)) (first error) {
+func (s *socket) drain(each func(syscall.NetlinkMessage)) error {
+	return s.drainUntil(func() bool { return false }, each)
+}
+
+// drainUntil is like drain, but leaves the remaining messages as soon as enough returns true.
+func (s *socket) drainUntil(enough func() bool, each func(syscall.NetlinkMessage)) (first error) {
 	fail := func(err error) {
 		if first == nil {
 			first = err
 		}
 	}
-	for {
+	for !enough() {
 		size, err := unix.Read(s.fd, s.buffer)
 		switch {
 		case errors.Is(err, unix.EAGAIN):
@@ -179,6 +184,7 @@ func (s *socket) drain(each func(syscall.NetlinkMessage)) (first error) {
 			}
 		}
 	}
+	return first
 }
 
 // get returns the replies to a request that are about the table.

@@ -127,6 +127,13 @@ func position(index, count int) []byte {
 	return binary.BigEndian.AppendUint64(nil, uint64(index)<<32|uint64(count))
 }
 
+// Each set has a timer that frees its expired and deleted elements. With the default of a second, those of 300 idle
+// containers take 0.3 % of a core. Elements count until they are freed, so only large sets can wait longer.
+const (
+	LargeSet         = 4 << 16 // elements
+	collectionMillis = 4000
+)
+
 func encodeSet(s *nftables.Set) attributes {
 	var flags uint32
 	for flag, has := range map[uint32]bool{
@@ -149,6 +156,9 @@ func encodeSet(s *nftables.Set) attributes {
 	}
 	if s.Timeout > 0 {
 		all = append(all, number64(unix.NFTA_SET_TIMEOUT, uint64(s.Timeout.Milliseconds())))
+		if s.Size >= LargeSet {
+			all = append(all, number(unix.NFTA_SET_GC_INTERVAL, collectionMillis))
+		}
 	}
 	if s.KeyType == nftables.TypeIFName { // otherwise the nft program prints empty names
 		const hostOrder = 1

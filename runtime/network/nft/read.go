@@ -99,7 +99,7 @@ func parseSet(a attributes) (o object) {
 	for _, kind := range compared {
 		o.definition = append(o.definition, number64(kind, a.number(kind))...)
 	}
-	details := []uint16{unix.NFTA_SET_DATA_LEN, unix.NFTA_SET_DESC, unix.NFTA_SET_USERDATA}
+	details := []uint16{unix.NFTA_SET_DATA_LEN, unix.NFTA_SET_DESC, unix.NFTA_SET_USERDATA, unix.NFTA_SET_GC_INTERVAL}
 	for _, kind := range slices.Concat(compared, details) {
 		if data := a.get(kind); len(data) > 0 {
 			o.creation = append(o.creation, attribute(kind, data)...)

@@ -36,6 +36,9 @@ type probe struct {
 	needs   opening
 	later   []opening // what the same network needs as soon as a port is published
 
+	target netip.AddrPort // its destination after NAT; zero: any
+	exit   string         // the interface by which it must leave; empty: any
+
 	trail trail
 }
 
@@ -93,7 +96,7 @@ func (p *planner) plan() error {
 
 func (p *planner) planNetwork(n Network) {
 	_, err := netlink.LinkByName(n.Bridge)
-	unrouted := n.Routed && routeTo(n.Container).link != n.Bridge
+	unrouted := n.Routed && !hasHostRoute(n.Bridge, n.Container)
 	if err != nil && n.Overlay {
 		p.missing = appendNew(p.missing, fmt.Sprintf("traffic of %s (the bridge does not exist)", n.Bridge))
 		return
@@ -105,6 +108,12 @@ func (p *planner) planNetwork(n Network) {
 	if n.NAT || n.Routed {
 		p.planOutside(n)
 	}
+	_, otherIsHost := p.subnetOf(n.Other)
+	if n.Overlay && n.NAT && !otherIsHost { // a foreign route may cover only a part of the pool
+		second := n
+		second.Container = n.Other
+		p.planOutside(second)
+	}
 	if !n.Routed {
 		p.planBridged(n)
 	}
@@ -115,8 +124,17 @@ func (p *planner) planNetwork(n Network) {
 		query := p.add("DNS queries from "+n.Bridge, n.Container, n.Resolver, port,
 			opening{hook: input, in: n.Bridge, from: n.Pool, to: single(n.Resolver), port: port})
 		query.enterByPort(n.Bridge)
-		p.answer(query, "")
+		query.target = query.packet.To
+		p.answer(query, "").exit = n.onlyWay()
 	}
+}
+
+// onlyWay returns the bridge if nothing else leads to the host's containers. A router may lead to a LAN or a VLAN.
+func (n Network) onlyWay() string {
+	if n.Overlay || n.Routed {
+		return n.Bridge
+	}
+	return ""
 }
 
 // commonPorts stand for the traffic of containers, which may use any port.
@@ -137,6 +155,7 @@ func (p *planner) planOutside(n Network) {
 			out.later = []opening{publishedIn(n)}
 		}
 		reply := p.answer(out, way.link)
+		reply.exit = n.onlyWay()
 		if n.NAT {
 			reply.packet.To = netip.AddrPortFrom(way.source, out.packet.From.Port())
 			continue
@@ -144,6 +163,7 @@ func (p *planner) planOutside(n Network) {
 		in := p.add("traffic to routed addresses", outside, n.Container, port,
 			opening{hook: forward, out: n.Bridge, to: n.Pool})
 		in.in = way.link
+		in.exit = n.Bridge
 		p.answer(in, n.Bridge)
 	}
 }
@@ -192,6 +212,10 @@ func (p *planner) planPublished(n Network) {
 		}
 		sent := p.add("published ports", outside, way.source, runtime.Port{Proto: f.Proto, Number: f.Port}, needs)
 		sent.in = way.link
+		sent.target = f.To
+		if n.NAT {
+			sent.exit = n.onlyWay()
+		}
 		if back := routeTo(f.To.Addr()); back.link != "" {
 			p.answer(sent, back.link).packet.From = f.To
 		}

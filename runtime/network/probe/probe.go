@@ -48,7 +48,7 @@ type Peer struct {
 type Report struct {
 	Passed   int // probes
 	Blocks   []Block
-	Lost     []string // traffic that disappeared outside of nftables and iptables
+	Lost     []string // traffic that was diverted, or disappeared outside of nftables and iptables
 	Untested []string // traffic that could not be probed, with the reason
 }
 
@@ -93,7 +93,7 @@ func runOnce(ctx context.Context, h Host, s system) (Report, error) {
 		case filtered:
 			report.Untested = appendNew(report.Untested, sent.traffic+" (the cluster's own rules drop the probe)")
 		case lost:
-			report.Lost = appendNew(report.Lost, fmt.Sprintf("%s (%s)", sent.traffic, sent.trail.lastSeen()))
+			report.Lost = appendNew(report.Lost, fmt.Sprintf("%s (%s)", sent.traffic, sent.whyLost()))
 		}
 	}
 	report.Blocks = advise(dropped, p.probes, s)

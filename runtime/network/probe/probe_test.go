@@ -165,9 +165,34 @@ func TestLossWithoutFirewall(t *testing.T) {
 	h := newHost(t)
 	sh(t, "echo 0 >/proc/sys/net/ipv4/ip_forward")
 	r, err := runOnce(t.Context(), h, system{})
-	want := "published ports (last seen in the prerouting hook)"
+	want := "published ports (last seen in the prerouting hook; a foreign route or address can cause that)"
 	if err != nil || len(r.Blocks) > 0 || !slices.Contains(r.Lost, want) {
 		t.Errorf("%v, %+v", err, r)
+	}
+}
+
+func TestDivertedTraffic(t *testing.T) {
+	nat := func(rule string) string {
+		return "nft 'table inet site { chain in { type nat hook prerouting priority -101; " + rule + "; }; }'"
+	}
+	const policy = "ip route add default via 10.0.0.1 table 7; ip rule add lookup 7 to "
+	const second = "ip link add br1 up type bridge; ip address add 10.9.0.100/25 dev br1"
+	for name, c := range map[string]struct{ change, want string }{
+		"route":         {"ip route add 10.9.0.3 via 10.0.0.1", "outbound traffic of vzo1 (routed to eth0 instead"},
+		"routed":        {policy + "203.0.113.5", "routed addresses (routed to eth0 instead of vzr0"},
+		"second bridge": {second, "published ports (routed to br1 instead of vzo1"},
+		"DNAT":          {nat("tcp dport 8080 dnat ip to 172.17.0.2:80"), "to 172.17.0.2:80 instead of 10.9.0.2:81"},
+		"IPv6 DNAT":     {nat("tcp dport 8080 dnat ip6 to [fd09::7]:81"), "to [fd09::7]:81 instead of [fd09::2]:81"},
+		"redirect":      {nat("udp dport 53 redirect to 5353"), "DNS queries from vzo1 (sent to 10.9.0.1:5353"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := newHost(t)
+			sh(t, "for f in /proc/sys/net/ipv4/conf/*/rp_filter; do echo 0 >$f; done; "+c.change)
+			r, err := runOnce(t.Context(), h, system{})
+			if err != nil || !strings.Contains(strings.Join(r.Lost, "\n"), c.want) {
+				t.Errorf("want %q, got %v, %+v", c.want, err, r)
+			}
+		})
 	}
 }
 

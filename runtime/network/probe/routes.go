@@ -31,6 +31,19 @@ func routeTo(a netip.Addr) route {
 	return route{link: link.Attrs().Name, source: source.Unmap()}
 }
 
+// hasHostRoute reports whether the main table routes one address to an interface, even if a routing rule overrides it.
+func hasHostRoute(name string, a netip.Addr) bool {
+	if routeTo(a).link == name {
+		return true
+	}
+	link, err := netlink.LinkByName(name)
+	if err != nil {
+		return false
+	}
+	routes, _ := netlink.RouteList(link, netlink.FAMILY_ALL) // after an error, the network is reported as not probed
+	return slices.ContainsFunc(routes, func(r netlink.Route) bool { return r.Dst.String() == single(a).String() })
+}
+
 // farAddress stands for the internet. It is reserved for documentation, so a firewall that bans it harms nobody.
 func farAddress(v6 bool) netip.Addr {
 	if v6 {

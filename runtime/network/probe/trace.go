@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"syscall"
@@ -31,6 +32,9 @@ type trail struct {
 	last   step
 	chains []string // those that it has visited since the start of the last base chain
 	ended  bool     // a chain of nftables has dropped it
+
+	to  netip.AddrPort // its destination after NAT; zero before routing
+	out string         // the interface that routing has chosen, if any
 }
 
 func (t *trail) record(s step, ownTable string) {
@@ -51,11 +55,36 @@ func (t *trail) record(s step, ownTable string) {
 	}
 }
 
-func (t trail) lastSeen() string {
-	if t.hook == "" {
-		return "before the first hook"
+// diversion says how a probe has left its way, and what can cause that. It is empty if the probe has not.
+func (p *probe) diversion() string {
+	t := p.trail
+	wrongTarget := p.target.IsValid() && t.to.IsValid() && t.to != p.target
+	wrongExit := p.exit != "" && t.out != "" && t.out != p.exit
+	switch {
+	case wrongTarget:
+		return fmt.Sprintf("sent to %s instead of %s; look for a foreign NAT or NOTRACK rule", t.to, p.target)
+	case wrongExit:
+		return fmt.Sprintf("routed to %s instead of %s; look for a foreign route, routing rule or address",
+			t.out, p.exit)
+	case t.hook == input && p.needs.hook != input:
+		return "delivered to the host; look for a foreign address, NAT rule or NOTRACK rule"
+	case t.hook == forward && p.needs.hook != forward:
+		return "forwarded; look for a foreign NAT rule"
 	}
-	return fmt.Sprintf("last seen in the %s hook", t.hook)
+	return ""
+}
+
+func (p *probe) whyLost() string {
+	if how := p.diversion(); how != "" {
+		return how
+	}
+	switch p.trail.hook {
+	case "":
+		return "before the first hook"
+	case prerouting:
+		return "last seen in the prerouting hook; a foreign route or address can cause that"
+	}
+	return fmt.Sprintf("last seen in the %s hook", p.trail.hook)
 }
 
 // outcome is what has happened to a probe.
@@ -70,9 +99,8 @@ const (
 
 func (p *probe) outcome() outcome {
 	t := p.trail
-	decided := t.hook == input || t.hook == forward
 	switch {
-	case decided && t.hook != p.needs.hook: // for example, the NAT of a published port is missing
+	case p.diversion() != "":
 		return lost
 	case !t.ended && t.legacy != "":
 		return blocked
@@ -181,6 +209,32 @@ func (t *tracer) handle(message []byte) {
 		s.verdict = int32(binary.BigEndian.Uint32(code))
 	}
 	p.trail.record(s, tableName(t.token))
+	routed := slices.Contains([]hook{input, forward, postrouting}, p.trail.hook)
+	if routed && s.family == "inet" {
+		p.trail.locate(a, t.fd)
+	}
+}
+
+// locate records where a trace message shows the packet going. Any socket serves to look up the interface's name.
+func (t *trail) locate(a map[uint16][]byte, socket int) {
+	const ip4Header, ip6Header = 20, 40 // both end with the destination
+	ip := a[unix.NFTA_TRACE_NETWORK_HEADER]
+	ports := a[unix.NFTA_TRACE_TRANSPORT_HEADER]
+	if len(ip) < ip4Header || len(ports) < transportSize {
+		return
+	}
+	to := netip.AddrFrom4([4]byte(ip[ip4Header-4:]))
+	if len(ip) == ip6Header {
+		to = netip.AddrFrom16([16]byte(ip[ip6Header-16:]))
+	}
+	t.to = netip.AddrPortFrom(to, binary.BigEndian.Uint16(ports[2:]))
+
+	if index := a[unix.NFTA_TRACE_OIF]; len(index) == 4 {
+		var request unix.Ifreq
+		request.SetUint32(binary.BigEndian.Uint32(index))
+		_ = unix.IoctlIfreq(socket, unix.SIOCGIFNAME, &request) // the name of a deleted interface stays empty
+		t.out = request.Name()
+	}
 }
 
 // identify returns the probe that has a transport header, or nil.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/rtnl"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
@@ -129,6 +130,9 @@ func TestChangesAreRepaired(t *testing.T) {
 		{"ip link set vz101 down; ip link set vz101 name x", "interface vz101 was renamed to x"},
 		{"bridge link set dev vz101 state 0", "interface vz101 is disabled in vzbr0"},
 		{"bridge link set dev vz102 isolated off", "interface vz102 has other bridge options"},
+		{"ip link set vz101 mode dormant state dormant", "interface vz101 is dormant"},
+		{"ip link set vzs104 mode dormant state dormant", "interface vzs104 is dormant"},
+		{"ip link set vzx21 state dormant", "interface vzx21 is dormant"},
 		{"ip link del vzs104", "interface vzs104 is missing"},
 		{"ip link del vzr0; ip link del vzrk1", "route to 203.0.113.2/32 is missing"},
 		{"ip route replace 203.0.113.2 dev other metric 102", "route to 203.0.113.2/32 is missing"},
@@ -207,6 +211,72 @@ func TestContainerWithALostLeaseStaysDisconnected(t *testing.T) {
 	if repairOnce(t, next); !exists("vz101/master") {
 		t.Error("it was not connected under its next lease")
 	}
+}
+
+func TestDisconnectedPortStaysDormantWithoutALease(t *testing.T) {
+	n := newNetwork(t, Config{RunDir: t.TempDir()})
+	plug(t, n, 101, newContainer(t, 1), false)
+	succeed(t, n.Leases().Disconnect(101))
+	for _, agent := range []*Network{n, restarted(t, n)} {
+		succeed(t, agent.fence.Activate("vz101"))
+		wantNoRepairs(t, agent, "after Disconnect")
+		output(t, "ip link show vz101 | grep 'mode DORMANT'")
+	}
+}
+
+func TestDetours(t *testing.T) {
+	h := newFullHost(t)
+	view, err := rtnl.Open()
+	succeed(t, err)
+	defer view.Close()
+	detours := func() (all string) {
+		view.Reset()
+		for id := range h.state.Inputs().Containers {
+			for address, bridge := range h.state.Inputs().Destinations(id) {
+				all += view.Detour(address, bridge)
+			}
+		}
+		return all
+	}
+	const rejected = "a blackhole, unreachable or prohibit route or rule"
+	undo := strings.NewReplacer(" add ", " del ", " prepend ", " del ")
+	for change, want := range map[string]string{
+		"ip route prepend 10.21.0.0/24 dev other":   "the route to 10.21.0.0/24 on other",
+		"ip route add 10.21.0.0/25 via 10.77.0.9":   "the route to 10.21.0.0/25 on vzbr0",
+		"ip route add 10.21.0.128/25 via 10.77.0.9": "",
+		"ip route add fd21::/80 dev other":          "the route to fd21::/80 on other",
+		"ip route add blackhole 203.0.113.2":        rejected,
+		"ip route add unreachable fd21::3":          rejected,
+		"ip addr add 10.21.0.3/32 dev lo":           "a local address on lo",
+
+		"ip route add default dev other table 9; ip rule add to 10.21.0.3 table 9": "the route to 0.0.0.0/0 " +
+			"in table 9 on other",
+	} {
+		shell(t, change)
+		if got := detours(); got != want {
+			t.Errorf("%s: got %q, want %q", change, got, want)
+		}
+		shell(t, undo.Replace(change))
+	}
+	succeed(t, h.Close(102))
+	shell(t, "ip route add 203.0.113.2 dev other; ip route del 10.21.0.0/24")
+	if got := detours(); got != "" {
+		t.Errorf("with a held container and a missing route: got %q", got)
+	}
+}
+
+func TestDetourIsAFault(t *testing.T) {
+	testenv.NeedLong(t)
+	h := newFullHost(t)
+	shell(t, "ip route add 10.21.0.0/25 dev other")
+	removed := false
+	reconcile(t, h.Network, func(r runtime.NetworkReport) bool {
+		if !removed && strings.Contains(fmt.Sprint(r.Faults), "routing into vzo21 is overridden for 10.21.0.3") {
+			shell(t, "ip route del 10.21.0.0/25")
+			removed = true
+		}
+		return removed && len(r.Faults) == 0
+	})
 }
 
 func TestAdministratorsBridgeIsWaitedFor(t *testing.T) {

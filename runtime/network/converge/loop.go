@@ -124,7 +124,8 @@ func (l *loop) run(ctx context.Context) {
 		case <-poll.C:
 			poll.Reset(wait.Aligned(pollInterval))
 			hasFaults := l.reported != nil && len(l.reported.Faults) > 0 // they may have expired
-			if changed := l.changedSilently(); changed || hasFaults || len(l.failed) > 0 {
+			hasFailures := len(l.failed) > 0 || l.detoured
+			if changed := l.changedSilently(); changed || hasFaults || hasFailures {
 				pending.add(func(s *scope) { s.shared = s.shared || changed })
 			}
 		case <-pending.wake:

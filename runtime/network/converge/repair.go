@@ -20,6 +20,8 @@ type repairer struct {
 	view   *rtnl.View
 	failed map[desired.ID][]drift.Outcome // in the last round
 
+	detoured bool // the last round has found foreign routing in the way of a container
+
 	facts   desired.Facts   // of the last round that compared the shared parts
 	planned *desired.Inputs // from which silent and tunnel were computed
 	silent  object.Set      // the wanted entries whose changes send no event
@@ -46,7 +48,7 @@ func (r *repairer) round(s scope) []drift.Outcome {
 	}
 	r.repairContainers(s, &results)
 	r.failed = results.failed
-	return results.all
+	return append(results.all, r.findDetours(s)...)
 }
 
 // results collects the outcomes of a round.

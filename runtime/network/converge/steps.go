@@ -70,7 +70,7 @@ func allSteps(c *comparison) []step {
 // repairSteps also restores what the kernel makes by itself, and reports what only the administrator can repair. That
 // is no reason to fail a request.
 func repairSteps(c *comparison) []step {
-	return append(allSteps(c), step{compare: c.localEntries}, step{compare: c.needs})
+	return append(allSteps(c), step{compare: c.dormantLinks}, step{compare: c.localEntries}, step{compare: c.needs})
 }
 
 // converge makes a part as desired. The caller holds its lock.
@@ -154,6 +154,30 @@ func (c *comparison) links(diff object.LinkDiff) func() ([]drift.Difference, err
 
 func (c *comparison) entries(kinds ...object.Kind) func() ([]drift.Difference, error) {
 	return func() ([]drift.Difference, error) { return c.view.CompareEntries(c.want.Set, kinds...) }
+}
+
+// dormantLinks leaves a leased or disconnected container to the fence, which makes ports dormant on purpose. It skips
+// uplinks and VLANs, which are dormant during 802.1X authentication.
+func (c *comparison) dormantLinks() (all []drift.Difference, err error) {
+	container := c.in.Containers[c.want.Container]
+	leased := container != nil && container.Leased
+	if leased || c.in.Disconnected[c.want.Container] {
+		return nil, nil
+	}
+	for _, want := range c.want.Links {
+		if !slices.Contains([]string{object.Veth, object.Tap, object.VXLAN}, want.Type) {
+			continue
+		}
+		have, failed := c.view.Link(want.Name)
+		err = errors.Join(err, failed)
+		if have != nil && have.Dormant {
+			all = append(all, drift.Difference{
+				Object: want.String(), Problem: "is dormant",
+				Apply: func() error { return c.Fence.Activate(want.Name) },
+			})
+		}
+	}
+	return all, err
 }
 
 // localEntries covers the MACs at which the host receives frames.

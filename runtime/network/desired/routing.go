@@ -1,6 +1,7 @@
 package desired
 
 import (
+	"iter"
 	"maps"
 	"net/netip"
 	"slices"
@@ -99,6 +100,27 @@ func (in *Inputs) RoutedBridges(v6 bool) (all []string) {
 		all = append(all, in.Bridge)
 	}
 	return all
+}
+
+// Destinations yields the addresses of an open container to which the host routes packets, each with its bridge.
+func (in *Inputs) Destinations(id int) iter.Seq2[netip.Addr, string] {
+	return func(yield func(netip.Addr, string) bool) {
+		c := in.Containers[id]
+		if c.Stage != Open || c.Left {
+			return
+		}
+		for _, nic := range c.NICs {
+			for _, a := range nic.Addresses {
+				translates := func(e runtime.Egress) bool {
+					return e.VNI != 0 && e.VNI == nic.Segment.VNI && e.Pool.Contains(a.Addr())
+				}
+				routed := nic.Segment.Routed || slices.ContainsFunc(in.routes().Exits, translates)
+				if routed && !yield(a.Addr(), naming.Bridge(nic.Segment, in.Bridge)) {
+					return
+				}
+			}
+		}
+	}
 }
 
 func (in *Inputs) publishes(v6 bool) bool {

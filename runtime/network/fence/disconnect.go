@@ -44,6 +44,23 @@ func (f *Fence) Disconnected(id int) bool {
 	return found
 }
 
+// Activate ends the dormant state of an interface, unless it belongs to a disconnected container.
+func (f *Fence) Activate(name string) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if _, err := f.open(); err != nil { // it finds the containers that an earlier agent has disconnected
+		return err
+	}
+	link, err := netlink.LinkByName(name)
+	if err != nil {
+		return ignoreGone(err)
+	}
+	if id, ok := containerOf(link); ok && f.Disconnected(id) {
+		return nil
+	}
+	return setDormant(link, false)
+}
+
 // connect needs mu.
 func (f *Fence) connect(id int) error {
 	err := f.setPorts(id, false)

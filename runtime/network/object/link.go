@@ -24,6 +24,7 @@ type Link struct {
 	Down     bool
 	Carrier  bool
 	Disabled bool // it has carrier, but its bridge does not use it
+	Dormant  bool // by its state, or by its mode when it next gets carrier
 	Marked   bool // it has the alternative name by which it is found after a renaming
 }
 

@@ -67,6 +67,9 @@ func (a *attributes) options(known []option) (set object.Options) {
 // The states of a bridge port.
 const portDisabled, portForwarding = 0, 3
 
+// The values of IF_LINK_MODE_DORMANT and IF_OPER_DORMANT.
+const modeDormant, stateDormant = 1, 5
+
 func withoutStatistics() []byte {
 	const skipStats = 1 << 3 // RTEXT_FILTER_SKIP_STATS
 	return attribute(unix.IFLA_EXT_MASK, number(skipStats))
@@ -162,6 +165,7 @@ func parseLink(message []byte) *Link {
 	l.Down = flags&unix.IFF_UP == 0
 	l.Carrier = flags&unix.IFF_LOWER_UP != 0
 	l.NoARP = flags&unix.IFF_NOARP != 0
+	l.Dormant = a.number(unix.IFLA_LINKMODE) == modeDormant || a.number(unix.IFLA_OPERSTATE) == stateDormant
 	l.Marked = bytes.Contains(a[unix.IFLA_PROP_LIST], text(mark(l.Name)))
 
 	info := parseAttributes(a[unix.IFLA_LINKINFO])

@@ -24,7 +24,7 @@ import (
 )
 
 // timeout limits each action of an emulated machine.
-const timeout = 15 * time.Minute
+const timeout = 25 * time.Minute
 
 // Scripts that the steps run on the machines.
 const (

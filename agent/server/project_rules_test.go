@@ -33,9 +33,9 @@ func TestProjectDefaultsAndMaxima(t *testing.T) {
 	if c := createIn(hc.customer, "acme", "web", ""); c.PIDs != 500 || c.NetOut != 10e6 || c.WriteRate != 8<<20 {
 		t.Errorf("a new container has %+v", c.Limits)
 	}
-	if text := hc.customer.Want(http.StatusOK, api.RouteContainerSettings, ""); !strings.Contains(text, `"10mbit"`) {
-		t.Error("the table of settings lacks the project's default")
-	}
+	agenttest.WaitUntil(t, "the follower's table of settings has the project's default", func() bool {
+		return strings.Contains(hc.customer.Want(http.StatusOK, api.RouteContainerSettings, ""), `"10mbit"`)
+	})
 	// The usual default must reach the server if the user has chosen it.
 	chosen := api.CreateRequest{Spec: setting.Defaults(), Project: "acme", Chosen: []string{"pids"}}
 	chosen.Template, chosen.RAM, chosen.MilliCPU, chosen.Disk = "tiny", 16<<20, 100, 128<<20

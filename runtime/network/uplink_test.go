@@ -217,7 +217,7 @@ func TestSurveyFindsLinkLocalSession(t *testing.T) {
 	if peer := linkLocalPeer(up, tcpConnections()); peer.IsValid() {
 		t.Errorf("without a session: %s", peer)
 	}
-	ln, err := net.Listen("tcp", "[::]:0")
+	ln, err := net.Listen("tcp6", "[::]:0") // with "tcp", Go uses IPv4 if lo was down at its first socket
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -101,7 +101,8 @@ func firewallFindings(r probe.Report) (all []api.Finding) {
 		all = append(all, api.Finding{
 			Name: firewallCheck, Warning: true, Found: "probes were lost: " + strings.Join(r.Lost, ", "),
 			Impact: "that traffic, although no rule of nftables or iptables has dropped it",
-			Remedy: "check 'vzcluster status', IP forwarding, rp_filter, routing rules, tc filters and ebtables",
+			Remedy: "check 'vzcluster status', IP forwarding, rp_filter, and the routes, routing rules, " +
+				"addresses, NAT and NOTRACK rules, tc filters and ebtables of other programs",
 		})
 	}
 	if slices.ContainsFunc(all, func(f api.Finding) bool { return f.Name == firewallCheck }) {

@@ -83,18 +83,6 @@ func (r *Rules) put(family nftables.TableFamily, name string, t table) error {
 	return r.writer.Put(nft.Table{Family: family, Name: name}, t.part(nft.Main))
 }
 
-// elements returns the elements that a set has in the kernel, or none if it does not exist.
-func (r *Rules) elements(family nftables.TableFamily, table, set string) (all []nftables.SetElement, err error) {
-	err = r.withConn(func(c *nftables.Conn) (err error) {
-		all, err = c.GetSetElements(&nftables.Set{Table: &nftables.Table{Family: family, Name: table}, Name: set})
-		if isAbsent(err) {
-			return nil
-		}
-		return err
-	})
-	return all, err
-}
-
 // withConn calls do with a pooled nftables connection. Closing a connection after a deletion waits for an RCU grace
 // period, and so does every other rule change during that time.
 func (r *Rules) withConn(do func(c *nftables.Conn) error) (err error) {

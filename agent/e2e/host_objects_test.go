@@ -49,12 +49,12 @@ func newObjectLab(t *testing.T) *objectLab {
 	o.serve("front", floatingAddress+":8083", ping+outsideAddress, "--host host1 --network front --publish 8083:80")
 	o.serve("lan", "10.77.1.50:80", ping+"lan.vz", "--host host1 --ip 10.77.1.50 --net-in 100mbit --net-out 100mbit")
 	o.vz("set", "lan", "--firewall", "deny tcp/25", "--nic-add", "eth1,network=closed")
-	o.serve("routed", "203.0.113.5:80", "true", "--host host1 --network public --ip 203.0.113.5 --ha")
+	// Without --stay, it would leave the host when the many repairs count as a fault.
+	o.serve("routed", "203.0.113.5:80", "true", "--host host1 --network public --ip 203.0.113.5 --ha --stay")
 	o.run("asleep", "busybox", "--host", "host1", "--ip", "10.77.1.51")
 	o.inside("asleep", webServer("true"))
 	o.vz("sleep", "asleep")
 
-	// The floating address and the fenced container stay on host1, even if its repairs count as a fault.
 	o.waitFor("the fence", recoveryTimeout, func() error {
 		if out, code := o.on("host1", "tc filter show dev vzbr0 egress | grep fence"); code != 0 {
 			return errors.New(out)

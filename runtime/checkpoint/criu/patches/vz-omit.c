@@ -80,11 +80,11 @@ int vz_omit_segment(struct page_xfer *xfer, unsigned long pages)
  */
 bool vz_omit_wanted(struct vma_area *vma)
 {
-	const unsigned int plain = VMA_AREA_REGULAR | VMA_ANON_PRIVATE;
-	const unsigned int optional = VMA_AREA_HEAP | VMA_AREA_STACK;
+	unsigned int kind = vma->e->status & ~(VMA_AREA_HEAP | VMA_AREA_STACK);
+	bool is_plain = kind == (VMA_AREA_REGULAR | VMA_ANON_PRIVATE) || kind == (VMA_AREA_REGULAR | VMA_FILE_PRIVATE);
+	bool is_data = (vma->e->prot & (PROT_READ | PROT_EXEC)) == PROT_READ;
 
-	return vz_omit_granted && (vma->e->status & ~optional) == plain && !(vma->e->flags & MAP_HUGETLB) &&
-	       (vma->e->prot & (PROT_READ | PROT_EXEC)) == PROT_READ;
+	return vz_omit_granted && is_plain && is_data && !(vma->e->flags & MAP_HUGETLB);
 }
 
 int vz_omit_mapping(struct page_pipe *pp, struct vma_area *vma)

@@ -4,7 +4,7 @@
  *
  * The command that opens a process or a segment of shared memory carries VZ_OMIT_OFFER as its page count, and the birth
  * time of a segment as its address. If the server replies with VZ_OMIT_GRANT, CRIU looks at no page of the process's
- * anonymous mappings, or of the segment. It sends their whole ranges with the flag PE_PARENT instead, and the server
+ * private data mappings, or of the segment. It sends their whole ranges with the flag PE_PARENT instead, and the server
  * finds out which pages exist.
  */
 #ifndef VZ_OMIT_H

@@ -10,15 +10,20 @@ package estimate
 
 import "time"
 
-// What a dump and a restore together cost on the reference machine. `make bench-downtime` checks them.
+// What a dump and a restore together cost on the reference machine. `make bench-downtime` and
+// `make bench-servers` check them.
 const (
-	base       = 40 * time.Millisecond // namespaces, mounts, the network and the commit
-	perProcess = 2 * time.Millisecond
-	perPair    = 1 * time.Microsecond // times the square of the number of processes
-	perThread  = 700 * time.Microsecond
-	perFile    = 250 * time.Microsecond
-	perMiB     = 650 * time.Microsecond // that CRIU copies into the restored processes
-	perStaged  = 10 * time.Microsecond  // MiB that CRIU only lists and moves
+	base          = 40 * time.Millisecond // namespaces, the network and the commit
+	perProcess    = 2 * time.Millisecond
+	perPair       = 1 * time.Microsecond // times the square of the number of processes
+	perThread     = 700 * time.Microsecond
+	perFile       = 100 * time.Microsecond
+	perConnection = 400 * time.Microsecond
+	perMapping    = 5 * time.Microsecond
+	perMount      = 300 * time.Microsecond
+	perMiB        = 650 * time.Microsecond // that CRIU copies into the restored processes
+	perInherited  = 200 * time.Microsecond // MiB that CRIU only compares with the memory of a parent
+	perStaged     = 10 * time.Microsecond  // MiB that CRIU only lists and moves
 )
 
 // Least is a downtime that no live migration undercuts, even on a host that is much faster than the reference machine.
@@ -26,9 +31,12 @@ const Least = base / 4
 
 // Container counts the things in a container that CRIU handles one by one.
 type Container struct {
-	Processes int
-	Threads   int // including the first thread of each process
-	Files     int // open file descriptors
+	Processes   int
+	Threads     int // including the first thread of each process
+	Files       int // open file descriptors
+	Connections int // TCP sockets
+	Mappings    int // of all processes
+	Mounts      int // of all mount namespaces
 
 	// Slowness is how many times longer the host needs for work in the kernel than the reference machine.
 	Slowness float64
@@ -37,8 +45,13 @@ type Container struct {
 // Fixed returns the part of the downtime that does not depend on the memory.
 func (c Container) Fixed() time.Duration {
 	n := time.Duration(c.Processes)
-	return c.scale(base + n*perProcess + n*n*perPair + time.Duration(c.Threads)*perThread +
-		time.Duration(c.Files)*perFile)
+	sum := base + n*perProcess + n*n*perPair
+	sum += time.Duration(c.Threads) * perThread
+	sum += time.Duration(c.Files) * perFile
+	sum += time.Duration(c.Connections) * perConnection
+	sum += time.Duration(c.Mappings) * perMapping
+	sum += time.Duration(c.Mounts) * perMount
+	return c.scale(sum)
 }
 
 func (c Container) scale(d time.Duration) time.Duration {
@@ -76,7 +89,13 @@ func (c Container) MemoryTime(m Memory) time.Duration {
 	}
 	all := max(first.Read, last.Read)
 	staged := min(max(m.Staged, 0), all) // the target reports it
-	return dump + c.scale(time.Duration((all-staged)>>20)*perMiB+time.Duration(staged>>20)*perStaged)
+	// The first round has sent a page only once, however many workers have it.
+	inherited := min(max(first.Read-first.Sent, 0), all-staged)
+	copied := all - staged - inherited
+	restore := time.Duration(copied>>20) * perMiB
+	restore += time.Duration(inherited>>20) * perInherited
+	restore += time.Duration(staged>>20) * perStaged
+	return dump + c.scale(restore)
 }
 
 // TmpfsTime returns the part of the downtime that depends on the files in tmpfs mounts. The dump repeats the work of

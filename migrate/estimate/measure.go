@@ -5,24 +5,55 @@ import (
 	"os"
 	"runtime"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // Measure counts what the running processes pids hold, and measures the speed of this host. It skips processes that
 // have exited.
 func Measure(pids []int) Container {
 	c := Container{Slowness: recentSlowness()}
+	layouts := proc.ReadLayouts(pids)
+	seen := map[string]bool{}
+	isFirstIn := func(pid int, kind string) bool {
+		namespace := proc.Link(pid, "ns/"+kind)
+		first := namespace != "" && !seen[namespace]
+		seen[namespace] = true
+		return first
+	}
 	for _, pid := range pids {
-		if threads := entries(pid, "task"); threads > 0 {
-			c.Processes++
-			c.Threads += threads
-			c.Files += entries(pid, "fd")
+		threads := entries(pid, "task")
+		if threads == 0 {
+			continue
+		}
+		c.Processes++
+		c.Threads += threads
+		c.Files += entries(pid, "fd")
+		c.Mappings += len(layouts[pid])
+		if isFirstIn(pid, "mnt") {
+			c.Mounts += strings.Count(proc.Read(pid, "mountinfo"), "\n")
+		}
+		if isFirstIn(pid, "net") {
+			c.Connections += socketsInUse(pid, "sockstat", "TCP") + socketsInUse(pid, "sockstat6", "TCP6")
 		}
 	}
 	return c
+}
+
+// socketsInUse reads a line such as "TCP: inuse 4 orphan 0" for the network namespace of a process.
+func socketsInUse(pid int, file, protocol string) int {
+	words := proc.Fields(proc.Read(pid, "net/"+file)).Words(protocol)
+	if len(words) < 2 {
+		return 0
+	}
+	n, _ := strconv.Atoi(words[1]) // zero only lowers the prediction
+	return n
 }
 
 func entries(pid int, dir string) int {

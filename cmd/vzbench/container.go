@@ -23,6 +23,7 @@ var templateRAM = map[string]int64{"busybox": 64 << 20, "debian-12": 512 << 20, 
 var debianPackages = map[string][]string{
 	"nginx":    {"redis-server", "nginx"},
 	"postgres": {"cron", "nginx", "postgresql", "python3", "redis-server"},
+	"servers":  {"apache2", "libapache2-mod-php", "php-curl", "php-mysql", "postgresql"},
 }
 
 // newID returns a CTID that this run has not used yet.

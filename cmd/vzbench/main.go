@@ -41,12 +41,13 @@ const (
 	storageSet   = "storage"
 	sleepSet     = "sleep"
 	scaleSet     = "scale"
+	serversSet   = "servers"
 )
 
 func sets() []string {
 	return []string{
 		generalSet, migrateSet, schedulerSet, runtimeSet, haSet, backupSet, downtimeSet, storageSet, sleepSet,
-		scaleSet,
+		scaleSet, serversSet,
 	}
 }
 
@@ -82,7 +83,7 @@ func benchmarks() []benchmark {
 		{name: "large-lab", set: scaleSet, runs: 1, run: largeLab},
 		{name: "drain-limited", set: downtimeSet, runs: 10, run: drainCase{"drain-limited", "2G"}.compare},
 		{name: "drain-unlimited", set: downtimeSet, runs: 10, run: drainCase{"drain-unlimited", "0"}.compare},
-	}, append(workloadCases(), storageCases()...)...)
+	}, slices.Concat(workloadCases(), storageCases(), serverCases())...)
 }
 
 type options struct {

@@ -31,6 +31,8 @@ type workload struct {
 	port     string // of the server
 	setup    string // shell script; $0 is mib
 	threads  int
+
+	stampPort string // on the outside machine; empty: ourPort
 }
 
 // spareMiB is the memory that a container gets beyond its data. It covers the restore of 500 processes.
@@ -72,28 +74,18 @@ func (w workload) compare(ctx context.Context, b *bench, pairs int) ([]result, e
 	}
 	w.mib = w.mib / max(1, b.options.shrink)
 	w.threads = w.threads / max(1, b.options.shrink)
-	var order []*trial
+	var trials []*trial
 	for _, v := range builds {
-		t := &trial{workload: w, build: v, host: "host1", other: "host2"}
+		t := newTrial(w, v)
 		if err := t.start(ctx, b); err != nil {
 			return nil, err
 		}
-		order = append(order, t)
+		trials = append(trials, t)
 	}
-	ours := order[0]
-	base := new(trial)
-	if len(order) > 1 {
-		base = order[1]
+	if err := migrateInTurns(ctx, b, pairs, trials); err != nil {
+		return nil, err
 	}
-	for range pairs {
-		for _, t := range order {
-			if err := t.measure(ctx, b); err != nil {
-				return nil, err
-			}
-		}
-		slices.Reverse(order)
-	}
-	b.migrations[ours.id] = ours.moves
+	ours, base := oursAndBaseline(trials)
 	var reported []float64
 	for _, m := range ours.moves {
 		reported = append(reported, m.DowntimeMS)
@@ -113,6 +105,30 @@ func (w workload) compare(ctx context.Context, b *bench, pairs int) ([]result, e
 	return results, nil
 }
 
+// migrateInTurns migrates each container once per round. The order is reversed after each round. It records the
+// phases of the first container.
+func migrateInTurns(ctx context.Context, b *bench, rounds int, trials []*trial) error {
+	order := slices.Clone(trials)
+	for range rounds {
+		for _, t := range order {
+			if err := t.measure(ctx, b); err != nil {
+				return err
+			}
+		}
+		slices.Reverse(order)
+	}
+	b.migrations[trials[0].id] = trials[0].moves
+	return nil
+}
+
+// oursAndBaseline takes one trial for each build. Without a baseline, base has no measurements.
+func oursAndBaseline(trials []*trial) (ours, base *trial) {
+	if len(trials) == 1 {
+		return trials[0], new(trial)
+	}
+	return trials[0], trials[1]
+}
+
 // trial is a workload's container in the lab of one build, with its measurements.
 type trial struct {
 	workload
@@ -120,12 +136,19 @@ type trial struct {
 	id          int
 	address     string
 	host, other string
+	ram         int // MiB
 	stamps      *series
+	client      *series // the replies that a client gets throughout all migrations; may be nil
 
 	moves        []*cluster.MoveResult
 	gaps, totals []float64 // ms
+	commands     []float64 // ms that the migrate command took
 	memory       []float64 // use on the target over use on the source
 	lost         []float64 // percent of the throughput
+}
+
+func newTrial(w workload, v *build) *trial {
+	return &trial{workload: w, build: v, host: "host1", other: "host2", ram: 2*w.mib + spareMiB}
 }
 
 func (t *trial) inside(ctx context.Context, stdin io.Reader, args ...string) ([]byte, error) {
@@ -153,7 +176,7 @@ func (t *trial) start(ctx context.Context, b *bench) error {
 	}
 	err := t.build.decode(ctx, &c, "run", "--template", t.template, "--host", t.host, "--wait", "--cpus", "0",
 		"--pids", "0",
-		"--ram", fmt.Sprint(2*t.mib+spareMiB, "M"), "--disk", "4G")
+		"--ram", fmt.Sprint(t.ram, "M"), "--disk", "4G")
 	if err != nil {
 		return err
 	}
@@ -170,8 +193,9 @@ func (t *trial) start(ctx context.Context, b *bench) error {
 			return err
 		}
 	}
-	t.stamps = t.build.records(ctx, outsideStamp, "receive", ourPort, t.address)
-	if err := t.ask(ctx, "stamp", outsideAddress+":"+ourPort); err != nil {
+	port := cmp.Or(t.stampPort, ourPort)
+	t.stamps = t.build.records(ctx, outsideStamp, "receive", port, t.address)
+	if err := t.ask(ctx, "stamp", outsideAddress+":"+port); err != nil {
 		return err
 	}
 	return t.stamps.waitFor(ctx, "stamps of "+t.build.name, time.Now().UnixNano())
@@ -206,7 +230,7 @@ func (t *trial) measure(ctx context.Context, b *bench) error {
 	if err := t.ask(ctx, "dirty", dirtyLarge); err != nil {
 		return err
 	}
-	progress := t.stamps
+	progress := cmp.Or(t.client, t.stamps)
 	if t.server != "" {
 		progress = t.build.records(ctx, outsideLoad, "request", t.server, t.address+":"+t.port, strconv.Itoa(t.mib))
 	}
@@ -250,6 +274,7 @@ func (t *trial) measure(ctx context.Context, b *bench) error {
 	t.moves = append(t.moves, &move)
 	t.gaps = append(t.gaps, ms(gap))
 	t.totals = append(t.totals, move.TotalMS)
+	t.commands = append(t.commands, ms(time.Duration(ended-began)))
 	t.memory = append(t.memory, after/before)
 	t.lost = append(t.lost, 100*(1-kept))
 	b.logf("%s, %s: downtime %.0f ms (reported %.0f, predicted %.0f), total %.0f ms, sent %d MiB, memory %.0f -> "+

@@ -9,6 +9,7 @@
 //	load get URL                 request a page every 50 ms over a new connection; print one record per success
 //	load fill KIND ADDR:PORT MIB     store MIB MiB on a server; KIND is memory (this program), redis or postgres
 //	load request KIND ADDR:PORT MIB  read and write that data; print one record per batch of requests
+//	load sessions ADDR:PORT N        use N connections to pgbench's tables in turn; print one record per transaction
 //
 // The first line of a connection is "echo", which echoes everything after it, "store", which writes it to
 // /data/stream, "read", which reads random pages for each byte after it, or a command: "threads N" (start N threads),
@@ -44,7 +45,8 @@ const (
 
 func main() {
 	err := errors.New("usage: load serve PORT MIB, load echo ADDR:PORT, load ask ADDR:PORT WORDS..., load hold " +
-		"ADDR:PORT N, load write ADDR:PORT, load get URL, or load fill|request KIND ADDR:PORT MIB")
+		"ADDR:PORT N, load write ADDR:PORT, load get URL, load sessions ADDR:PORT N, or " +
+		"load fill|request KIND ADDR:PORT MIB")
 	switch {
 	case len(os.Args) == 4 && os.Args[1] == "serve":
 		err = serve(os.Args[2], os.Args[3])
@@ -64,6 +66,8 @@ func main() {
 		}
 	case len(os.Args) == 5 && os.Args[1] == "request":
 		err = request(os.Args[2], os.Args[3], os.Args[4], os.Stdout)
+	case len(os.Args) == 4 && os.Args[1] == "sessions":
+		err = sessions(os.Args[2], os.Args[3], os.Stdout)
 	case len(os.Args) == 4 && os.Args[1] == "hold":
 		err = hold(os.Args[2], os.Args[3])
 	}

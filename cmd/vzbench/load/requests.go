@@ -41,11 +41,43 @@ func request(kind, addr, mib string, out io.Writer) error {
 			return err
 		}
 		owed -= float64(int(owed))
-		record := binary.LittleEndian.AppendUint64(nil, n)
-		if _, err := out.Write(binary.LittleEndian.AppendUint64(record, uint64(time.Now().UnixNano()))); err != nil {
+		if err := printRecord(out, n); err != nil {
 			return err
 		}
 		time.Sleep(min(2*time.Since(began), 20*time.Millisecond))
+	}
+}
+
+// sessions opens count connections to PostgreSQL, and updates one of pgbench's accounts over each in turn, at most 50
+// times per second. It writes one record per transaction, but none before it has used every connection.
+func sessions(addr, count string, out io.Writer) error {
+	n, err := strconv.Atoi(count)
+	if err != nil {
+		return err
+	}
+	const accounts = 100000 // at pgbench's smallest scale
+	update := func(p postgres) error {
+		return p.query("update pgbench_accounts set abalance = abalance + 1 where aid = %d", 1+mathrand.IntN(accounts))
+	}
+	all := make([]postgres, n)
+	for i := range all {
+		s, _, err := connect("postgres", addr, 0)
+		if err != nil {
+			return err
+		}
+		all[i] = s.(postgres)
+		if err := update(all[i]); err != nil {
+			return err
+		}
+	}
+	for i := 0; ; i++ {
+		if err := update(all[i%n]); err != nil {
+			return err
+		}
+		if err := printRecord(out, uint64(i+1)); err != nil {
+			return err
+		}
+		time.Sleep(20 * time.Millisecond)
 	}
 }
 

@@ -48,8 +48,7 @@ type SourceHost interface {
 	Status(id int) (runtime.Status, error)
 	Scan(id int) (runtime.Scan, error)
 	ExecProcesses(id int) ([]runtime.Process, error)
-	Databases(id int) ([]runtime.Process, error)
-	Footprint(id int) (runtime.Footprint, error)
+	Recheck(id int) (runtime.Scan, error)
 	Broken(id int) (bool, error)
 	Wait(ctx context.Context, id int) error
 	Freeze(ctx context.Context, id int) error

@@ -8,11 +8,6 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-func (a *agent) Footprint(int) (runtime.Footprint, error) {
-	defer a.enter()()
-	return a.w.footprint, nil
-}
-
 func TestCopiesThatStopFittingAbortTheMigration(t *testing.T) {
 	ctx := testContext(t)
 	r := newRun(t, cluster.ModeLive)

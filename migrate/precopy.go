@@ -48,8 +48,9 @@ type precopy struct {
 	measured  estimate.Memory
 	dirtyRate float64 // bytes written per second during the second-to-last round
 
-	sendMu   sync.Mutex // keeps the last memory pass and the last disk pass from interleaving
-	lastPass chan error // result of the last pass
+	sendMu   sync.Mutex    // keeps the last memory pass and the last disk pass from interleaving
+	serving  chan struct{} // closed when CRIU has begun to dump the processes
+	lastPass chan error    // result of the last pass
 }
 
 // copyMemory sends the memory in rounds while the container runs.
@@ -159,6 +160,7 @@ type lastPassWriter struct {
 func (l *lastPassWriter) Write(p []byte) (int, error) {
 	if !l.started {
 		l.started = true
+		close(l.m.precopy.serving)
 		l.m.precopy.sendMu.Lock()
 		if err := l.m.s.Send(msgMemory, passMsg{Last: true}); err != nil {
 			return 0, err

@@ -10,9 +10,9 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-func (a *agent) Databases(int) ([]runtime.Process, error) {
+func (a *agent) Recheck(int) (runtime.Scan, error) {
 	defer a.enter()()
-	return a.w.blockers, nil
+	return runtime.Scan{Processes: a.w.blockers, Memory: a.w.footprint}, nil
 }
 
 func TestDatabaseOpenedAfterPreflightAborts(t *testing.T) {

@@ -170,9 +170,7 @@ func (k simKernel) Status(int) (st runtime.Status, err error) {
 
 func (k simKernel) Scan(int) (runtime.Scan, error) { return runtime.Scan{Init: 1}, nil }
 
-func (k simKernel) Databases(int) ([]runtime.Process, error) { return nil, nil }
-
-func (k simKernel) Footprint(int) (runtime.Footprint, error) { return runtime.Footprint{}, nil }
+func (k simKernel) Recheck(int) (runtime.Scan, error) { return runtime.Scan{}, nil }
 
 func (k simKernel) ExecProcesses(int) ([]runtime.Process, error) { return nil, nil }
 

@@ -48,9 +48,18 @@ type Source struct {
 	KeepsIdentity func(target string) runtime.KeepsIdentity
 	// LastMigration returns the measurements of a container's last migration, or nil if there was none.
 	LastMigration func(container int) *cluster.MoveResult
+	// Checked returns the leader's checks that have led to the migration of a container. It may be nil.
+	Checked func(container int) Check
 	// Measure describes the running processes pids. If nil, the predicted downtime omits the work of CRIU.
 	Measure  func(pids []int) estimate.Container
 	Progress *ProgressTracker // may be nil
+}
+
+// Check describes the checks that the leader has requested from the source just before a migration. The zero value
+// means that there were none.
+type Check struct {
+	Began time.Time
+	Scan  *runtime.Scan // nil if the container was not scanned
 }
 
 // Disk passes repeat while the container runs, until one sends less than smallDelta.
@@ -76,6 +85,7 @@ type outgoing struct {
 	images     string
 	root       string // path of the container's root
 	clock      *stopwatch
+	checked    Check
 	dumpTimes  []runtime.StepTime
 	frozen     time.Time               // start of the freeze; zero before it
 	shutdown   time.Duration           // in a restart
@@ -119,6 +129,10 @@ func (src *Source) Run(ctx context.Context, op *cluster.Operation, spec runtime.
 		running: st.Running, live: st.Running && cluster.IsLiveMode(op.Mode),
 		postCopy: st.Running && op.Mode == cluster.ModePostCopy,
 		progress: src.Progress.begin(op.ID), oom: watchOOM(src.Host, spec.ID),
+	}
+	if src.Checked != nil {
+		m.checked = src.Checked(spec.ID)
+		m.clock.backdate("checks", m.checked.Began)
 	}
 	defer m.cleanUp(ctx)
 	stop := context.AfterFunc(ctx, m.disconnect)
@@ -232,8 +246,7 @@ func (m *outgoing) checkLive(ctx context.Context) error {
 			return err
 		}
 	}
-	blockers, err := preflight.Run(ctx, func() (runtime.Scan, error) { return m.Host.Scan(m.spec.ID) }, m.spec,
-		m.keepsIdentity())
+	blockers, err := m.findBlockers(ctx)
 	if err != nil {
 		return err
 	}
@@ -244,6 +257,15 @@ func (m *outgoing) checkLive(ctx context.Context) error {
 		return fmt.Errorf("%w: %w", ErrRefused, err)
 	}
 	return nil
+}
+
+// findBlockers scans the container, unless the scan that the leader has just requested shows no blocker.
+func (m *outgoing) findBlockers(ctx context.Context) ([]cluster.Blocker, error) {
+	keeps := m.keepsIdentity()
+	if earlier := m.checked.Scan; earlier != nil && preflight.Passes(*earlier, m.spec, keeps) {
+		return nil, nil
+	}
+	return preflight.Run(ctx, func() (runtime.Scan, error) { return m.Host.Scan(m.spec.ID) }, m.spec, keeps)
 }
 
 // checkExecProcesses refuses a frozen container in which a process was started from outside since the preflight. The
@@ -276,20 +298,16 @@ func (m *outgoing) recheck() error {
 	if m.sameDevices {
 		keeps = runtime.CheckpointKeepsIdentity
 	}
-	found, err := m.Host.Databases(m.spec.ID)
+	found, err := m.Host.Recheck(m.spec.ID)
 	if err != nil {
 		return err
 	}
-	footprint, err := m.Host.Footprint(m.spec.ID)
-	if err != nil {
-		return err
-	}
-	blockers := preflight.Check(runtime.Scan{Processes: keeps.Filter(found, m.spec.Mounts)})
-	blockers = append(blockers, preflight.CheckMemory(footprint, m.postCopy)...)
+	blockers := preflight.Check(runtime.Scan{Processes: keeps.Filter(found.Processes, m.spec.Mounts)})
+	blockers = append(blockers, preflight.CheckMemory(found.Memory, m.postCopy)...)
 	if len(blockers) > 0 {
 		return fmt.Errorf("%w: %s", ErrRefused, blockers[0])
 	}
-	return checkpoint.RequireMinors(m.images, found, m.sameDevices)
+	return checkpoint.RequireMinors(m.images, found.Processes, m.sameDevices)
 }
 
 func (m *outgoing) prepare(context.Context) error {
@@ -310,7 +328,9 @@ func (m *outgoing) prepare(context.Context) error {
 		return err
 	}
 	if m.Memory != nil {
-		m.precopy = &precopy{Memory: m.Memory(), send: memory.NewSender(), lastPass: make(chan error, 1)}
+		m.precopy = &precopy{
+			Memory: m.Memory(), send: memory.NewSender(), serving: make(chan struct{}), lastPass: make(chan error, 1),
+		}
 		m.precopy.send.SendParts()
 	}
 	return m.compareClocks()
@@ -375,7 +395,10 @@ func (m *outgoing) checkpoint(ctx context.Context) error {
 		}
 	}()
 	var rechecked errgroup.Group
-	rechecked.Go(m.recheck) // it reads every descriptor, which must not delay the layer's last pass
+	rechecked.Go(func() error { // it reads every descriptor, which must not delay the layer's last pass
+		m.waitForCRIU(complete, ended)
+		return m.recheck()
+	})
 	err := m.checkExecProcesses()
 	if err == nil {
 		err = m.Hook.at(FailpointSourceDelta, m.op.ID)
@@ -420,6 +443,19 @@ func (m *outgoing) checkpoint(ctx context.Context) error {
 	}
 	<-ended
 	return errors.Join(err, dumpErr)
+}
+
+// waitForCRIU waits until CRIU dumps the processes. Until then it waits for the agent, which needs every core. Without
+// a page server, that moment is unknown, and waitForCRIU returns at once.
+func (m *outgoing) waitForCRIU(complete, ended <-chan struct{}) {
+	if m.precopy == nil || m.postCopy {
+		return
+	}
+	select {
+	case <-m.precopy.serving:
+	case <-complete:
+	case <-ended:
+	}
 }
 
 // lastStage names the stage that follows once everything is sent.

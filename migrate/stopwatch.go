@@ -19,6 +19,16 @@ func newStopwatch() *stopwatch {
 	return &stopwatch{start: now, last: now}
 }
 
+// backdate begins with a phase that lasted from began until the stopwatch started. It ignores the zero time.
+func (s *stopwatch) backdate(name string, began time.Time) {
+	if began.IsZero() {
+		return
+	}
+	s.last = began
+	s.start = began
+	s.lap(name)
+}
+
 // lap ends a phase. The time of an unnamed phase is added to the next one.
 func (s *stopwatch) lap(name string) {
 	if name == "" {

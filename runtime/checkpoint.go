@@ -100,25 +100,31 @@ type Checkpointer interface {
 	Waits() Waits
 }
 
+// ScanRequest names all processes of a container.
+type ScanRequest struct {
+	Init int
+	PIDs []int
+	// Tolerance is in bytes. If a cheap upper bound of the copy-on-write pages is at most this, the scan reports that
+	// bound in Scan.Memory.Sharing, and does not count them.
+	Tolerance int64
+}
+
 // ProcessScanner finds the state of processes that affects a checkpoint.
 type ProcessScanner interface {
 	// Infected reports whether an interrupted dump has left CRIU's parasite code in one of the processes.
 	Infected(pids []int) bool
 	// Scan reads the state that a checkpoint would have to save. The processes must not be frozen.
-	Scan(init int, pids []int) (Scan, error)
+	Scan(r ScanRequest) (Scan, error)
 	// KernelNeeds returns the sorted features of newer kernels that the processes use, such as "MAP_DROPPABLE".
 	KernelNeeds(pids []int) ([]string, error)
-	// Inventory is the cheap part of Scan: the processes with their files, and the mounts.
-	Inventory(init int, pids []int) (Scan, error)
+	// Inventory is the cheap part of Scan: the processes with their files, the mounts, and the sharing of pages.
+	Inventory(r ScanRequest) (Scan, error)
 	// ExecProcesses returns the processes that were started from outside, which a checkpoint would silently lose. It is
 	// fast, and the processes may be frozen.
 	ExecProcesses(init int, pids []int) []Process
-	// Databases returns those of the processes that use an SQLite database or a TmpfsFile, with only PID, Name, Unit,
-	// Databases and TmpfsFiles set. The processes may be frozen.
-	Databases(init int, pids []int) []Process
-	// Sharing counts the copy-on-write pages of running or frozen processes. If a cheap upper bound is at most
-	// tolerance bytes, it returns that bound.
-	Sharing(pids []int, tolerance int64) Sharing
+	// Recheck is the part of Scan that is repeated for frozen processes. It has the sharing of pages, and the processes
+	// that use an SQLite database or a TmpfsFile, with only PID, Name, Unit, Databases and TmpfsFiles set.
+	Recheck(r ScanRequest) (Scan, error)
 	// Unsettled reports whether frozen processes are in a transient state that cannot be dumped, such as a vfork, a
 	// unix connection that is not accepted yet, an unread message with credentials, or too few free file descriptors.
 	// It is fast.

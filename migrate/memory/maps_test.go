@@ -7,10 +7,15 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 func TestMappingsThatMergeAreReadOnce(t *testing.T) {
-	got := parseMaps([]byte("1000-3000 rw-p 0 00:00 0\n1000-5000 rw-p 0 00:00 0\n4000-5000 rw-p 0 00:00 0\n"))
+	mapping := func(start, end uint64) *proc.Mapping {
+		return &proc.Mapping{Start: start, End: end, Permissions: "rw-p", Inode: "0"}
+	}
+	got := regionsOf([]*proc.Mapping{mapping(0x1000, 0x3000), mapping(0x1000, 0x5000), mapping(0x4000, 0x5000)})
 	if want := []region{{start: 0x1000, end: 0x3000}, {start: 0x3000, end: 0x5000}}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}

@@ -6,8 +6,9 @@ import (
 	"slices"
 )
 
-// omitted sends the memory that CRIU leaves to the page server: the anonymous mappings of tracked processes, and mapped
-// segments. CRIU names whole ranges. Their unchanged pages cost one record per run.
+// omitted sends the memory that CRIU leaves to the page server: the private mappings of tracked processes, and mapped
+// segments. CRIU names whole ranges. Their unchanged pages cost one record per run. Mappings of files are not tracked,
+// so all pages that a process has written in them are read.
 type omitted struct {
 	read *Reader
 	send *Sender
@@ -70,13 +71,15 @@ func (o *omitted) openProcess(p *running) bool {
 	if started, err := startOf(p.pid); err != nil || started != p.started {
 		return false // it has exited, and another process has its PID inside the container
 	}
-	var regions []region
 	var err error
-	if o.pagemap, regions, err = p.open(); err == nil {
-		o.mem, err = openMemory(p.pid)
+	if o.pagemap, err = openPagemap(p.pid); err != nil {
+		return false
 	}
-	// A zombie has no regions.
-	return err == nil && len(regions) > 0 && p.tracker.prepare(o.pagemap, regions, true) == nil
+	if o.mem, err = openMemory(p.pid); err != nil {
+		return false
+	}
+	isZombie := entries(o.pagemap, extent{0, 1}, func(_, _ uint64) {}) != nil
+	return !isZombie && p.tracker.prepareLast(p.pid, o.pagemap) == nil
 }
 
 // pages handles an omitted range of the current space.

@@ -37,6 +37,7 @@ const (
 const (
 	pageRegistered = 1 << 0
 	pageWritten    = 1 << 1
+	pageFile       = 1 << 2
 	pagePresent    = 1 << 3
 	pageSwapped    = 1 << 4
 	pageZero       = 1 << 5
@@ -73,20 +74,21 @@ var canProtect = sync.OnceValue(func() bool {
 	return runtime.GOARCH == "amd64" && enableProtection(uffd) == nil
 })
 
-// emptyCategories returns the categories of pages that have no content to save.
+// emptyCategories returns the categories of pages that a checkpoint leaves out, because they have no content or that of
+// their file.
 var emptyCategories = sync.OnceValue(func() uint64 {
 	if pagemap, err := os.Open("/proc/self/pagemap"); err == nil {
 		defer pagemap.Close()
 		if _, err := (&scanRequest{all: pageGuard}).do(pagemap); err == nil {
-			return pageZero | pageGuard
+			return pageFile | pageZero | pageGuard
 		}
 	}
-	return pageZero
+	return pageFile | pageZero
 })
 
 // newProtector takes over the userfaultfd of a process. It returns nil if the process cannot be tracked.
 func newProtector(pid int, uffd *os.File) tracker {
-	pagemap, regions, err := (&running{pid: pid}).open()
+	pagemap, err := openPagemap(pid)
 	if err != nil {
 		uffd.Close()
 		return nil
@@ -94,8 +96,9 @@ func newProtector(pid int, uffd *os.File) tracker {
 	defer pagemap.Close()
 	// A mapping that is already registered belongs to the process's own userfaultfd, or to that of an earlier
 	// migration.
-	if slices.ContainsFunc(regions, func(r region) bool { return registered(pagemap, r) }) ||
-		enableProtection(uffd) != nil {
+	regions, err := readMaps(pid)
+	isRegistered := func(r region) bool { return !r.file && registered(pagemap, r) }
+	if err != nil || slices.ContainsFunc(regions, isRegistered) || enableProtection(uffd) != nil {
 		uffd.Close()
 		return nil
 	}
@@ -106,9 +109,11 @@ func (p protector) close() { p.uffd.Close() }
 
 func (protector) confirm(*os.File, extent) error { return nil }
 
+func (protector) prepareLast(int, *os.File) error { return nil }
+
 // prepare registers the anonymous mappings that are not registered yet.
-func (p protector) prepare(pagemap *os.File, regions []region, last bool) error {
-	for i := 0; i < len(regions) && !last; i++ {
+func (p protector) prepare(pagemap *os.File, regions []region) error {
+	for i := 0; i < len(regions); i++ {
 		first := i
 		for i < len(regions) && !regions[i].file && !registered(pagemap, regions[i]) {
 			i++

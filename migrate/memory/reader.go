@@ -1,7 +1,6 @@
 package memory
 
 import (
-	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -59,7 +58,7 @@ type running struct {
 	size    int64  // bytes of anonymous memory
 
 	tracker tracker  // may be nil
-	regions []region // at the tracker's last scan
+	regions []region // at the start of the round, and then at the tracker's scan
 	unread  extents  // pages that the tracker has reported, and whose content the target may still lack
 }
 
@@ -93,6 +92,7 @@ func (r *Reader) Round(ctx context.Context, pids []int, visit Visit) error {
 // find returns the processes that exist, and forgets all others.
 func (r *Reader) find(pids []int) (all []*running, err error) {
 	found := map[Space]*running{}
+	layouts := proc.ReadLayouts(pids)
 	for _, pid := range pids {
 		inside, size, err := readStatus(pid)
 		p := &running{pid: pid, space: ProcessSpace(inside)}
@@ -110,6 +110,7 @@ func (r *Reader) find(pids []int) (all []*running, err error) {
 			p = old
 		}
 		p.size = size
+		p.regions = regionsOf(layouts[pid])
 		found[p.space] = p
 		all = append(all, p)
 	}
@@ -131,14 +132,14 @@ func (r *Reader) arm(ctx context.Context, pids []int, all []*running) (settled b
 		return false
 	}
 	r.startTracking(ctx, all)
-	for _, p := range all {
+	proc.Each(all, func(p *running) {
 		if !p.tracked() {
-			continue
+			return
 		}
-		if p.arm() != nil || hasAsyncIO(p.pid) { // the next round starts anew
+		if p.arm() != nil || !p.trackable() { // the next round starts anew
 			p.stopTracking()
 		}
-	}
+	})
 	return slices.ContainsFunc(all, (*running).tracked) && r.tracer.Settle(ctx, pids)
 }
 
@@ -150,8 +151,7 @@ func (r *Reader) readShared(ctx context.Context, all []*running, buf []byte, vis
 	}
 	found := map[Space]mapping{}
 	for _, p := range all {
-		regions, _ := readMaps(p.pid) // reading the process reports the error
-		for _, reg := range regions {
+		for _, reg := range p.regions {
 			if reg.shared && !reg.skip {
 				found[SharedSpace(reg.inode)] = mapping{p.pid, reg}
 			}
@@ -207,17 +207,12 @@ type region struct {
 
 func (r region) pages() extent { return extent{r.start / PageSize, r.end / PageSize} }
 
-// open returns the pagemap and the mappings. A pagemap must not be kept, because exec replaces the address space.
-func (p *running) open() (pagemap *os.File, regions []region, err error) {
-	if regions, err = readMaps(p.pid); err == nil {
-		pagemap, err = os.Open(fmt.Sprintf("/proc/%d/pagemap", p.pid))
-	}
-	return pagemap, regions, err
-}
+// openPagemap opens the pagemap of a process. It must not be kept, because exec replaces the address space.
+func openPagemap(pid int) (*os.File, error) { return os.Open(proc.Path(pid, "pagemap")) }
 
 // read reads the private memory that may have changed. Unless settled is set, the next round reads it again.
 func (p *running) read(ctx context.Context, settled bool, buf []byte, visit Visit) error {
-	pagemap, regions, err := p.open()
+	pagemap, err := openPagemap(p.pid)
 	if err != nil {
 		return err
 	}
@@ -227,12 +222,10 @@ func (p *running) read(ctx context.Context, settled bool, buf []byte, visit Visi
 		return err
 	}
 	defer mem.Close()
-	if p.tracked() {
-		regions = p.regions
-	}
+	window := &proc.PageWindow{File: pagemap}
 	from := liveMemory{p.pid, pagemap, mem}
 	var done extents
-	for _, r := range regions {
+	for _, r := range p.regions {
 		var wanted extents
 		tracked := p.tracked() && !r.file
 		switch {
@@ -240,11 +233,7 @@ func (p *running) read(ctx context.Context, settled bool, buf []byte, visit Visi
 		case tracked:
 			wanted = p.unread.within(r.pages())
 		default:
-			err = entries(pagemap, r.pages(), func(page, entry uint64) {
-				if own(entry) {
-					wanted.add(extent{page, page + 1})
-				}
-			})
+			wanted, err = ownPages(window, r.pages())
 		}
 		for i := 0; i < len(wanted) && err == nil; i++ {
 			err = from.read(wanted[i], buf, func(first uint64, data []byte) error {
@@ -266,6 +255,20 @@ func (p *running) read(ctx context.Context, settled bool, buf []byte, visit Visi
 		p.unread = p.unread.without(done)
 	}
 	return nil
+}
+
+// ownPages returns the private pages that exist in e.
+func ownPages(pagemap *proc.PageWindow, e extent) (found extents, _ error) {
+	for page := e.first; page < e.end; page++ {
+		entry, err := pagemap.Entry(page)
+		if err != nil {
+			return nil, err
+		}
+		if own(entry) {
+			found.add(extent{page, page + 1})
+		}
+	}
+	return found, nil
 }
 
 // insidePID returns the PID of a process in its own PID namespace.
@@ -293,21 +296,22 @@ func startOf(pid int) (uint64, error) {
 	return stat.Started, err
 }
 
-// readMaps returns the mappings of a process.
+// readMaps returns the mappings of a process. It fails if the process has exited, or is a zombie.
 func readMaps(pid int) ([]region, error) {
-	b, err := proc.ReadFile(proc.Path(pid, "maps"))
-	if err != nil {
-		return nil, err
+	regions := regionsOf(proc.ReadLayouts([]int{pid})[pid])
+	if len(regions) == 0 {
+		return nil, unix.ESRCH
 	}
-	return parseMaps(b), nil
+	return regions, nil
 }
 
-// parseMaps returns ascending regions that do not overlap. The kernel produces the list in pieces, so a mapping that is
+// regionsOf returns ascending regions that do not overlap. The kernel produces the list in pieces, so a mapping that is
 // merged concurrently can start before the end of the previous one.
-func parseMaps(text []byte) (all []region) {
+func regionsOf(mappings []*proc.Mapping) []region {
+	all := make([]region, 0, len(mappings))
 	var end uint64
-	for line := range bytes.Lines(text) {
-		r, ok := parseMap(string(line))
+	for _, m := range mappings {
+		r, ok := regionOf(m)
 		if !ok || r.end <= end {
 			continue
 		}
@@ -318,9 +322,8 @@ func parseMaps(text []byte) (all []region) {
 	return all
 }
 
-func parseMap(line string) (r region, ok bool) {
-	m, ok := proc.ParseMapping(line)
-	if !ok || m.Start >= m.End || m.Name == "[vsyscall]" {
+func regionOf(m *proc.Mapping) (r region, ok bool) {
+	if m.Start >= m.End || m.Name == "[vsyscall]" {
 		return r, false
 	}
 	inode, err := strconv.ParseUint(m.Inode, 10, 64)

@@ -60,7 +60,7 @@ func newSoftDirty(pid int, reset bool) tracker {
 }
 
 // prepare looks for signs that the bits were cleared, before any of them is trusted.
-func (p *softDirty) prepare(pagemap *os.File, regions []region, _ bool) error {
+func (p *softDirty) prepare(pagemap *os.File, regions []region) error {
 	for _, r := range regions {
 		if r.file || r.skip || p.read == nil {
 			continue
@@ -70,6 +70,14 @@ func (p *softDirty) prepare(pagemap *os.File, regions []region, _ bool) error {
 		}
 	}
 	return nil
+}
+
+func (p *softDirty) prepareLast(pid int, pagemap *os.File) error {
+	regions, err := readMaps(pid)
+	if err != nil {
+		return err
+	}
+	return p.prepare(pagemap, regions)
 }
 
 func (p *softDirty) scan(pagemap *os.File, e extent, last bool, f func(e extent, changed bool)) error {

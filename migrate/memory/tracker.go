@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // Tracer does the parts of write tracking that need ptrace.
@@ -20,8 +22,10 @@ type Tracer interface {
 // tracker knows which pages of the anonymous private mappings of one process have changed. A page has changed unless a
 // scan of a round has reported it and nothing has written or replaced it since.
 type tracker interface {
-	// prepare comes before the scans of a round or of the last pass. After an error the tracker is useless.
-	prepare(pagemap *os.File, regions []region, last bool) error
+	// prepare comes before the scans of a round. After an error the tracker is useless.
+	prepare(pagemap *os.File, regions []region) error
+	// prepareLast is prepare for the last pass.
+	prepareLast(pid int, pagemap *os.File) error
 	// scan calls f for the pages in e that a dump would save, in ascending order. A round may leave some out.
 	scan(pagemap *os.File, e extent, last bool, f func(e extent, changed bool)) error
 	// confirm is called directly after a round has read pages.
@@ -31,7 +35,7 @@ type tracker interface {
 
 // minTracked is the memory in bytes from which tracking a process, or keeping a segment mapped, saves more time than it
 // takes.
-const minTracked = 4 << 20
+const minTracked = 1 << 20
 
 // startTracking gives trackers to the large processes that have none.
 func (r *Reader) startTracking(ctx context.Context, all []*running) {
@@ -40,7 +44,7 @@ func (r *Reader) startTracking(ctx context.Context, all []*running) {
 	for _, p := range all {
 		if p.tracker != nil {
 			owners = append(owners, p.pid)
-		} else if p.size >= minTracked && !hasAsyncIO(p.pid) && p.exists() {
+		} else if p.size >= minTracked && !hasRing(p.regions) && p.exists() {
 			wanted = append(wanted, p)
 		}
 	}
@@ -55,14 +59,14 @@ func (r *Reader) startTracking(ctx context.Context, all []*running) {
 	if len(inject) > 0 {
 		files = r.tracer.Userfaultfds(ctx, inject)
 	}
-	for _, p := range wanted {
+	proc.Each(wanted, func(p *running) {
 		if file := files[p.pid]; file != nil {
 			p.tracker = newProtector(p.pid, file)
 		}
 		if p.tracker == nil && r.softDirty {
 			p.tracker = newSoftDirty(p.pid, r.rounds == 0)
 		}
-	}
+	})
 }
 
 // exists reports whether the PID still belongs to this process. Much of a round may have passed since it was found.
@@ -81,21 +85,40 @@ func (p *running) mayShareMemory(other int) bool {
 	return order == 0
 }
 
-// hasAsyncIO reports whether a process may have asynchronous reads in flight. They fill pinned pages at any later time,
+// trackable reports whether the last scan of the tracker can be trusted. It cannot if a file has replaced an anonymous
+// mapping just before: a protected page of a file that the process drops looks like an unchanged page in swap.
+func (p *running) trackable() bool {
+	now, err := readMaps(p.pid)
+	if err != nil || hasRing(now) {
+		return false
+	}
+	var scanned extents
+	for _, r := range p.regions {
+		if !r.file {
+			scanned.add(r.pages())
+		}
+	}
+	return !slices.ContainsFunc(now, func(r region) bool { return r.file && len(scanned.within(r.pages())) > 0 })
+}
+
+// hasRing reports whether a process may have asynchronous reads in flight. They fill pinned pages at any later time,
 // which no tracker sees.
-func hasAsyncIO(pid int) bool {
-	regions, err := readMaps(pid)
-	return err != nil || slices.ContainsFunc(regions, func(r region) bool { return r.ring })
+func hasRing(regions []region) bool {
+	return slices.ContainsFunc(regions, func(r region) bool { return r.ring })
 }
 
 // arm finds the pages that the round must read. Writes from here on count as changes.
 func (p *running) arm() error {
-	pagemap, regions, err := p.open()
+	regions, err := readMaps(p.pid)
+	if err != nil {
+		return err
+	}
+	pagemap, err := openPagemap(p.pid)
 	if err != nil {
 		return err
 	}
 	defer pagemap.Close()
-	if err := p.tracker.prepare(pagemap, regions, false); err != nil {
+	if err := p.tracker.prepare(pagemap, regions); err != nil {
 		return err
 	}
 	var unread extents

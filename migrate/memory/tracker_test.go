@@ -150,7 +150,9 @@ func (m *transfer) command(conn net.Conn, cmd uint32, pages, addr uint64, space 
 
 // dump dumps a process and its segments as our build of CRIU does, and adds their pages to want.
 func (m *transfer) dump(conn net.Conn, pid int, want content) {
-	pagemap, regions, err := (&running{pid: pid}).open()
+	regions, err := readMaps(pid)
+	must(m.T, err)
+	pagemap, err := openPagemap(pid)
 	must(m.T, err)
 	defer pagemap.Close()
 	open := func(space Space, birth uint64) bool {

@@ -44,6 +44,12 @@ func Run(
 	}
 }
 
+// Passes reports whether Run would find no blocker in a scan.
+func Passes(s runtime.Scan, want runtime.Spec, keeps runtime.KeepsIdentity) bool {
+	s.Processes = keeps.Filter(s.Processes, want.Mounts)
+	return len(allBlockers(s, want)) == 0
+}
+
 func allBlockers(s runtime.Scan, want runtime.Spec) []cluster.Blocker {
 	return append(Check(s, want.Mounts...), pendingChanges(s, want)...)
 }

@@ -49,9 +49,11 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 		return fmt.Errorf("process %d %s was started by exec and would be lost; stop it first", found[0].PID,
 			found[0].Name)
 	}
-	if found, err = c.scanner.Databases(s.ID); err != nil {
+	scan, err := c.scanner.recheck(s.ID, exact)
+	if err != nil {
 		return err
 	}
+	found = scan.Processes
 	for _, p := range runtime.KeepsIdentity(runtime.CheckpointKeepsIdentity).Filter(found, s.Mounts) {
 		if len(p.Databases) > 0 {
 			return fmt.Errorf("process %d %s: %s; stop the process first", p.PID, p.Name, p.Databases[0].Problem())
@@ -62,10 +64,7 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 			}
 		}
 	}
-	footprint, err := c.scanner.footprint(s.ID, true)
-	if err != nil {
-		return err
-	}
+	footprint := scan.Memory
 	if err := memoryError(footprint); err != nil {
 		return err
 	}

@@ -216,8 +216,5 @@ func (m *Migration) ExecProcesses(id int) ([]runtime.Process, error) {
 	return m.scanner.ExecProcesses(id)
 }
 
-// Databases calls scanner.Databases.
-func (m *Migration) Databases(id int) ([]runtime.Process, error) { return m.scanner.Databases(id) }
-
-// Footprint calls scanner.Footprint.
-func (m *Migration) Footprint(id int) (runtime.Footprint, error) { return m.scanner.Footprint(id) }
+// Recheck repeats the part of Scan that a frozen container needs; see runtime.ProcessScanner.Recheck.
+func (m *Migration) Recheck(id int) (runtime.Scan, error) { return m.scanner.recheck(id, bounded) }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
+	"github.com/vzcluster/vzcluster/runtime/engine/session"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
@@ -68,7 +69,7 @@ func (p *Preflight) Requirements(s runtime.Spec, volumes ...string) (n runtime.R
 		}
 		n.Disk += size
 	}
-	scan, _, err := p.scanner.processes(id, p.scanner.criu.Inventory)
+	scan, _, err := p.scanner.processes(id, exact, p.scanner.criu.Inventory)
 	if errors.Is(err, runtime.ErrNotRunning) {
 		images := filepath.Join(p.dir.saved(id), memory)
 		if saved, err := checkpoint.CPUClass.Read(images); err == nil {
@@ -80,6 +81,7 @@ func (p *Preflight) Requirements(s runtime.Spec, volumes ...string) (n runtime.R
 	if err != nil {
 		return n, err
 	}
+	scan.Processes = session.WithoutHelpers(scan.Processes)
 	for _, p := range scan.Processes {
 		for _, f := range p.Files {
 			if f.Device != "" {
@@ -105,7 +107,7 @@ func (p *Preflight) Requirements(s runtime.Spec, volumes ...string) (n runtime.R
 	n.Identity = &identity
 	if u, err := p.cgroups.Usage(id); err == nil { // otherwise it has just exited
 		n.RAM = u.RAM
-		n.Memory, _ = p.scanner.footprint(id, true)
+		n.Memory = scan.Memory
 	}
 	return n, nil
 }

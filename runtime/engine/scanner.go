@@ -18,12 +18,10 @@ type scanner struct {
 
 // Scan reads the state of a running container that a checkpoint has to save.
 func (s *scanner) Scan(id int) (runtime.Scan, error) {
-	scan, init, err := s.processes(id, s.criu.Scan)
+	scan, init, err := s.processes(id, bounded, s.criu.Scan)
+	scan.Processes = session.WithoutHelpers(scan.Processes)
 	if err == nil {
 		scan.Network, err = s.network.Immovable(id, init)
-	}
-	if err == nil {
-		scan.Memory, err = s.Footprint(id)
 	}
 	if err == nil {
 		scan.KernelNeeds, err = s.kernelNeeds(id)
@@ -39,9 +37,33 @@ func (s *scanner) kernelNeeds(id int) ([]string, error) {
 	return s.criu.KernelNeeds(pids)
 }
 
-// processes reads the processes of a running container. It also returns the pid of its init.
+// precision says how a scan counts the pages that processes share.
+type precision int
+
+const (
+	bounded precision = iota // it reports upper bounds if even those fit into the container's limit
+	exact
+)
+
+// smallSharing is the number of shared bytes below which an upper bound serves as the exact count.
+const smallSharing = 16 << 20
+
+// tolerance returns the runtime.ScanRequest.Tolerance for a container with this limit and use, in bytes.
+func (p precision) tolerance(limit, used int64) int64 {
+	bytes := (limit - used) / 2 // Footprint.Required counts copies twice at most
+	if limit == 0 {
+		bytes = math.MaxInt64
+	}
+	if p == exact {
+		return min(bytes, smallSharing)
+	}
+	return bytes
+}
+
+// processes reads the processes of a running container, and predicts its memory after a restore. It also returns the
+// pid of its init.
 func (s *scanner) processes(
-	id int, read func(int, []int) (runtime.Scan, error),
+	id int, p precision, read func(runtime.ScanRequest) (runtime.Scan, error),
 ) (scan runtime.Scan, init int, err error) {
 	st, err := s.oci.Status(id)
 	if err != nil {
@@ -54,8 +76,13 @@ func (s *scanner) processes(
 	if err != nil {
 		return scan, 0, err
 	}
-	scan, err = read(st.PID, pids)
-	scan.Processes = session.WithoutHelpers(scan.Processes)
+	u, err := s.cgroups.Usage(id)
+	if err != nil {
+		return scan, 0, err
+	}
+	scan, err = read(runtime.ScanRequest{Init: st.PID, PIDs: pids, Tolerance: p.tolerance(u.Limit, u.Own)})
+	scan.Memory.Limit = u.Limit
+	scan.Memory.Used = u.Own
 	return scan, st.PID, err
 }
 
@@ -72,44 +99,10 @@ func (s *scanner) ExecProcesses(id int) ([]runtime.Process, error) {
 	return s.criu.ExecProcesses(st.PID, pids), nil
 }
 
-// Databases returns the processes of a container that use an SQLite database or a runtime.TmpfsFile. The container may
-// be frozen.
-func (s *scanner) Databases(id int) ([]runtime.Process, error) {
-	st, err := s.oci.Status(id)
-	if err != nil {
-		return nil, err
-	}
-	pids, err := s.cgroups.PIDs(id)
-	if err != nil {
-		return nil, err
-	}
-	return s.criu.Databases(st.PID, pids), nil
-}
-
-// smallSharing is the number of shared bytes below which an upper bound serves as the exact count.
-const smallSharing = 16 << 20
-
-// Footprint predicts the memory that a running or frozen container needs after a restore. Its sizes are upper bounds
-// if even those fit into the container's limit.
-func (s *scanner) Footprint(id int) (runtime.Footprint, error) { return s.footprint(id, false) }
-
-func (s *scanner) footprint(id int, exact bool) (runtime.Footprint, error) {
-	u, err := s.cgroups.Usage(id)
-	if err != nil {
-		return runtime.Footprint{}, err
-	}
-	pids, err := s.cgroups.PIDs(id)
-	if err != nil {
-		return runtime.Footprint{}, err
-	}
-	tolerance := (u.Limit - u.Own) / 2 // Footprint.Required counts copies twice at most
-	if u.Limit == 0 {
-		tolerance = math.MaxInt64
-	}
-	if exact {
-		tolerance = min(tolerance, smallSharing)
-	}
-	return runtime.Footprint{Limit: u.Limit, Used: u.Own, Sharing: s.criu.Sharing(pids, tolerance)}, nil
+// recheck repeats the part of Scan that a frozen container needs; see runtime.ProcessScanner.Recheck.
+func (s *scanner) recheck(id int, p precision) (runtime.Scan, error) {
+	scan, _, err := s.processes(id, p, s.criu.Recheck)
+	return scan, err
 }
 
 // memoryError explains why a restore would exceed the memory limit. It returns nil if the restore fits.

@@ -112,10 +112,11 @@ func (mc *Controller) Migrate(ctx context.Context, ct string, req api.MigrateReq
 		return nil, api.Errorf(api.CodeConflict, "try again when it is running or stopped", "%s is %s", c.Ref(),
 			c.State)
 	}
-	if req.Mode, err = mc.chooseMode(ctx, c, to, req, inactive); err != nil {
+	check := mc.checkOnce(ctx, c, to)
+	if req.Mode, err = mc.chooseMode(c, check, req, inactive); err != nil {
 		return nil, err
 	}
-	checked, err := mc.check(ctx, c, to, req.Mode)
+	checked, err := check(req.Mode)
 	if err != nil {
 		return nil, err
 	}
@@ -174,19 +175,19 @@ func (mc *Controller) chooseTarget(c *cluster.Container, want string) (string, e
 
 // chooseMode returns the requested mode, or live by default. Only mode auto falls back to restarting the container.
 func (mc *Controller) chooseMode(
-	ctx context.Context, c *cluster.Container, to string, req api.MigrateRequest, inactive bool,
+	c *cluster.Container, check checkFunc, req api.MigrateRequest, inactive bool,
 ) (string, error) {
 	mode := req.Mode
 	switch {
 	case inactive:
 		return cluster.ModeOffline, nil
 	case req.LeaderChoosesMode() && req.MaxDowntimeMS > 0: // only live modes can limit the downtime
-		return mc.modeForDowntime(ctx, c, to, req)
+		return mc.modeForDowntime(c, check, req)
 	case mode == "":
 		mode = cluster.ModeLive
 	case mode == api.ModeAuto:
 		mode = cluster.ModeLive
-		v, err := mc.check(ctx, c, to, mode)
+		v, err := check(mode)
 		if err != nil {
 			return "", err
 		}
@@ -202,14 +203,12 @@ func (mc *Controller) chooseMode(
 
 // modeForDowntime returns post-copy if the settings allow it, nothing blocks it, and the downtime predicted from the
 // last migration and the current memory use exceeds the limit. Otherwise it returns live.
-func (mc *Controller) modeForDowntime(
-	ctx context.Context, c *cluster.Container, to string, req api.MigrateRequest,
-) (string, error) {
+func (mc *Controller) modeForDowntime(c *cluster.Container, check checkFunc, req api.MigrateRequest) (string, error) {
 	s := mc.Store.State()
 	if !s.Automation().PostCopy {
 		return cluster.ModeLive, nil
 	}
-	v, err := mc.check(ctx, c, to, cluster.ModePostCopy)
+	v, err := check(cluster.ModePostCopy)
 	if err != nil || len(remainingBlockers(v, req)) > 0 ||
 		scheduler.PredictDowntime(s.LastMove(c.ID), v.RAM) <= float64(req.MaxDowntimeMS) {
 		return cluster.ModeLive, err

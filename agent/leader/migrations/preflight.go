@@ -11,12 +11,18 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // check collects the blockers of a migration from the source and the target.
 func (mc *Controller) check(
 	ctx context.Context, c *cluster.Container, to, mode string,
 ) (v api.PreflightResult, err error) {
+	var found []migrate.Blocker
+	targetChecked := wait.Async(func() (err error) {
+		found, err = mc.checkTarget(ctx, c, to, targetCheckMode(c, mode))
+		return err
+	})
 	if cluster.IsLiveMode(mode) {
 		route := api.RoutePeerPreflight.With(c.ID).Query(url.Values{"to": {to}})
 		if err := mc.Peers.Call(ctx, c.Host, route, nil, &v); err != nil {
@@ -24,11 +30,30 @@ func (mc *Controller) check(
 		}
 		v.Blockers = append(v.Blockers, c.Preflight.Failures()...)
 	}
-	found, err := mc.checkTarget(ctx, c, to, targetCheckMode(c, mode))
+	err = targetChecked()
 	v.To = to
 	v.Blockers = append(v.Blockers, found...)
 	v.OK = len(v.Blockers) == 0
 	return v, err
+}
+
+// checkFunc returns the result of check for a mode.
+type checkFunc func(mode string) (api.PreflightResult, error)
+
+// checkOnce returns a function that checks each mode at most once, because the hosts scan the container for a check.
+func (mc *Controller) checkOnce(ctx context.Context, c *cluster.Container, to string) checkFunc {
+	results := map[string]api.PreflightResult{}
+	return func(mode string) (v api.PreflightResult, err error) {
+		v, known := results[mode]
+		if !known {
+			if v, err = mc.check(ctx, c, to, mode); err != nil {
+				return v, err
+			}
+			results[mode] = v
+		}
+		v.Blockers = slices.Clone(v.Blockers) // callers delete from it
+		return v, nil
+	}
 }
 
 // targetCheckMode returns the mode to check. A suspended container counts as live, because the target must restore it.

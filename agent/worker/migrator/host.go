@@ -49,6 +49,8 @@ type Host struct {
 	ReportUsage func(context.Context) error
 	// Recheck passes CTIDs to the PreflightChecker. If its buffer is full, the periodic check catches up.
 	Recheck chan int
+
+	recent recentChecks
 }
 
 // Runner runs this host's side of migrations.

@@ -97,6 +97,7 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 		},
 		LastMigration: func(container int) *cluster.MoveResult { return h.Store.State().LastMove(container) },
 		Measure:       estimate.Measure,
+		Checked:       func(container int) migrate.Check { return h.recent.take(container, time.Now()) },
 	}
 	target := &migrate.Target{
 		Host: scripted{engine.Containers, h}, Coordinator: coordinator, Copy: migrate.BlockCopier{Host: engine.Disks},

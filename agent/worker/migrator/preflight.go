@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -129,6 +130,9 @@ func (mv *manager) Check(ctx context.Context, id int, keeps runtime.KeepsIdentit
 	var needs cluster.KernelFeatures
 	scan := func() (runtime.Scan, error) {
 		s, err := mv.engine.Containers.Scan(id)
+		if err == nil {
+			mv.host.recent.scanned(id, s, time.Now())
+		}
 		warnings = preflight.Warnings(s)
 		needs = cluster.NewKernelFeatures(s.KernelNeeds)
 		return s, err

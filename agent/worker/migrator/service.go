@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"path/filepath"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/peer"
@@ -64,7 +65,7 @@ func (ms *Service) handleCheck(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	ms.Host.checkSoon(id)
+	defer ms.Host.checkSoon(id) // not earlier, because the two scans would slow each other down
 	keeps := runtime.CheckpointKeepsIdentity
 	if to := r.URL.Query().Get("to"); to != "" {
 		keeps = ms.Host.keepsIdentity(to)
@@ -83,7 +84,10 @@ func (ms *Service) handleSourceInfo(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return ms.Preflight.SourceInfo(id, r.URL.Query().Get("live") != "")
+	began := time.Now()
+	info, err := ms.Preflight.SourceInfo(id, r.URL.Query().Get("live") != "")
+	ms.Host.recent.described(id, began, time.Now())
+	return info, err
 }
 
 func (ms *Service) handleCheckTarget(r *http.Request) (any, error) {

@@ -222,20 +222,27 @@ func withLogCause(err error, log string) error {
 }
 
 // Scan implements runtime.Checkpointer.
-func (c *Criu) Scan(init int, pids []int) (runtime.Scan, error) {
+func (c *Criu) Scan(r runtime.ScanRequest) (runtime.Scan, error) {
 	const timeout = 2 * time.Minute // a container may have a million descriptors
-	found, err := stall.Run(&c.stalls, init, timeout, func() (runtime.Scan, error) { return scan.Full(init, pids) })
+	found, err := stall.Run(&c.stalls, r.Init, timeout, func() (runtime.Scan, error) {
+		return scan.Full(r, c.HasExtension)
+	})
 	if unusable := c.checkBuild(); unusable != nil {
-		scan.Block(&found, init, runtime.Obstacle{
+		scan.Block(&found, r.Init, runtime.Obstacle{
 			What: unusable.Error(), Remedy: "install the current vzcluster package on its host",
 		})
 	}
 	return found, err
 }
 
-// Sharing implements runtime.Checkpointer.
-func (c *Criu) Sharing(pids []int, tolerance int64) runtime.Sharing {
-	return scan.Sharing(pids, tolerance, c.HasExtension)
+// Inventory implements runtime.Checkpointer.
+func (c *Criu) Inventory(r runtime.ScanRequest) (runtime.Scan, error) {
+	return scan.Inventory(r, c.HasExtension)
+}
+
+// Recheck implements runtime.Checkpointer.
+func (c *Criu) Recheck(r runtime.ScanRequest) (runtime.Scan, error) {
+	return scan.Recheck(r, c.HasExtension), nil
 }
 
 // Quiesce implements runtime.Checkpointer.

@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tmpfs"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // dump holds what the steps of one dump share.
@@ -28,6 +29,7 @@ type dump struct {
 	tmpfs       *tmpfs.Saver
 	tmpfsKeys   []string // external resources
 	capture     process.Capture
+	layouts     proc.Layouts // valid once the files are inspected
 	inspectOnce sync.Once
 	inspectErr  error
 }
@@ -121,7 +123,8 @@ func (c *Criu) Begin(ct runtime.Checkpoint, pid int, images string) error {
 		return err
 	}
 	if pids, err := ct.PIDs(); err == nil {
-		_ = s.files.Inspect(ct, pid, pids, false) // the processes still change; Dump repeats it and reports errors
+		// The processes still change. Dump repeats the inspection, and reports errors.
+		_ = s.files.Inspect(ct, pid, pids, proc.ReadLayouts(pids), false)
 	}
 	err = s.requestDump(ct, pid, images)
 	if err == nil && s.pending.first.GetType() != rpc.CriuReqType_NOTIFY {

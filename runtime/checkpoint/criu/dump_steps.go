@@ -61,7 +61,10 @@ func (d *dump) notified(script string, _ int) error {
 
 // inspectFiles does its work once. A further call waits for the result.
 func (d *dump) inspectFiles() error {
-	d.inspectOnce.Do(func() { d.inspectErr = d.session.files.Inspect(d.ct, d.init, d.pids, true) })
+	d.inspectOnce.Do(func() {
+		d.layouts = proc.ReadLayouts(d.pids)
+		d.inspectErr = d.session.files.Inspect(d.ct, d.init, d.pids, d.layouts, true)
+	})
 	return d.inspectErr
 }
 
@@ -104,7 +107,7 @@ func (d *dump) inspectProcesses() error {
 
 func (d *dump) readThreads() error { return d.capture.Attached() }
 
-func (d *dump) saveProcesses() error { return d.capture.Save(d.images) }
+func (d *dump) saveProcesses() error { return d.capture.Save(d.images, d.layouts) }
 
 func (d *dump) saveConnections() error { return tcp.Save(d.init, d.images) }
 

@@ -59,10 +59,10 @@ func (t mountTree) cover(mount int, path string) string {
 // coveredFiles finds the processes that use a file which a later mount hides. A restore opens files by their paths.
 func (s *reader) coveredFiles() {
 	mounts := readMountTree(s.pids)
-	mapped := map[string]bool{}
+	mapped := map[mappedFile]bool{}
 	for i := range s.scan.Processes {
 		p := &s.scan.Processes[i]
-		for _, link := range fileLinks(p.PID, mapped) {
+		for _, link := range fileLinks(p.PID, s.layouts[p.PID], mapped) {
 			if path, cover := mounts.coverOfLink(p.PID, link); cover != "" {
 				p.Obstacles = append(p.Obstacles, runtime.Obstacle{
 					What:   fmt.Sprintf("it uses %s, which the mount on %s hides", path, cover),
@@ -87,9 +87,12 @@ func (t mountTree) coverOfLink(pid int, link string) (path, cover string) {
 	return path, t.cover(int(st.Mnt_id), path)
 }
 
+// mappedFile identifies a file in a mount namespace.
+type mappedFile struct{ namespace, device, inode string }
+
 // fileLinks returns the links in /proc/PID to the files that a process uses. It skips the mapped files in seen, and
 // adds the others.
-func fileLinks(pid int, seen map[string]bool) []string {
+func fileLinks(pid int, maps []*proc.Mapping, seen map[mappedFile]bool) []string {
 	links := []string{"cwd", "root"}
 	fds, _ := proc.Descriptors(pid) // the process may have exited
 	for _, d := range fds {
@@ -98,12 +101,11 @@ func fileLinks(pid int, seen map[string]bool) []string {
 		}
 	}
 	namespace := proc.Link(pid, "ns/mnt")
-	for line := range strings.Lines(proc.Read(pid, "maps")) {
-		m, ok := proc.ParseMapping(line)
-		if !ok || !strings.HasPrefix(m.Name, "/") {
+	for _, m := range maps {
+		if !strings.HasPrefix(m.Name, "/") {
 			continue
 		}
-		if key := namespace + m.Device + " " + m.Inode; !seen[key] {
+		if key := (mappedFile{namespace, m.Device, m.Inode}); !seen[key] {
 			seen[key] = true
 			links = append(links, fmt.Sprintf("map_files/%x-%x", m.Start, m.End))
 		}

@@ -5,7 +5,6 @@
 package scan
 
 import (
-	"bytes"
 	"slices"
 	"strings"
 	"time"
@@ -22,6 +21,9 @@ import (
 // Scanner implements the methods of runtime.ProcessScanner that do not depend on the build of CRIU.
 type Scanner struct{}
 
+// HasExtension reports whether the CRIU that will restore the processes has the extension of this name.
+type HasExtension func(name string) bool
+
 // namespaceKinds are the namespaces that a scan compares.
 var namespaceKinds = []string{"cgroup", "ipc", "net", "pid", "time", "user", "uts"}
 
@@ -32,15 +34,15 @@ const transientTimeout = time.Second
 
 // Full does the work of runtime.ProcessScanner.Scan. It skips processes that exit meanwhile. It avoids the container's
 // FUSE mounts, but an overlay of one can block it.
-func Full(init int, pids []int) (runtime.Scan, error) {
-	s, err := readProcesses(init, pids)
+func Full(r runtime.ScanRequest, has HasExtension) (runtime.Scan, error) {
+	s, err := readProcesses(r, has)
 	if err != nil {
 		return s.scan, err
 	}
-	s.scan.Queues = messageQueues(init)
-	s.scan.Renumbered = tmpfs.Renumbered(init)
-	s.networks = networks(init, pids)
-	s.connections(init)
+	s.scan.Queues = messageQueues(r.Init)
+	s.scan.Renumbered = tmpfs.Renumbered(r.Init)
+	s.networks = networks(r.Init, r.PIDs)
+	s.connections(r.Init)
 	s.waitForTransient()
 	err = s.obstacles()
 	s.coveredFiles()
@@ -48,14 +50,26 @@ func Full(init int, pids []int) (runtime.Scan, error) {
 	return s.scan, err
 }
 
-// Inventory implements runtime.ProcessScanner.
-func (Scanner) Inventory(init int, pids []int) (runtime.Scan, error) {
-	s, err := readProcesses(init, pids)
+// Inventory does the work of runtime.ProcessScanner.Inventory.
+func Inventory(r runtime.ScanRequest, has HasExtension) (runtime.Scan, error) {
+	s, err := readProcesses(r, has)
 	return s.scan, err
 }
 
-func readProcesses(init int, pids []int) (*reader, error) {
+// Recheck does the work of runtime.ProcessScanner.Recheck.
+func Recheck(r runtime.ScanRequest, has HasExtension) runtime.Scan {
+	layouts := proc.ReadLayouts(r.PIDs)
+	found := runtime.Scan{Init: r.Init, Processes: databaseUsers(r, layouts)}
+	found.Memory.Sharing = sharing(r, layouts, has)
+	return found
+}
+
+func readProcesses(r runtime.ScanRequest, has HasExtension) (*reader, error) {
+	init := r.Init
+	pids := r.PIDs
 	s := &reader{pids: pids, mounts: map[int]string{}, seen: map[string]bool{}, initDevices: map[[2]int]bool{}}
+	s.layouts = proc.ReadLayouts(pids)
+	s.scan.Memory.Sharing = sharing(r, s.layouts, has)
 	s.scan.Init = init
 	s.databases = newDatabaseFinder(init)
 	if err := s.readMounts(init); err != nil {
@@ -88,10 +102,11 @@ func (Scanner) ExecProcesses(init int, pids []int) []runtime.Process {
 
 // reader reads one container.
 type reader struct {
-	scan   runtime.Scan
-	pids   []int
-	mounts map[int]string  // file system type by mount ID, for all of the container's mount namespaces
-	seen   map[string]bool // mount namespaces that were read
+	scan    runtime.Scan
+	pids    []int
+	layouts proc.Layouts
+	mounts  map[int]string  // file system type by mount ID, for all of the container's mount namespaces
+	seen    map[string]bool // mount namespaces that were read
 
 	initDevices map[[2]int]bool // major and minor numbers of the file systems that init has mounted
 	databases   *databaseFinder
@@ -121,11 +136,11 @@ func (s *reader) process(pid int) (p runtime.Process, err error) {
 	if p.Files, err = s.files(pid); err != nil {
 		return p, err
 	}
-	maps, err := proc.ReadFile(proc.Path(pid, "maps"))
+	maps := s.layouts[pid]
 	p.Mapped = mapped(maps)
 	p.StartTimeLibrary = startTimeLibrary(maps, func() bool { return s.hasChildren(pid) })
 	p.Databases, p.TmpfsFiles = s.databases.find(pid, maps)
-	return p, err
+	return p, nil
 }
 
 func isStuck(status proc.Fields) bool { return status.Word("State") == "D" }
@@ -159,32 +174,29 @@ func partlyStopped(pid int) bool {
 	return stopped > 0 && stopped < len(threads)
 }
 
-func isSpecialMapping(name []byte) bool {
-	begins := func(prefix string) bool { return bytes.HasPrefix(name, []byte(prefix)) }
+func isSpecialMapping(name string) bool {
+	begins := func(prefix string) bool { return strings.HasPrefix(name, prefix) }
 	if begins("/dev/") {
 		isMemory := begins("/dev/zero") || begins("/dev/shm/")
 		isExecHelper := begins("/dev/.") // it holds exec sessions
 		return !isMemory && !isExecHelper
 	}
-	return begins("anon_inode:") || begins("/secretmem") || string(name) == "[uprobes]"
+	return begins("anon_inode:") || begins("/secretmem") || name == "[uprobes]"
 }
 
 // mapped lists the special files that a process has mapped, which a checkpoint may not support.
-func mapped(maps []byte) (out []string) {
-	for line := range bytes.Lines(maps) {
-		i := bytes.IndexAny(line, "/[")
-		if j := bytes.Index(line, []byte("anon_inode:")); j >= 0 {
-			i = j
-		}
-		if i < 0 {
-			continue
-		}
-		from := line[i : len(line)-1]
-		if isSpecialMapping(from) && !slices.Contains(out, string(from)) {
-			out = append(out, string(from))
+func mapped(maps []*proc.Mapping) (out []string) {
+	for _, m := range maps {
+		if isSpecialMapping(m.Name) && !slices.Contains(out, m.Name) {
+			out = append(out, m.Name)
 		}
 	}
 	return out
+}
+
+// hasMapped reports whether the name of one of the mappings contains part.
+func hasMapped(maps []*proc.Mapping, part string) bool {
+	return slices.ContainsFunc(maps, func(m *proc.Mapping) bool { return strings.Contains(m.Name, part) })
 }
 
 // waitForTransient checks transient conditions again until they clear or transientTimeout expires.

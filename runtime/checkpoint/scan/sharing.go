@@ -1,7 +1,7 @@
 package scan
 
 import (
-	"encoding/binary"
+	"cmp"
 	"math/bits"
 	"os"
 	"slices"
@@ -22,14 +22,14 @@ import (
 // that starts inside one of the parent. Every other page of a process becomes a new page.
 const shareExtension = "share"
 
-// Sharing is runtime.ProcessScanner.Sharing for a CRIU with certain extensions.
-func Sharing(pids []int, tolerance int64, hasExtension func(name string) bool) runtime.Sharing {
-	if bound := sharingBound(pids); bound <= tolerance {
+// sharing counts the copy-on-write pages of running or frozen processes.
+func sharing(r runtime.ScanRequest, layouts proc.Layouts, hasExtension HasExtension) runtime.Sharing {
+	if bound := sharingBound(r.PIDs); bound <= r.Tolerance {
 		return runtime.Sharing{Shared: bound, Copies: bound}
 	}
 	spaces := map[int]*addressSpace{}
-	for _, pid := range pids {
-		if s := readAddressSpace(pid); s != nil {
+	for pid, maps := range layouts {
+		if s := readAddressSpace(pid, maps); s != nil {
 			spaces[pid] = s
 		}
 	}
@@ -68,43 +68,51 @@ func sharingBound(pids []int) int64 {
 type addressSpace struct {
 	pid, parent, session int
 	executable           fileID
-	mappings             map[mapping]bool
-}
-
-// mapping holds what CRIU compares between a parent and its child.
-type mapping struct {
-	start, end uint64
-	file       string // device and inode
+	mappings             []*proc.Mapping // ascending
 }
 
 // inheritedEnd returns the address up to which a child's mapping can share the pages of this process. Unlike the
 // extension, it does not leave out small overlaps, which hold at most a sixteenth of a mapping.
-func (s *addressSpace) inheritedEnd(m mapping, overlaps bool) uint64 {
-	const anonymous = "00:00 0"
-	if s.mappings[m] {
-		return m.end
+func (s *addressSpace) inheritedEnd(m *proc.Mapping, overlaps bool) uint64 {
+	i, _ := slices.BinarySearchFunc(s.mappings, m.Start, func(own *proc.Mapping, address uint64) int {
+		return cmp.Compare(own.End-1, address)
+	})
+	if i == len(s.mappings) {
+		return 0
 	}
-	if overlaps && m.file == anonymous {
-		for own := range s.mappings {
-			if own.file == anonymous && own.start <= m.start && m.start < own.end {
-				return min(m.end, own.end)
-			}
-		}
+	own := s.mappings[i]
+	if own.Start > m.Start || own.Device != m.Device || own.Inode != m.Inode {
+		return 0
+	}
+	sameBounds := own.Start == m.Start && own.End == m.End
+	anonymous := m.Inode == "0"
+	if sameBounds || overlaps && anonymous {
+		return min(m.End, own.End)
 	}
 	return 0
 }
 
+// maxSearched is the size in bytes up to which all private mappings of a process are searched in its pagemap. For more,
+// it is faster to learn from smaps which of them have shared pages.
+const maxSearched = 1 << 30
+
 // readAddressSpace returns nil for a process that has exited.
-func readAddressSpace(pid int) *addressSpace {
+func readAddressSpace(pid int, maps []*proc.Mapping) *addressSpace {
 	stat, err := proc.ReadStat(pid)
 	if err != nil {
 		return nil
 	}
-	smaps, err := proc.ReadText(proc.Path(pid, "smaps"))
-	if err != nil {
-		return nil
+	s := &addressSpace{pid: pid, parent: stat.Parent, session: stat.Session}
+	var size uint64
+	for _, m := range maps {
+		if !m.Shared() {
+			s.mappings = append(s.mappings, m)
+			size += m.End - m.Start
+		}
 	}
-	s := &addressSpace{pid: pid, parent: stat.Parent, session: stat.Session, mappings: sharedMappings(smaps)}
+	if size > maxSearched {
+		s.mappings = sharedMappings(proc.Read(pid, "smaps"))
+	}
 
 	var st unix.Statx_t
 	exe := proc.Path(pid, "exe")
@@ -115,28 +123,28 @@ func readAddressSpace(pid int) *addressSpace {
 	return s
 }
 
-func sharedMappings(smaps string) map[mapping]bool {
-	out := map[mapping]bool{}
-	var m mapping
-	var private, shared bool
+// sharedMappings returns the private mappings that have swapped pages, or both shared and anonymous ones.
+func sharedMappings(smaps string) (out []*proc.Mapping) {
+	var candidate *proc.Mapping // nil if the current mapping is shared, or is listed already
+	var shared bool
 	for line := range strings.Lines(smaps) {
 		key, _, _ := strings.Cut(line, " ")
 		if !strings.HasSuffix(key, ":") {
-			next, ok := proc.ParseMapping(line)
-			private = ok && !next.Shared()
+			candidate = nil
 			shared = false
-			if private {
-				m = mapping{start: next.Start, end: next.End, file: next.Device + " " + next.Inode}
+			if m, ok := proc.ParseMapping(line); ok && !m.Shared() {
+				candidate = &m
 			}
 			continue
 		}
-		if !private || strings.HasSuffix(line, " 0 kB\n") {
+		if candidate == nil || strings.HasSuffix(line, " 0 kB\n") {
 			continue
 		}
 		shared = shared || key == "Shared_Clean:" || key == "Shared_Dirty:" // these lines come before "Anonymous:"
 		sharesAnonymous := shared && key == "Anonymous:"
 		if sharesAnonymous || key == "Swap:" {
-			out[m] = true
+			out = append(out, candidate)
+			candidate = nil
 		}
 	}
 	return out
@@ -170,65 +178,45 @@ const (
 // add counts the pages of a process. Parent is nil if the process inherits nothing.
 func (c *pageCount) add(s, parent *addressSpace) {
 	own := openPagemap(s.pid)
-	parents := &pagemap{}
+	defer own.File.Close()
+	var parents *proc.PageWindow
 	if parent != nil {
 		parents = openPagemap(parent.pid)
+		defer parents.File.Close()
 	}
-	defer own.file.Close()
-	defer parents.file.Close()
 	size := uint64(os.Getpagesize())
 	zero := zeroFrame()
-	for m := range s.mappings {
+	for _, m := range s.mappings {
 		inherited := uint64(0)
 		if parent != nil {
 			inherited = parent.inheritedEnd(m, c.overlaps) / size
 		}
-		end := m.end / size
-		for page := m.start / size; page < end; page += pagemapChunk {
-			n := min(end-page, pagemapChunk)
-			var before []uint64
-			if page < inherited {
-				before = parents.read(page, min(n, inherited-page))
+		for page := m.Start / size; page < m.End/size; page++ {
+			entry, err := own.Entry(page)
+			if err != nil { // the process has exited, or the mapping is [vsyscall]
+				return
 			}
-			for i, entry := range own.read(page, n) {
-				frame := entry & pageFrame
-				exists := entry&(pagePresent|pageSwapped) != 0
-				if !exists || entry&(pageFile|pageGuard|pageExclusive) != 0 || frame == zero {
-					continue
-				}
-				c.mapped++
-				c.frames[frame/64] |= 1 << (frame % 64)
-				if i < len(before) && before[i]&pageFrame == frame {
-					c.inherited++
-				}
+			frame := entry & pageFrame
+			exists := entry&(pagePresent|pageSwapped) != 0
+			if !exists || entry&(pageFile|pageGuard|pageExclusive) != 0 || frame == zero {
+				continue
+			}
+			c.mapped++
+			c.frames[frame/64] |= 1 << (frame % 64)
+			if page >= inherited {
+				continue
+			}
+			if before, _ := parents.Entry(page); before&pageFrame == frame {
+				c.inherited++
 			}
 		}
 	}
 }
 
-const pagemapChunk = 4096 // entries
-
-// pagemap reads /proc/PID/pagemap. It reads nothing from a process that has exited.
-type pagemap struct {
-	file    *os.File
-	bytes   []byte
-	entries []uint64
-}
-
-func openPagemap(pid int) *pagemap {
+// openPagemap returns a window that reads nothing if the process has exited.
+func openPagemap(pid int) *proc.PageWindow {
 	f, _ := os.Open(proc.Path(pid, "pagemap"))
-	return &pagemap{file: f}
-}
-
-// read returns up to n entries, which are valid until the next call.
-func (p *pagemap) read(page, n uint64) []uint64 {
-	p.bytes = slices.Grow(p.bytes[:0], int(n*8))[:n*8]
-	p.entries = p.entries[:0]
-	got, _ := p.file.ReadAt(p.bytes, int64(page*8))
-	for at := 0; at+8 <= got; at += 8 {
-		p.entries = append(p.entries, binary.NativeEndian.Uint64(p.bytes[at:]))
-	}
-	return p.entries
+	return &proc.PageWindow{File: f}
 }
 
 // zeroFrame returns the frame of the kernel's zero page, which stands for memory that was only read. CRIU skips it.
@@ -240,9 +228,7 @@ var zeroFrame = sync.OnceValue(func() uint64 {
 	}
 	defer func() { _ = unix.Munmap(page) }()
 	p := openPagemap(os.Getpid())
-	defer p.file.Close()
-	if entries := p.read(uint64(uintptr(unsafe.Pointer(&page[0])))/uint64(size), 1); len(entries) == 1 {
-		return entries[0] & pageFrame
-	}
-	return 0
+	defer p.File.Close()
+	entry, _ := p.Entry(uint64(uintptr(unsafe.Pointer(&page[0]))) / uint64(size))
+	return entry & pageFrame
 })

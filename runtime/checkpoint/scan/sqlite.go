@@ -1,7 +1,6 @@
 package scan
 
 import (
-	"bytes"
 	"fmt"
 	"os"
 	"path"
@@ -24,13 +23,12 @@ const (
 	sqliteLockEnd   = sqliteLockStart + 511
 )
 
-// Databases implements runtime.ProcessScanner.
-func (Scanner) Databases(init int, pids []int) []runtime.Process {
-	finder := newDatabaseFinder(init)
+// databaseUsers returns the processes that use an SQLite database or a runtime.TmpfsFile.
+func databaseUsers(r runtime.ScanRequest, layouts proc.Layouts) []runtime.Process {
+	finder := newDatabaseFinder(r.Init)
 	var out []runtime.Process
-	for _, pid := range pids {
-		maps, _ := proc.ReadFile(proc.Path(pid, "maps")) // the process may have exited
-		if found, files := finder.find(pid, maps); len(found)+len(files) > 0 {
+	for _, pid := range r.PIDs {
+		if found, files := finder.find(pid, layouts[pid]); len(found)+len(files) > 0 {
 			out = append(out, runtime.Process{
 				PID: pid, Name: proc.Status(pid).Text("Name"), Unit: unit(pid), Databases: found, TmpfsFiles: files,
 			})
@@ -63,9 +61,9 @@ func (f *databaseFinder) readMounts(pid int) []proc.Mount {
 }
 
 // find returns the databases, and the files in a tmpfs, that a process has open or mapped.
-func (f *databaseFinder) find(pid int, maps []byte) (out []runtime.Database, files []runtime.TmpfsFile) {
+func (f *databaseFinder) find(pid int, maps []*proc.Mapping) (out []runtime.Database, files []runtime.TmpfsFile) {
 	dir := proc.Path(pid, "")
-	linked := bytes.Contains(maps, []byte("sqlite")) || bytes.Contains(maps, []byte("sqlcipher"))
+	linked := hasMapped(maps, "sqlite") || hasMapped(maps, "sqlcipher")
 	seen := map[string]bool{}
 	check := func(link, fdinfo string) {
 		name, err := os.Readlink(link)
@@ -91,12 +89,8 @@ func (f *databaseFinder) find(pid int, maps []byte) (out []runtime.Database, fil
 	for _, fd := range fds {
 		check(dir+"fd/"+fd.Name(), dir+"fdinfo/"+fd.Name())
 	}
-	for line := range bytes.Lines(maps) {
-		_, rest, _ := bytes.Cut(line, []byte(" "))
-		if len(rest) < 4 || rest[3] != 's' { // SQLite maps with MAP_SHARED
-			continue
-		}
-		if m, ok := proc.ParseMapping(string(line)); ok {
+	for _, m := range maps {
+		if m.Shared() { // SQLite maps with MAP_SHARED
 			check(fmt.Sprintf("%smap_files/%x-%x", dir, m.Start, m.End), "")
 		}
 	}

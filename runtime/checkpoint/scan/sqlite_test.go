@@ -10,6 +10,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
@@ -57,7 +58,7 @@ func TestDatabasesAreFoundWithoutSideEffects(t *testing.T) {
 	check(err)
 
 	var names []string
-	for _, p := range (Scanner{}).Databases(pid, []int{pid}) {
+	for _, p := range Recheck(runtime.ScanRequest{Init: pid, PIDs: []int{pid}}, nil).Processes {
 		for _, d := range p.Databases {
 			names = append(names, filepath.Base(d.Path))
 		}

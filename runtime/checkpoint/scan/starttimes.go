@@ -1,19 +1,18 @@
 package scan
 
 import (
-	"bytes"
 	"slices"
 
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
-// startTimeLibrary names a library in /proc/PID/maps that identifies processes by their start time, or returns "". A
+// startTimeLibrary names a mapped library that identifies processes by their start time, or returns "". A
 // restore changes that time, and no system call sets it.
-func startTimeLibrary(maps []byte, hasChildren func() bool) string {
+func startTimeLibrary(maps []*proc.Mapping, hasChildren func() bool) string {
 	switch {
-	case bytes.Contains(maps, []byte("/_psutil_linux.")):
+	case hasMapped(maps, "/_psutil_linux."):
 		return "Python's psutil"
-	case bytes.Contains(maps, []byte("/libjvm.so")) && hasChildren():
+	case hasMapped(maps, "/libjvm.so") && hasChildren():
 		return "Java's ProcessHandle"
 	}
 	return ""

@@ -1,6 +1,10 @@
 package scan
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+)
 
 func TestStartTimeLibrary(t *testing.T) {
 	for _, c := range []struct {
@@ -14,7 +18,7 @@ func TestStartTimeLibrary(t *testing.T) {
 		{"/opt/jdk/lib/server/libjvm.so", false, ""},
 		{"/usr/bin/python3.13", true, ""},
 	} {
-		maps := []byte("a0-b0 r-xp 0 08:01 7 " + c.file + "\n")
+		maps := []*proc.Mapping{{Name: c.file}}
 		if got := startTimeLibrary(maps, func() bool { return c.children }); got != c.want {
 			t.Errorf("%+v: got %q", c, got)
 		}

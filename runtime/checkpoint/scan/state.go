@@ -30,6 +30,7 @@ func (s *reader) obstacles() error {
 	if err != nil {
 		return err
 	}
+	c.Layouts = s.layouts
 	found, err := process.Check(c)
 	for _, o := range found {
 		Block(&s.scan, o.PID, o.Obstacle)

@@ -28,10 +28,10 @@ type Dump struct {
 
 // Inspect examines the files of the processes. It is called when they are frozen, and may be called once before that:
 // the second call then need not repeat the searches of the first.
-func (d *Dump) Inspect(ct runtime.Checkpoint, init int, pids []int, frozen bool) error {
+func (d *Dump) Inspect(ct runtime.Checkpoint, init int, pids []int, layouts proc.Layouts, frozen bool) error {
 	var refs fileRefs
 	for _, pid := range pids {
-		refs.add(pid)
+		refs.add(pid, layouts[pid])
 	}
 	if frozen { // first, because the searches below can cause events
 		if err := scan.CheckQueues(refs.watchers); err != nil {
@@ -117,7 +117,7 @@ type fileRefs struct {
 type procLink struct{ link, target string }
 
 // add adds the descriptors, mappings, executable and directories of a process. It ignores a process that has exited.
-func (r *fileRefs) add(pid int) {
+func (r *fileRefs) add(pid int, maps []*proc.Mapping) {
 	dir := proc.Path(pid, "")
 	fds, _ := proc.Descriptors(pid)
 	for _, fd := range fds {
@@ -129,11 +129,8 @@ func (r *fileRefs) add(pid int) {
 	for _, name := range []string{"exe", "cwd", "root"} {
 		r.addLink(dir + name)
 	}
-	for line := range strings.Lines(proc.Read(pid, "maps")) {
-		if !strings.HasSuffix(line, proc.Deleted+"\n") || isAnonymous(line[max(0, strings.IndexByte(line, '/')):]) {
-			continue
-		}
-		if m, ok := proc.ParseMapping(line); ok {
+	for _, m := range maps {
+		if strings.HasSuffix(m.Name, proc.Deleted) && !isAnonymous(m.Name) {
 			r.addLink(fmt.Sprintf("%smap_files/%x-%x", dir, m.Start, m.End))
 		}
 	}

@@ -43,9 +43,11 @@ func (c *Capture) Attached() error {
 	return captureError(c.reader.eachProcess(c.reader.readAffinities))
 }
 
-// Save reads the rest of the state while CRIU dumps, and writes it to the checkpoint in the directory images.
-func (c *Capture) Save(images string) error {
+// Save reads the rest of the state while CRIU dumps, and writes it to the checkpoint in the directory images. Layouts
+// were read since the freeze, or are nil.
+func (c *Capture) Save(images string, layouts proc.Layouts) error {
 	defer c.Close()
+	c.reader.Layouts = layouts
 	return captureError(c.reader.finish(images))
 }
 

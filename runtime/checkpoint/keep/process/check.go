@@ -32,6 +32,7 @@ func Check(c Container) ([]Obstacle, error) {
 	}
 	for end := time.Now().Add(transientTimeout); unsettled() && time.Now().Before(end); {
 		time.Sleep(20 * time.Millisecond)
+		c.Layouts = nil // they are out of date
 		again, failed := checkOnce(c)
 		switch {
 		case err != nil:

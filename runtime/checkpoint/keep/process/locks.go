@@ -118,17 +118,17 @@ func restoreLocks(rs *remotes, t *task, locks []lock) error {
 }
 
 // mappedFiles returns the path of each mapped file that is not on the given device, by major:minor:inode.
-func (t *task) mappedFiles(except uint64) map[string]string {
+func mappedFiles(maps []*proc.Mapping, except uint64) map[string]string {
 	out := map[string]string{}
 	skipped := fmt.Sprintf("%02x:%02x", unix.Major(except), unix.Minor(except))
-	for line := range strings.Lines(proc.Read(t.pid, "maps")) {
-		head, path, named := strings.Cut(line, " /")
-		if !named || strings.Contains(head, " "+skipped+" ") {
+	for _, m := range maps {
+		path, named := strings.CutPrefix(m.Name, "/")
+		if !named || m.Device == skipped {
 			continue
 		}
 		anonymous := slices.ContainsFunc([]string{"dev/zero", "memfd:/dev/zero", "SYSV", "memfd:CRIUMFD"},
 			func(prefix string) bool { return strings.HasPrefix(path, prefix) })
-		if m, ok := proc.ParseMapping(line); ok && !anonymous && strings.HasPrefix(m.Name, "/") {
+		if !anonymous {
 			out[m.Device+":"+m.Inode] = m.Name
 		}
 	}
@@ -171,9 +171,13 @@ func (c *checker) checkMappedLocks() error {
 		task *task
 		path string
 	}
+	layouts := c.Layouts
+	if layouts == nil {
+		layouts = proc.ReadLayouts(c.PIDs)
+	}
 	mapped := map[string]mapping{}
 	for _, t := range c.tasks {
-		for file, path := range t.mappedFiles(root.Dev) {
+		for file, path := range mappedFiles(layouts[t.pid], root.Dev) {
 			mapped[file] = mapping{t, path}
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // stateImage holds the state. A socket takes about 100 bytes of it.
@@ -31,6 +32,8 @@ type Container struct {
 	// CPUs returns the CPUs that the container may use on this host. Apply calls it only if a thread is pinned,
 	// and Check never does.
 	CPUs func() ([]int, error)
+	// Layouts are the current mappings of the processes. If nil, the checks read them.
+	Layouts proc.Layouts
 }
 
 // state is the content of the image. All ids in it are those that the container sees.

@@ -93,6 +93,7 @@ func deviceOf(major, minor uint32) uint64 { return uint64(major)<<20 | uint64(mi
 // writing or have mapped as shared. A file that it misses is only sent later.
 func findWritten(pids []int) map[fileID]bool {
 	written := map[fileID]bool{}
+	layouts := proc.ReadLayouts(pids)
 	for _, pid := range pids {
 		fds, _ := proc.Descriptors(pid) // the process may have exited
 		for _, d := range fds {
@@ -100,8 +101,8 @@ func findWritten(pids []int) map[fileID]bool {
 				written[identify(pid, "fd/"+strconv.Itoa(d.FD))] = true
 			}
 		}
-		for line := range strings.Lines(proc.Read(pid, "maps")) {
-			if m, ok := proc.ParseMapping(line); ok && m.Shared() {
+		for _, m := range layouts[pid] {
+			if m.Shared() {
 				written[identify(pid, fmt.Sprintf("map_files/%x-%x", m.Start, m.End))] = true
 			}
 		}

@@ -29,6 +29,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/disk/anondev"
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
 	"github.com/vzcluster/vzcluster/runtime/files/fstree"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/idmap"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -45,6 +46,8 @@ type Config struct {
 	Storage runtime.Storage // manages the disk images below Dir
 	Devices *anondev.Pool   // provides the roots' device numbers; nil: a pool for a shared kernel
 	Log     *slog.Logger
+	// IdmapLayers applies the ids below the overlay, also where the kernel can apply them to the overlay itself.
+	IdmapLayers bool
 }
 
 // Roots implements runtime.Roots.
@@ -54,6 +57,8 @@ type Roots struct {
 	devices *anondev.Pool
 	volumes *Volumes
 	log     *slog.Logger
+	// idmapOverlay selects which of the two ways in mountRoot applies the ids.
+	idmapOverlay bool
 
 	mu   sync.Mutex
 	maps map[int]mapping // by container, from the first mount of its root on
@@ -80,6 +85,7 @@ func New(c Config) (*Roots, error) {
 		}
 	}
 	r := &Roots{dir: dir, storage: c.Storage, devices: c.Devices, log: log, maps: map[int]mapping{}}
+	r.idmapOverlay = !c.IdmapLayers && idmap.SupportsOverlay()
 	r.volumes = &Volumes{dir: dir, storage: c.Storage}
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -183,12 +189,20 @@ func (r *Roots) mountRoot(ctx context.Context, spec runtime.Spec, template strin
 	if err := r.restrictAccess(spec); err != nil {
 		return err
 	}
-	if err := r.bind(spec, template); err != nil {
-		return fmt.Errorf("failed to map the layers of container %d: %w", spec.ID, err)
+	if err := r.unbind(spec.ID); err != nil { // left by a crash
+		return err
+	}
+	ids, err := r.userNamespace(spec)
+	if err != nil {
+		return err
+	}
+	mount := r.mountIdmappedLayers
+	if r.idmapOverlay {
+		mount = r.mountIdmappedOverlay
 	}
 	// Overlayfs creates a directory at each mount. If it cannot, it mounts read-only and reports no error.
-	err := r.storage.WithHeadroom(r.path(spec.ID, layerDir), func() error { return r.overlay(ctx, spec) })
-	// The overlay holds its own clones of both mounts, so they can be unmounted at once.
+	err = r.storage.WithHeadroom(r.path(spec.ID, layerDir), func() error { return mount(ctx, spec, template, ids) })
+	// The root does not depend on the intermediate mounts, so they can be unmounted at once.
 	if err := errors.Join(err, r.unbind(spec.ID)); err != nil {
 		return err
 	}
@@ -211,22 +225,35 @@ func (r *Roots) restrictAccess(spec runtime.Spec) error {
 	return nil
 }
 
-// bind mounts the template and the layer with the container's ids.
-func (r *Roots) bind(spec runtime.Spec, template string) error {
-	if err := r.unbind(spec.ID); err != nil { // left by a crash
+// mountIdmappedOverlay mounts the root as an idmapped view of a plain overlay. The plain one has a mount point of its
+// own, so that a crash cannot leave it as the root.
+func (r *Roots) mountIdmappedOverlay(ctx context.Context, spec runtime.Spec, template string, ids *os.File) error {
+	plain := r.path(spec.ID, "up")
+	// Its setuid files belong to the host's users.
+	if err := r.overlay(ctx, spec, template, r.path(spec.ID, layerDir), plain, unix.MS_NOSUID); err != nil {
 		return err
 	}
-	ids, err := r.userNamespace(spec)
-	if err != nil {
-		return err
-	}
-	if err := bindMapped(template, r.path(spec.ID, "lower"), ids, unix.MOUNT_ATTR_RDONLY); err != nil {
-		return err
-	}
-	return bindMapped(r.path(spec.ID, layerDir), r.path(spec.ID, "up"), ids, 0)
+	return bind(plain, r.path(spec.ID, "root"), unix.MountAttr{
+		Attr_set: unix.MOUNT_ATTR_IDMAP, Attr_clr: unix.MOUNT_ATTR_NOSUID, Userns_fd: uint64(ids.Fd()),
+	})
 }
 
-// unbind undoes bind (idempotent).
+// mountIdmappedLayers mounts the root as an overlay of idmapped layers. Every kernel can do that, but path lookups then
+// leave RCU mode at overlayfs's check for ACLs.
+func (r *Roots) mountIdmappedLayers(ctx context.Context, spec runtime.Spec, template string, ids *os.File) error {
+	lower := r.path(spec.ID, "lower")
+	layer := r.path(spec.ID, "up")
+	err := bindMapped(template, lower, ids, unix.MOUNT_ATTR_RDONLY)
+	if err == nil {
+		err = bindMapped(r.path(spec.ID, layerDir), layer, ids, 0)
+	}
+	if err != nil {
+		return fmt.Errorf("failed to map the layers of container %d: %w", spec.ID, err)
+	}
+	return r.overlay(ctx, spec, lower, layer, r.path(spec.ID, "root"), 0)
+}
+
+// unbind removes the intermediate mounts of a root (idempotent).
 func (r *Roots) unbind(id int) error {
 	return errors.Join(loop.Unmount(r.path(id, "lower")), loop.Unmount(r.path(id, "up")))
 }
@@ -241,12 +268,11 @@ func escape(path string) string {
 	return strings.NewReplacer(`\`, `\\`, `:`, `\:`, `,`, `\,`).Replace(path)
 }
 
-// overlay mounts the two layers with the container's device number.
-func (r *Roots) overlay(ctx context.Context, spec runtime.Spec) error {
+// overlay mounts a template and a layer on at, with the container's device number and further mount flags.
+func (r *Roots) overlay(ctx context.Context, spec runtime.Spec, template, layer, at string, flags uintptr) error {
 	id := spec.ID
-	root := r.path(spec.ID, "root")
 	options := fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s,"+overlayOptions,
-		escape(r.path(id, "lower")), escape(r.path(id, "up", upperDir)), escape(r.path(id, "up", workDir)))
+		escape(template), escape(filepath.Join(layer, upperDir)), escape(filepath.Join(layer, workDir)))
 	minor := r.devices.Number(spec.DeviceIndex)
 	required := false
 	if spec.Identity != nil {
@@ -256,8 +282,8 @@ func (r *Roots) overlay(ctx context.Context, spec runtime.Spec) error {
 	deadline := time.Now().Add(busyWait)
 	reindexed := false
 	for {
-		err := r.devices.Mount(id, minor, required, root, func() error {
-			return unix.Mount("overlay", root, "overlay", unix.MS_NODEV, options)
+		err := r.devices.Mount(id, minor, required, at, func() error {
+			return unix.Mount("overlay", at, "overlay", unix.MS_NODEV|flags, options)
 		})
 		switch {
 		case err == nil:

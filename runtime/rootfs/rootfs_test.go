@@ -173,7 +173,8 @@ func TestUnmountAndRemove(t *testing.T) {
 func TestRemoveAfterACrash(t *testing.T) {
 	r, template := fixture(t)
 	must(t, r.openLayer(spec(101)))
-	must(t, r.bind(spec(101), template))
+	must(t, bindPlain(template, r.path(101, "lower"), 0))
+	must(t, bindPlain(r.path(101, layerDir), r.path(101, "up"), 0))
 	must(t, r.Remove(101))
 	if read(t, filepath.Join(template, "bin/sh")) != "template" {
 		t.Error("the template was deleted through its mount")

@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -73,4 +75,43 @@ func Clone(dir string, attr unix.MountAttr) (*os.File, error) {
 			"which need Linux 5.12 and ext4, btrfs or xfs: %w", dir, err)
 	}
 	return os.NewFile(uintptr(tree), dir), nil
+}
+
+// SupportsOverlay reports whether the kernel can create an idmapped mount of an overlayfs. It tries that with empty
+// temporary directories, and returns false after any error.
+func SupportsOverlay() bool {
+	dir, err := os.MkdirTemp("", "vzcluster-idmap-")
+	if err != nil {
+		return false
+	}
+	defer os.RemoveAll(dir)
+	layers := []string{filepath.Join(dir, "a"), filepath.Join(dir, "b")} // the minimum without an upper layer
+	for _, layer := range layers {
+		if os.Mkdir(layer, 0o700) != nil {
+			return false
+		}
+	}
+	overlay, err := unix.Fsopen("overlay", unix.FSOPEN_CLOEXEC)
+	if err != nil {
+		return false
+	}
+	defer unix.Close(overlay)
+	if unix.FsconfigSetString(overlay, "lowerdir", strings.Join(layers, ":")) != nil {
+		return false
+	}
+	if unix.FsconfigCreate(overlay) != nil {
+		return false
+	}
+	mount, err := unix.Fsmount(overlay, unix.FSMOUNT_CLOEXEC, 0)
+	if err != nil {
+		return false
+	}
+	defer unix.Close(mount)
+	ns, err := Namespace(runtime.UIDs)
+	if err != nil {
+		return false
+	}
+	defer ns.Close()
+	mapped := unix.MountAttr{Attr_set: unix.MOUNT_ATTR_IDMAP, Userns_fd: uint64(ns.Fd())}
+	return unix.MountSetattr(mount, "", unix.AT_EMPTY_PATH, &mapped) == nil
 }

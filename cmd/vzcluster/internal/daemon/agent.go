@@ -232,6 +232,7 @@ func hostDeps(
 	containers := cfg.ContainersDir()
 	roots, err := rootfs.New(rootfs.Config{
 		Dir: containers, Storage: storage.Images{Thin: cfg.Storage.Thin, Log: log}, Devices: devices, Log: log,
+		IdmapLayers: cfg.Storage.IdmapLayers,
 	})
 	if err != nil {
 		return agent.Deps{}, err

@@ -56,7 +56,10 @@ type control interface {
 	// afterUpdate is called after the limits of a cgroup have changed.
 	afterUpdate(path string) error
 	usage(path string) runtime.Usage
-	procStats(path string) runtime.ProcStats
+	memoryLimits(path string) (ram, swap runtime.Memory)
+	memoryStats(path string) runtime.ProcStats
+	cpuStats(path string) runtime.ProcStats
+	disks(path string) []runtime.DiskIO
 	// cpuFile returns the file with a cgroup's CPU time; cpuTime parses its contents.
 	cpuFile(path string) string
 	cpuTime(text string) (usec int64, err error)

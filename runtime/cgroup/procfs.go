@@ -26,8 +26,19 @@ func (m *Manager) Find(pid int) (id int, err error) {
 	return 0, fmt.Errorf("process %d does not belong to a container: %w", pid, runtime.ErrNotFound)
 }
 
-// ProcStats reads the limits and usage that a container sees in /proc. Values that the kernel does not provide are 0.
-func (m *Manager) ProcStats(id int) runtime.ProcStats { return m.procStats(m.Path(id)) }
+// MemoryLimits reads a container's limits of RAM and swap, and its use of RAM.
+func (m *Manager) MemoryLimits(id int) (ram, swap runtime.Memory) { return m.memoryLimits(m.Path(id)) }
+
+// MemoryStats reads the RAM, Swap and Parts that a container sees in /proc. Values that the kernel lacks are 0.
+func (m *Manager) MemoryStats(id int) runtime.ProcStats { return m.memoryStats(m.Path(id)) }
+
+// CPUStats reads the CPUs and CPUTimes that a container sees in /proc.
+func (m *Manager) CPUStats(id int) runtime.ProcStats { return m.cpuStats(m.Path(id)) }
+
+// DiskStats reads the Disks that a container sees in /proc.
+func (m *Manager) DiskStats(id int) runtime.ProcStats {
+	return runtime.ProcStats{Disks: m.disks(m.Path(id))}
+}
 
 // Tasks counts a container's threads by state. It reads every thread, because cgroups provide only the total.
 func (m *Manager) Tasks(id int) (n runtime.Tasks, err error) {
@@ -63,13 +74,14 @@ func allowedCPUs(file string) (list string, cpus []int) {
 	return list, nil
 }
 
-// meminfoFields translates the counters of a memory.stat file to the field names of /proc/meminfo.
-func meminfoFields(file, prefix string, names map[string]string) map[string]int64 {
-	all := map[string]int64{}
-	for _, f := range fieldsOf(file) {
-		if name, known := names[strings.TrimPrefix(f[0], prefix)]; known && len(f) == 2 &&
-			strings.HasPrefix(f[0], prefix) {
-			all[name], _ = strconv.ParseInt(f[1], 10, 64)
+// meminfoFields translates the counters in the text of a memory.stat file to the field names of /proc/meminfo.
+func meminfoFields(text, prefix string, names map[string]string) map[string]int64 {
+	all := make(map[string]int64, len(names))
+	for line := range strings.Lines(text) {
+		line, hasPrefix := strings.CutPrefix(line, prefix)
+		key, value, _ := strings.Cut(line, " ")
+		if name, known := names[key]; known && hasPrefix {
+			all[name], _ = strconv.ParseInt(strings.TrimSpace(value), 10, 64)
 		}
 	}
 	return all
@@ -80,11 +92,14 @@ func memoryOf(dir, size, used string) runtime.Memory {
 	return runtime.Memory{Size: readCounter(dir, size, 1, -1), Used: readCounter(dir, used, 1, 0)}
 }
 
+// usedSwap is no field of /proc/meminfo. It saves a second read of memory.stat, the only file of cgroup v1 that has it.
+const usedSwap = "swap"
+
 // v1Memory and v2Memory map memory.stat keys to /proc/meminfo fields.
 var (
 	v1Memory = withCommon(map[string]string{
 		"cache": "Cached", "rss": "AnonPages", "rss_huge": "AnonHugePages", "mapped_file": "Mapped", "dirty": "Dirty",
-		"writeback": "Writeback",
+		"writeback": "Writeback", "swap": usedSwap,
 	})
 	v2Memory = withCommon(map[string]string{
 		"file": "Cached", "anon": "AnonPages", "anon_thp": "AnonHugePages", "file_mapped": "Mapped",
@@ -105,14 +120,26 @@ func withCommon(names map[string]string) map[string]string {
 	return names
 }
 
-func (c v1) procStats(path string) (f runtime.ProcStats) {
+func (c v1) memoryLimits(path string) (ram, swap runtime.Memory) {
 	mem := filepath.Join(c.root, "memory", path)
-	f.RAM = memoryOf(mem, "memory.limit_in_bytes", "memory.usage_in_bytes")
-	f.Swap = runtime.Memory{Size: -1, Used: keyOrZero(mem, "memory.stat", "total_swap")}
-	if both := readCounter(mem, "memory.memsw.limit_in_bytes", 1, -1); both >= 0 && f.RAM.Size >= 0 {
-		f.Swap.Size = both - f.RAM.Size
+	ram = memoryOf(mem, "memory.limit_in_bytes", "memory.usage_in_bytes")
+	swap.Size = -1
+	if both := readCounter(mem, "memory.memsw.limit_in_bytes", 1, -1); both >= 0 && ram.Size >= 0 {
+		swap.Size = both - ram.Size
 	}
-	f.Parts = meminfoFields(filepath.Join(mem, "memory.stat"), "total_", v1Memory)
+	return ram, swap
+}
+
+func (c v1) memoryStats(path string) (f runtime.ProcStats) {
+	f.RAM, f.Swap = c.memoryLimits(path)
+	stat, _ := read(filepath.Join(c.root, "memory", path, "memory.stat"))
+	f.Parts = meminfoFields(stat, "total_", v1Memory)
+	f.Swap.Used = f.Parts[usedSwap]
+	delete(f.Parts, usedSwap)
+	return f
+}
+
+func (c v1) cpuStats(path string) (f runtime.ProcStats) {
 	var cpus []int
 	f.CPUs, cpus = allowedCPUs(filepath.Join(c.root, "cpuset", path, "cpuset.effective_cpus"))
 	used := map[string][]string{}
@@ -130,16 +157,26 @@ func (c v1) procStats(path string) (f runtime.ProcStats) {
 		}
 		f.CPUTimes = append(f.CPUTimes, t)
 	}
-	f.Disks = c.disks(path)
 	return f
 }
 
-func (c v2) procStats(path string) (f runtime.ProcStats) {
+func (c v2) memoryLimits(path string) (ram, swap runtime.Memory) {
 	dir := filepath.Join(c.root, path)
-	f.RAM = memoryOf(dir, "memory.max", "memory.current")
-	f.Swap = memoryOf(dir, "memory.swap.max",
-		"memory.swap.current")
-	f.Parts = meminfoFields(filepath.Join(dir, "memory.stat"), "", v2Memory)
+	swap.Size = readCounter(dir, "memory.swap.max", 1, -1)
+	return memoryOf(dir, "memory.max", "memory.current"), swap
+}
+
+func (c v2) memoryStats(path string) (f runtime.ProcStats) {
+	dir := filepath.Join(c.root, path)
+	f.RAM, f.Swap = c.memoryLimits(path)
+	f.Swap.Used = readCounter(dir, "memory.swap.current", 1, 0)
+	stat, _ := read(filepath.Join(dir, "memory.stat"))
+	f.Parts = meminfoFields(stat, "", v2Memory)
+	return f
+}
+
+func (c v2) cpuStats(path string) (f runtime.ProcStats) {
+	dir := filepath.Join(c.root, path)
 	var cpus []int
 	f.CPUs, cpus = allowedCPUs(filepath.Join(dir, "cpuset.cpus.effective"))
 	n := int64(max(len(cpus), 1)) // v2 has no per-CPU times, so spread the total evenly
@@ -150,6 +187,5 @@ func (c v2) procStats(path string) (f runtime.ProcStats) {
 				System: keyOrZero(dir, "cpu.stat", "system_usec") / n,
 			})
 	}
-	f.Disks = c.disks(path)
 	return f
 }

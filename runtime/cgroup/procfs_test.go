@@ -46,7 +46,11 @@ func TestProcStatsAreReadFromTheRightFiles(t *testing.T) {
 		"v2": {two, []runtime.CPUTime{{CPU: 1, User: 6, System: 3}, {CPU: 2, User: 6, System: 3}}},
 	} {
 		want.CPUTimes = c.times
-		if diff := cmp.Diff(want, c.m.ProcStats(ct)); diff != "" {
+		got := c.m.MemoryStats(ct)
+		got.CPUs = c.m.CPUStats(ct).CPUs
+		got.CPUTimes = c.m.CPUStats(ct).CPUTimes
+		got.Disks = c.m.DiskStats(ct).Disks
+		if diff := cmp.Diff(want, got); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", name, diff)
 		}
 	}

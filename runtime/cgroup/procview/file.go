@@ -12,8 +12,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// textFunc generates a file for a process, and returns the CTID of that process, or 0 for one of the host.
+type textFunc func(path string, pid int) (text string, container int)
+
 // buildTree creates the directories and files.
-func buildTree(ctx context.Context, root *fs.Inode, quota *cacheQuota, text func(path string, pid int) string) {
+func buildTree(ctx context.Context, root *fs.Inode, quota *cacheQuota, text textFunc) {
 	for path := range files {
 		in := root
 		dir, name := filepath.Split(path)
@@ -23,7 +26,7 @@ func buildTree(ctx context.Context, root *fs.Inode, quota *cacheQuota, text func
 			}
 			in = in.GetChild(part)
 		}
-		f := &file{quota: quota, text: func(pid int) string { return text(path, pid) }}
+		f := &file{quota: quota, path: path, text: text}
 		in.AddChild(name, in.NewPersistentInode(ctx, f, fs.StableAttr{Mode: unix.S_IFREG}), false)
 	}
 }
@@ -40,7 +43,8 @@ const (
 type file struct {
 	fs.Inode
 	quota *cacheQuota
-	text  func(pid int) string
+	path  string
+	text  textFunc
 }
 
 func (f *file) Getattr(_ context.Context, _ fs.FileHandle, out *fuse.AttrOut) syscall.Errno {
@@ -50,21 +54,17 @@ func (f *file) Getattr(_ context.Context, _ fs.FileHandle, out *fuse.AttrOut) sy
 	return 0
 }
 
-func (f *file) Open(ctx context.Context, _ uint32) (fs.FileHandle, uint32, syscall.Errno) {
-	o := &handle{file: f}
-	if caller, known := fuse.FromContext(ctx); known {
-		o.container, _ = f.quota.owner(int(caller.Pid)) // 0: the host's
-	}
-	return o, fuse.FOPEN_DIRECT_IO, 0
+func (f *file) Open(context.Context, uint32) (fs.FileHandle, uint32, syscall.Errno) {
+	return &handle{file: f}, fuse.FOPEN_DIRECT_IO | fuse.FOPEN_NOFLUSH, 0
 }
 
 // handle is an open file. Its text is regenerated on each read at offset 0.
 type handle struct {
 	*file
-	container int
 
-	mu     sync.Mutex
-	cached string // empty: not cached
+	mu        sync.Mutex
+	cached    string // empty: not cached
+	container int    // whose quota has the cached text
 }
 
 func (o *handle) Read(ctx context.Context, dest []byte, off int64) (fuse.ReadResult, syscall.Errno) {
@@ -73,7 +73,8 @@ func (o *handle) Read(ctx context.Context, dest []byte, off int64) (fuse.ReadRes
 	text := o.cached
 	needsText := off == 0 || text == ""
 	if caller, known := fuse.FromContext(ctx); known && needsText {
-		text = o.text(int(caller.Pid))
+		o.cache("")
+		text, o.container = o.text(o.path, int(caller.Pid))
 		o.cache(text)
 	}
 	return fuse.ReadResultData([]byte(textAt(text, off, len(dest)))), 0
@@ -106,8 +107,6 @@ func (o *handle) cache(text string) {
 
 // cacheQuota limits the text that is cached for partial reads, because a container can open any number of files.
 type cacheQuota struct {
-	owner func(pid int) (container int, err error)
-
 	mu    sync.Mutex
 	bytes map[int]int // by CTID
 }

@@ -28,9 +28,12 @@ const (
 // noContainers is a host without containers, so every reader sees the host's values.
 type noContainers struct{}
 
-func (noContainers) Find(int) (int, error)            { return 0, runtime.ErrNotFound }
-func (noContainers) ProcStats(int) runtime.ProcStats  { return runtime.ProcStats{} }
-func (noContainers) Tasks(int) (runtime.Tasks, error) { return runtime.Tasks{}, runtime.ErrNotFound }
+func (noContainers) Find(int) (int, error)                       { return 0, runtime.ErrNotFound }
+func (noContainers) MemoryStats(int) runtime.ProcStats           { return runtime.ProcStats{} }
+func (noContainers) CPUStats(int) runtime.ProcStats              { return runtime.ProcStats{} }
+func (noContainers) DiskStats(int) runtime.ProcStats             { return runtime.ProcStats{} }
+func (noContainers) MemoryLimits(int) (ram, swap runtime.Memory) { return ram, swap }
+func (noContainers) Tasks(int) (runtime.Tasks, error)            { return runtime.Tasks{}, runtime.ErrNotFound }
 
 // TestMain runs the tests in a mount namespace of their own.
 func TestMain(m *testing.M) {

@@ -3,7 +3,6 @@ package procview
 import (
 	"context"
 	"fmt"
-	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -19,29 +18,38 @@ import (
 
 // Source supplies the statistics of this host's containers.
 type Source interface {
-	// Find returns the container that a process belongs to, or an error if there is none.
+	// Find returns the container that a process belongs to, or 0 and an error if there is none.
 	Find(pid int) (int, error)
-	ProcStats(id int) runtime.ProcStats
+	// MemoryLimits is the cheap part of MemoryStats: both sizes, and the used RAM.
+	MemoryLimits(id int) (ram, swap runtime.Memory)
+	// Each of these fills only its part of the result, so that a file costs only the counters that it shows.
+	MemoryStats(id int) runtime.ProcStats
+	CPUStats(id int) runtime.ProcStats
+	DiskStats(id int) runtime.ProcStats
 	Tasks(id int) (runtime.Tasks, error)
 }
 
-// reader is a process that reads a file, with the statistics of its container.
+// reader is a process that reads a file in the container id.
 type reader struct {
-	runtime.ProcStats
-	pid  int
-	load func() load
+	Source
+	id, pid int
+	loads   *loads
 }
+
+func (r reader) load() load { return r.loads.read(r.id) }
 
 // files maps each served path to the function that generates its text from the host's.
 var files = map[string]func(host string, r reader) string{
-	"/proc/cpuinfo":   func(host string, r reader) string { return cpuinfo(host, r.ProcStats) },
-	"/proc/diskstats": func(host string, r reader) string { return diskstats(host, r.ProcStats) },
+	"/proc/cpuinfo":   func(host string, r reader) string { return cpuinfo(host, r.CPUStats(r.id)) },
+	"/proc/diskstats": func(host string, r reader) string { return diskstats(host, r.DiskStats(r.id)) },
 	"/proc/loadavg":   func(_ string, r reader) string { return loadavg(r.load(), r.innerPID()) },
-	"/proc/meminfo":   func(host string, r reader) string { return meminfo(host, r.ProcStats) },
-	"/proc/stat":      func(host string, r reader) string { return stat(host, r.ProcStats, r.clock(), r.load().now) },
-	"/proc/swaps":     func(host string, r reader) string { return swaps(host, r.ProcStats) },
+	"/proc/meminfo":   func(host string, r reader) string { return meminfo(host, r.MemoryStats(r.id)) },
+	"/proc/stat": func(host string, r reader) string {
+		return stat(host, r.CPUStats(r.id), r.clock(), r.load().now)
+	},
+	"/proc/swaps": func(host string, r reader) string { return swaps(host, r.MemoryStats(r.id)) },
 
-	"/sys/devices/system/cpu/online": func(_ string, r reader) string { return r.CPUs + "\n" },
+	"/sys/devices/system/cpu/online": func(_ string, r reader) string { return r.CPUStats(r.id).CPUs + "\n" },
 }
 
 // clock reads the reader's time namespace. That fails only if the reader has exited, so errors are ignored.
@@ -55,17 +63,28 @@ func (r reader) innerPID() string {
 	return strconv.Itoa(proc.Status(r.pid).InnerPID())
 }
 
+// maxRead is the most bytes in one request. The kernel faults in that much of the reader's buffer for each request, and
+// many programs size their buffer by fileSize.
+const maxRead = 16 << 10
+
 // Serve mounts the files on dir and serves them until they are unmounted.
 func Serve(dir string, source Source) error {
 	all := &loads{tasks: source.Tasks, of: map[int]*load{}}
-	text := func(path string, pid int) string {
-		b, _ := os.ReadFile(path) // empty if the kernel lacks the file
+	var recent recentMeminfo
+	text := func(path string, pid int) (string, int) {
 		id, err := source.Find(pid)
-		if err != nil {
-			return string(b)
+		generate := func() string {
+			host, _ := proc.ReadText(path) // empty if the kernel lacks the file
+			if err != nil {
+				return host
+			}
+			return files[path](host, reader{Source: source, id: id, pid: pid, loads: all})
 		}
-		return files[path](string(b),
-			reader{ProcStats: source.ProcStats(id), pid: pid, load: func() load { return all.read(id) }})
+		if err != nil || path != "/proc/meminfo" {
+			return generate(), id
+		}
+		ram, swap := source.MemoryLimits(id)
+		return recent.text(id, ram, swap, generate), id
 	}
 	root := &fs.Inode{}
 	unchanged := time.Hour // how long the kernel may cache names and modes
@@ -73,13 +92,14 @@ func Serve(dir string, source Source) error {
 		// 32-bit programs cannot handle large inode numbers
 		EntryTimeout: &unchanged, AttrTimeout: &unchanged, FirstAutomaticIno: 2,
 		OnAdd: func(ctx context.Context) {
-			buildTree(ctx, root, &cacheQuota{owner: source.Find, bytes: map[int]int{}}, text)
+			buildTree(ctx, root, &cacheQuota{bytes: map[int]int{}}, text)
 		},
 	})
 	name := strings.TrimPrefix(runtime.ProcFSType, "fuse.")
 	server, err := fuse.NewServer(uncached{nodes, source}, dir, &fuse.MountOptions{
-		AllowOther: true, FsName: name, Name: name, DisableXAttrs: true,
-		DirectMountStrict: true, DirectMountFlags: unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC,
+		AllowOther: true, FsName: name, Name: name, DisableXAttrs: true, MaxWrite: maxRead,
+		// Unless the file system is read-only, each read makes the kernel ask for the access time again.
+		DirectMountStrict: true, DirectMountFlags: unix.MS_RDONLY | unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC,
 	})
 	if err != nil {
 		return fmt.Errorf("failed to mount procfs on %s: %w", dir, err)

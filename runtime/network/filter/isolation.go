@@ -135,10 +135,13 @@ func frameRules(i runtime.Isolation) (table, error) {
 	const priority = -250 // after the guard, which makes source addresses true
 	t := table{sets: map[string]set{chosenSet: chosenMACs(i)}}
 	sent := chain{name: "prerouting", hook: nftables.ChainHookPrerouting, priority: priority}
-	// This rule protects hosts that have no rules of their own, and acts before NAT makes the sender look like a host.
-	closed := chain{
-		name: "to-hosts", rules: [][]expr.Any{join(protocol(unix.IPPROTO_TCP), notSYN(), verdict(expr.VerdictReturn))},
+	if len(i.Groups) > 0 {
+		sent.add(jumpByPort(expr.MetaKeyIIFNAME, "sent"))
 	}
+	// Only a SYN can open a connection to a cluster port, so most frames need none of the lookups below.
+	sent.add(protocol(unix.IPPROTO_TCP), notSYN(), verdict(expr.VerdictAccept))
+	// This rule protects hosts that have no rules of their own, and acts before NAT makes the sender look like a host.
+	closed := chain{name: "to-hosts"}
 	for _, p := range i.ClusterPorts {
 		closed.add(service(p.Proto, p.Number), verdict(expr.VerdictDrop))
 	}
@@ -154,7 +157,6 @@ func frameRules(i runtime.Isolation) (table, error) {
 		}
 	}
 	if len(i.Groups) > 0 {
-		sent.rules = append(sent.rules, jumpByPort(expr.MetaKeyIIFNAME, "sent"))
 		t.chains = append(t.chains, chain{
 			name: "postrouting", hook: nftables.ChainHookPostrouting, priority: priority,
 			rules: append([][]expr.Any{jumpByPort(expr.MetaKeyOIFNAME, "received")}, unknownBroadcasts(i)...),

@@ -20,7 +20,7 @@ func transitRules(egress []runtime.Egress, lan string, external []string) table 
 	accept := verdict(expr.VerdictAccept)
 	router := naming.Padded(naming.Router)
 	ch := chain{name: "forward", hook: nftables.ChainHookForward}
-	for _, match := range [][]expr.Any{comesFrom(router), goesTo(router), wasDNATed(), established()} {
+	for _, match := range [][]expr.Any{established(), wasDNATed(), comesFrom(router), goesTo(router)} {
 		ch.add(match, accept)
 	}
 	for _, e := range egress {

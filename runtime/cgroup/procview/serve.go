@@ -98,6 +98,7 @@ func Serve(dir string, source Source) error {
 	name := strings.TrimPrefix(runtime.ProcFSType, "fuse.")
 	server, err := fuse.NewServer(uncached{nodes, source}, dir, &fuse.MountOptions{
 		AllowOther: true, FsName: name, Name: name, DisableXAttrs: true, MaxWrite: maxRead,
+		DisableSplice: true, // or go-fuse prepares a pipe for each answer, although the text is in memory
 		// Unless the file system is read-only, each read makes the kernel ask for the access time again.
 		DirectMountStrict: true, DirectMountFlags: unix.MS_RDONLY | unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC,
 	})

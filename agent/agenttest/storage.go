@@ -23,6 +23,8 @@ func (e *Engine) Freeze(context.Context, int) error {
 	return nil
 }
 
+func (e *Engine) FreezeForFiles(ctx context.Context, id int) error { return e.Freeze(ctx, id) }
+
 func (e *Engine) Thaw(context.Context, runtime.Spec) error {
 	e.With(func(e *Engine) { e.Frozen = false })
 	return nil

@@ -146,6 +146,8 @@ type Sleeper interface {
 type Checkpointer interface {
 	// Freeze blocks the container's network and freezes its processes. Thaw undoes it.
 	Freeze(ctx context.Context, id int) error
+	// FreezeForFiles is a faster Freeze, after which SaveMemory must not be called.
+	FreezeForFiles(ctx context.Context, id int) error
 	Thaw(ctx context.Context, spec runtime.Spec) error
 	// WhileFrozen calls do while no process of the container runs. It needs no operation that locks the container.
 	WhileFrozen(ctx context.Context, id int, do func() error) error

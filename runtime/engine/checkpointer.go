@@ -159,7 +159,15 @@ const (
 
 // Freeze freezes the processes of a container and closes its ports. Exec sessions are reparented to the container's
 // init and pause until Thaw.
-func (c *Checkpointer) Freeze(ctx context.Context, id int) error {
+func (c *Checkpointer) Freeze(ctx context.Context, id int) error { return c.freeze(ctx, id, true) }
+
+// FreezeForFiles is Freeze for a caller that saves no memory. It does not wait for a state that CRIU can dump, which
+// takes long after a boot, because systemd then leaves the inotify events about its mounts unread.
+func (c *Checkpointer) FreezeForFiles(ctx context.Context, id int) error {
+	return c.freeze(ctx, id, false)
+}
+
+func (c *Checkpointer) freeze(ctx context.Context, id int, forDump bool) error {
 	if c.cgroups.paused(id) { // its exec sessions and pending connections could not settle
 		return fmt.Errorf("failed to freeze container %d: %w", id, runtime.ErrFenced)
 	}
@@ -169,7 +177,7 @@ func (c *Checkpointer) Freeze(ctx context.Context, id int) error {
 	defer c.pauses.lock(id)() // WhileFrozen must not thaw what is frozen here
 	watched, _ := c.watched.LoadAndDelete(id)
 	unread, watching := watched.(func() bool)
-	if !watching {
+	if forDump && !watching {
 		pids, _ := c.cgroups.PIDs(id)
 		unread = c.criu.Watching(pids)
 	}
@@ -181,7 +189,8 @@ func (c *Checkpointer) Freeze(ctx context.Context, id int) error {
 			return fmt.Errorf("failed to freeze container %d: %w", id, err)
 		}
 		waits.Frozen()
-		if busy := c.unsettled(id) || unread(); !busy || try == freezeTries {
+		busy := forDump && (c.unsettled(id) || unread())
+		if !busy || try == freezeTries {
 			break // the dump reports whatever still blocks it
 		}
 		if err := c.thaw(ctx, id); err != nil {
@@ -193,6 +202,9 @@ func (c *Checkpointer) Freeze(ctx context.Context, id int) error {
 	}
 	if err := c.network.Close(id); err != nil {
 		return fmt.Errorf("failed to close the port of container %d: %w", id, err)
+	}
+	if !forDump {
+		return nil
 	}
 	frozen, _ := c.cgroups.PIDs(id)
 	if err := c.criu.Quiesce(frozen); err != nil {

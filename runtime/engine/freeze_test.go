@@ -87,3 +87,14 @@ func TestFreezeWaitsForPendingConnections(t *testing.T) {
 		})
 	}
 }
+
+func TestFreezeForFilesWaitsForNothing(t *testing.T) {
+	var did notes
+	e := New(Config{
+		Cgroups: noting{notes: &did}, Network: closing{notes: &did}, OCI: nobody{},
+		Checkpoints: &calls{left: 1000, events: 1000},
+	}).Checkpointer
+	if err := e.FreezeForFiles(t.Context(), 101); err != nil || !slices.Equal(did, []string{"freeze", "close"}) {
+		t.Errorf("%v, %v", did, err)
+	}
+}

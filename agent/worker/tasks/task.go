@@ -48,18 +48,23 @@ func (t *task) copyPasses(ctx context.Context, disks runtime.LayerCopy, writers 
 			}
 		}
 	}
+	withMemory := keep != "" && t.params.Memory
 	if !st.Running {
-		if keep != "" && t.params.Memory {
+		if withMemory {
 			if err := t.copyMemory(ctx, keep); err != nil {
 				return err
 			}
 		}
 		return last()
 	}
-	if err := t.runner.Checkpointer.Freeze(ctx, t.spec.ID); err != nil {
+	freeze := t.runner.Checkpointer.FreezeForFiles
+	if withMemory {
+		freeze = t.runner.Checkpointer.Freeze
+	}
+	if err := freeze(ctx, t.spec.ID); err != nil {
 		return errors.Join(err, t.runner.Checkpointer.Thaw(ctx, t.spec))
 	}
-	if keep != "" && t.params.Memory {
+	if withMemory {
 		err = t.runner.Checkpointer.SaveMemory(ctx, t.spec, filepath.Join(keep, worker.SnapshotMemory))
 	}
 	if err == nil {

@@ -24,6 +24,7 @@ var debianPackages = map[string][]string{
 	"nginx":    {"redis-server", "nginx"},
 	"postgres": {"cron", "nginx", "postgresql", "python3", "redis-server"},
 	"servers":  {"apache2", "libapache2-mod-php", "php-curl", "php-mysql", "postgresql"},
+	"native":   {"fio", "postgresql", "iperf3", "nginx", "wrk", "sqlite3", "redis-server", "git"},
 }
 
 // newID returns a CTID that this run has not used yet.

@@ -42,12 +42,13 @@ const (
 	sleepSet     = "sleep"
 	scaleSet     = "scale"
 	serversSet   = "servers"
+	nativeSet    = "native"
 )
 
 func sets() []string {
 	return []string{
 		generalSet, migrateSet, schedulerSet, runtimeSet, haSet, backupSet, downtimeSet, storageSet, sleepSet,
-		scaleSet, serversSet,
+		scaleSet, serversSet, nativeSet,
 	}
 }
 
@@ -83,7 +84,7 @@ func benchmarks() []benchmark {
 		{name: "large-lab", set: scaleSet, runs: 1, run: largeLab},
 		{name: "drain-limited", set: downtimeSet, runs: 10, run: drainCase{"drain-limited", "2G"}.compare},
 		{name: "drain-unlimited", set: downtimeSet, runs: 10, run: drainCase{"drain-unlimited", "0"}.compare},
-	}, slices.Concat(workloadCases(), storageCases(), serverCases())...)
+	}, slices.Concat(workloadCases(), storageCases(), serverCases(), nativeCases())...)
 }
 
 type options struct {

@@ -18,7 +18,10 @@ const (
 
 // storageCases returns the cases of the storage set.
 func storageCases() []benchmark {
-	cases := []benchmark{{name: "first-run", set: storageSet, runs: 6, run: firstRun}}
+	cases := []benchmark{
+		{name: "first-run", set: storageSet, runs: 6, run: firstRun},
+		{name: "commands", set: storageSet, runs: 10, run: everydayCommands},
+	}
 	for _, d := range []disks{{"reserved", []string{"--reserve-disk"}}, {"thin", nil}} {
 		cases = append(cases, benchmark{name: "xfs-" + d.name, set: storageSet, runs: 4, run: d.copies},
 			benchmark{name: "xfs-pgbench-" + d.name, set: storageSet, runs: 3, run: d.pgbench})
@@ -49,6 +52,15 @@ func (v *build) startOnXFS(ctx context.Context, template string) error {
 	); err != nil {
 		return err
 	}
+	if err := v.importAfterRestart(ctx, template); err != nil {
+		return err
+	}
+	return v.runAll(ctx,
+		[]string{"run", "c", "--template", template, "--wait", "--cpus", "0", "--ram", "2G", "--disk", "4G"})
+}
+
+// importAfterRestart imports a template as soon as the agent accepts it.
+func (v *build) importAfterRestart(ctx context.Context, template string) error {
 	var failure error
 	err := waitWithin(ctx, copyTimeout, "the agent to accept a template", time.Second, func() (bool, error) {
 		failure = v.importTemplate(ctx, template)
@@ -57,8 +69,7 @@ func (v *build) startOnXFS(ctx context.Context, template string) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", err, failure)
 	}
-	_, err = v.run(ctx, nil, "run", "c", "--template", template, "--wait", "--cpus", "0", "--ram", "2G", "--disk", "4G")
-	return err
+	return nil
 }
 
 // timed runs a vzcluster command while nothing waits to be written, and returns its time in ms.
@@ -87,9 +98,9 @@ func (v *build) usedSpace(ctx context.Context) (used float64, err error) {
 	return used, err
 }
 
-// alternate calls measure for each build, in pairs whose order alternates.
-func alternate(builds []*build, pairs int, measure func(*build) error) error {
-	order := slices.Clone(builds)
+// alternate calls measure for each side, in pairs whose order alternates.
+func alternate[T any](sides []T, pairs int, measure func(T) error) error {
+	order := slices.Clone(sides)
 	for range pairs {
 		for _, v := range order {
 			if err := measure(v); err != nil {

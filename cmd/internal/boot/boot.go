@@ -54,9 +54,10 @@ func (w Waiter) Booted(ctx context.Context, name string, wait time.Duration) err
 	waiting, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	for {
-		var output strings.Builder
-		_, err := cl.Exec(waiting, name, api.Exec{Args: ask}, client.Streams{Stdout: &output, Stderr: io.Discard})
-		state := strings.TrimSpace(output.String())
+		state, err := w.output(waiting, name, ask...)
+		if t.Systemd && (state == "initializing" || state == "starting") {
+			state = cmp.Or(w.finalState(waiting, name), state)
+		}
 		booted := state == "running"
 		if !t.Systemd {
 			booted = state != "starting"
@@ -78,6 +79,22 @@ func (w Waiter) Booted(ctx context.Context, name string, wait time.Duration) err
 			return err
 		}
 	}
+}
+
+// finalState asks systemd to answer at the end of the boot, which the next poll would notice later. It returns "" if
+// that takes more than a few seconds, or if systemd is older than version 240 and lacks the option.
+func (w Waiter) finalState(ctx context.Context, name string) string {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	state, _ := w.output(ctx, name, "systemctl", "is-system-running", "--wait") // the next poll reports an error
+	return state
+}
+
+// output returns the trimmed output of a command, whatever its exit code.
+func (w Waiter) output(ctx context.Context, name string, args ...string) (string, error) {
+	var out strings.Builder
+	_, err := w.Client.Exec(ctx, name, api.Exec{Args: args}, client.Streams{Stdout: &out, Stderr: io.Discard})
+	return strings.TrimSpace(out.String()), err
 }
 
 // CloudInit waits until cloud-init has finished, and fails if it has failed. It does not repeat the messages of

@@ -76,7 +76,7 @@ func (s *Listener) Run(ctx context.Context) error {
 
 // dispatch completes the handshake and passes the connection to the listener of its protocol.
 func (s *Listener) dispatch(ctx context.Context, raw net.Conn) {
-	conn := tls.Server(raw, s.conf)
+	conn := tls.Server(&socket{Conn: raw}, s.conf)
 	hctx, cancel := context.WithTimeout(ctx, HandshakeTimeout)
 	defer cancel()
 	if err := conn.HandshakeContext(hctx); err != nil {

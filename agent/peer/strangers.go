@@ -51,7 +51,7 @@ func (g *handshakeGate) dial(ctx context.Context, address string, conf *tls.Conf
 	}
 	value, _ := g.slots.LoadOrStore(address+" "+strings.Join(conf.NextProtos, ","), make(chan struct{}, maxHandshakes))
 	slots := value.(chan struct{})
-	conn := tls.Client(raw, conf)
+	conn := tls.Client(&socket{Conn: raw}, conf)
 	select {
 	case slots <- struct{}{}:
 		err = conn.HandshakeContext(ctx)

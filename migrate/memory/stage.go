@@ -25,14 +25,22 @@ type stager struct {
 	charging bool
 	size     int64 // of the stage, as of the last wait
 
-	// A new region is written in the background, because allocating its memory takes as long as receiving the next one.
-	buf, busy []byte       // one region each
-	writing   func() error // waits for the write from busy; may be nil
+	// New regions are written in the background, one after the other. Allocating the memory for one takes about as long
+	// as receiving the next, but varies much.
+	writes [4]stageWrite
+	next   int // the oldest of writes
 
 	// The results of the last pass.
 	exact, padded []runtime.StagedRun // padded runs keep pages in memory that the checkpoint does not list
 	need          int64               // bytes that the restore needs with the padded runs
 	offered       int64
+}
+
+// stageWrite is a buffer for one region.
+type stageWrite struct {
+	data []byte
+	done func() error // waits for the write from data; nil if none has started
+	size int64        // of the stage after the write
 }
 
 type stagedSpace struct {
@@ -56,14 +64,21 @@ const (
 
 func (s *stager) active() bool { return s.to != nil && s.err == nil }
 
-// wait finishes the write in the background. It must precede every other use of the stage.
+// wait finishes the writes in the background. It must precede every other use of the stage.
 func (s *stager) wait() (ok bool) {
-	if s.writing != nil {
-		s.err = cmp.Or(s.err, s.writing())
-		s.writing = nil
-		s.size = s.to.Size()
+	for i := range s.writes {
+		s.finish(&s.writes[(s.next+i)%len(s.writes)])
 	}
 	return s.err == nil
+}
+
+// finish waits for one write.
+func (s *stager) finish(w *stageWrite) {
+	if w.done != nil {
+		s.err = cmp.Or(s.err, w.done())
+		s.size = w.size
+		w.done = nil
+	}
 }
 
 func (s *stager) space(space Space) *stagedSpace {
@@ -125,12 +140,13 @@ func (s *stager) add(space Space, f *pagesFile, region uint64) {
 		s.charging = true
 		s.err = s.to.Charge(true)
 	}
-	if s.buf == nil {
-		s.buf = make([]byte, regionSize)
-		s.busy = make([]byte, regionSize)
+	w := &s.writes[s.next]
+	s.finish(w)
+	if w.data == nil {
+		w.data = make([]byte, regionSize)
 	}
-	s.err = cmp.Or(s.err, f.read(region*regionPages, s.buf))
-	if !s.wait() {
+	s.err = cmp.Or(s.err, f.read(region*regionPages, w.data))
+	if s.err != nil {
 		return
 	}
 	in := s.space(space)
@@ -145,9 +161,18 @@ func (s *stager) add(space Space, f *pagesFile, region uint64) {
 	in.offsets[region] = offset
 	s.used += regionSize
 	area := in.area
-	data := s.buf
-	s.buf, s.busy = s.busy, s.buf
-	s.writing = wait.Async(func() error { return s.to.Write(area, offset, data) })
+	previous := s.writes[(s.next+len(s.writes)-1)%len(s.writes)].done
+	s.next = (s.next + 1) % len(s.writes)
+	w.done = wait.Async(func() error {
+		if previous != nil {
+			if err := previous(); err != nil {
+				return err
+			}
+		}
+		err := s.to.Write(area, offset, w.data)
+		w.size = s.to.Size()
+		return err
+	})
 }
 
 // pause ends the charging at the end of a round, so that this does not add to the downtime.
@@ -211,8 +236,9 @@ func (s *stager) settleRegion(space Space, region uint64, listed []piece) {
 		return
 	case regionPages-absent >= minWhole:
 		for _, p := range missing {
-			clear(s.buf[:p.n*PageSize])
-			s.err = cmp.Or(s.err, s.to.Write(in.area, run(p).Offset, s.buf[:p.n*PageSize]))
+			zeros := s.writes[0].data[:p.n*PageSize]
+			clear(zeros)
+			s.err = cmp.Or(s.err, s.to.Write(in.area, run(p).Offset, zeros))
 		}
 		s.padded = appendRun(s.padded, whole)
 	case len(listed) == 0 || len(listed) > maxPieces:

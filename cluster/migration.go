@@ -29,7 +29,7 @@ type MoveResult struct {
 	Mode       string  `json:"mode"`
 	DowntimeMS float64 `json:"downtime_ms"`
 	TotalMS    float64 `json:"total_ms"`
-	Bytes      int64   `json:"bytes"`
+	Bytes      int64   `json:"bytes"` // on the network, after compression
 	Phases     []Phase `json:"phases"`
 	Restarted  bool    `json:"restarted,omitempty"` // a fault lost the memory, so it was restarted from disk
 	// the parts of the downtime in a near-live or offline migration of a running container
@@ -95,6 +95,6 @@ type Progress struct {
 // Stage is one part of a running migration.
 type Stage struct {
 	Name  string `json:"name"`            // for display
-	Bytes int64  `json:"bytes,omitempty"` // sent so far
+	Bytes int64  `json:"bytes,omitempty"` // sent so far, before compression
 	Of    int64  `json:"of,omitempty"`    // estimated total; 0: unknown
 }

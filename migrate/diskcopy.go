@@ -10,6 +10,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate/wire"
+	"github.com/vzcluster/vzcluster/runtime/sys/compression"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
@@ -39,7 +40,7 @@ func (m *outgoing) copyDisks(ctx context.Context) error {
 			"error", err)
 		m.disconnect()
 		if m.s != nil {
-			m.sent = m.s.Bytes
+			m.sent += m.s.Sent()
 			m.s = nil
 		}
 		if wait.Sleep(ctx, pause.Next()) != nil {
@@ -84,9 +85,7 @@ func (m *outgoing) dial(ctx context.Context) error {
 	defer m.mu.Unlock()
 	m.conn = conn
 	m.s = wire.New(conn)
-	m.s.Bytes = m.sent
 	m.s.OnSend = m.progress.sent
-	m.unthrottle()
 	if ctx.Err() != nil {
 		conn.Close()
 	}
@@ -96,11 +95,20 @@ func (m *outgoing) dial(ctx context.Context) error {
 // Unthrottler is a rate-limited connection whose limit can be lifted.
 type Unthrottler interface{ Unthrottle() }
 
-// unthrottle lifts the rate limit during the downtime. A container that was not running has no downtime.
+// minThrottled is the delay from which a rate limit counts as slower than the link.
+const minThrottled = 100 * time.Millisecond
+
+// unthrottle lifts the rate limit during the downtime, and tells the compression. A container that was not running has
+// no downtime.
 func (m *outgoing) unthrottle() {
-	if c, ok := m.conn.(Unthrottler); ok && m.running && !m.frozen.IsZero() {
+	if !m.running || m.frozen.IsZero() {
+		return
+	}
+	if c, ok := m.conn.(Unthrottler); ok {
 		c.Unthrottle()
 	}
+	wasLimited := m.throttledTime() > minThrottled
+	m.s.Hurry(wasLimited)
 }
 
 // disconnect closes the connection, if there is one.
@@ -114,7 +122,7 @@ func (m *outgoing) disconnect() {
 
 // hello announces the operation and receives the checksums of the blocks that the target already has.
 func (m *outgoing) hello() (err error) {
-	msg := helloMsg{Level: cluster.CurrentLevel, Operation: m.op.ID}
+	msg := helloMsg{Level: cluster.CurrentLevel, Format: compression.Version, Operation: m.op.ID}
 	if m.Describe != nil {
 		offer, err := m.Describe(m.spec.ID, m.live)
 		offer.PostCopy = m.postCopy
@@ -138,13 +146,18 @@ func (m *outgoing) hello() (err error) {
 	if err != nil {
 		return err
 	}
+	if err := compression.CheckPeer(m.op.From, m.op.To, ready.Format); err != nil {
+		return fmt.Errorf("%w: %w", ErrRefused, err)
+	}
+	m.s.Compress()
+	m.unthrottle()
 	m.sameDevices = ready.KeepsIdentity
 	in := m.s.BulkReader()
 	count := &countingReader{r: in}
 	if err := m.disks.Learn(count); err != nil {
 		return err
 	}
-	m.s.Bytes += count.n
+	m.sent += count.n
 	return in.Drain()
 }
 
@@ -244,9 +257,11 @@ func (a *incoming) loadCached(hello helloMsg) error {
 
 // sendReady tells the source to start, and which blocks it can skip.
 func (a *incoming) sendReady(ctx context.Context) error {
-	if err := a.s.Send(msgReady, readyMsg{KeepsIdentity: a.spec.Identity != nil}); err != nil {
+	ready := readyMsg{Format: compression.Version, KeepsIdentity: a.spec.Identity != nil}
+	if err := a.s.Send(msgReady, ready); err != nil {
 		return err
 	}
+	a.s.Decompress()
 	w := a.s.BulkWriter()
 	if err := a.disks.Checksums(ctx, w); err != nil {
 		return fmt.Errorf("failed to read the disks of container %d: %w", a.spec.ID, err)

@@ -243,17 +243,21 @@ func (c *breakingConn) Write(p []byte) (int, error) {
 // A connection that breaks during the disk copy is redialed, and received blocks are not sent again.
 func TestDiskCopySurvivesBrokenConnection(t *testing.T) {
 	tr := newTrip(t)
+	tr.contents = bytes.Repeat(tr.contents, 4) // each broken connection carries one whole record of 1 MiB
+	if err := os.WriteFile(tr.layer("a"), tr.contents, 0o600); err != nil {
+		t.Fatal(err)
+	}
 	err := tr.migrate("a", "b", func(c net.Conn, dial int) net.Conn {
 		if dial < 4 {
-			return &breakingConn{c, 600_000}
+			return &breakingConn{c, 1_200_000}
 		}
 		return c
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n := tr.bytes(); n > 2_200_000 {
-		t.Errorf("%d bytes were sent for a layer of 1,000,000", n)
+	if n := tr.bytes(); n > 6_000_000 {
+		t.Errorf("%d bytes were sent for a layer of 4,000,000", n)
 	}
 	tr.check()
 }

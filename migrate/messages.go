@@ -33,14 +33,17 @@ const (
 )
 
 type helloMsg struct {
-	Level     cluster.Level `json:"level"` // of the source
+	Level     cluster.Level `json:"level"`  // of the source
+	Format    int           `json:"format"` // the source's compression.Version
 	Operation string        `json:"operation"`
 	Source    *SourceInfo   `json:"source,omitempty"`
 	Disks     []int64       `json:"disks"` // sizes in bytes of the layer's image and of the operation's volumes
 }
 
-// readyMsg is followed by chunks with the checksums of the disk blocks that the target already has.
+// readyMsg is followed by chunks with the checksums of the disk blocks that the target already has. The
+// source's later frames have the format of package compression.
 type readyMsg struct {
+	Format        int  `json:"format"`         // the target's compression.Version
 	KeepsIdentity bool `json:"keeps_identity"` // the files will have the source's device numbers
 }
 

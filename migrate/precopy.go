@@ -63,6 +63,7 @@ func (m *outgoing) copyMemory(ctx context.Context) error {
 	for i := range maxMemoryRounds {
 		started := time.Now()
 		paused := m.throttledTime()
+		sentBefore := m.s.Sent()
 		total := int64(0)
 		if i == 0 {
 			total = m.need.RAM
@@ -78,6 +79,7 @@ func (m *outgoing) copyMemory(ctx context.Context) error {
 		tookBefore = time.Since(started)
 		round := estimate.Round{
 			Read: int64(s.Pages) * memory.PageSize, Sent: s.Bytes, Took: tookBefore - (m.throttledTime() - paused),
+			Saved: max(0, s.Bytes-(m.s.Sent()-sentBefore)),
 		}
 		m.precopy.measured.Last = round
 		if i == 0 {

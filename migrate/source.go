@@ -81,7 +81,7 @@ type outgoing struct {
 	s          *wire.Stream
 	disks      DiskSender // nil if not open
 	dials      int
-	sent       int64 // bytes sent over earlier connections
+	sent       int64 // bytes of earlier connections, and of the target's checksums
 	images     string
 	root       string // path of the container's root
 	clock      *stopwatch
@@ -553,7 +553,7 @@ func (m *outgoing) finish(ctx context.Context, resumed resumedMsg) error {
 
 func (m *outgoing) result(resumed resumedMsg) cluster.MoveResult {
 	r := cluster.MoveResult{
-		From: m.op.From, To: m.op.To, Mode: m.op.Mode, Bytes: m.s.Bytes,
+		From: m.op.From, To: m.op.To, Mode: m.op.Mode, Bytes: m.sent + m.s.Sent(),
 		TotalMS: milliseconds(m.clock.total()), Phases: m.clock.phases(),
 	}
 	switch {

@@ -16,6 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/migrate/memory"
 	"github.com/vzcluster/vzcluster/migrate/wire"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/compression"
 )
 
 // Target runs migrations to this host.
@@ -159,6 +160,9 @@ func (a *incoming) hello(ctx context.Context, k wire.Kind, body []byte, claim fu
 	}
 	if err := cluster.CheckPeer(a.Name, a.peer, hello.Level); err != nil {
 		return err
+	}
+	if err := compression.CheckPeer(a.Name, a.peer, hello.Format); err != nil {
+		return fmt.Errorf("%w: %w", ErrRefused, err)
 	}
 	if _, _, err := a.readOperation(ctx, hello.Operation); err != nil {
 		return err

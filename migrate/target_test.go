@@ -9,11 +9,13 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate/wire"
+	"github.com/vzcluster/vzcluster/runtime/sys/compression"
 )
 
 // A stream changes nothing unless it belongs to a running migration from its sender to this host.
 func TestForeignStreamsAreRefused(t *testing.T) {
 	hello := func(m helloMsg) func(*wire.Stream) {
+		m.Format = compression.Version
 		return func(s *wire.Stream) { _ = s.Send(msgHello, m) }
 	}
 	for name, tt := range map[string]struct {
@@ -34,16 +36,26 @@ func TestForeignStreamsAreRefused(t *testing.T) {
 		"distant version": {"a", "b", hello(helloMsg{Level: cluster.CurrentLevel + 2}), "upgrade b"},
 		"next version": { // it passes the handshake
 			"a", "b", func(s *wire.Stream) {
-				_ = s.Send(msgHello, map[string]any{"level": cluster.CurrentLevel + 1, "operation": "op9", "new": 1})
+				_ = s.Send(msgHello, map[string]any{
+					"level": cluster.CurrentLevel + 1, "operation": "op9", "new": 1,
+					"format": compression.Version,
+				})
 			}, "record",
+		},
+		"earlier format": {
+			"a", "b", func(s *wire.Stream) {
+				_ = s.Send(msgHello, helloMsg{Level: cluster.CurrentLevel, Operation: operation})
+			}, "upgrade vzcluster on a",
 		},
 		"no hello": {"a", "b", func(s *wire.Stream) { _ = s.Send(msgAllow, struct{}{}) }, "message"},
 		"allow at once": {"a", "b", func(s *wire.Stream) {
 			hello(helloMsg{Level: cluster.CurrentLevel, Operation: operation, Disks: []int64{1}})(s)
+			s.Compress()
 			_ = s.Send(msgAllow, struct{}{})
 		}, "unexpected message"},
 		"prepare twice": {"a", "b", func(s *wire.Stream) {
 			hello(helloMsg{Level: cluster.CurrentLevel, Operation: operation, Disks: []int64{1}})(s)
+			s.Compress()
 			_ = s.Send(msgPrepare, struct{}{})
 			_ = s.Send(msgPrepare, struct{}{})
 		}, "unexpected message"},

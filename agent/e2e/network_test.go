@@ -276,6 +276,12 @@ func TestMigrationThroughRouter(t *testing.T) {
 		t.Errorf("migration of 4 MB at 2 MB/s: %+v", r)
 	}
 	echoed("after")
+
+	// The rate counts the bytes on the network, so it makes the source compress.
+	text := k.inside("a", "yes text | head -c 40000000 >/root/text; md5sum /root/text")
+	if r := k.migrate("a", "host3"); r.Bytes > 20_000_000 || k.inside("a", "md5sum /root/text") != text {
+		t.Errorf("migration of 40 MB of text at 2 MB/s: %+v", r)
+	}
 }
 
 // connectEcho opens one connection between two containers. The returned function waits until a word is echoed over it.

@@ -61,7 +61,19 @@ func (c Container) scale(d time.Duration) time.Duration {
 // Round holds the measurements of a pre-copy round.
 type Round struct {
 	Read, Sent int64         // bytes
+	Saved      int64         // bytes of Sent that compression has kept off the link
 	Took       time.Duration // without the delays of a rate limit
+}
+
+// timeToSend returns how long the link needs for the data of another round, at its rate in r. The rounds may differ in
+// how well they compress.
+func (r Round) timeToSend(other Round) time.Duration {
+	share := float64(other.Sent-other.Saved) / float64(max(1, r.Sent-r.Saved))
+	took := time.Duration(float64(r.Took) * share)
+	if r.Saved > 0 { // the compression may have been slower than the link
+		return min(took, other.Took)
+	}
+	return took
 }
 
 // Memory describes the memory of a container after the pre-copy rounds.
@@ -85,7 +97,7 @@ func (c Container) MemoryTime(m Memory) time.Duration {
 	last := m.Last
 	dump := min(last.Took, time.Duration(float64(last.Read)/minRate*float64(time.Second)))
 	if first.Sent >= max(minSample, first.Read/2) {
-		dump = max(dump, time.Duration(float64(first.Took)*float64(last.Sent)/float64(first.Sent)))
+		dump = max(dump, first.timeToSend(last))
 	}
 	all := max(first.Read, last.Read)
 	staged := min(max(m.Staged, 0), all) // the target reports it

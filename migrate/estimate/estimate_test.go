@@ -46,11 +46,19 @@ func TestMemoryTime(t *testing.T) {
 		"an absurd report":    {Memory{first, tracked, 1 << 62}, 20*ms + 1024*perStaged},
 		"a stalled round":     {Memory{first, Round{Read: 10 * mib, Took: time.Minute}, gib}, 100*ms + 1024*perStaged},
 		"a slow link": {
-			Memory{Round{50 * mib, 50 * mib, 5 * time.Second}, Round{50 * mib, 30 * mib, 3 * time.Second}, 0},
+			Memory{Round{50 * mib, 50 * mib, 0, 5 * time.Second}, Round{50 * mib, 30 * mib, 0, 3 * time.Second}, 0},
 			3*time.Second + 50*perMiB,
 		},
+		"changes that compress less than the rest": {
+			Memory{Round{gib, gib, gib - 50*mib, 5 * time.Second}, Round{30 * mib, 30 * mib, 0, 4 * time.Second}, gib},
+			3*time.Second + 1024*perStaged,
+		},
+		"compression that was slower than the link": {
+			Memory{Round{gib, gib, gib - mib, 2 * time.Second}, Round{30 * mib, 30 * mib, 0, time.Second}, gib},
+			time.Second + 1024*perStaged,
+		},
 		"a return, whose first round does not measure the link": {
-			Memory{Round{gib, 5 * mib, time.Second}, Round{gib, 50 * mib, time.Second}, gib},
+			Memory{Round{gib, 5 * mib, 0, time.Second}, Round{gib, 50 * mib, 0, time.Second}, gib},
 			time.Second + 1024*perStaged,
 		},
 	} {

@@ -14,6 +14,8 @@ import (
 	"fmt"
 	"io"
 	"sync"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/compression"
 )
 
 // Kind identifies the content of a frame.
@@ -35,14 +37,21 @@ type errorMsg struct {
 
 // Stream carries the frames of one migration. A frame has a one-byte kind, a four-byte length and a body.
 type Stream struct {
-	r     *bufio.Reader
-	w     *bufio.Writer
-	Bytes int64 // bulk data transferred
+	r          io.Reader
+	w          flusher
+	conn       io.Writer
+	compressed *compression.Writer // nil before Compress
 
 	out        sync.Mutex   // guards w: page requests and replies are sent concurrently
 	queue      chan message // messages that Divert has read; nil before Divert
 	CopyBuffer []byte       // reused for images: allocating per file would cost more than copying small ones
-	OnSend     func(n int)  // called with the size of each chunk sent; may be nil
+	OnSend     func(n int)  // called with the size of each chunk, before compression; may be nil
+}
+
+// flusher is a writer with a buffer.
+type flusher interface {
+	io.Writer
+	Flush() error
 }
 
 // bufferSize is small because every migration allocates new buffers, and large writes bypass them.
@@ -51,9 +60,34 @@ const bufferSize = 32 << 10
 // New returns a Stream that uses c.
 func New(c io.ReadWriter) *Stream {
 	return &Stream{
-		r: bufio.NewReaderSize(c, bufferSize), w: bufio.NewWriterSize(c, bufferSize),
+		r: bufio.NewReaderSize(c, bufferSize), w: bufio.NewWriterSize(c, bufferSize), conn: c,
 		CopyBuffer: make([]byte, bufferSize),
 	}
+}
+
+// Compress sends all further frames in the format of package compression. Call it when the stream is flushed and not
+// in use.
+func (s *Stream) Compress() {
+	s.compressed = compression.NewWriter(s.conn)
+	s.w = s.compressed
+}
+
+// Decompress receives the frames that the other host sends after its Compress. Call it when the stream is not in use.
+func (s *Stream) Decompress() { s.r = compression.NewReader(s.r) }
+
+// Hurry prepares the stream for the downtime; see compression.Writer.Hurry.
+func (s *Stream) Hurry(linkChanged bool) {
+	if s.compressed != nil {
+		s.compressed.Hurry(linkChanged)
+	}
+}
+
+// Sent returns how many bytes the connection has taken since Compress.
+func (s *Stream) Sent() int64 {
+	if s.compressed == nil {
+		return 0
+	}
+	return s.compressed.Sent()
 }
 
 // WriteFrame writes a frame without flushing the stream.
@@ -232,7 +266,6 @@ func (b BulkWriter) Write(p []byte) (int, error) {
 			return done, err
 		}
 		done += n
-		b.s.Bytes += int64(n)
 		if b.s.OnSend != nil {
 			b.s.OnSend(n)
 		}

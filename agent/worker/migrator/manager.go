@@ -171,7 +171,7 @@ func (mv *manager) dial(ctx context.Context, host string) (io.ReadWriteCloser, e
 		conn.Close()
 		return nil, err
 	}
-	return mv.limiter.wrap(conn), nil
+	return mv.limiter.wrap(peer.Bulk(conn)), nil
 }
 
 // spec waits until the reconciler is done with ct, fetches its template and returns its runtime spec. Data that the
@@ -199,7 +199,7 @@ func (mv *manager) Handle(ctx context.Context, conn net.Conn, source string) {
 	if err := peer.SetUserTimeout(conn); err != nil {
 		mv.host.Log.Warn("failed to set TCP_USER_TIMEOUT on a migration connection", "error", err)
 	}
-	mv.migrations.Handle(ctx, conn, source)
+	mv.migrations.Handle(ctx, peer.Bulk(conn), source)
 }
 
 // CachedLayers implements Runner.

@@ -63,7 +63,8 @@ func (c *limitedConn) Paused() time.Duration { return time.Duration(c.paused.Loa
 func (c *limitedConn) Write(b []byte) (n int, err error) {
 	for n < len(b) && err == nil {
 		next := b[n:]
-		if c.throttled.Err() == nil && len(b) > unlimitedSize {
+		throttled := c.throttled.Err() == nil && len(b) > unlimitedSize
+		if throttled && c.limiter.allowed() > 0 {
 			next = next[:min(len(next), chunkSize)]
 			start := time.Now()
 			c.limiter.wait(c.throttled, len(next))

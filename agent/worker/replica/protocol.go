@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/sys/compression"
 )
 
 // A session is one upgraded HTTP connection. Its messages are lines of JSON, and its blocks have the format of package
@@ -27,7 +28,8 @@ import (
 //	pass, commit     ->    (repeated)
 //	                 <-    reply
 //
-// A reply with an error may come at any time, and ends the session.
+// From the offer on, the owner's side has the format of package compression. A reply with an error may come at any
+// time, and ends the session.
 const (
 	upgradeProtocol = "vzcluster-sync/1" // never changes; hello has the feature level
 	maxMessage      = 64 << 10           // bytes
@@ -54,6 +56,7 @@ type hello struct {
 	assignment
 	Fingerprint string        `json:"fingerprint"` // of the owner's images
 	Level       cluster.Level `json:"level"`       // of the owner
+	Format      int           `json:"format"`      // the owner's compression.Version
 }
 
 // offer describes the disks that the owner has opened. It proves that a complete copy with these versions exists.
@@ -77,6 +80,7 @@ type reply struct {
 	Error string `json:"error,omitempty"`
 	Ended bool   `json:"ended,omitempty"` // Error is errEnded
 	// The reply to a hello describes the copy.
+	Format  int           `json:"format,omitempty"` // the standby's compression.Version
 	Usable  bool          `json:"usable,omitempty"`
 	Lag     time.Duration `json:"lag,omitempty"`
 	Current bool          `json:"current,omitempty"` // its last sync was final, with the fingerprint of the hello
@@ -90,7 +94,16 @@ type stream struct {
 
 func newStream(r io.Reader, w io.Writer) stream { return stream{w, bufio.NewReaderSize(r, maxMessage)} }
 
-func (s stream) send(message any) error { return json.NewEncoder(s).Encode(message) }
+// send sends a message, and all blocks that were written before it.
+func (s stream) send(message any) error {
+	if err := json.NewEncoder(s).Encode(message); err != nil {
+		return err
+	}
+	if w, ok := s.Writer.(*compression.Writer); ok {
+		return w.Flush()
+	}
+	return nil
+}
 
 func (s stream) receive(message any) error {
 	line, err := s.in.ReadSlice('\n')

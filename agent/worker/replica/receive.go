@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/standby"
+	"github.com/vzcluster/vzcluster/runtime/sys/compression"
 )
 
 const (
@@ -75,6 +76,10 @@ func (in *incoming) run(ctx context.Context, conn net.Conn) error {
 	if err := cluster.CheckPeer(in.Host, in.owner, in.hello.Level); err != nil {
 		return err
 	}
+	if err := compression.CheckPeer(in.Host, in.owner, in.hello.Format); err != nil {
+		return err
+	}
+	in.stream = newStream(compression.NewReader(conn), conn) // nothing is buffered: the owner waits for the reply
 	waiting, cancel := context.WithTimeout(ctx, replicaTimeout)
 	defer cancel()
 	_ = in.Store.WaitFor(waiting, func(s *state.State) bool { _, err := in.container(s); return err == nil })
@@ -141,10 +146,11 @@ func (in *incoming) greet(ctx context.Context) error {
 		if err := cp.Confirm(time.Now()); err != nil {
 			return err
 		}
-		return in.send(reply{Usable: true, Current: true})
+		return in.send(reply{Format: compression.Version, Usable: true, Current: true})
 	}
 	var offered offer
-	if err := in.send(reply{Usable: st.Complete, Lag: max(0, time.Since(st.SyncedAt))}); err != nil {
+	described := reply{Format: compression.Version, Usable: st.Complete, Lag: max(0, time.Since(st.SyncedAt))}
+	if err := in.send(described); err != nil {
 		return err
 	}
 	if err := in.receive(&offered); err != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/sys/compression"
 )
 
 // replicationOn returns what a host reports about the container.
@@ -47,8 +48,8 @@ func hello(r agenttest.Replicated, from *agenttest.Host, c *cluster.Container, w
 	res, err := from.Node().Peers.Do(r.T.Context(), r.Standby.Config.Name, api.RoutePeerStandby.With(r.ID), header, nil)
 	agenttest.Must(r.T, err)
 	defer res.Body.Close()
-	fmt.Fprintf(res.Body.(io.Writer), `{"created":%d,"generation":%d,"serial":%d,"layout":%q}`+"\n",
-		c.Created.UnixNano(), c.Generation, c.HA.Serial, c.DiskLayout())
+	fmt.Fprintf(res.Body.(io.Writer), `{"created":%d,"generation":%d,"serial":%d,"layout":%q,"format":%d}`+"\n",
+		c.Created.UnixNano(), c.Generation, c.HA.Serial, c.DiskLayout(), compression.Version)
 	for replies := bufio.NewReader(res.Body); ; {
 		line, err := replies.ReadString('\n')
 		agenttest.Must(r.T, err)

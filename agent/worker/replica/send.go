@@ -15,6 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/sys/compression"
 )
 
 // outgoing is the owner's end of a session.
@@ -95,13 +96,17 @@ func (l *link) pause(ctx context.Context, wait func(context.Context)) (time.Dura
 
 // greet reports whether the standby's copy is current.
 func (out *outgoing) greet(at time.Time, fingerprint string) (bool, error) {
-	if err := out.send(hello{out.assignment, fingerprint, cluster.CurrentLevel}); err != nil {
+	if err := out.send(hello{out.assignment, fingerprint, cluster.CurrentLevel, compression.Version}); err != nil {
 		return false, err
 	}
 	r, err := out.reply()
 	if err != nil {
 		return false, err
 	}
+	if err := compression.CheckPeer(out.Host, out.standby, r.Format); err != nil {
+		return false, err
+	}
+	out.Writer = compression.NewWriter(out.Writer)
 	out.final = ""
 	if r.Current {
 		out.final = fingerprint

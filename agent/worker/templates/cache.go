@@ -165,6 +165,10 @@ func (tc *Cache) handleBlob(w http.ResponseWriter, r *http.Request) {
 	tc.mu.RLock()
 	defer tc.mu.RUnlock()
 	if bundle := r.URL.Query().Get("bundle"); bundle != "" {
+		if err := checkFormat(tc.Host, rpc.Peer(r), r.Header); err != nil {
+			rpc.Respond(w, nil, err)
+			return
+		}
 		content, err := tc.Images.OpenBundle(r.PathValue("digest"), bundle)
 		if err != nil {
 			rpc.Respond(w, nil, fmt.Errorf("failed to open the template image on host %s: %w", tc.Host, err))
@@ -173,7 +177,7 @@ func (tc *Cache) handleBlob(w http.ResponseWriter, r *http.Request) {
 		defer content.Close()
 		w.Header().Set("Content-Type", "application/octet-stream")
 		w.Header().Set("ETag", `"`+bundle+`"`)
-		http.ServeContent(w, r, "", time.Time{}, content)
+		serveCompressed(w, r, content)
 		return
 	}
 	blob, size, err := tc.Images.Archive(r.PathValue("digest"))
@@ -282,7 +286,10 @@ func (tc *Cache) fetchFrom(ctx context.Context, from source, digest string) erro
 		route = route.Query(url.Values{"bundle": {from.bundle}})
 	}
 	in, err := openBlob(ctx, resumeDelay, func(ctx context.Context, header http.Header) (*http.Response, error) {
-		return tc.Peers.Do(ctx, from.host, route, header, nil)
+		if from.bundle == "" { // an archive is stored with compression
+			return tc.Peers.Do(ctx, from.host, route, header, nil)
+		}
+		return tc.getCompressed(ctx, from.host, route, header)
 	})
 	if err != nil {
 		return err

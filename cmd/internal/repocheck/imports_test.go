@@ -359,7 +359,10 @@ func withinAny(pkg string, patterns []string) bool {
 
 // portableLeaves may be imported by every package. They import only each other.
 func portableLeaves() []string {
-	return []string{"runtime/sys/atomicfile", "runtime/sys/formatversion", "runtime/sys/stall", "runtime/sys/wait"}
+	return []string{
+		"runtime/sys/atomicfile", "runtime/sys/compression", "runtime/sys/formatversion", "runtime/sys/stall",
+		"runtime/sys/wait",
+	}
 }
 
 // hostLeaves may be imported by the packages that run on a host. They import nothing of ours, and need Linux.

@@ -84,7 +84,7 @@ func benchmarks() []benchmark {
 		{name: "large-lab", set: scaleSet, runs: 1, run: largeLab},
 		{name: "drain-limited", set: downtimeSet, runs: 10, run: drainCase{"drain-limited", "2G"}.compare},
 		{name: "drain-unlimited", set: downtimeSet, runs: 10, run: drainCase{"drain-unlimited", "0"}.compare},
-	}, slices.Concat(workloadCases(), storageCases(), serverCases(), nativeCases())...)
+	}, slices.Concat(workloadCases(), storageCases(), serverCases(), nativeCases(), throughputCases())...)
 }
 
 type options struct {

@@ -18,7 +18,7 @@ const (
 	perPair       = 1 * time.Microsecond // times the square of the number of processes
 	perThread     = 700 * time.Microsecond
 	perFile       = 100 * time.Microsecond
-	perConnection = 400 * time.Microsecond
+	perConnection = 200 * time.Microsecond
 	perMapping    = 5 * time.Microsecond
 	perMount      = 300 * time.Microsecond
 	perMiB        = 650 * time.Microsecond // that CRIU copies into the restored processes

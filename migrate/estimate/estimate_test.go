@@ -14,10 +14,12 @@ func TestFixedMatchesMeasurements(t *testing.T) {
 		Container
 		measured time.Duration
 	}{
-		"one process":       {Container{Processes: 1, Threads: 5, Files: 8}, 50 * time.Millisecond},
-		"1,000 connections": {Container{Processes: 1, Threads: 5, Files: 1008}, 290 * time.Millisecond},
-		"500 processes":     {Container{Processes: 500, Threads: 500, Files: 1500}, 2200 * time.Millisecond},
-		"2,000 threads":     {Container{Processes: 1, Threads: 2000, Files: 8}, 1460 * time.Millisecond},
+		"one process": {Container{Processes: 1, Threads: 5, Files: 8}, 50 * time.Millisecond},
+		"1,000 connections": {
+			Container{Processes: 1, Threads: 5, Files: 1008, Connections: 1000}, 290 * time.Millisecond,
+		},
+		"500 processes": {Container{Processes: 500, Threads: 500, Files: 1500}, 2200 * time.Millisecond},
+		"2,000 threads": {Container{Processes: 1, Threads: 2000, Files: 8}, 1460 * time.Millisecond},
 	} {
 		for _, c.Slowness = range []float64{1, 10} {
 			if ratio := float64(c.Fixed()) / float64(c.measured) / c.Slowness; ratio < 0.7 || ratio > 1.4 {
@@ -44,7 +46,10 @@ func TestMemoryTime(t *testing.T) {
 		"shared or untracked": {Memory{first, untracked, gib}, 300*ms + 1024*perStaged},
 		"half staged":         {Memory{first, tracked, gib / 2}, 20*ms + 512*(perMiB+perStaged)},
 		"an absurd report":    {Memory{first, tracked, 1 << 62}, 20*ms + 1024*perStaged},
-		"a stalled round":     {Memory{first, Round{Read: 10 * mib, Took: time.Minute}, gib}, 100*ms + 1024*perStaged},
+		"forked workers": {
+			Memory{Round{Read: gib, Sent: 24 * mib}, tracked, 0}, 20*ms + 24*perMiB + 1000*perInherited,
+		},
+		"a stalled round": {Memory{first, Round{Read: 10 * mib, Took: time.Minute}, gib}, 100*ms + 1024*perStaged},
 		"a slow link": {
 			Memory{Round{50 * mib, 50 * mib, 0, 5 * time.Second}, Round{50 * mib, 30 * mib, 0, 3 * time.Second}, 0},
 			3*time.Second + 50*perMiB,
@@ -79,6 +84,9 @@ func TestMeasure(t *testing.T) {
 	c := Measure([]int{child.Process.Pid, exited})
 	if c.Processes != 1 || c.Threads != 1 || c.Files < 5 || c.Slowness <= 0 {
 		t.Errorf("one process with five files: %+v", c)
+	}
+	if c.Mappings == 0 || c.Mounts == 0 {
+		t.Errorf("the mappings or the mounts are not counted: %+v", c)
 	}
 	if c = Measure([]int{os.Getpid(), child.Process.Pid}); c.Processes != 2 || c.Threads <= 2 {
 		t.Errorf("with a Go program: %+v", c)

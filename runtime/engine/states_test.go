@@ -44,7 +44,9 @@ func (h *host) checkStateAfterRestores(s runtime.Spec) {
 }
 
 func TestStatesOfCommonServicesAreKept(t *testing.T) {
-	states := []string{"shared-code", "watches", "locks-in-datagrams", "locks-in-stream", "renamed-sockets"}
+	states := []string{
+		"shared-code", "watches", "locks-in-datagrams", "locks-in-stream", "renamed-sockets", "workers", "sparse-memfd",
+	}
 	for _, state := range states {
 		t.Run(state, func(t *testing.T) {
 			h, s := newHost(t)

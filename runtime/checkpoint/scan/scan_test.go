@@ -10,6 +10,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
+func requestFor(pid int) runtime.ScanRequest { return runtime.ScanRequest{Init: pid, PIDs: []int{pid}} }
+
 func TestScanSeesForeignProcesses(t *testing.T) {
 	testenv.NeedRoot(t)
 	cmd := exec.Command("sleep", "60")
@@ -18,7 +20,7 @@ func TestScanSeesForeignProcesses(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
 	self := os.Getpid()
-	scan, err := Full(self, []int{self, cmd.Process.Pid, 1 << 22})
+	scan, err := Full(requestFor(self), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,7 +33,7 @@ func TestScanSeesForeignProcesses(t *testing.T) {
 	if scan.Processes[1].Name != "sleep" || scan.Processes[1].Namespaces["pid"] == "" {
 		t.Errorf("got %+v", scan.Processes[1])
 	}
-	scan, err = Full(cmd.Process.Pid, []int{cmd.Process.Pid, self})
+	scan, err = Full(requestFor(cmd.Process.Pid), nil)
 	if err != nil {
 		t.Fatal(err)
 	}

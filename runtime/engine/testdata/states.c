@@ -202,9 +202,83 @@ static void listing(void) {
 	await_checkpoints();
 }
 
+static void read_maps(char *text, size_t size) {
+	int fd = open("/proc/self/maps", O_RDONLY);
+	for (ssize_t got; (got = read(fd, text, size - 1)) > 0; size -= got) text += got;
+	*text = 0;
+	close(fd);
+}
+
+// Reports whether a mapping starts at a page, with these rights.
+static int starts_with(char *page, const char *rights) {
+	static char maps[1 << 16];
+	char start[32];
+	read_maps(maps, sizeof maps);
+	sprintf(start, "\n%lx-", (unsigned long)page);
+	char *line = strstr(maps, start);
+	return line && !strncmp(strchr(line, ' ') + 1, rights, 4);
+}
+
+// Workers inherit five pages of a file: constants, relocated data, data, and two pages of constants. Each then departs
+// from its parent in another way. There are enough of them for every shortcut of the extension "workers".
+static void workers(void) {
+	enum { COUNT = 40, PAGE = 4096 };
+	char page[PAGE];
+	int files[2] = {open("/library", O_RDWR | O_CREAT, 0644), open("/other", O_RDWR | O_CREAT, 0644)};
+	for (int i = 0; i < 10; i++) CHECK(write(files[i / 5], memset(page, 'a' + i, PAGE), PAGE) == PAGE);
+	char *at = mmap(NULL, 5 * PAGE, PROT_READ, MAP_PRIVATE, files[0], 0), *heap = malloc(64 * PAGE);
+	char *relocated = at + PAGE, *data = at + 2 * PAGE, *last = at + 3 * PAGE;
+	CHECK(!mprotect(relocated, 2 * PAGE, PROT_READ | PROT_WRITE));
+	*relocated = 'R';
+	*data = 'D';
+	CHECK(!mprotect(relocated, PAGE, PROT_READ));
+	for (int i = 0; i < 64; i++) heap[i * PAGE] = i;
+
+	int ready[2], number = 0;
+	CHECK(!pipe(ready));
+	while (number < COUNT && fork()) number++;
+	int way = number < COUNT ? number % 8 : -1;
+	if (way == 1) *data = number;
+	if (way == 2) CHECK(!madvise(data, PAGE, MADV_DONTNEED));
+	if (way == 3) CHECK(mmap(last, 2 * PAGE, PROT_READ, MAP_PRIVATE | MAP_FIXED, files[1], 3 * PAGE) == last);
+	if (way == 4) CHECK(!mprotect(last, 2 * PAGE, PROT_READ | PROT_WRITE) && (*last = 'W'));
+	if (way == 5) CHECK(!munmap(last, 2 * PAGE));
+	if (way == 6) CHECK(!mprotect(last, 2 * PAGE, PROT_READ | PROT_EXEC));
+	if (way == 7) heap[17 * PAGE] = 100;
+	if (way >= 0) CHECK(write(ready[1], "", 1) == 1);
+	for (int i = 0; way < 0 && i < COUNT; i++) CHECK(read(ready[0], page, 1) == 1);
+	if (way < 0) await_checkpoints();
+	while (access("/check", F_OK)) usleep(100000);
+
+	CHECK(at[0] == 'a' && *relocated == 'R' && relocated[1] == 'b');
+	CHECK(*data == (way == 1 ? number : way == 2 ? 'c' : 'D'));
+	CHECK(starts_with(relocated, "r--p") && starts_with(data, "rw-p"));
+	CHECK(way == 5 ? msync(last, PAGE, MS_ASYNC) : *last == (way == 3 ? 'i' : way == 4 ? 'W' : 'd'));
+	CHECK(way == 5 || starts_with(last, way == 4 ? "rw-p" : way == 6 ? "r-xp" : "r--p"));
+	for (int i = 0; i < 64; i++) CHECK(heap[i * PAGE] == (way == 7 && i == 17 ? 100 : i));
+	if (way >= 0) _exit(42);
+	for (int i = 0, status; i < COUNT; i++) {
+		CHECK(wait(&status) > 0 && WIFEXITED(status));
+		if (WEXITSTATUS(status) != 42) _exit(0); // the worker has written the result
+	}
+}
+
+// A memfd of 2 TiB has data in its first page, across its middle, and in a last page that is not whole.
+static void sparse_memfd(void) {
+	const off_t size = (2L << 40) + 100, places[] = {0, (1L << 40) - 2, size - 4};
+	char text[4];
+	int fd = memfd_create("code", 0);
+	for (int i = 0; i < 3; i++) CHECK(pwrite(fd, "data", 4, places[i]) == 4);
+	await_checkpoints();
+	for (int i = 0; i < 3; i++) CHECK(pread(fd, text, 4, places[i]) == 4 && !memcmp(text, "data", 4));
+	CHECK(lseek(fd, 0, SEEK_END) == size && lseek(fd, 1 << 22, SEEK_DATA) >= (1L << 40) - (1 << 21));
+}
+
 int main(int argc, char **argv) {
 	if (!strcmp(argv[1], "vfork")) in_vfork();
 	if (!strcmp(argv[1], "shared-code")) shared_code();
+	if (!strcmp(argv[1], "workers")) workers();
+	if (!strcmp(argv[1], "sparse-memfd")) sparse_memfd();
 	if (!strcmp(argv[1], "tmpfs")) in_tmpfs();
 	if (!strcmp(argv[1], "listing")) listing();
 	if (!strcmp(argv[1], "watches")) watches();

@@ -96,7 +96,7 @@ func (r *Reader) find(pids []int) (all []*running, err error) {
 	for _, pid := range pids {
 		inside, size, err := readStatus(pid)
 		p := &running{pid: pid, space: ProcessSpace(inside)}
-		worthTracking := size >= minTracked || r.processes[p.space].tracked()
+		worthTracking := size >= trackingThreshold(len(pids)) || r.processes[p.space].tracked()
 		if err == nil && r.tracer != nil && worthTracking {
 			p.started, err = startOf(pid)
 		}

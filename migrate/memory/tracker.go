@@ -35,7 +35,22 @@ type tracker interface {
 
 // minTracked is the memory in bytes from which tracking a process, or keeping a segment mapped, saves more time than it
 // takes.
-const minTracked = 1 << 20
+const minTracked = 4 << 20
+
+// A server with many workers is frozen for so long that tracking its small ones, such as the back ends of PostgreSQL,
+// is worth the longer rounds.
+const (
+	manyProcesses    = 32
+	minTrackedWorker = 1 << 20
+)
+
+// trackingThreshold returns the memory in bytes from which one of this many processes is tracked.
+func trackingThreshold(processes int) int64 {
+	if processes >= manyProcesses {
+		return minTrackedWorker
+	}
+	return minTracked
+}
 
 // startTracking gives trackers to the large processes that have none.
 func (r *Reader) startTracking(ctx context.Context, all []*running) {
@@ -44,7 +59,7 @@ func (r *Reader) startTracking(ctx context.Context, all []*running) {
 	for _, p := range all {
 		if p.tracker != nil {
 			owners = append(owners, p.pid)
-		} else if p.size >= minTracked && !hasRing(p.regions) && p.exists() {
+		} else if p.size >= trackingThreshold(len(all)) && !hasRing(p.regions) && p.exists() {
 			wanted = append(wanted, p)
 		}
 	}

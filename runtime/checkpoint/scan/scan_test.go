@@ -10,7 +10,9 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-func requestFor(pid int) runtime.ScanRequest { return runtime.ScanRequest{Init: pid, PIDs: []int{pid}} }
+func scanOf(init int, pids ...int) (runtime.Scan, error) {
+	return Full(runtime.ScanRequest{Init: init, PIDs: pids}, func(string) bool { return true })
+}
 
 func TestScanSeesForeignProcesses(t *testing.T) {
 	testenv.NeedRoot(t)
@@ -20,7 +22,7 @@ func TestScanSeesForeignProcesses(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
 	self := os.Getpid()
-	scan, err := Full(requestFor(self), nil)
+	scan, err := scanOf(self, self, cmd.Process.Pid, 1<<22)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,7 +35,7 @@ func TestScanSeesForeignProcesses(t *testing.T) {
 	if scan.Processes[1].Name != "sleep" || scan.Processes[1].Namespaces["pid"] == "" {
 		t.Errorf("got %+v", scan.Processes[1])
 	}
-	scan, err = Full(requestFor(cmd.Process.Pid), nil)
+	scan, err = scanOf(cmd.Process.Pid, cmd.Process.Pid, self)
 	if err != nil {
 		t.Fatal(err)
 	}

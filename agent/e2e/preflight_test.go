@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate/preflight"
+	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/criu"
 )
 
@@ -141,7 +142,8 @@ func TestThePreflightAgreesWithCRIU(t *testing.T) {
 	} {
 		t.Run(kind, func(t *testing.T) {
 			h := startHolder(t, holder, kind)
-			scan, err := (&criu.Criu{Binary: criuBinary}).Scan(h.pid, processTree(h.pid))
+			request := runtime.ScanRequest{Init: h.pid, PIDs: processTree(h.pid)}
+			scan, err := (&criu.Criu{Binary: criuBinary}).Scan(request)
 			if err != nil {
 				t.Fatal(err)
 			}

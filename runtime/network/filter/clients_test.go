@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"testing"
 	"time"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -338,6 +339,8 @@ func (c clientTest) checkClosing() {
 			}
 			ends[i%2].Close()
 			_, _ = io.Copy(io.Discard, ends[1-i%2])
+			// Close alone sends no FIN while a child of a parallel test has the descriptor, between fork and exec.
+			_ = ends[1-i%2].(*net.TCPConn).CloseWrite() // it fails after a reset
 			ends[1-i%2].Close()
 		}
 		if c.lasting(5000+i) != 0 {
@@ -352,8 +355,17 @@ func (c clientTest) checkVanishedClient() {
 	raw, err := client.SyscallConn()
 	must(c.t, err)
 	silence := func(fd uintptr) { must(c.t, unix.SetsockoptInt(int(fd), unix.SOL_TCP, unix.TCP_REPAIR, 1)) }
-	must(c.t, raw.Control(silence), client.Close())
+	must(c.t, raw.Control(silence), raw.Control(c.disconnect), client.Close())
 	c.talk(c.open(2, 5500))
+}
+
+// disconnect frees the port of a TCP socket at once, even if a child of a parallel test has the descriptor.
+func (c clientTest) disconnect(fd uintptr) {
+	nowhere := unix.RawSockaddr{Family: unix.AF_UNSPEC}
+	_, _, errno := unix.Syscall(unix.SYS_CONNECT, fd, uintptr(unsafe.Pointer(&nowhere)), unsafe.Sizeof(nowhere))
+	if errno != 0 {
+		c.t.Fatalf("cannot disconnect the socket: %v", errno)
+	}
 }
 
 // checkForgery sends segments with the address and port of an open connection through another host.

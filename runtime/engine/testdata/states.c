@@ -219,6 +219,15 @@ static int starts_with(char *page, const char *rights) {
 	return line && !strncmp(strchr(line, ' ') + 1, rights, 4);
 }
 
+// Reports whether no other process maps the page.
+static int has_alone(void *page) {
+	enum { EXCLUSIVE = 56 };
+	unsigned long entry;
+	int fd = open("/proc/self/pagemap", O_RDONLY);
+	CHECK(pread(fd, &entry, sizeof entry, (unsigned long)page / 4096 * sizeof entry) == sizeof entry && !close(fd));
+	return entry >> EXCLUSIVE & 1;
+}
+
 // Workers inherit five pages of a file: constants, relocated data, data, and two pages of constants. Each then departs
 // from its parent in another way. There are enough of them for every shortcut of the extension "workers".
 static void workers(void) {
@@ -256,6 +265,8 @@ static void workers(void) {
 	CHECK(way == 5 ? msync(last, PAGE, MS_ASYNC) : *last == (way == 3 ? 'i' : way == 4 ? 'W' : 'd'));
 	CHECK(way == 5 || starts_with(last, way == 4 ? "rw-p" : way == 6 ? "r-xp" : "r--p"));
 	for (int i = 0; i < 64; i++) CHECK(heap[i * PAGE] == (way == 7 && i == 17 ? 100 : i));
+	// A restore that gave each worker its own copies would multiply the container's memory.
+	CHECK(way < 0 || (!has_alone(relocated) && has_alone(heap + 17 * PAGE) == (way == 7)));
 	if (way >= 0) _exit(42);
 	for (int i = 0, status; i < COUNT; i++) {
 		CHECK(wait(&status) > 0 && WIFEXITED(status));

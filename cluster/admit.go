@@ -1,6 +1,9 @@
 package cluster
 
-import "fmt"
+import (
+	"fmt"
+	"math"
+)
 
 // Tally is the number of a group's containers on a host or in a zone, and the lowest limit among them.
 type Tally struct {
@@ -32,6 +35,14 @@ type Candidate struct {
 	Free   Resources // unreserved capacity
 	OnHost Tally     // of the container's group, without the container itself
 	InZone Tally
+}
+
+// ForRelief returns the candidate for a container that leaves a host that runs short. Reservations of CPU and memory do
+// not hold it back, but guarantees do.
+func (c Candidate) ForRelief() Candidate {
+	c.Free.MilliCPU = math.MaxInt64
+	c.Free.RAM = math.MaxInt64
+	return c
 }
 
 // Admit returns why a container cannot run on a host, or "". The scheduler calls it on a snapshot, and the state calls

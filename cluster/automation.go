@@ -2,7 +2,7 @@ package cluster
 
 import "time"
 
-// Automation configures the plans that the cluster starts by itself. Everything is off by default.
+// Automation configures the plans that the cluster starts by itself. Everything but relief is off by default.
 type Automation struct {
 	Rebalance   bool `json:"rebalance,omitempty"`   // even out the load of hosts
 	Consolidate bool `json:"consolidate,omitempty"` // free hosts
@@ -10,6 +10,8 @@ type Automation struct {
 	// PostCopy lets a migration in auto mode use post-copy if the downtime would exceed its limit. Until all memory has
 	// arrived, a failure of either host loses it.
 	PostCopy bool `json:"post_copy,omitempty"`
+	// NoRelief turns off what the cluster does when a host with overcommitted memory runs short of memory or CPU.
+	NoRelief bool `json:"no_relief,omitzero" since:"2"`
 	// Window restricts when automatic plans start. It does not apply to waking hosts.
 	Window Window `json:"window,omitzero"`
 	// Imbalance is the difference between the fullest and emptiest host that triggers rebalancing, in percentage

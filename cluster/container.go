@@ -56,8 +56,22 @@ const (
 
 // Need returns the resources that the container reserves, including its volumes. In the trash it reserves only the disk
 // space of its private layer, and while it sleeps a share of its memory and CPU.
-func (c *Container) Need() Resources {
+func (c *Container) Need() Resources { return c.need(c.AwakeNeed()) }
+
+// NeedByLimits returns what Need would return if the container had no demand.
+func (c *Container) NeedByLimits() Resources { return c.need(c.Limits.Resources()) }
+
+// AwakeNeed returns the limits of the container, with its reserved demand in place of CPU and memory if it has one.
+func (c *Container) AwakeNeed() Resources {
 	need := c.Limits.Resources()
+	if d := c.ReservedDemand; d.Known() {
+		need.MilliCPU = d.MilliCPU
+		need.RAM = d.RAM
+	}
+	return need
+}
+
+func (c *Container) need(need Resources) Resources {
 	need.Disk = c.LayerSpace()
 	if c.InTrash() {
 		return Resources{Disk: need.Disk, Cores: need.Cores}
@@ -150,6 +164,12 @@ type Status struct {
 	// DHCPLeases has one record for each interface that uses DHCP.
 	DHCPLeases []DHCPLease `json:"dhcp_leases,omitempty"`
 	Sleep      SleepStatus `json:"sleep,omitzero"`
+	// Demand is the CPU and memory that it needs according to its measured use. It is zero unless the cluster reserves
+	// by demand.
+	Demand Demand `json:"demand,omitzero" since:"2"`
+	// ReservedDemand is what it reserves instead of its limits: its demand, within its limits and its guarantee, times
+	// the overcommit ratios.
+	ReservedDemand Demand `json:"reserved_demand,omitzero" since:"2"`
 	// Lost is the migration that caused the last restart, until the start is reported.
 	Lost      string           `json:"lost,omitempty"`
 	Restarted int              `json:"restarted,omitempty"` // number of restarts from disk after a fault or by policy

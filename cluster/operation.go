@@ -61,6 +61,9 @@ type Migration struct {
 	Force         bool        `json:"force,omitempty"`   // migration: exec sessions are killed
 	Volumes       []string    `json:"volumes,omitempty"` // migration: sources of the volumes that migrate too
 	Result        *MoveResult `json:"result,omitempty"`
+	// Relief lets a migration exceed the CPU and memory that the target has not reserved. The leader sets it to relieve
+	// a host that runs short, if the target has that much really free.
+	Relief bool `json:"relief,omitzero" since:"2"`
 	// migration: the memory was lost, and the restart was counted
 	Restarted bool `json:"restarted,omitempty"`
 	// CheckpointFailed is set if a migration was aborted because its dump or restore failed.

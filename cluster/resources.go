@@ -23,6 +23,9 @@ type Resources struct {
 	// Cores is a host's physical CPU, or one container's CPU limit, in millicores and without overcommit. Containers
 	// share cores, so Add and Sub leave it unchanged. A host with 0 is not checked.
 	Cores int64 `json:"-"`
+	// UsedRAM and UsedDisk are the measured counterparts of RAM and Disk. Only the scheduler sets them, because
+	// measurements are not replicated.
+	UsedRAM, UsedDisk int64 `json:"-"`
 }
 
 // Add returns r + o.
@@ -30,6 +33,7 @@ func (r Resources) Add(o Resources) Resources {
 	return Resources{
 		r.MilliCPU + o.MilliCPU, r.RAM + o.RAM, r.Disk + o.Disk,
 		r.Network + o.Network, r.Containers + o.Containers, r.Guaranteed + o.Guaranteed, r.Cores,
+		r.UsedRAM + o.UsedRAM, r.UsedDisk + o.UsedDisk,
 	}
 }
 
@@ -38,6 +42,7 @@ func (r Resources) Sub(o Resources) Resources {
 	return Resources{
 		r.MilliCPU - o.MilliCPU, r.RAM - o.RAM, r.Disk - o.Disk,
 		r.Network - o.Network, r.Containers - o.Containers, r.Guaranteed - o.Guaranteed, r.Cores,
+		r.UsedRAM - o.UsedRAM, r.UsedDisk - o.UsedDisk,
 	}
 }
 
@@ -47,6 +52,9 @@ func (r Resources) Fits(need Resources) bool {
 		return false
 	}
 	if need.Network > r.Network || need.Containers > r.Containers || need.Guaranteed > r.Guaranteed {
+		return false
+	}
+	if need.UsedRAM > r.UsedRAM || need.UsedDisk > r.UsedDisk {
 		return false
 	}
 	return need.Cores <= r.Cores || r.Cores == 0
@@ -69,6 +77,12 @@ func (r Resources) Lacks(need Resources) string {
 		return fmt.Sprintf("containers: the limit allows %d more", max(r.Containers, 0))
 	case need.Guaranteed > r.Guaranteed:
 		return fmt.Sprintf("guaranteed memory: needs %s, %s free", Bytes(need.Guaranteed), Bytes(r.Guaranteed))
+	case need.UsedRAM > r.UsedRAM && r.UsedRAM <= 0:
+		return "too much memory is in use"
+	case need.UsedRAM > r.UsedRAM:
+		return fmt.Sprintf("memory in use: needs %s, %s free", Bytes(need.UsedRAM), Bytes(r.UsedRAM))
+	case need.UsedDisk > r.UsedDisk:
+		return fmt.Sprintf("disk space in use: needs %s, %s free", Bytes(need.UsedDisk), Bytes(r.UsedDisk))
 	}
 	return ""
 }
@@ -142,7 +156,7 @@ func Cores(milli int64) string { return strconv.FormatFloat(float64(milli)/1000,
 func (r Resources) Positive() Resources {
 	return Resources{
 		max(r.MilliCPU, 0), max(r.RAM, 0), max(r.Disk, 0), max(r.Network, 0), max(r.Containers, 0),
-		max(r.Guaranteed, 0), r.Cores,
+		max(r.Guaranteed, 0), r.Cores, max(r.UsedRAM, 0), max(r.UsedDisk, 0),
 	}
 }
 

@@ -80,6 +80,7 @@ const (
 	TypeHostUp        EventType = "host.up"
 	TypeHostBooted    EventType = "host.booted"
 	TypeHostRemoved   EventType = "host.removed"
+	TypeHostShort     EventType = "host.short"
 
 	TypeLimitHit EventType = "limit.hit"
 
@@ -106,8 +107,17 @@ func EventTypes() []EventType {
 		TypeStandbyReady, TypeStandbyLagging, TypeStandbyCopyLost, TypeStandbyDiverged,
 		TypePlanProposed, TypePlanStarted, TypePlanPaused, TypePlanDone, TypePlanFailed,
 		TypeHostJoined, TypeHostChanged, TypeHostDown, TypeHostUnhealthy, TypeHostUp, TypeHostBooted, TypeHostRemoved,
+		TypeHostShort,
 		TypeLimitHit, TypeRequestChange, TypeRequestAccess, TypeRequestRefused, TypeRequestFailed, TypeEventsLost,
 	}
+}
+
+// Since returns the feature level that introduced the type.
+func (t EventType) Since() Level {
+	if t == TypeHostShort {
+		return 2
+	}
+	return FirstLevel
 }
 
 // Is reports whether t is the named type, or belongs to the named group.

@@ -44,6 +44,7 @@ func (s Snapshot) cost(c cluster.Container) cluster.MoveCost {
 			memory = min(memory, last.Memory)
 			dirty = last.DirtyRate
 		}
+		memory = cmp.Or(s.Uses[c.ID].Memory, memory)
 	}
 	cost.Bytes += memory
 	cost.Seconds = float64(cost.Bytes) / rate

@@ -19,6 +19,7 @@ type Model struct {
 	invCapacity []inverse // 1/capacity, so that scoring needs no division
 	cost        hostCosts
 	use         []int64  // measured CPU use per host, in millicores
+	headroom    []int64  // per host: bytes of real memory that free omits, so that containers can grow
 	unavailable []string // why a host accepts nothing; empty: it is available
 	kernelLacks []cluster.KernelFeatures
 	zone        []int
@@ -32,6 +33,7 @@ type Model struct {
 	demand      cluster.Resources // sum of the placed items
 	work        int               // number of calls of Put; searches use it as a deterministic clock
 	survival    *survival         // nil if the policy does not require surviving a host loss
+	relieving   bool              // reservations of CPU and memory may be exceeded
 	failingOver bool              // the search is for failover targets
 
 	wasteTable *wasteTable
@@ -73,6 +75,7 @@ func NewModel(hosts []*cluster.Host, policy cluster.Policy, seed uint64) *Model 
 		hosts: hosts, capacity: make([]cluster.Resources, n), free: make([]cluster.Resources, n),
 		invCapacity: make([]inverse, n),
 		use:         make([]int64, n), unavailable: make([]string, n), zone: make([]int, n), rank: make([]int32, n),
+		headroom:    make([]int64, n),
 		kernelLacks: make([]cluster.KernelFeatures, len(hosts)),
 		hostItems:   make([][]int32, n), waste: make([]float64, n),
 		index: make(map[string]int, n), groups: map[string]*groupTally{}, allowed: map[string][]bool{}, policy: policy,
@@ -193,9 +196,7 @@ func (m *Model) Used() int { return m.used }
 // Put places an item on a host without checking that it fits; see Check.
 func (m *Model) Put(item, host int) {
 	m.update(item, host, func(it *Item) {
-		if !it.hasStandbyOn(host) {
-			m.free[host] = m.free[host].Sub(it.Need)
-		}
+		m.free[host] = m.free[host].Sub(it.addedTo(host))
 		m.use[host] += it.use
 		m.demand = m.demand.Add(it.Need)
 		m.work++
@@ -212,9 +213,7 @@ func (m *Model) Put(item, host int) {
 func (m *Model) Take(item int) {
 	host := int(m.items[item].host)
 	m.update(item, host, func(it *Item) {
-		if !it.hasStandbyOn(host) {
-			m.free[host] = m.free[host].Add(it.Need)
-		}
+		m.free[host] = m.free[host].Add(it.addedTo(host))
 		m.use[host] -= it.use
 		m.demand = m.demand.Sub(it.Need)
 		i := slices.Index(m.hostItems[host], int32(item))
@@ -337,7 +336,10 @@ func (m *Model) Check(item, host int) string {
 	}
 	site := m.candidate(it.Rules, host)
 	if it.hasStandbyOn(host) {
-		site.Free = site.Free.Add(it.Need)
+		site.Free = site.Free.Add(it.Need.Sub(it.addedTo(host)))
+	}
+	if m.relieving {
+		site = site.ForRelief()
 	}
 	why := cluster.Admit(site, it.Rules, it.Need)
 	if why == "" && !m.classAllows(it, host) { // last, because it tells the user that a restart would help
@@ -374,9 +376,9 @@ func (m *Model) Redo(steps []Step) {
 	}
 }
 
-// load returns the reserved share of a host's scarcest resource.
+// load returns the reserved or used share of a host's scarcest resource.
 func (m *Model) load(h int) float64 {
-	free, _ := freeShare(m.free[h], m.capacity[h])
+	free, _ := m.freeShare(h, m.free[h])
 	return 1 - free
 }
 

@@ -81,7 +81,7 @@ func (p *packing) candidates(item int) (cs []scoredHost) {
 			continue
 		}
 
-		left, _ := freeShare(m.free[h].Sub(*need), m.capacity[h])
+		left, _ := m.freeShare(h, m.free[h].Sub(*need))
 		cs = append(cs, scoredHost{h, left + m.classPenalty(&m.items[item], h)})
 	}
 	slices.SortFunc(cs, func(x, y scoredHost) int {

@@ -62,6 +62,7 @@ func Place(snap Snapshot, req Request) Decision {
 			host := m.Host(i)
 			free := m.free[host]
 			m.Take(i)
+			req.Need = withUse(req.Need, snap.Uses[req.ID])
 			req.cores = m.items[i].cores
 			req.HA = cs[i].HighlyAvailable()
 			req.standby = cs[i].HA.Standby
@@ -80,6 +81,9 @@ func Place(snap Snapshot, req Request) Decision {
 }
 
 func place(m *Model, views []HostView, req Request) Decision {
+	if req.Pin != "" || req.Rules.Pinned != "" || req.isStandby {
+		defer m.lendHeadroom()()
+	}
 	d := Decision{}
 	item := m.Add(Item{Need: req.Need, Rules: &req.Rules, ha: req.HA, class: req.class})
 	if standby := m.Find(req.standby); standby >= 0 && !req.isStandby {
@@ -175,11 +179,7 @@ func evaluateHost(m *Model, item, host int, h HostView, req Request) HostReason 
 		r.Reason = m.Check(item, host)
 		r.topic = r.Reason
 	default:
-		left := r.Free
-		if !m.items[item].hasStandbyOn(host) {
-			left = left.Sub(req.Need)
-		}
-		share, scarcest := freeShare(left, h.Capacity)
+		share, scarcest := m.freeShare(host, r.Free.Sub(m.items[item].addedTo(host)))
 		r.Fits = true
 		r.Score = share
 		r.Reason = fmt.Sprintf("%.0f%% of its %s stays free, %s", share*100, scarcest, plural(containers, "container"))

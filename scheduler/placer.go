@@ -82,7 +82,7 @@ func (p *Placer) Set(id int, c *cluster.Container) {
 	if i, ok := p.items[id]; ok {
 		it := &p.model.items[i]
 		stays := host >= 0 && p.model.Host(i) == host
-		if stays && it.Need == c.NeedFrom(p.model.capacity[host].Cores) && it.Rules.Equal(*rules) {
+		if stays && withUse(it.Need, Use{}) == c.NeedFrom(p.model.capacity[host].Cores) && it.Rules.Equal(*rules) {
 			return
 		}
 		p.model.Take(i)
@@ -115,6 +115,7 @@ func (p *Placer) Refresh(hosts []HostView, policy cluster.Policy) bool {
 		p.model.free[i] = v.Free()
 		p.model.unavailable[i] = v.unavailable()
 		p.model.use[i] = v.Use
+		p.model.setFill(i, v)
 	}
 	if p.learned {
 		p.model.refreshWaste()

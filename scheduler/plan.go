@@ -42,7 +42,20 @@ func Drain(snap Snapshot, host string) Plan {
 	)
 }
 
+// drain keeps the headroom of the other hosts' memory, unless more containers can leave without it.
 func drain(snap Snapshot, host string) Plan {
+	plan := drainAll(snap, host)
+	if len(plan.Unplaced) == 0 || !snap.Policy.OvercommitsMemory() {
+		return plan
+	}
+	snap.useHeadroom = true
+	if tight := drainAll(snap, host); len(tight.Unplaced) < len(plan.Unplaced) {
+		return tight
+	}
+	return plan
+}
+
+func drainAll(snap Snapshot, host string) Plan {
 	var plan Plan
 	at := slices.IndexFunc(snap.Hosts, func(h HostView) bool { return h.Name == host })
 	if at < 0 {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/vzcluster/vzcluster/cluster"
 )
@@ -12,8 +13,8 @@ import (
 const maxRebalanceMoves = 200
 
 // Rebalance plans to even out host pressure until hosts differ by at most points percentage points. Pressure is the
-// reserved share of the scarcest resource plus measured CPU use. Each move must gain more than it costs. If no single
-// move does, two containers are swapped. A second run right after the plan has nothing to do.
+// reserved or used share of the scarcest resource plus measured CPU use. Each move must gain more than it costs. If no
+// single move does, two containers are swapped. A second run right after the plan has nothing to do.
 func Rebalance(snap Snapshot, points int) Plan {
 	snap.keepApart = true
 	moves := snap.planUntilStable(func(s Snapshot) []cluster.Move {
@@ -152,7 +153,7 @@ func (r *rebalancing) promising(src int) (all []option) {
 
 // pressureWith returns the pressure of a host after one item has come and another has gone.
 func (r *rebalancing) pressureWith(h int, comes, goes *Item) float64 {
-	share, _ := freeShare(r.model.free[h].Add(goes.Need).Sub(comes.Need), r.model.capacity[h])
+	share, _ := r.model.freeShare(h, r.model.free[h].Add(goes.Need).Sub(comes.Need))
 	return 1 - share + r.model.busyWith(h, comes.use-goes.use)
 }
 
@@ -192,6 +193,9 @@ func (r *rebalancing) moveOne(src int, hosts []int, restart bool) bool {
 func (r *rebalancing) whyFull(src, dst int) string {
 	is := func(h int) string {
 		text := fmt.Sprintf("%.0f%% full", r.model.load(h)*100)
+		if _, scarcest := r.model.freeShare(h, r.model.free[h]); strings.HasPrefix(scarcest, "real ") {
+			text += " in " + scarcest
+		}
 		if busy := r.model.describeBusy(h); busy != "" {
 			text += " (" + busy + ")"
 		}

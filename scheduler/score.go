@@ -112,6 +112,12 @@ func (m *Model) score(h int, need *cluster.Resources, policy cluster.Placement) 
 	if p.disk > 0 {
 		disk = float64(free.Disk-need.Disk) * p.disk
 	}
+	if size := m.capacity[h].UsedRAM; size > 0 {
+		ram = min(ram, float64(free.UsedRAM+m.headroom[h]-need.UsedRAM)/float64(size))
+	}
+	if size := m.capacity[h].UsedDisk; size > 0 {
+		disk = min(disk, float64(free.UsedDisk-need.UsedDisk)/float64(size))
+	}
 	least := min(cpu, ram, disk)
 	if policy == cluster.Balanced {
 		return least*freeShareWeight - math.Abs(cpu-ram)

@@ -28,6 +28,8 @@ type HostView struct {
 	Capacity       cluster.Resources // see cluster.Policy.Offer
 	Reserved       cluster.Resources // by its containers, standbys and incoming migrations
 	Use            int64             // measured CPU use of its containers, in millicores
+	Memory, Disk   Fill              // measured; zero: unknown
+	Arriving       int64             // bytes of memory that the containers use which are migrating to it
 	HasTemplate    bool              // has the template of the request being placed
 	RecentlyOpened bool              // recently uncordoned or woken; must not be emptied again yet
 }
@@ -75,14 +77,15 @@ func AcceptFaultsIfUnavoidable(hosts []HostView) {
 
 // Snapshot is the cluster at one point in time. The order of its slices does not matter.
 type Snapshot struct {
-	Hosts      []HostView
-	Containers []cluster.Container
-	Policy     cluster.Policy
-	Seed       uint64        // breaks ties between hosts; 0: by name
-	Uses       map[int]Use   // measured use by CTID; a missing container counts as idle
-	MayRestart bool          // as a last resort, a plan may restart containers for another CPU class or kernel
-	cores      map[int]int64 // original cores of the containers whose limits atPeak raised
-	keepApart  bool          // see Model.keepApart
+	Hosts       []HostView
+	Containers  []cluster.Container
+	Policy      cluster.Policy
+	Seed        uint64        // breaks ties between hosts; 0: by name
+	Uses        map[int]Use   // measured use by CTID; a missing container counts as idle
+	MayRestart  bool          // as a last resort, a plan may restart containers for another CPU class or kernel
+	cores       map[int]int64 // original cores of the containers whose limits atPeak raised
+	keepApart   bool          // see Model.keepApart
+	useHeadroom bool          // see Model.lendHeadroom
 
 	KernelNeeds map[int]cluster.KernelFeatures // of running and saved processes, by CTID
 
@@ -119,6 +122,10 @@ func (s Snapshot) after(moves []cluster.Move) Snapshot {
 		}
 		from.Use -= s.Uses[c.ID].Mean
 		to.Use += s.Uses[c.ID].Mean
+		from.Memory.Used -= s.Uses[c.ID].Memory
+		to.Memory.Used += s.Uses[c.ID].Memory
+		from.Disk.Used -= s.Uses[c.ID].Disk
+		to.Disk.Used += s.Uses[c.ID].Disk
 		c.Host = m.To
 	}
 	return now
@@ -145,7 +152,7 @@ func (s Snapshot) model() (*Model, []cluster.Container) {
 	slices.SortFunc(cs, func(x, y cluster.Container) int { return cmp.Compare(x.ID, y.ID) })
 	m.items = make([]Item, 0, len(cs)+len(cs)/8)
 	for i := range cs {
-		need := cs[i].Need()
+		need := withUse(cs[i].Need(), s.Uses[cs[i].ID])
 		if cores, raised := s.cores[cs[i].ID]; raised {
 			need.Cores = cores
 		}
@@ -162,6 +169,10 @@ func (s Snapshot) model() (*Model, []cluster.Container) {
 	for i, v := range views {
 		m.free[i] = v.Free() // includes the reservations of incoming migrations
 		m.use[i] = v.Use
+		m.setFill(i, v)
+	}
+	if s.useHeadroom {
+		m.lendHeadroom()
 	}
 	if s.keepApart {
 		m.keepApart(cs)
@@ -249,6 +260,8 @@ func freeShare(free, capacity cluster.Resources) (share float64, scarcest string
 		{"memory", free.RAM, capacity.RAM},
 		{"cpu", free.MilliCPU, capacity.MilliCPU},
 		{"disk", free.Disk, capacity.Disk},
+		{"real memory", free.UsedRAM, capacity.UsedRAM},
+		{"real disk space", free.UsedDisk, capacity.UsedDisk},
 	} {
 		if r.capacity <= 0 {
 			continue

@@ -7,14 +7,28 @@ import (
 	"slices"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/scheduler/load"
 )
 
-// Use is the measured resource use of a container. It is only a hint; reservations are the hard limit.
+// Use is the measured resource use of a container.
 type Use struct {
 	Mean    int64 `json:"mean"`     // millicores, over the last minutes
 	Steady  int64 `json:"steady"`   // millicores; Mean without bursts
 	Peak    int64 `json:"peak"`     // millicores, 95th percentile
 	PeakRAM int64 `json:"peak_ram"` // bytes, 95th percentile
+
+	Recent int64          `json:"recent,omitempty"` // millicores, in the last minute
+	Memory int64          `json:"memory,omitempty"` // bytes now, counted as in Fill.Used
+	Growth int64          `json:"growth,omitempty"` // of Memory, as in Fill.Growth
+	Disk   int64          `json:"disk,omitempty"`   // bytes that its disks occupy on its host
+	Demand cluster.Demand `json:"demand,omitzero"`
+}
+
+// UseOf returns the part of a Use that follows from the history of a container: all but Memory, Growth and Disk.
+func UseOf(t *load.Track) Use {
+	u := Use{Steady: t.Steady(), Recent: t.LastMinute(), Demand: t.Demand()}
+	u.Mean, u.Peak, u.PeakRAM = t.Use()
+	return u
 }
 
 // idleShare is the fraction of its cores up to which a host counts as idle. Background activity must not affect
@@ -79,7 +93,7 @@ func (s Snapshot) atPeak() (peak Snapshot, changed bool) {
 	for i := range peak.Containers {
 		c := &peak.Containers[i]
 		use, known := s.Uses[c.ID]
-		if !known || c.InTrash() {
+		if !known || c.InTrash() || c.ReservedDemand.Known() { // a demand includes the peaks
 			continue
 		}
 		if c.Limits.RAM > 0 {

@@ -60,6 +60,9 @@ type ReleaseRequest struct {
 type UsageReport struct {
 	Uses     map[int]scheduler.Use `json:"uses"` // only containers whose usage changed
 	Pressure *api.Pressure         `json:"pressure,omitempty"`
+	// Memory and Disk describe the whole host. They include what Uses reports, or has reported, for each container.
+	Memory scheduler.Fill `json:"memory,omitzero"`
+	Disk   scheduler.Fill `json:"disk,omitzero"`
 }
 
 // Orphan is an orphan as its host describes it.

@@ -91,7 +91,7 @@ func (vw *views) host(s *state.State, h *cluster.Host) api.Host {
 	v.OfferedCPU = offer.MilliCPU
 	v.OfferedRAM = offer.RAM
 	v.OfferedDisk = offer.Disk
-	v.UsedCPU = vw.Placement.Usage.CPUByHost(s)[h.Name]
+	v.UsedCPU = vw.Placement.Usage.ByHost(s)[h.Name].CPU
 	v.Pressure = vw.Placement.Usage.Pressure(h.Name)
 	v.KernelLacks = vw.Placement.Kernels.Lacks(h.Name)
 	return v

@@ -28,9 +28,10 @@ const (
 	commitTimeout = time.Second
 )
 
-// Committer commits a host command; see store.Store.Commit.
+// Committer commits a host command, and reads the state; see store.Store.
 type Committer interface {
 	Commit(ctx context.Context, c state.Command) (any, error)
+	State() *state.State
 }
 
 // Recorder commits this host's events in batches, in the background. It is safe for concurrent use.
@@ -81,6 +82,9 @@ func NewRecorder(host string, st Committer, file string, log *slog.Logger) *Reco
 
 // Record adds an event to the timeline. It does not wait for the commit. The event's time defaults to now.
 func (rc *Recorder) Record(e cluster.TimelineEvent) {
+	if level := e.Type.Since(); level > cluster.FirstLevel && level > rc.store.State().Level() {
+		return // its commit would be refused, and hold up all later events
+	}
 	now := time.Now()
 	e.Time = cmp.Or(e.Time, now)
 	e.Host = rc.host

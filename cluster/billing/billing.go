@@ -119,7 +119,7 @@ func RateOf(c *cluster.Container) Rate {
 	r := Rate{Name: c.Name, Host: c.Host, State: stateOf(c)}
 	if !c.Waiting() {
 		const mib = 1 << 20
-		need := c.Need()
+		need := c.NeedByLimits() // a customer pays for the limits, however the cluster packs them
 		r.RAM = need.RAM / mib
 		r.CPU = need.MilliCPU
 		r.Disk = need.Disk / mib

@@ -305,6 +305,8 @@ func (c *BeginRestore) settings(r restorer, original *cluster.Container) cluster
 	ct.SavedMemory = 0
 	ct.SavedCPUClass = ""
 	ct.Sleep = cluster.SleepStatus{}
+	ct.Demand = cluster.Demand{}
+	ct.ReservedDemand = cluster.Demand{}
 	plan := &cluster.RestorePlan{
 		Start: c.Manifest.Running && !c.IsCopy(), RPOMS: int64(old.RPOMS), MaxLagMS: int64(old.MaxLagMS),
 		Template: c.keepsTemplate(),

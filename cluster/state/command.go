@@ -186,6 +186,8 @@ var commandTypes = map[Kind]reflect.Type{
 	170: reflect.TypeFor[ReportUsage](),
 
 	180: reflect.TypeFor[RaiseLevel](),
+
+	200: reflect.TypeFor[SetDemands](),
 }
 
 // kindOf returns a command's kind, or 0 if it is missing from commandTypes.

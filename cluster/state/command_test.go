@@ -208,6 +208,7 @@ func everyCommand() []Command {
 		ReportHostNetwork{"h1", cluster.NetworkFault{Reason: "vzx7 is missing", Containers: []int{101}}},
 		ReportDHCP{101, "h1", at(1), cluster.DHCPLease{NIC: "eth0", Address: "10.77.0.50/24", Expires: at(60)}},
 		RaiseLevel{cluster.FirstLevel},
+		SetDemands{map[int]cluster.Demand{101: {MilliCPU: 20, RAM: 1 << 25}}},
 	}
 }
 

@@ -85,6 +85,11 @@ func (s *State) resolveTemplate(ct *cluster.Container) error {
 
 // checkFits checks that a host can accept a container from elsewhere.
 func (s *State) checkFits(host string, c *cluster.Container) error {
+	return s.checkAdmits(host, c, false)
+}
+
+// checkAdmits is checkFits, also for a migration that relieves a host.
+func (s *State) checkAdmits(host string, c *cluster.Container, relief bool) error {
 	h, err := s.mustHost(host)
 	if err != nil {
 		return err
@@ -97,7 +102,11 @@ func (s *State) checkFits(host string, c *cluster.Container) error {
 			"host %q is %s and accepts no new containers; activate it with 'vzcluster host activate %s'", host,
 			h.State, host)
 	}
-	if why := cluster.Admit(s.candidate(h, c), new(s.Constrained(c).PlacementRules()), c.Need()); why != "" {
+	site := s.candidate(h, c)
+	if relief {
+		site = site.ForRelief()
+	}
+	if why := cluster.Admit(site, new(s.Constrained(c).PlacementRules()), c.Need()); why != "" {
 		return cluster.Refuse(cluster.ErrNoFit,
 			"container %d does not fit on host %q: %s; choose another host, lower limits or other rules", c.ID,
 			host, why)

@@ -186,6 +186,8 @@ func (s *State) create(ct *cluster.Container, ip string, waits bool) error {
 	ct.AdoptedFrom = ""
 	ct.TrashedTick = 0
 	ct.Backup = cluster.BackupStatus{}
+	ct.Demand = cluster.Demand{}
+	ct.ReservedDemand = cluster.Demand{}
 	ct.Replaced = false
 	ct.Origin = cluster.Origin{}
 	ct.RestoredFrom = ""

@@ -49,7 +49,7 @@ func (c BeginMigration) apply(s *State) (any, error) {
 	if op.To == op.From {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "%s is already on %s; choose another host", old.Ref(), op.To)
 	}
-	if err := cmp.Or(s.checkFits(op.To, old), s.checkNotRestarting(op.From, op.To)); err != nil {
+	if err := cmp.Or(s.checkAdmits(op.To, old, op.Relief), s.checkNotRestarting(op.From, op.To)); err != nil {
 		return nil, err
 	}
 	op.Volumes = s.MigratingVolumes(old)

@@ -36,7 +36,7 @@ func (c SetPolicy) apply(s *State) (any, error) {
 	}
 	if c.Policy != s.policy {
 		s.policy = c.Policy
-		s.applySleepPolicy()
+		s.applyPolicy()
 		s.touch()
 	}
 	return &c.Policy, nil

@@ -56,15 +56,6 @@ func (c ReportSleep) apply(s *State) (any, error) {
 	return &ct, nil
 }
 
-// applySleepPolicy gives the sleeping containers the reservation of a new policy.
-func (s *State) applySleepPolicy() {
-	for _, c := range s.list() {
-		if c.State == cluster.Sleeping {
-			s.putContainer(new(*c))
-		}
-	}
-}
-
 // sleepEvent describes a change from old to c in which a container fell asleep or woke.
 func sleepEvent(old, c *cluster.Container) (_ cluster.TimelineEvent, happened bool) {
 	if c.Sleep.Wakes > old.Sleep.Wakes {

@@ -387,6 +387,7 @@ func (s *State) putContainer(c *cluster.Container) {
 	updateDiskFault(c, old)
 	c.UpdateDHCP()
 	c.UpdateSleep(s.policy)
+	c.UpdateDemand(s.policy)
 	if c.State != cluster.Running && c.State != cluster.Migrating { // only a running container has a network
 		c.NetworkFault = ""
 	}

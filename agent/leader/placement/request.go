@@ -191,7 +191,7 @@ func (ps *Service) Simulate(s *state.State, req api.CreateRequest) (*state.State
 	if err := o.addContainers(s, req); err != nil {
 		return s, err
 	}
-	ps.Usage.CPUByHost(ps.Store.State()) // fills its cache, so that real placements do not get the sums of s
+	ps.Usage.ByHost(ps.Store.State()) // fills its cache, so that real placements do not get the sums of s
 	fresh := func() *scheduler.Preempter { return scheduler.NewPreempter(ps.snapshotOf(s, "")) }
 	o.place(s, scheduler.NewPlacer(ps.snapshotOf(s, "")), fresh, ps.noFitHint)
 	if o.err != nil {

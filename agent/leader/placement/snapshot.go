@@ -63,17 +63,12 @@ func (ps *Service) snapshotOf(s *state.State, digest string) scheduler.Snapshot 
 		Policy: s.Policy(), Now: time.Now(), LastMoves: map[int]*cluster.MoveResult{}, MinGain: float64(a.MinGain),
 	}
 	t := s.TemplateByDigest(digest)
-	snap.Hosts = ps.hostViews(s)
+	uses, byHost := ps.Usage.all(s) // not the cached sums: plans compare them with snap.Uses
+	snap.Uses = uses
+	snap.Hosts = ps.hostViewsWith(s, byHost)
 	snap.KernelNeeds = ps.Kernels.allNeeds()
-	snap.Uses = map[int]scheduler.Use{}
-	used := map[string]int64{} // not the cached sums: plans compare these with snap.Uses
-	ps.Usage.each(s, func(c *cluster.Container, use scheduler.Use) {
-		snap.Uses[c.ID] = use
-		used[c.Host] += use.Mean
-	})
 	for i, v := range snap.Hosts {
 		snap.Hosts[i].HasTemplate = t != nil && slices.Contains(t.Hosts, v.Name)
-		snap.Hosts[i].Use = used[v.Name]
 	}
 	snap.Containers = make([]cluster.Container, 0, s.Count())
 	for _, c := range s.Containers() {
@@ -97,15 +92,21 @@ func (ps *Service) ConcurrencyLimits(steps []cluster.Move) scheduler.Concurrency
 	return snap.ConcurrencyLimits()
 }
 
-// hostViews returns the scheduler's view of the hosts.
-func (ps *Service) hostViews(s *state.State) (views []scheduler.HostView) {
+// Hosts returns the scheduler's view of the hosts. Unlike Snapshot, it does not visit every container.
+func (ps *Service) Hosts() []scheduler.HostView { return ps.hostViews(ps.Store.State()) }
+
+func (ps *Service) hostViews(s *state.State) []scheduler.HostView {
+	return ps.hostViewsWith(s, ps.Usage.ByHost(s))
+}
+
+func (ps *Service) hostViewsWith(s *state.State, used map[string]HostUse) (views []scheduler.HostView) {
 	reserved := reservedCapacity(s)
-	used := ps.Usage.CPUByHost(s)
 	for _, h := range s.Workers() {
 		views = append(views, scheduler.HostView{
 			Name: h.Name, State: h.State, Labels: h.Labels, Power: h.Power.Method, Watts: h.Watts,
 			Alive: ps.Peers.Alive(h.Name), Capacity: s.Policy().Offer(h),
-			Reserved: s.Reserved(h.Name).Add(reserved[h.Name]), Use: used[h.Name],
+			Reserved: s.Reserved(h.Name).Add(reserved[h.Name]), Use: used[h.Name].CPU,
+			Memory: used[h.Name].Memory, Disk: used[h.Name].Disk, Arriving: used[h.Name].Arriving,
 			Unhealthy: !ps.Peers.Follows(h.Name), DiskFull: ps.Peers.Fault(h.Name).Follows, CPUClass: h.CPUClass,
 			WireGuardKey: h.WireGuard.Key, KernelLacks: ps.Kernels.Lacks(h.Name), NetworkFault: h.NetworkFault.Exists(),
 		})

@@ -17,12 +17,33 @@ const usageTTL = 12 * time.Minute
 
 // UsageCache holds the usage that hosts have reported. Only the leader uses it.
 type UsageCache struct {
-	mu       sync.Mutex
-	uses     map[int]cachedUsage
-	pressure map[string]*api.Pressure
-	purged   time.Time
-	sums     map[string]int64 // cached result of CPUByHost
-	summed   time.Time
+	mu     sync.Mutex
+	uses   map[int]cachedUsage
+	hosts  map[string]hostReport
+	purged time.Time
+	sums   map[string]HostUse // cached result of ByHost
+	summed time.Time
+}
+
+// HostUse is the measured use of a host's containers.
+type HostUse struct {
+	CPU, RecentCPU int64          // millicores, over the last minutes and in the last minute
+	Memory, Disk   scheduler.Fill // zero: the host has not reported them
+	Arriving       int64          // bytes of memory that the containers use which are migrating to the host
+}
+
+type cachedUsage struct {
+	scheduler.Use
+	created time.Time // of the container, because CTIDs are reused
+	at      time.Time
+}
+
+// hostReport is the last report of a host. Its fills omit the use of the containers, so that a container counts on its
+// new host as soon as its migration is committed.
+type hostReport struct {
+	pressure     *api.Pressure
+	memory, disk scheduler.Fill
+	at           time.Time
 }
 
 // Record stores a host's report. It ignores containers that the host does not own.
@@ -31,24 +52,41 @@ func (h *UsageCache) Record(s *state.State, host string, r peer.UsageReport, now
 	defer h.mu.Unlock()
 	if h.uses == nil {
 		h.uses = map[int]cachedUsage{}
-		h.pressure = map[string]*api.Pressure{}
+		h.hosts = map[string]hostReport{}
 	}
-	for id, use := range r.Uses {
-		if c := s.Container(id); c != nil && c.Host == host {
-			h.uses[id] = cachedUsage{use, now}
+	report := hostReport{pressure: r.Pressure, memory: r.Memory, disk: r.Disk, at: now}
+	for _, c := range s.On(host) {
+		if use, reported := r.Uses[c.ID]; reported {
+			h.uses[c.ID] = cachedUsage{Use: use, created: c.Created, at: now}
 		}
+		use, _ := h.useOf(c)
+		report.memory.Used -= use.Memory
+		report.disk.Used -= use.Disk
 	}
-	h.pressure[host] = r.Pressure
+	h.hosts[host] = report
 	h.summed = time.Time{}
 	if now.Sub(h.purged) > time.Minute {
 		maps.DeleteFunc(h.uses, func(_ int, use cachedUsage) bool { return now.Sub(use.at) > usageTTL })
+		maps.DeleteFunc(h.hosts, func(_ string, r hostReport) bool { return now.Sub(r.at) > usageTTL })
 		h.purged = now
 	}
 }
 
-// CPUByHost returns the total CPU usage of each host's containers in thousandths of a core. The result is cached for a
-// second, so that a placement need not visit every container.
-func (h *UsageCache) CPUByHost(s *state.State) map[string]int64 {
+// useOf returns the use of a container in its present state. It needs mu.
+func (h *UsageCache) useOf(c *cluster.Container) (use scheduler.Use, known bool) {
+	cached, known := h.uses[c.ID]
+	if !known || !cached.created.Equal(c.Created) {
+		return scheduler.Use{}, false
+	}
+	if c.State != cluster.Running && c.State != cluster.Migrating {
+		return scheduler.Use{Disk: cached.Disk, Demand: cached.Demand}, true
+	}
+	return cached.Use, true
+}
+
+// ByHost returns the use of each host. The result is cached for a second, so that a placement need not visit every
+// container. The caller must not change it.
+func (h *UsageCache) ByHost(s *state.State) map[string]HostUse {
 	h.mu.Lock()
 	sums := h.sums
 	fresh := time.Since(h.summed) < time.Second
@@ -56,8 +94,7 @@ func (h *UsageCache) CPUByHost(s *state.State) map[string]int64 {
 	if fresh {
 		return sums
 	}
-	sums = map[string]int64{}
-	h.each(s, func(c *cluster.Container, use scheduler.Use) { sums[c.Host] += use.Mean })
+	_, sums = h.all(s)
 	h.mu.Lock()
 	h.sums = sums
 	h.summed = time.Now()
@@ -65,25 +102,54 @@ func (h *UsageCache) CPUByHost(s *state.State) map[string]int64 {
 	return sums
 }
 
+// ByContainer returns the use of each container that has been reported, by CTID.
+func (h *UsageCache) ByContainer(s *state.State) map[int]scheduler.Use {
+	uses, _ := h.all(s)
+	return uses
+}
+
 // Pressure returns the last reported pressure stall information of host, or nil.
 func (h *UsageCache) Pressure(host string) *api.Pressure {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.pressure[host]
+	return h.hosts[host].pressure
 }
 
-type cachedUsage struct {
-	scheduler.Use
-	at time.Time
-}
-
-// each calls do for every running container with known usage.
-func (h *UsageCache) each(s *state.State, do func(c *cluster.Container, use scheduler.Use)) {
+// all returns the use of each container and of each host.
+func (h *UsageCache) all(s *state.State) (map[int]scheduler.Use, map[string]HostUse) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for id, use := range h.uses {
-		if c := s.Container(id); c != nil && c.State == cluster.Running {
-			do(c, use.Use)
+	hosts := map[string]HostUse{}
+	for name, r := range h.hosts {
+		hosts[name] = HostUse{Memory: r.memory, Disk: r.disk}
+	}
+	uses := map[int]scheduler.Use{}
+	for id := range h.uses {
+		c := s.Container(id)
+		if c == nil {
+			continue
+		}
+		use, known := h.useOf(c)
+		if !known {
+			continue
+		}
+		uses[id] = use
+		owner := hosts[c.Host]
+		owner.CPU += use.Mean
+		owner.RecentCPU += use.Recent
+		owner.Memory.Used += use.Memory
+		owner.Disk.Used += use.Disk
+		hosts[c.Host] = owner
+		if op := s.ActiveMigration(id); op != nil && op.To != c.Host {
+			target := hosts[op.To]
+			target.Arriving += use.Memory
+			hosts[op.To] = target
 		}
 	}
+	for name, use := range hosts {
+		use.Memory.Used = max(use.Memory.Used, 0)
+		use.Disk.Used = max(use.Disk.Used, 0)
+		hosts[name] = use
+	}
+	return uses, hosts
 }

@@ -8,8 +8,8 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/agent/api"
-	"github.com/vzcluster/vzcluster/agent/worker/monitor"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/scheduler"
 )
 
 // measure has every host sample its containers over a simulated period. The containers in burning use a whole core.
@@ -159,7 +159,7 @@ func TestUsageSurvivesStop(t *testing.T) {
 	_, err = h.Action(ctx, "web", "start", api.ActionRequest{})
 	agenttest.Must(t, err)
 	measure(l, &at, 3*time.Minute)
-	if use := monitor.ExpectedUse(l.Leader().Node().Usage.Track(c.ID)); use.Peak < 900 {
+	if use := scheduler.UseOf(l.Leader().Node().Usage.Track(c.ID)); use.Peak < 900 {
 		t.Errorf("at peak times it uses %d", use.Peak)
 	}
 }

@@ -40,7 +40,7 @@ func (ut *UsageTracker) Report(ctx context.Context, now time.Time) {
 	r := peer.UsageReport{Uses: map[int]scheduler.Use{}}
 	ut.mu.Lock()
 	for id, t := range ut.tracks {
-		if use := ExpectedUse(t.Track); id != hostTrack && t.left.IsZero() && differs(ut.reported.uses, id, use) {
+		if use := scheduler.UseOf(t.Track); id != hostTrack && t.left.IsZero() && differs(ut.reported.uses, id, use) {
 			r.Uses[id] = use
 		}
 	}
@@ -65,8 +65,8 @@ func differs(reported map[int]scheduler.Use, id int, now scheduler.Use) bool {
 	was, known := reported[id]
 	changed := func(a, b, threshold int64) bool { return max(a-b, b-a) > max(threshold, max(a, b)/10) }
 	cpuChanged := changed(was.Mean, now.Mean, 20) || changed(was.Steady, now.Steady, 20) ||
-		changed(was.Peak, now.Peak, 20)
-	return !known || cpuChanged || changed(was.PeakRAM, now.PeakRAM, 16<<20)
+		changed(was.Peak, now.Peak, 20) || changed(was.Recent, now.Recent, 20)
+	return !known || cpuChanged || was.Demand != now.Demand || changed(was.PeakRAM, now.PeakRAM, 16<<20)
 }
 
 // pressure returns the share of time that tasks on this host were stalled since the previous call.

@@ -215,13 +215,6 @@ func previousHost(c *cluster.Container, here string, since time.Time) string {
 	return ""
 }
 
-// ExpectedUse returns the usage that the scheduler should expect of a container with track t.
-func ExpectedUse(t *load.Track) (u scheduler.Use) {
-	u.Mean, u.Peak, u.PeakRAM = t.Use()
-	u.Steady = t.Steady()
-	return u
-}
-
 // handleTrack sends the track of a migrated container to its new host.
 func (ut *UsageTracker) handleTrack(r *http.Request) (any, error) {
 	id, err := rpc.CTID(r)
@@ -249,7 +242,7 @@ func (ut *UsageTracker) handleStats(r *http.Request) (any, error) {
 		if err != nil {
 			continue // it just exited
 		}
-		use := ExpectedUse(ut.Track(c.ID))
+		use := scheduler.UseOf(ut.Track(c.ID))
 		out = append(out, api.Stats{
 			ID: c.ID, Name: c.Name, Project: cluster.ProjectName(c.Project), Host: ut.Host, At: time.Now().UTC(),
 			CPUUsec: u.CPUUsec, MilliCPU: int64(c.Limits.MilliCPU),

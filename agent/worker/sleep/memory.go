@@ -41,7 +41,7 @@ func (c localContainer) runs() bool {
 func overcommits(p cluster.Policy) bool { return p.SleepPercent != 0 && p.SleepPercent != 100 }
 
 // check returns why the host lacks the memory to wake or start c, or nil. The containers that run may use their whole
-// limits, so those must fit. What the others reserve serves whichever container wakes.
+// limits, or their demands, so those must fit. What the others reserve serves whichever container wakes.
 func (m hostMemory) check(c *cluster.Container, a applied.State) error {
 	runsAlready := a.Asleep == nil && a.Current(c) && a.Failed == ""
 	if runsAlready {
@@ -76,7 +76,7 @@ func (m hostMemory) left(id int) (free, available int64) {
 
 		free += c.Need().RAM
 		if !other || c.admitted || c.runs() {
-			free -= c.Limits.RAM
+			free -= c.AwakeNeed().RAM
 		} else {
 			free -= c.Rules.Guarantee
 		}

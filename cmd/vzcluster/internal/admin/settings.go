@@ -33,7 +33,7 @@ func settingsCommand() *cli.Command {
 			{Name: "show", Usage: "show the settings (the default)", Action: show},
 			{
 				Name: "set", Usage: "change settings", ArgsUsage: " ",
-				Description: `All automation is off by default.
+				Description: `All automation is off by default. Relief is on as soon as memory is overcommitted.
 
 Examples:
   vzcluster settings set --rebalance --imbalance 25 --window "22:00-04:00"
@@ -55,6 +55,15 @@ Examples:
 					&cli.IntFlag{
 						Name: "sleep-percent", DefaultText: "unchanged",
 						Usage: "let a sleeping container reserve only `N` percent of its memory and CPU",
+					},
+					&cli.StringFlag{
+						Name: "reserve-by",
+						Usage: "count the CPU and memory of each container by `WHAT`: limits, or demand, which is " +
+							"its measured use with a margin",
+					},
+					&cli.BoolFlag{
+						Name: "relief", DefaultText: "unchanged",
+						Usage: "relieve a host with overcommitted memory that runs short of memory or CPU",
 					},
 					&cli.BoolFlag{
 						Name: "survive", Usage: "keep enough spare capacity to survive the failure of any one host",
@@ -151,6 +160,12 @@ func settingsByFlag(s api.Settings) map[string]string {
 	return m
 }
 
+// The values of --reserve-by.
+const (
+	byLimits = "limits"
+	byDemand = "demand"
+)
+
 func readSettings(c *cli.Context, s *api.Settings) (err error) {
 	p := &s.Policy
 	a := &s.Automation
@@ -167,6 +182,16 @@ func readSettings(c *cli.Context, s *api.Settings) (err error) {
 	}
 	if c.IsSet("sleep-percent") && p.SleepPercent == 0 {
 		return command.Usagef(c, "invalid --sleep-percent 0; use 1 to 100")
+	}
+	if c.IsSet("reserve-by") {
+		by := c.String("reserve-by")
+		if by != byLimits && by != byDemand {
+			return command.Usagef(c, "invalid --reserve-by %q; use %s or %s", by, byLimits, byDemand)
+		}
+		p.ReserveByDemand = by == byDemand
+	}
+	if c.IsSet("relief") {
+		a.NoRelief = !c.Bool("relief")
 	}
 	for name, to := range map[string]*bool{
 		"survive": &p.Survive, "rebalance": &a.Rebalance, "consolidate": &a.Consolidate, "park": &a.Park,
@@ -228,9 +253,14 @@ func settingsView(s api.Settings) view.View {
 	if placement == "" {
 		placement = string(cluster.Spread)
 	}
+	reserveBy := byLimits
+	if p.ReserveByDemand {
+		reserveBy = byDemand
+	}
 	return view.View{Fields: []string{
 		"placement", placement, "cpu percent", percent(p.CPUPercent), "ram percent", percent(p.RAMPercent),
 		"disk percent", percent(p.DiskPercent), "sleep percent", percent(p.SleepPercent),
+		"reserve by", reserveBy, "relief", view.YesNo(!a.NoRelief),
 		"survive", view.YesNo(p.Survive), "rebalance", view.YesNo(a.Rebalance), "consolidate",
 		view.YesNo(a.Consolidate), "park", view.YesNo(a.Park), "post-copy", view.YesNo(a.PostCopy), "window",
 		a.Window.String(),

@@ -15,6 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/leader/containers"
 	"github.com/vzcluster/vzcluster/agent/leader/failover"
 	"github.com/vzcluster/vzcluster/agent/leader/migrations"
+	"github.com/vzcluster/vzcluster/agent/leader/overcommit"
 	"github.com/vzcluster/vzcluster/agent/leader/placement"
 	"github.com/vzcluster/vzcluster/agent/leader/plans"
 	"github.com/vzcluster/vzcluster/agent/leader/power"
@@ -114,6 +115,8 @@ func (a *Agent) wireLeader(n *node) {
 			Store: st, Log: log, Alive: peers.Alive, Dead: voters.Dead, Size: changer.SnapshotSize,
 		}
 		rescuer := &rescue.Duty{Controller: migrator, Timing: timing, Record: n.events.Record}
+		relief := &overcommit.Relief{Controller: migrator, Power: switcher, Record: n.events.Record}
+		demands := &overcommit.Demands{Store: st, Placement: placer, Interval: 2 * timing.Measure}
 		notifications := notify.NewDuty(n.notifier.Service)
 		return []leader.Duty{
 			{Name: "begin failovers", Tick: watcher.Tick, Wait: watcher.Wait},
@@ -131,6 +134,8 @@ func (a *Agent) wireLeader(n *node) {
 				Tick: (&migrations.WakeDuty{Controller: migrator, Record: n.events.Record}).Tick,
 			},
 			{Name: "move containers away from network faults", Tick: rescuer.Tick, Wait: rescuer.Wait},
+			{Name: "relieve hosts that run short", Tick: relief.Tick, Wait: relief.Wait},
+			{Name: "store the demands of containers", Tick: demands.Tick},
 			{Name: "execute plans", Tick: executor.Tick, Wait: executor.Wait},
 			{Name: "run backups", Tick: backups.Tick, Wait: backups.Wait},
 			{Name: "take scheduled snapshots", Tick: scheduled.Tick, Wait: scheduled.Wait},

@@ -115,7 +115,7 @@ func EventTypes() []EventType {
 // Since returns the feature level that introduced the type.
 func (t EventType) Since() Level {
 	if t == TypeHostShort {
-		return 2
+		return ReliefLevel
 	}
 	return FirstLevel
 }

@@ -51,7 +51,7 @@ func (f Fill) String() string {
 	return fmt.Sprintf("%d%% (%s of %s)", f.Percent(), cluster.Bytes(f.Used), cluster.Bytes(f.Size))
 }
 
-func (f Fill) level(percent int64) int64 { return f.Size / 100 * percent }
+func (f Fill) level(percent int64) int64 { return f.Size * percent / 100 }
 
 // with returns the Fill with more bytes in use.
 func (f Fill) with(bytes int64) Fill {

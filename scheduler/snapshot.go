@@ -28,6 +28,7 @@ type HostView struct {
 	Capacity       cluster.Resources // see cluster.Policy.Offer
 	Reserved       cluster.Resources // by its containers, standbys and incoming migrations
 	Use            int64             // measured CPU use of its containers, in millicores
+	RecentUse      int64             // the same in the last minute
 	Memory, Disk   Fill              // measured; zero: unknown
 	Arriving       int64             // bytes of memory that the containers use which are migrating to it
 	HasTemplate    bool              // has the template of the request being placed
@@ -92,6 +93,7 @@ type Snapshot struct {
 	// The remaining fields apply to optional plans, which are all plans except drains.
 	Now       time.Time                   // for migration windows; zero: all are open
 	Cooldown  time.Duration               // cooldown of a container after a migration
+	Failed    map[int]string              // by CTID: why its last migration failed, if that was too recent to try again
 	MinGain   float64                     // minimum net gain of a move, in percentage points; 0: defaultGain
 	MaxMoves  int                         // of a consolidation; 0: no limit
 	LastMoves map[int]*cluster.MoveResult // last migration of each container, to predict the next
@@ -122,6 +124,8 @@ func (s Snapshot) after(moves []cluster.Move) Snapshot {
 		}
 		from.Use -= s.Uses[c.ID].Mean
 		to.Use += s.Uses[c.ID].Mean
+		from.RecentUse -= s.Uses[c.ID].Recent
+		to.RecentUse += s.Uses[c.ID].Recent
 		from.Memory.Used -= s.Uses[c.ID].Memory
 		to.Memory.Used += s.Uses[c.ID].Memory
 		from.Disk.Used -= s.Uses[c.ID].Disk
@@ -214,6 +218,8 @@ func (s Snapshot) autoMoveBlocker(c cluster.Container) string {
 	switch {
 	case s.moveBlocker(c) != "":
 		return s.moveBlocker(c)
+	case s.Failed[c.ID] != "":
+		return "its last migration failed: " + s.Failed[c.ID]
 	case c.Rules.Stay:
 		return "it has --stay set"
 	case !s.Now.IsZero() && !c.Rules.Window.Open(s.Now):

@@ -15,7 +15,7 @@ type SetDemands struct {
 }
 
 // Since returns the feature level of the command.
-func (SetDemands) Since() cluster.Level { return 2 }
+func (SetDemands) Since() cluster.Level { return cluster.ReliefLevel }
 
 func (c SetDemands) apply(s *State) (any, error) {
 	ids := slices.Sorted(maps.Keys(c.Demands))

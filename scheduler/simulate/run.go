@@ -23,6 +23,7 @@ func Plans() []string { return []string{Place, Replay, Consolidate} }
 // Options configures a run.
 type Options struct {
 	Plan            string
+	Usage           *Usage // replay: the recorded use of the containers; nil: they use their limits
 	Policy          cluster.Placement
 	Seed            uint64
 	MaxMoves        int     // for the whole run; 0: no limit other than MovesPerArrival
@@ -31,16 +32,17 @@ type Options struct {
 
 // Result holds the statistics and output of a run.
 type Result struct {
-	HostsUsed   int     `json:"hosts_used"`             // hosts with containers at the end; replay: the maximum
-	Watts       int64   `json:"watts,omitempty"`        // power draw of those hosts; 0 if no host has one
-	WattSeconds int64   `json:"watt_seconds,omitempty"` // replay: energy of the hosts with containers
-	Placed      int     `json:"placed"`
-	Unplaced    int     `json:"unplaced"`
-	Moves       int     `json:"moves"`
-	HostSeconds int64   `json:"host_seconds"` // replay: of hosts with containers
-	LowerBound  int64   `json:"lower_bound"`  // hosts; replay: host-seconds
-	Seconds     float64 `json:"seconds"`      // run time
-	PerSecond   float64 `json:"placements_per_s"`
+	HostsUsed    int     `json:"hosts_used"`             // hosts with containers at the end; replay: the maximum
+	Watts        int64   `json:"watts,omitempty"`        // power draw of those hosts; 0 if no host has one
+	WattSeconds  int64   `json:"watt_seconds,omitempty"` // replay: energy of the hosts with containers
+	Placed       int     `json:"placed"`
+	Unplaced     int     `json:"unplaced"`
+	Moves        int     `json:"moves"`
+	HostSeconds  int64   `json:"host_seconds"` // replay: of hosts with containers
+	LowerBound   int64   `json:"lower_bound"`  // hosts; replay: host-seconds
+	Seconds      float64 `json:"seconds"`      // run time
+	PerSecond    float64 `json:"placements_per_s"`
+	*UsageResult         // of a replay with recorded use
 
 	Placement []Placed `json:"-"`
 	Plan      []Move   `json:"-"`
@@ -53,7 +55,8 @@ type Placed struct{ Container, Host string }
 type Move struct {
 	Step                int
 	Container, From, To string
-	event               int // replay: index of the preceding event
+	Time                int64 // replay with recorded use: of the sample after which it happens, in seconds
+	event               int   // replay: index of the preceding event
 }
 
 // run is the state of a simulation.
@@ -75,6 +78,9 @@ type run struct {
 
 // Run runs a simulation. It returns cluster.ErrInvalid if the plan does not match the input.
 func Run(hosts []*cluster.Host, all []Container, o Options) (*Result, error) {
+	if o.Usage != nil {
+		return replayUsage(hosts, all, o)
+	}
 	r := &run{
 		hosts: hosts, containers: all, options: o, bound: newLowerBound(hosts), where: make([]int, len(all)),
 		start: time.Now(),
@@ -288,7 +294,7 @@ func (r *run) record(steps []scheduler.Step) {
 	for _, s := range steps {
 		r.step++
 		r.result.Plan = append(r.result.Plan,
-			Move{r.step, r.containers[s.Item].Name, r.model.Name(s.From), r.model.Name(s.To), r.event})
+			Move{r.step, r.containers[s.Item].Name, r.model.Name(s.From), r.model.Name(s.To), 0, r.event})
 		r.where[s.Item] = s.To
 	}
 	r.result.Moves += len(steps)
@@ -314,7 +320,7 @@ func (r *run) consolidate() error {
 	for k, at := range scheduler.Waves(r.model, steps, movesPerHost) {
 		s := steps[k]
 		r.result.Plan = append(r.result.Plan,
-			Move{at + 1, r.containers[s.Item].Name, r.model.Name(s.From), r.model.Name(s.To), 0})
+			Move{at + 1, r.containers[s.Item].Name, r.model.Name(s.From), r.model.Name(s.To), 0, 0})
 		r.where[s.Item] = s.To
 	}
 	slices.SortStableFunc(r.result.Plan, func(a, b Move) int { return cmp.Compare(a.Step, b.Step) })
@@ -331,27 +337,13 @@ func (r *run) planConsolidation() (steps []scheduler.Step) {
 		Policy: cluster.Policy{Placement: r.options.Policy}, Seed: r.options.Seed, MaxMoves: r.options.MaxMoves,
 	}
 	for _, h := range r.hosts {
-		snap.Hosts = append(snap.Hosts, scheduler.HostView{
-			Name: h.Name, State: cluster.HostActive, Alive: true, Labels: h.Labels, Watts: h.Watts,
-			Capacity: snap.Policy.Offer(h),
-			CPUClass: h.CPUClass,
-		})
+		snap.Hosts = append(snap.Hosts, viewOf(h, snap.Policy))
 	}
 	for i, c := range r.containers {
 		if r.where[i] < 0 {
 			continue
 		}
-		ct := cluster.Container{
-			ID: i + 1, Spec: cluster.Spec{
-				Name: c.Name,
-				Limits: cluster.Limits{
-					MilliCPU: cluster.Millicores(c.Need.MilliCPU), RAM: c.Need.RAM, Disk: c.Need.Disk,
-				},
-			}, Status: cluster.Status{Host: c.Host, State: cluster.Running, Desired: cluster.WantRunning},
-		}
-		if c.Rules != nil {
-			ct.Rules = *c.Rules
-		}
+		ct := c.running(i + 1)
 		host := &snap.Hosts[r.where[i]]
 		snap.Containers = append(snap.Containers, ct)
 		host.Reserved = host.Reserved.Add(ct.Need())
@@ -360,6 +352,27 @@ func (r *run) planConsolidation() (steps []scheduler.Step) {
 		steps = append(steps, scheduler.Step{Item: m.Container - 1, From: r.model.Find(m.From), To: r.model.Find(m.To)})
 	}
 	return steps
+}
+
+// viewOf returns the view of a healthy, empty host.
+func viewOf(h *cluster.Host, p cluster.Policy) scheduler.HostView {
+	return scheduler.HostView{
+		Name: h.Name, State: cluster.HostActive, Alive: true, Labels: h.Labels, Watts: h.Watts, Capacity: p.Offer(h),
+		CPUClass: h.CPUClass,
+	}
+}
+
+// running returns the record of the container while it runs on its initial host.
+func (c Container) running(ctid int) cluster.Container {
+	limits := cluster.Limits{MilliCPU: cluster.Millicores(c.Need.MilliCPU), RAM: c.Need.RAM, Disk: c.Need.Disk}
+	ct := cluster.Container{
+		ID: ctid, Spec: cluster.Spec{Name: c.Name, Limits: limits},
+		Status: cluster.Status{Host: c.Host, State: cluster.Running, Desired: cluster.WantRunning},
+	}
+	if c.Rules != nil {
+		ct.Rules = *c.Rules
+	}
+	return ct
 }
 
 // movesPerHost limits the moves of one host within one step.

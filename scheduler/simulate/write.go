@@ -13,11 +13,16 @@ func (r *Result) WritePlacement(w io.Writer) error {
 	})
 }
 
-// WriteMoves writes step,container,from,to.
+// WriteMoves writes step,container,from,to. A replay with recorded use adds the column time_s.
 func (r *Result) WriteMoves(w io.Writer) error {
-	return write(w, []string{"step", "container", "from", "to"}, len(r.Plan), func(i int) []string {
+	head := []string{"step", "container", "from", "to"}
+	if r.UsageResult != nil {
+		head = append(head, "time_s")
+	}
+	return write(w, head, len(r.Plan), func(i int) []string {
 		m := r.Plan[i]
-		return []string{strconv.Itoa(m.Step), m.Container, m.From, m.To}
+		row := []string{strconv.Itoa(m.Step), m.Container, m.From, m.To, strconv.FormatInt(m.Time, 10)}
+		return row[:len(head)]
 	})
 }
 

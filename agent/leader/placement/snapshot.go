@@ -106,7 +106,8 @@ func (ps *Service) hostViewsWith(s *state.State, used map[string]HostUse) (views
 			Name: h.Name, State: h.State, Labels: h.Labels, Power: h.Power.Method, Watts: h.Watts,
 			Alive: ps.Peers.Alive(h.Name), Capacity: s.Policy().Offer(h),
 			Reserved: s.Reserved(h.Name).Add(reserved[h.Name]), Use: used[h.Name].CPU,
-			Memory: used[h.Name].Memory, Disk: used[h.Name].Disk, Arriving: used[h.Name].Arriving,
+			RecentUse: used[h.Name].RecentCPU,
+			Memory:    used[h.Name].Memory, Disk: used[h.Name].Disk, Arriving: used[h.Name].Arriving,
 			Unhealthy: !ps.Peers.Follows(h.Name), DiskFull: ps.Peers.Fault(h.Name).Follows, CPUClass: h.CPUClass,
 			WireGuardKey: h.WireGuard.Key, KernelLacks: ps.Kernels.Lacks(h.Name), NetworkFault: h.NetworkFault.Exists(),
 		})

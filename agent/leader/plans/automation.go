@@ -28,10 +28,10 @@ type Automation struct {
 	Standbys  *standbys.Assigner
 	Timing    config.Timing
 
-	neededSince time.Time            // since when a plan has been needed
-	wanted      []string             // the hosts that this plan fills
-	emptySince  map[string]time.Time // by host
-	nextSearch  time.Time            // after a slow search
+	needed     scheduler.Hold       // a plan
+	wanted     []string             // the hosts that this plan fills
+	emptySince map[string]time.Time // by host
+	nextSearch time.Time            // after a slow search
 }
 
 // Tick parks or wakes hosts and starts at most one plan. A plan starts only inside the window, after the cooldown, and
@@ -44,7 +44,7 @@ func (au *Automation) Tick(ctx context.Context, now time.Time) error {
 	}
 	enabled := a.Rebalance || a.Consolidate
 	if !enabled || !a.Window.Open(now) || !au.cooledDown(s, a, now) {
-		au.neededSince = time.Time{}
+		au.needed = scheduler.Hold{}
 		au.wanted = nil
 		return nil
 	}
@@ -63,17 +63,10 @@ func (au *Automation) Tick(ctx context.Context, now time.Time) error {
 	}
 	au.nextSearch = now.Add(pauseAfterSearch(time.Since(began)))
 	au.wanted = targets(plan.Moves, plan.Standbys)
-	switch {
-	case plan.Empty():
-		au.neededSince = time.Time{}
-		return nil
-	case au.neededSince.IsZero():
-		au.neededSince = now
-	}
-	if now.Sub(au.neededSince) < time.Duration(a.HoldMS)*time.Millisecond {
+	if !au.needed.Lasted(!plan.Empty(), now, time.Duration(a.HoldMS)*time.Millisecond) {
 		return nil
 	}
-	au.neededSince = time.Time{}
+	au.needed = scheduler.Hold{}
 	op.ID = store.NewID()
 	op.Started = now.UTC()
 	op.Steps = plan.Moves
@@ -111,9 +104,7 @@ func (au *Automation) cooledDown(s *state.State, a cluster.Automation, now time.
 // SteadySnapshot returns the snapshot for automatic plans. It ignores load bursts, and protects recently migrated
 // containers and recently woken or uncordoned hosts.
 func (au *Automation) SteadySnapshot(a cluster.Automation, now time.Time) scheduler.Snapshot {
-	snap := au.Placement.Snapshot("").Steady()
-	snap.Now = now
-	snap.Cooldown = time.Duration(a.RestMS) * time.Millisecond
+	snap := au.Placement.Snapshot("").Automatic(a, now)
 	s := au.Store.State()
 	for i := range snap.Hosts {
 		v := &snap.Hosts[i]
@@ -124,9 +115,6 @@ func (au *Automation) SteadySnapshot(a cluster.Automation, now time.Time) schedu
 	return snap
 }
 
-// maxExchanged is the most hosts that an automatic plan empties in exchange for larger ones.
-const maxExchanged = 16
-
 // consolidation plans to empty one host, if enough spare capacity remains. Otherwise it tries to exchange several hosts
 // for empty ones. Hosts with pinned containers stay in use.
 func (au *Automation) consolidation(s *state.State, a cluster.Automation, now time.Time) scheduler.Plan {
@@ -135,32 +123,8 @@ func (au *Automation) consolidation(s *state.State, a cluster.Automation, now ti
 	if a.Park {
 		parked = slices.DeleteFunc(wakeable(s), func(host string) bool { return failedToFill(s, host, now) })
 	}
-	for limit := 1; limit <= maxExchanged; limit *= 2 {
-		plan := consolidate(s, snap, limit, parked)
-		if len(plan.Freed) > 0 && au.sparePercent(s, plan.Freed, targets(plan.Moves, plan.Standbys)) >= a.Spare {
-			return plan
-		}
-		if limit >= len(snap.Hosts)-1 || !exchangeable(snap, parked) {
-			break
-		}
-	}
-	return scheduler.Plan{}
-}
-
-// exchangeable reports whether an empty host differs from a host in use, so that an exchange may gain something.
-func exchangeable(snap scheduler.Snapshot, parked []string) bool {
-	for _, e := range snap.Hosts {
-		differs := func(h scheduler.HostView) bool {
-			alike := h.Capacity == e.Capacity && h.Watts == e.Watts
-			return h.Reserved != cluster.Resources{} && !alike
-		}
-		active := e.Alive && e.State == cluster.HostActive
-		available := active || slices.Contains(parked, e.Name)
-		if available && e.Reserved == (cluster.Resources{}) && slices.ContainsFunc(snap.Hosts, differs) {
-			return true
-		}
-	}
-	return false
+	return scheduler.NextConsolidation(snap, a.Spare, parked,
+		func(limit int) scheduler.Plan { return consolidate(s, snap, limit, parked) })
 }
 
 // wakeBackoff is how long automatic plans do not wake a host that a plan failed to fill. Otherwise a lasting fault
@@ -174,27 +138,6 @@ func failedToFill(s *state.State, host string, now time.Time) bool {
 		return recent && slices.ContainsFunc(latestSteps(op.Steps),
 			func(m cluster.Move) bool { return m.To == host && m.Status != cluster.StepDone })
 	})
-}
-
-// sparePercent returns the free percentage of memory or CPU, whichever is lower, on the active hosts. It leaves out the
-// hosts in without, and includes those in with.
-func (au *Automation) sparePercent(s *state.State, without, with []string) int {
-	var capacity, used cluster.Resources
-	for _, h := range s.Workers() {
-		used = used.Add(s.Reserved(h.Name))
-		active := h.State == cluster.HostActive && au.Peers.Healthy(h.Name)
-		included := active || slices.Contains(with, h.Name)
-		if included && !slices.Contains(without, h.Name) {
-			capacity = capacity.Add(s.Policy().Offer(h))
-		}
-	}
-	left := func(capacity, used int64) int {
-		if capacity <= 0 {
-			return 0
-		}
-		return int(max(capacity-used, 0) * 100 / capacity)
-	}
-	return min(left(capacity.RAM, used.RAM), left(capacity.MilliCPU, used.MilliCPU))
 }
 
 // managePower parks a host that has been idle long enough, and wakes one on a shortage. The threshold for waking is
@@ -240,7 +183,7 @@ func (au *Automation) managePower(ctx context.Context, a cluster.Automation, now
 		if !free || now.Sub(t) < time.Duration(a.IdleMS)*time.Millisecond {
 			continue
 		}
-		neededAsSpare := au.sparePercent(s, []string{host.Name}, nil) < a.Spare
+		neededAsSpare := scheduler.SparePercent(au.Placement.Hosts(), []string{host.Name}, nil) < a.Spare
 		if neededAsSpare || len(s.Waiting()) > 0 || au.Standbys.Lacking() != nil {
 			continue
 		}
@@ -280,7 +223,7 @@ func (au *Automation) shortage(s *state.State, a cluster.Automation) string {
 	if c := au.Standbys.Lacking(); c != nil {
 		return "no host can take a standby of " + c.Ref()
 	}
-	if free := au.sparePercent(s, nil, nil); free < a.Spare/2 {
+	if free := scheduler.SparePercent(au.Placement.Hosts(), nil, nil); free < a.Spare/2 {
 		return fmt.Sprintf("only %d%% of the active hosts' capacity is free", free)
 	}
 	if au.Placement.RefusedWithin(power.WakeInterval) {

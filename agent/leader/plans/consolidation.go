@@ -21,7 +21,7 @@ func consolidate(s *state.State, snap scheduler.Snapshot, limit int, parked []st
 	if len(parked) == 0 {
 		return plan
 	}
-	waking := scheduler.Consolidate(asIfAwake(snap, parked), limit)
+	waking := scheduler.Consolidate(snap.AsIfAwake(parked), limit)
 	woken := slices.DeleteFunc(targets(waking.Moves, waking.Standbys),
 		func(h string) bool { return !slices.Contains(parked, h) })
 	if len(woken) == 0 || waking.Gain <= plan.Gain || !canPark(s, waking.Freed, len(woken)) {
@@ -29,20 +29,6 @@ func consolidate(s *state.State, snap scheduler.Snapshot, limit int, parked []st
 	}
 	waking.Why += "; it first wakes " + strings.Join(woken, ", ")
 	return waking
-}
-
-// asIfAwake returns the snapshot in which the parked hosts accept containers.
-func asIfAwake(snap scheduler.Snapshot, parked []string) scheduler.Snapshot {
-	snap.Hosts = slices.Clone(snap.Hosts)
-	for i := range snap.Hosts {
-		if h := &snap.Hosts[i]; slices.Contains(parked, h.Name) {
-			h.State = cluster.HostActive
-			h.Alive = true
-			h.Unhealthy = false
-			h.DiskFull = false
-		}
-	}
-	return snap
 }
 
 // wakeable returns the parked hosts that can be powered on.

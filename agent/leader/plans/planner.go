@@ -92,7 +92,7 @@ func (pl *Planner) create(
 		blocked = allowOffline(snap)
 	}
 	if len(req.Steps) > 0 && req.Park && op.Kind == cluster.OpConsolidate {
-		snap = asIfAwake(snap, wakeable(pl.Store.State()))
+		snap = snap.AsIfAwake(wakeable(pl.Store.State()))
 	}
 	result := scheduler.Plan{}
 	if len(req.Steps) == 0 {

@@ -191,7 +191,11 @@ func rules() []rule {
 			"the engine knows adapters only through interfaces",
 		},
 		{"runtime/...", libraries, adapter},
-		{"scheduler/simulate", []string{"cluster", "scheduler"}, "a simulation decides nothing of its own"},
+		{
+			"scheduler/simulate", []string{"cluster", "scheduler", "scheduler/load"},
+			"a simulation decides nothing of its own",
+		},
+		{"scheduler", []string{"cluster", "scheduler/load"}, "a decision depends on a snapshot and on nothing else"},
 		{
 			"scheduler/...",
 			[]string{"cluster"},

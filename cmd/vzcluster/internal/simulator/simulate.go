@@ -25,7 +25,7 @@ func simulateCommand() *cli.Command {
 		Name: "simulate", Usage: "run the scheduler offline on CSV files of hosts and containers", ArgsUsage: " ",
 		Description: `--plan selects the simulation:
   place        place the containers in file order
-  replay       replay the containers' arrivals and departures
+  replay       replay the containers' arrivals and departures, and with --usage their use
   consolidate  free hosts, starting from the host column or from the --placement file
 
 The command writes only the files that --moves and --placement name. The file formats are
@@ -51,10 +51,15 @@ Example:
 			&cli.StringFlag{
 				Name: "policy", Usage: "placement `POLICY`: spread, pack or balanced", Value: string(cluster.Pack),
 			},
+			&cli.StringFlag{
+				Name: "usage",
+				Usage: "with replay: reserve by demand, consolidate and relieve hosts according to the use in `FILE`: " +
+					"time_s,container,cpu_milli,memory_mib",
+			},
 			&cli.Uint64Flag{Name: "seed", Usage: "break ties between hosts with the random seed `N` (0: by name)"},
 			&cli.IntFlag{Name: "max-moves", Usage: "allow at most `N` migrations (0: unlimited)"},
 			&cli.Float64Flag{Name: "moves-per-arrival", Usage: "with replay: allow `FRACTION` migrations per arrival"},
-			&cli.StringFlag{Name: "moves", Usage: "write the migrations to `FILE`: step,container,from,to"},
+			&cli.StringFlag{Name: "moves", Usage: "write the migrations to `FILE`: step,container,from,to[,time_s]"},
 			&cli.StringFlag{
 				Name: "placement", Usage: "write container,host to `FILE`; consolidate reads the file instead",
 			},
@@ -90,6 +95,10 @@ func run(e *command.Env, c *cli.Context) (*simulate.Result, error) {
 		return nil, command.Usagef(c, "--policy: invalid policy %q; use spread, pack or balanced", o.Policy)
 	case o.MaxMoves < 0 || o.MovesPerArrival < 0 || !finite:
 		return nil, command.Usagef(c, "--max-moves and --moves-per-arrival must be finite and not negative")
+	case c.IsSet("usage") && o.Plan != simulate.Replay:
+		return nil, command.Usagef(c, "--usage needs --plan replay")
+	case c.IsSet("usage") && (o.MaxMoves > 0 || o.MovesPerArrival > 0):
+		return nil, command.Usagef(c, "--usage cannot be combined with --max-moves or --moves-per-arrival")
 	}
 	hosts, err := readFile(c.String("hosts"), simulate.ReadHosts)
 	if err != nil {
@@ -98,6 +107,14 @@ func run(e *command.Env, c *cli.Context) (*simulate.Result, error) {
 	containers, err := readFile(c.String("containers"), simulate.ReadContainers)
 	if err != nil {
 		return nil, err
+	}
+	if c.IsSet("usage") {
+		o.Usage, err = readFile(c.String("usage"), func(name string, r io.Reader) (*simulate.Usage, error) {
+			return simulate.ReadUsage(name, r, containers)
+		})
+		if err != nil {
+			return nil, err
+		}
 	}
 	start := o.Plan == simulate.Consolidate && c.IsSet("placement")
 	if start {
@@ -157,6 +174,12 @@ func resultView(r *simulate.Result) view.View {
 		row("lower bound", strconv.FormatInt(r.LowerBound, 10)), row("seconds", fmt.Sprintf("%.3f", r.Seconds)),
 		row("placements/s", fmt.Sprintf("%.0f", r.PerSecond)),
 	}}
+	if u := r.UsageResult; u != nil {
+		v.Rows = append(v.Rows, row("mean hosts", fmt.Sprintf("%.2f", u.MeanHosts)),
+			row("overloaded percent", fmt.Sprintf("%.3f", u.OverloadedPercent)),
+			row("moves per container and day", fmt.Sprintf("%.3f", u.MovesPerContainerDay)),
+			row("demand changes per container and day", fmt.Sprintf("%.2f", u.ChangesPerContainerDay)))
+	}
 	if r.Watts > 0 {
 		v.Rows = append(v.Rows, row("watts", strconv.FormatInt(r.Watts, 10)),
 			row("watt seconds", strconv.FormatInt(r.WattSeconds, 10)))

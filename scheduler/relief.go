@@ -1,0 +1,261 @@
+package scheduler
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// Relief is the answer to a Shortage. The zero value means that the host needs nothing.
+type Relief struct {
+	// Moves are independent of each other, and the most useful comes first.
+	Moves []cluster.Move
+	// Wake is a parked host that could take what still has to leave.
+	Wake string
+	// Stuck says why the host stays short. It is empty if the moves suffice, or if a host that wakes will help.
+	Stuck string
+}
+
+// Relieve chooses the containers that leave a host, until it is no fuller than FullPercent. It prefers those that free
+// the most for the cost of their migration, and obeys the rules of each container. The containers in leaving are
+// already migrating away.
+//
+// A target stays below FullPercent, so that it does not become short itself. Its reservations are exceeded only if no
+// other host has room. A host that would still lack memory also sends containers that were migrated recently, and
+// fills its targets a little further. Relief does not keep the spare capacity of Policy.Survive.
+func Relieve(snap Snapshot, short Shortage, leaving []int) Relief {
+	snap = snap.soon()
+	snap.keepApart = true
+	r := newReliever(snap, short, leaving)
+	if r == nil || !r.isShort() {
+		return Relief{}
+	}
+	relief := Relief{Moves: r.plan()}
+	if !r.isShort() {
+		return relief
+	}
+
+	asleep := snap.asleepHosts()
+	for _, m := range newReliever(snap.AsIfAwake(asleep), short, leaving).plan() {
+		if slices.Contains(asleep, m.To) {
+			relief.Wake = m.To
+			return relief
+		}
+	}
+	relief.Stuck = r.whyStuck()
+	return relief
+}
+
+// soon returns the snapshot after each container has grown for Lookahead, at most to its limit.
+func (s Snapshot) soon() Snapshot {
+	s.Hosts = s.sortedHosts()
+	s.Uses = maps.Clone(s.Uses)
+	grown := map[string]int64{}
+	for _, c := range s.Containers {
+		use := s.Uses[c.ID]
+		more := min(use.Growth*int64(Lookahead/time.Second), c.Limits.RAM-use.Memory)
+		if more > 0 {
+			use.Memory += more
+			s.Uses[c.ID] = use
+			grown[c.Host] += more
+		}
+	}
+	for i, h := range s.Hosts {
+		s.Hosts[i].Memory.Used += grown[h.Name]
+	}
+	return s
+}
+
+// asleepHosts returns the hosts that are waking, or else the parked ones that can be woken.
+func (s Snapshot) asleepHosts() []string {
+	var waking, parked []string
+	for _, h := range s.Hosts {
+		if h.State == cluster.HostWaking {
+			waking = append(waking, h.Name)
+		}
+		if h.State == cluster.HostParked && h.Power != "" {
+			parked = append(parked, h.Name)
+		}
+	}
+	if len(waking) > 0 {
+		return waking
+	}
+	return parked
+}
+
+// reliever plans the relief of one host. Its amounts are bytes of memory, or millicores.
+type reliever struct {
+	*planner
+	cpu   bool
+	host  int
+	fills []Fill // by host; they follow the planned moves
+}
+
+// newReliever returns nil for an unknown host.
+func newReliever(snap Snapshot, short Shortage, leaving []int) *reliever {
+	r := &reliever{planner: newPlanner(snap), cpu: short.CPU}
+	if r.host = r.model.Find(short.Host); r.host < 0 {
+		return nil
+	}
+	for _, h := range snap.sortedHosts() {
+		fill := h.Memory.with(h.Arriving)
+		if h.Name == short.Host {
+			fill = h.Memory
+		}
+		if r.cpu {
+			fill = h.cpuFill()
+		}
+		r.fills = append(r.fills, fill)
+	}
+	for _, id := range leaving {
+		r.fills[r.host].Used -= r.amount(id)
+	}
+	r.model.lendHeadroom() // accepts applies the levels
+	return r
+}
+
+func (r *reliever) amount(ctid int) int64 {
+	if r.cpu {
+		return r.snap.Uses[ctid].Recent
+	}
+	return r.snap.Uses[ctid].Memory
+}
+
+func (r *reliever) isShort() bool { return r.fills[r.host].Short() }
+
+// reliefStage is one of the rounds of a relief. Each allows more than the one before.
+type reliefStage struct {
+	until          int64 // percent to which the host is emptied
+	upTo           int64 // percent to which a target is filled
+	beyondReserved bool
+	rested         bool // containers within their cooldown may move
+}
+
+const (
+	// maxReliefMoves limits the work for one plan. The next plan continues.
+	maxReliefMoves = 32
+	// leastReliefPercent is the least share of a host that is worth migrations if the host stays short.
+	leastReliefPercent = 3
+)
+
+// plan applies the moves to the model and returns them.
+func (r *reliever) plan() (moves []cluster.Move) {
+	stages := []reliefStage{
+		{until: FullPercent, upTo: FullPercent},
+		{until: FullPercent, upTo: FullPercent, beyondReserved: true},
+	}
+	if !r.cpu {
+		last := reliefStage{until: ShortPercent, upTo: (FullPercent + ShortPercent) / 2, beyondReserved: true, rested: true}
+		stages = append(stages, last)
+	}
+	before := r.fills[r.host]
+	why := r.describe(before)
+	for _, stage := range stages {
+		r.model.relieving = stage.beyondReserved
+		for len(moves) < maxReliefMoves {
+			step, found := r.bestStep(stage)
+			if !found {
+				break
+			}
+			amount := r.amount(r.containers[step.Item].ID)
+			r.model.Redo([]Step{step})
+			r.fills[step.From].Used -= amount
+			r.fills[step.To].Used += amount
+			moves = append(moves, r.move(step, why, float64(amount)/float64(before.Size)*100))
+		}
+	}
+	freed := before.Used - r.fills[r.host].Used
+	futile := r.isShort() && freed < before.level(leastReliefPercent) && len(moves) < maxReliefMoves
+	if futile {
+		return nil
+	}
+	return moves
+}
+
+func (r *reliever) describe(f Fill) string {
+	if r.cpu {
+		return fmt.Sprintf("%s was short of CPU: %d%% of its cores were busy", r.model.Name(r.host), f.Percent())
+	}
+	return fmt.Sprintf("%s was short of memory: its containers were about to use %s", r.model.Name(r.host), f)
+}
+
+// bestStep returns the move that frees the most of the excess for its price.
+func (r *reliever) bestStep(stage reliefStage) (best Step, found bool) {
+	excess := r.fills[r.host].Used - r.fills[r.host].level(stage.until)
+	most := 0.0
+	for _, i := range slices.Clone(r.model.hostItems[r.host]) {
+		item := int(i)
+		c := r.containers[item]
+		value := float64(min(r.amount(c.ID), excess)) / r.model.items[item].price
+		if value <= most || c.State != cluster.Running || r.blocker(c, stage.rested) != "" {
+			continue
+		}
+		if to := r.target(item, stage); to >= 0 {
+			best = Step{item, r.host, to}
+			most = value
+			found = true
+		}
+	}
+	return best, found
+}
+
+// blocker returns the rule that keeps a container on its host, or "".
+func (r *reliever) blocker(c cluster.Container, rested bool) string {
+	snap := r.snap
+	if rested {
+		snap.Cooldown = 0
+	}
+	return snap.autoMoveBlocker(c)
+}
+
+// target returns the emptiest host that accepts an item, or -1. An empty host comes last, so that it can stay parked.
+func (r *reliever) target(item int, stage reliefStage) int {
+	m := r.model
+	m.Take(item)
+	defer m.Put(item, r.host)
+	best := scoredHost{host: -1}
+	for h := range m.hosts {
+		if h == r.host || !r.accepts(h, item, stage.upTo) {
+			continue
+		}
+		candidate := scoredHost{h, -float64(r.fills[h].Percent()) / 100}
+		if len(m.hostItems[h]) == 0 {
+			candidate.score--
+		}
+		if m.better(candidate, best) && m.Check(item, h) == "" {
+			best = candidate
+		}
+	}
+	return best.host
+}
+
+// accepts reports whether a host stays within a level, in memory and in the resource that is short.
+func (r *reliever) accepts(h, item int, percent int64) bool {
+	use := r.snap.Uses[r.containers[item].ID]
+	size := r.model.capacity[h].UsedRAM
+	memory := Fill{Size: size, Used: size - r.model.free[h].UsedRAM + use.Memory}
+	if memory.Used > memory.level(percent) {
+		return false
+	}
+	cpu := r.fills[h].with(use.Recent)
+	return !r.cpu || cpu.Used <= cpu.level(percent)
+}
+
+// whyStuck names the reasons of the largest containers that stay.
+func (r *reliever) whyStuck() string {
+	items := slices.Clone(r.model.hostItems[r.host])
+	slices.SortStableFunc(items, func(x, y int32) int {
+		return cmp.Compare(r.amount(r.containers[y].ID), r.amount(r.containers[x].ID))
+	})
+	var reasons []string
+	for _, i := range items[:min(len(items), 3)] {
+		c := r.containers[i]
+		reasons = append(reasons, c.Name+": "+cmp.Or(r.blocker(c, !r.cpu), "no other host has room for it"))
+	}
+	return strings.Join(reasons, "; ")
+}

@@ -14,7 +14,7 @@ type Demand struct {
 func (d Demand) Known() bool { return d.RAM > 0 }
 
 // lowerPercent is the share of a stored demand below which a measurement replaces it.
-const lowerPercent = 87
+const lowerPercent = 92
 
 // Revise returns the demand to store after a measurement. A value rises at once, but falls only by a clear step, so
 // that the stored demand changes rarely.

@@ -50,11 +50,20 @@ func (s Snapshot) AsIfAwake(parked []string) Snapshot {
 const maxExchanged = 16
 
 // NextConsolidation plans to empty one host, if spare percent of the capacity stay free. Otherwise it tries to exchange
-// several hosts for empty or parked ones. The function consolidate plans to empty up to limit hosts.
-func NextConsolidation(snap Snapshot, spare int, parked []string, consolidate func(limit int) Plan) Plan {
+// several hosts for empty or parked ones. The function consolidate plans to empty up to a number of hosts.
+//
+// It returns an empty plan if one with less than half the moves becomes possible when the cooldowns end. Otherwise a
+// container that has just arrived on an empty host would draw all containers of another host to it.
+func NextConsolidation(snap Snapshot, spare int, parked []string, consolidate func(Snapshot, int) Plan) Plan {
 	for limit := 1; limit <= maxExchanged; limit *= 2 {
-		plan := consolidate(limit)
+		plan := consolidate(snap, limit)
 		if len(plan.Freed) > 0 && SparePercent(snap.Hosts, plan.Freed, plan.targets()) >= spare {
+			rested := snap
+			rested.Cooldown = 0
+			later := consolidate(rested, limit)
+			if later.Gain >= plan.Gain && 2*len(later.Moves) < len(plan.Moves) {
+				break
+			}
 			return plan
 		}
 		if limit >= len(snap.Hosts)-1 || !snap.exchangeable(parked) {

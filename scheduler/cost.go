@@ -3,6 +3,7 @@ package scheduler
 import (
 	"cmp"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -96,14 +97,22 @@ func millis(ms float64) time.Duration {
 	return time.Duration(ms * float64(time.Millisecond)).Round(time.Millisecond)
 }
 
+// reliefCooldowns is the number of cooldowns for which a container stays after a relief. The use that made its former
+// host short often comes back.
+const reliefCooldowns = 4
+
 // cooldownBlocker returns a reason if the container was migrated within the cooldown, or "".
 func (s Snapshot) cooldownBlocker(c cluster.Container) string {
 	if s.Cooldown <= 0 || len(c.History) == 0 {
 		return ""
 	}
 	for _, e := range c.History {
-		if ago := s.Now.Sub(e.At); e.What == cluster.EventMoved && ago < s.Cooldown {
-			return fmt.Sprintf("it was migrated %s ago, within the cooldown of %s", ago.Round(time.Second), s.Cooldown)
+		cooldown := s.Cooldown
+		if strings.HasPrefix(e.Why, forRelief) {
+			cooldown *= reliefCooldowns
+		}
+		if ago := s.Now.Sub(e.At); e.What == cluster.EventMoved && ago < cooldown {
+			return fmt.Sprintf("it was migrated %s ago, within the cooldown of %s", ago.Round(time.Second), cooldown)
 		}
 	}
 	return ""

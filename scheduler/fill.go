@@ -18,11 +18,12 @@ type Fill struct {
 	Growth int64 `json:"growth,omitempty"`
 }
 
-// Levels of a Fill, in percent of its size. The gap between them keeps containers from moving back and forth.
+// Levels of a Fill, in percent of its size. The gaps between them keep containers from moving back and forth.
 const (
-	// FullPercent is the level up to which placements and plans fill overcommitted memory, and to which relief
-	// empties it.
-	FullPercent = 80
+	// RelievedPercent is the level to which relief empties a host.
+	RelievedPercent = 80
+	// FullPercent is the level up to which placements, plans and relief fill overcommitted memory.
+	FullPercent = 85
 	// ShortPercent is the level above which a host is short.
 	ShortPercent = 90
 )

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -21,9 +22,9 @@ type Relief struct {
 	Stuck string
 }
 
-// Relieve chooses the containers that leave a host, until it is no fuller than FullPercent. It prefers those that free
-// the most for the cost of their migration, and obeys the rules of each container. The containers in leaving are
-// already migrating away.
+// Relieve chooses the containers that leave a host, until it is no fuller than RelievedPercent. It prefers those that
+// free the most for the cost of their migration, and obeys the rules of each container. The containers in leaving
+// are already migrating away.
 //
 // A target stays below FullPercent, so that it does not become short itself. Its reservations are exceeded only if no
 // other host has room. A host that would still lack memory also sends containers that were migrated recently, and
@@ -133,7 +134,7 @@ type reliefStage struct {
 	until          int64 // percent to which the host is emptied
 	upTo           int64 // percent to which a target is filled
 	beyondReserved bool
-	rested         bool // containers within their cooldown may move
+	noCooldown     bool // containers within their cooldown may move
 }
 
 const (
@@ -146,11 +147,11 @@ const (
 // plan applies the moves to the model and returns them.
 func (r *reliever) plan() (moves []cluster.Move) {
 	stages := []reliefStage{
-		{until: FullPercent, upTo: FullPercent},
-		{until: FullPercent, upTo: FullPercent, beyondReserved: true},
+		{until: RelievedPercent, upTo: FullPercent},
+		{until: RelievedPercent, upTo: FullPercent, beyondReserved: true},
 	}
 	if !r.cpu {
-		last := reliefStage{until: ShortPercent, upTo: (FullPercent + ShortPercent) / 2, beyondReserved: true, rested: true}
+		last := reliefStage{until: ShortPercent, upTo: ShortPercent - 2, beyondReserved: true, noCooldown: true}
 		stages = append(stages, last)
 	}
 	before := r.fills[r.host]
@@ -177,27 +178,34 @@ func (r *reliever) plan() (moves []cluster.Move) {
 	return moves
 }
 
+// forRelief begins the reason of every move of a relief.
+const forRelief = "to relieve "
+
 func (r *reliever) describe(f Fill) string {
+	host := forRelief + r.model.Name(r.host)
 	if r.cpu {
-		return fmt.Sprintf("%s was short of CPU: %d%% of its cores were busy", r.model.Name(r.host), f.Percent())
+		return fmt.Sprintf("%s, which was short of CPU: %d%% of its cores were busy", host, f.Percent())
 	}
-	return fmt.Sprintf("%s was short of memory: its containers were about to use %s", r.model.Name(r.host), f)
+	return fmt.Sprintf("%s, which was short of memory: its containers were about to use %s", host, f)
 }
 
-// bestStep returns the move that frees the most of the excess for its price.
+// bestStep returns the move that frees the excess most cheaply, if it were repeated as often as necessary.
 func (r *reliever) bestStep(stage reliefStage) (best Step, found bool) {
 	excess := r.fills[r.host].Used - r.fills[r.host].level(stage.until)
-	most := 0.0
+	least := math.Inf(1)
 	for _, i := range slices.Clone(r.model.hostItems[r.host]) {
 		item := int(i)
 		c := r.containers[item]
-		value := float64(min(r.amount(c.ID), excess)) / r.model.items[item].price
-		if value <= most || c.State != cluster.Running || r.blocker(c, stage.rested) != "" {
+		if excess <= 0 || r.amount(c.ID) <= 0 {
+			continue
+		}
+		total := math.Ceil(float64(excess)/float64(r.amount(c.ID))) * r.model.items[item].price
+		if total >= least || c.State != cluster.Running || r.blocker(c, stage.noCooldown) != "" {
 			continue
 		}
 		if to := r.target(item, stage); to >= 0 {
 			best = Step{item, r.host, to}
-			most = value
+			least = total
 			found = true
 		}
 	}
@@ -205,9 +213,9 @@ func (r *reliever) bestStep(stage reliefStage) (best Step, found bool) {
 }
 
 // blocker returns the rule that keeps a container on its host, or "".
-func (r *reliever) blocker(c cluster.Container, rested bool) string {
+func (r *reliever) blocker(c cluster.Container, noCooldown bool) string {
 	snap := r.snap
-	if rested {
+	if noCooldown {
 		snap.Cooldown = 0
 	}
 	return snap.autoMoveBlocker(c)

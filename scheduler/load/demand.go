@@ -9,13 +9,13 @@ import (
 // MinHistory is how long a container must have run before it has a demand.
 const MinHistory = 10 * time.Minute
 
-// A demand is a quantile of the use, times a margin. Memory has the higher quantile, because a lack of CPU only slows
-// programs down. The method is that of Rzadca et al., Autopilot: workload autoscaling at Google, EuroSys 2020.
-const (
-	cpuQuantile = 0.95
-	ramQuantile = 0.98
-	margin      = 1.05
-)
+// A demand is the peak use times a margin, as in Rzadca et al., Autopilot: workload autoscaling at Google, EuroSys
+// 2020. The histograms add up to 10% more, because they round up.
+const margin = 1.02
+
+// ramQuantile is the quantile of the memory use that counts as its peak. It includes a daily job of half an hour. CPU
+// has a lower one, because a lack of it only slows programs down.
+const ramQuantile = 0.98
 
 // A short history may lack the busy hours. The margin is therefore higher by earlyMargin at first, and falls to its
 // usual value at fullHistory.
@@ -40,7 +40,7 @@ func (t *Track) Demand() cluster.Demand {
 	factor := margin + earlyMargin*unknown
 	nextStep := func(value float64, step int64) int64 { return (int64(value*factor)/step + 1) * step }
 	return cluster.Demand{
-		MilliCPU: nextStep(t.CPU.Quantile(cpuQuantile), cpuStep),
+		MilliCPU: nextStep(t.CPU.Quantile(peakQuantile), cpuStep),
 		RAM:      nextStep(t.RAM.Quantile(ramQuantile), ramStep),
 	}
 }

@@ -5,7 +5,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/scheduler"
-	"github.com/vzcluster/vzcluster/scheduler/load"
+	history "github.com/vzcluster/vzcluster/scheduler/load"
 )
 
 // day is the length of a day in seconds. The first day of a replay with recorded use is not scored, because the cluster
@@ -26,7 +26,7 @@ type UsageResult struct {
 // subject is a container of a replay.
 type subject struct {
 	record  cluster.Container // its host is empty while it is absent
-	track   *load.Track
+	track   *history.Track
 	now     sample
 	cpuTime int64 // microseconds
 	arrived bool
@@ -63,7 +63,7 @@ func replayUsage(hosts []*cluster.Host, all []Container, o Options) (*Result, er
 	r := &usageReplay{hosts: hosts, containers: all, options: o, automation: cluster.Automation{}.WithDefaults()}
 	for i, c := range all {
 		start.model.Add(scheduler.Item{Need: c.Need, Rules: c.Rules})
-		r.subjects = append(r.subjects, subject{record: c.running(i + 1), track: load.NewTrack(), arrived: c.Host != ""})
+		r.subjects = append(r.subjects, subject{record: c.running(i + 1), track: history.NewTrack(), arrived: c.Host != ""})
 		r.result.Placement = append(r.result.Placement, Placed{Container: c.Name, Host: c.Host})
 	}
 	if err := start.placeAssigned(); err != nil {
@@ -167,11 +167,11 @@ func (r *usageReplay) measure(lasts int64) {
 		}
 		if len(s.track.Hour) == 0 {
 			s.track.Tick(r.clock(), s.cpuTime)
-			s.track.Record(r.clock(), load.Counters{CPU: s.cpuTime})
+			s.track.Record(r.clock(), history.Counters{CPU: s.cpuTime})
 		}
 		s.cpuTime += s.now.cpu * lasts * 1000
 		s.track.Tick(end, s.cpuTime)
-		s.track.Record(end, load.Counters{CPU: s.cpuTime, RAM: s.now.ram})
+		s.track.Record(end, history.Counters{CPU: s.cpuTime, RAM: s.now.ram})
 	}
 }
 
@@ -194,8 +194,7 @@ func (r *usageReplay) control() {
 		return
 	}
 	snap = r.snapshot().Automatic(r.automation, now)
-	plan := scheduler.NextConsolidation(snap, 0, nil,
-		func(limit int) scheduler.Plan { return scheduler.Consolidate(snap, limit) })
+	plan := scheduler.NextConsolidation(snap, 0, nil, scheduler.Consolidate)
 	if r.needed.Lasted(!plan.Empty(), now, time.Duration(r.automation.HoldMS)*time.Millisecond) {
 		r.apply(plan.Moves)
 		r.needed = scheduler.Hold{}
@@ -236,11 +235,11 @@ func (r *usageReplay) apply(moves []cluster.Move) {
 	for _, m := range moves {
 		c := &r.subjects[m.Container-1].record
 		c.Host = m.To
-		c.History = []cluster.Event{{What: cluster.EventMoved, At: r.clock()}}
+		c.History = []cluster.Event{{What: cluster.EventMoved, At: r.clock(), Why: m.Why}}
 		r.result.Moves++
 		r.score.moves++
 		r.result.Plan = append(r.result.Plan,
-			Move{Step: r.result.Moves, Container: c.Name, From: m.From, To: m.To, Time: r.now})
+			Move{Step: r.result.Moves, Container: c.Name, From: m.From, To: m.To, event: int(r.now)})
 	}
 }
 

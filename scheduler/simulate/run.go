@@ -55,8 +55,9 @@ type Placed struct{ Container, Host string }
 type Move struct {
 	Step                int
 	Container, From, To string
-	Time                int64 // replay with recorded use: of the sample after which it happens, in seconds
-	event               int   // replay: index of the preceding event
+	// event is the index of the preceding event of a replay. With recorded use, it is the time in seconds of the
+	// preceding sample.
+	event int
 }
 
 // run is the state of a simulation.
@@ -294,7 +295,7 @@ func (r *run) record(steps []scheduler.Step) {
 	for _, s := range steps {
 		r.step++
 		r.result.Plan = append(r.result.Plan,
-			Move{r.step, r.containers[s.Item].Name, r.model.Name(s.From), r.model.Name(s.To), 0, r.event})
+			Move{r.step, r.containers[s.Item].Name, r.model.Name(s.From), r.model.Name(s.To), r.event})
 		r.where[s.Item] = s.To
 	}
 	r.result.Moves += len(steps)
@@ -320,7 +321,7 @@ func (r *run) consolidate() error {
 	for k, at := range scheduler.Waves(r.model, steps, movesPerHost) {
 		s := steps[k]
 		r.result.Plan = append(r.result.Plan,
-			Move{at + 1, r.containers[s.Item].Name, r.model.Name(s.From), r.model.Name(s.To), 0, 0})
+			Move{at + 1, r.containers[s.Item].Name, r.model.Name(s.From), r.model.Name(s.To), 0})
 		r.where[s.Item] = s.To
 	}
 	slices.SortStableFunc(r.result.Plan, func(a, b Move) int { return cmp.Compare(a.Step, b.Step) })

@@ -21,7 +21,7 @@ func (r *Result) WriteMoves(w io.Writer) error {
 	}
 	return write(w, head, len(r.Plan), func(i int) []string {
 		m := r.Plan[i]
-		row := []string{strconv.Itoa(m.Step), m.Container, m.From, m.To, strconv.FormatInt(m.Time, 10)}
+		row := []string{strconv.Itoa(m.Step), m.Container, m.From, m.To, strconv.Itoa(m.event)}
 		return row[:len(head)]
 	})
 }

@@ -124,7 +124,7 @@ func (au *Automation) consolidation(s *state.State, a cluster.Automation, now ti
 		parked = slices.DeleteFunc(wakeable(s), func(host string) bool { return failedToFill(s, host, now) })
 	}
 	return scheduler.NextConsolidation(snap, a.Spare, parked,
-		func(limit int) scheduler.Plan { return consolidate(s, snap, limit, parked) })
+		func(snap scheduler.Snapshot, limit int) scheduler.Plan { return consolidate(s, snap, limit, parked) })
 }
 
 // wakeBackoff is how long automatic plans do not wake a host that a plan failed to fill. Otherwise a lasting fault

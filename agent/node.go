@@ -93,6 +93,8 @@ type node struct {
 	repairs    *netfault.Reporter
 	disks      *monitor.DiskWatcher
 	usage      *monitor.UsageTracker
+	gauge      *monitor.Gauge
+	space      *monitor.SpaceGauge
 	meter      *meter.Meter
 	sampler    *monitor.Sampler
 	backups    *backup.Service
@@ -264,6 +266,8 @@ func (a *Agent) runNode(n *node, key string) {
 	a.spawn("disk checks", afterReplay(n.disks.Run))
 	a.spawn("sleep", n.sleep.Run)
 	a.spawn("usage", n.usage.Run)
+	a.spawn("memory gauge", afterReplay(n.gauge.Run))
+	a.spawn("space gauge", afterReplay(n.space.Run))
 	a.spawn("meter", n.meter.Run)
 	a.spawn("samples", n.sampler.Run)
 	a.spawn("migrations", n.migrator.Runner.Run)

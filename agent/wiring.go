@@ -307,6 +307,13 @@ func (a *Agent) wireMonitor(n *node) {
 	host := a.cfg.Name
 	timing := a.deps.Timing
 	rt := a.deps.Runtime
+	measured := wait.NewBell()
+	n.gauge = &monitor.Gauge{
+		Host: host, Store: n.store, Memory: rt.Memory, CPUTime: rt.Stats.CPUTime, Bells: []wait.Bell{measured},
+	}
+	n.space = &monitor.SpaceGauge{
+		Host: host, Store: n.store, Disks: rt.DiskStats, SavedDir: rt.Snapshots.SavedDir, Bell: measured,
+	}
 	n.limits = &monitor.LimitWatcher{
 		Runtime: rt, Host: host, Store: n.store, Timing: timing, Applied: n.applied, Record: n.events.Record,
 	}
@@ -330,6 +337,7 @@ func (a *Agent) wireMonitor(n *node) {
 	n.usage = &monitor.UsageTracker{
 		Host: host, Store: n.store, Peers: n.peers, Timing: timing, Log: a.log, Stats: rt.Stats,
 		File: filepath.Join(a.cfg.DataDir, "usage"), Traffic: n.meter.Traffic,
+		Gauge: n.gauge, Space: n.space, Measured: measured,
 	}
 	n.usage.Open()
 	n.sampler = monitor.NewSampler(func() []*cluster.Container { return n.store.State().On(host) }, rt.Stats,

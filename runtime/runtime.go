@@ -259,6 +259,8 @@ type CgroupStats interface {
 	Usage(id int) (Usage, error)
 	// CPUTime returns the CPU time in microseconds. It is much cheaper than Usage.
 	CPUTime(id int) (int64, error)
+	// HostMemory measures all containers together.
+	HostMemory() (HostMemory, error)
 	// Pressure returns the stall times of the whole host, or nil if the kernel does not measure them.
 	Pressure() *Pressure
 	// Beans returns the usage of each resource and how often the container hit its limit.

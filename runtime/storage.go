@@ -98,6 +98,10 @@ var ErrDisk = errors.New("")
 type Storage interface {
 	// Create creates an empty image, completely or not at all. It leaves an existing image unchanged.
 	Create(image string, limit Space) error
+	// Occupancy measures images and a directory tree together. A shared block counts once, and what is missing as 0.
+	Occupancy(images []string, dir string) Occupancy
+	// Available returns the bytes that images can still take in a directory.
+	Available(dir string) (int64, error)
 	// Mount mounts an image on dir. A minor number other than zero selects the loop device, and with it the st_dev of
 	// the files. Mount returns ErrDeviceTaken if that device is in use or if the image is mounted from another one.
 	Mount(image, dir string, minor uint32, limit Space) error

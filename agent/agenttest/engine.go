@@ -67,6 +67,7 @@ type Engine struct {
 	agent     atomic.Pointer[migrator.Host] // nil while the agent is down
 	fence     fakeFence
 	sleeper   fakeSleeper
+	use       fakeUse
 	mu        sync.Mutex
 	cts       map[int]*fakeContainer
 	files     map[int]map[string]string
@@ -96,6 +97,7 @@ func (e *Engine) Runtime() worker.Runtime {
 		Setup: e.Setup, Lifecycle: e, Inspector: e, Updater: e, Suspender: e, Checkpointer: e, RootFS: e, Execer: e,
 		Layers: e, Disks: e, Snapshots: e, Volumes: e, Network: e, Flows: &noFlows{e}, Fencer: &e.fence,
 		Floating: fakeFloating{}, Stats: e, DiskStats: e, DiskHealth: fakeHealth{e}, Data: e, Sleeper: &e.sleeper,
+		Memory: fakeMemory{e},
 	}
 }
 

@@ -152,6 +152,7 @@ func (l *Lab) boot(ctx context.Context, m *machine) error {
 	home := filepath.Join(l.dir, m.Name)
 	conf := initConfig{Role: roleHost, Name: m.Name, Home: home, Labs: l.state.Root}
 	if m.Name != Outside {
+		conf.RAM = l.state.RAM
 		conf.Agent = l.state.Agent
 		if len(conf.Agent) == 0 {
 			conf.Agent = []string{binDir + "/vzcluster", "agent"}

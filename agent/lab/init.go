@@ -32,6 +32,7 @@ type initConfig struct {
 	Home  string   `json:"home"` // the machine's directory on the real machine
 	Labs  string   `json:"labs"` // the directory of all labs, which is hidden inside the machine
 	Agent []string `json:"agent"`
+	RAM   int64    `json:"ram,omitempty"` // limit of all containers of the machine together, in bytes; 0: none
 	// Forward has the destination of each listener that the LAN's process inherits.
 	Forward []string `json:"forward,omitempty"`
 }
@@ -134,7 +135,22 @@ func isolate(c initConfig) error {
 	if err := leaveRootCgroup(); err != nil {
 		return err
 	}
+	if err := limitContainers(c.RAM); err != nil {
+		return err
+	}
 	return unix.Sethostname([]byte(c.Name))
+}
+
+// limitContainers gives the containers of this machine as much memory as a real host of that size would.
+func limitContainers(ram int64) error {
+	if ram == 0 {
+		return nil
+	}
+	cgroups, err := cgroup.New(cgroup.Config{})
+	if err != nil {
+		return err
+	}
+	return cgroups.SetHostLimit(ram)
 }
 
 // mount holds the arguments of mount(2).

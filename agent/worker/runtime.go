@@ -38,6 +38,7 @@ type Runtime struct {
 	Fencer       Fencer
 	Floating     runtime.FloatingHost
 	Stats        Stats
+	Memory       Memory
 	DiskStats    DiskStats
 	DiskHealth   DiskHealth
 	Data         ownership.Engine
@@ -266,6 +267,14 @@ type Stats interface {
 	OpenFiles(id int) (files, sockets int64, err error)
 }
 
+// Memory measures the memory of containers.
+type Memory interface {
+	// Memory returns runtime.ErrNotFound for a container without a cgroup.
+	Memory(id int) (runtime.MemoryUse, error)
+	// HostMemory measures all containers together. It is about as cheap as Memory.
+	HostMemory() (runtime.HostMemory, error)
+}
+
 // DiskHealth finds failing disks.
 type DiskHealth interface {
 	// Check returns the faults of those images that are mounted, by path. It must be called periodically with all
@@ -278,6 +287,10 @@ type DiskStats interface {
 	DiskUsage(id int) (runtime.DiskUsage, error)
 	// LayerSpace is much cheaper than DiskUsage, but fails unless the layer is mounted.
 	LayerSpace(id int) (runtime.LayerSpace, error)
+	// Occupancy measures the layer, the named volumes and the directory of the snapshots. What is missing counts as 0.
+	Occupancy(id int, volumes []string, savedDir string) runtime.Occupancy
+	// FreeSpace returns the bytes that disk images can still take on this host.
+	FreeSpace() (int64, error)
 	// DiskFull returns runtime.ErrContainerDiskFull or runtime.ErrContainerInodes if the layer has hit its limit.
 	DiskFull(id int) error
 	// ClassifyDiskFull marks a disk-full error if the container's own disk caused it. Call it before any cleanup.

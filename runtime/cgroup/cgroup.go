@@ -40,6 +40,8 @@ type Manager struct {
 	mounts  func(id int) []string
 	created func()
 	times   fdCache // open CPU time files
+	memory  memoryFiles
+	ooms    oomEvents
 	control
 
 	expected sync.Map // CTID to the context.CancelFunc of its Expect
@@ -80,6 +82,7 @@ func New(c Config) (*Manager, error) {
 		return nil, err
 	}
 	m := &Manager{tree: tree, parent: c.Parent, disk: c.Disk, mounts: c.Mounts, created: c.Created}
+	m.memory = memoryFilesOf(tree)
 	if tree.v2 {
 		m.control, err = newV2(tree.root)
 	} else {

@@ -16,7 +16,6 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
-	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // Preflight collects the facts that decide whether a container can migrate between two hosts.
@@ -199,11 +198,9 @@ func (p *Preflight) FreeCapacity() (r runtime.Capacity, err error) {
 		return r, fmt.Errorf("failed to read the free disk space: %w", err)
 	}
 	r.Disk = int64(st.Bavail) * st.Bsize
-	r.RAM, err = proc.Meminfo("MemAvailable")
-	if err != nil {
-		return r, fmt.Errorf("failed to read the free memory: %w", err)
-	}
-	return r, nil
+	memory, err := p.cgroups.HostMemory()
+	r.RAM = memory.Available
+	return r, err
 }
 
 // Ready explains why this host's network cannot take the NICs, or returns "" if it can.

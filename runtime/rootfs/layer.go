@@ -96,6 +96,14 @@ func (l *Layers) LayerSpace(id int) (runtime.LayerSpace, error) {
 	return runtime.LayerSpace{Used: int64(st.Blocks-st.Bfree) * st.Bsize, Available: int64(st.Bavail) * st.Bsize}, nil
 }
 
+// Occupancy measures the layer, the named volumes and the directory of the snapshots. What is missing counts as 0.
+func (l *Layers) Occupancy(id int, volumes []string, savedDir string) runtime.Occupancy {
+	return l.storage.Occupancy(l.ImagePaths(id, volumes), savedDir)
+}
+
+// FreeSpace returns the bytes that images can still take on this host.
+func (l *Layers) FreeSpace() (int64, error) { return l.storage.Available(l.roots.dir) }
+
 // nearlyFull is the free space, in bytes, below which most writes that fail do so because of the limit.
 const nearlyFull = 2 << 20
 

@@ -63,6 +63,12 @@ func (h *UsageCache) Record(s *state.State, host string, r peer.UsageReport, now
 		report.memory.Used -= use.Memory
 		report.disk.Used -= use.Disk
 	}
+	for id, use := range r.Uses {
+		if c := s.Container(id); c != nil && c.Host != host { // the host does not know yet that it has left
+			report.memory.Used -= use.Memory
+			report.disk.Used -= use.Disk
+		}
+	}
 	h.hosts[host] = report
 	h.summed = time.Time{}
 	if now.Sub(h.purged) > time.Minute {

@@ -20,6 +20,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 	"github.com/vzcluster/vzcluster/scheduler"
 	"github.com/vzcluster/vzcluster/scheduler/load"
 )
@@ -41,6 +42,10 @@ type UsageTracker struct {
 	File   string // stores the tracks
 	// Traffic returns the traffic of a container since its creation.
 	Traffic func(*cluster.Container) cluster.Traffic
+	// Gauge and Space ring Measured after each reading.
+	Gauge    *Gauge
+	Space    *SpaceGauge
+	Measured wait.Bell
 
 	reported lastReport
 
@@ -81,6 +86,8 @@ func (ut *UsageTracker) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			ut.save()
 			return nil
+		case <-ut.Measured:
+			ut.report(ctx, time.Now())
 		case <-tick.C:
 			now := time.Now()
 			ut.Sample(ctx, now)

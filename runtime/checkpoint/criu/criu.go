@@ -40,6 +40,8 @@ type Criu struct {
 	At     func(point string) error // failpoint, called at every notification of CRIU; may be nil
 	// StallTimeout is how long a dump or restore may make no progress before CRIU is killed. Zero means 20 seconds.
 	StallTimeout time.Duration
+	// HostMemory bounds the memory that is staged. If nil, only the machine's memory does.
+	HostMemory func() (runtime.HostMemory, error)
 
 	mu      sync.Mutex
 	version map[string]version  // by the binary's path, time and size

@@ -62,7 +62,7 @@ func (c *Criu) Stage(ct runtime.Checkpoint, images string, limit int64) (runtime
 	s.extended = true
 	st := &stage{session: s, ct: ct, images: images, fds: s.stageDescriptors(), shared: map[int]*os.File{}}
 	if st.fds != nil {
-		available := availableMemory()
+		available := c.availableMemory()
 		st.size = stageSize(limit, available)
 		st.floor = available / 8
 	}
@@ -105,8 +105,12 @@ func stageSize(limit, available int64) int64 {
 	return max(size, 0)
 }
 
-// availableMemory returns MemAvailable in bytes, or 0.
-func availableMemory() int64 {
+// availableMemory returns the bytes that containers can still use, or 0.
+func (c *Criu) availableMemory() int64 {
+	if c.HostMemory != nil {
+		memory, _ := c.HostMemory()
+		return memory.Available
+	}
 	available, _ := proc.Meminfo("MemAvailable")
 	return available
 }
@@ -150,7 +154,7 @@ func (st *stage) countWritten(bytes int) {
 	}
 
 	st.written = 0
-	if availableMemory() < st.floor {
+	if st.session.criu.availableMemory() < st.floor {
 		st.size = 0
 	}
 }

@@ -228,6 +228,37 @@ func Capacity(dir string) (int64, error) {
 	return total - total/(bytesPerInode/inodeSize), err
 }
 
+// Available implements runtime.Storage.
+func (Images) Available(dir string) (int64, error) { return available(nearestExisting(dir)) }
+
+// Occupancy implements runtime.Storage.
+func (Images) Occupancy(images []string, dir string) (o runtime.Occupancy) {
+	allocated, _ := blockcopy.Occupied(append(slices.Clone(images), dir)...)
+	for _, image := range images {
+		o.Reserved += unwritten(image)
+	}
+	o.Used = max(allocated-o.Reserved, 0)
+	return o
+}
+
+// unwritten returns the bytes that an image has reserved and not written.
+func unwritten(image string) int64 {
+	f, size := openReserved(image, os.O_RDONLY)
+	if f == nil {
+		return 0
+	}
+	defer f.Close()
+	var st unix.Stat_t
+	if unix.Fstat(int(f.Fd()), &st) != nil {
+		return 0
+	}
+	data, err := blockcopy.DataExtents(f)
+	if err != nil {
+		return 0
+	}
+	return max(min(st.Blocks*512, size)-data.Length(), 0)
+}
+
 // Shortfall returns the bytes that the images below dir should have reserved and have not. A copy of the directory
 // loses reservations, and so do fstrim and a snapshot of the host's file system.
 func Shortfall(dir string) (s runtime.Shortfall) {

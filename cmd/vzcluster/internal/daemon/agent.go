@@ -269,7 +269,7 @@ func hostDeps(
 	c := engine.Config{
 		Dir: containers, Images: images, Roots: roots, Disks: layers, Stash: layers, Volumes: roots.Volumes(),
 		Network: nics, Leases: nics.Leases(), StandIns: nics.StandIns(), Cgroups: cgroups, OCI: oci,
-		Checkpoints: &criu.Criu{Binary: cfg.Runtime.CRIU},
+		Checkpoints: &criu.Criu{Binary: cfg.Runtime.CRIU, HostMemory: cgroups.HostMemory},
 		OpenRoot:    func(root string, uids uint32) (runtime.Inside, error) { return access.Open(root, uids) },
 		CPU:         class,
 		KernelLacks: process.KernelLacks(),
@@ -287,7 +287,7 @@ func hostDeps(
 		c.Network = injector.Network(c.Network)
 		c.Cgroups = injector.Cgroups(c.Cgroups)
 		c.OCI = injector.OCI(c.OCI)
-		c.Checkpoints = &criu.Criu{Binary: cfg.Runtime.CRIU, At: injector.At}
+		c.Checkpoints = &criu.Criu{Binary: cfg.Runtime.CRIU, HostMemory: cgroups.HostMemory, At: injector.At}
 		copies = injector.Layers(layers)
 		hook = func(p migrate.Failpoint, _ string) error { return injector.At(string(p)) }
 		deps.Raft.Failpoint = injector.At
@@ -301,7 +301,7 @@ func hostDeps(
 		Fencer: e.Fencer, Data: e.Directories, Network: c.Network, Flows: nics.Flows(), Floating: nics.Floating(),
 		Layers: copies, Disks: layers, DiskStats: layers, Volumes: roots.Volumes(), DiskHealth: &storage.Health{},
 		Images: storage.Images{Thin: true, Log: log}, TemplateRoot: images.Path, Volatile: oci.Volatile(),
-		DHCP: nics.DHCP(), Sleeper: e.Sleeper,
+		DHCP: nics.DHCP(), Sleeper: e.Sleeper, Memory: cgroups,
 	}
 	deps.Migrator = func(h *migrator.Host) (migrator.Runner, migrator.Preflight) {
 		return migrator.New(h, migrator.Engine{

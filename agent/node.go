@@ -37,6 +37,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/orphans"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
+	"github.com/vzcluster/vzcluster/agent/worker/relief"
 	"github.com/vzcluster/vzcluster/agent/worker/replica"
 	"github.com/vzcluster/vzcluster/agent/worker/sleep"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
@@ -95,6 +96,7 @@ type node struct {
 	usage      *monitor.UsageTracker
 	gauge      *monitor.Gauge
 	space      *monitor.SpaceGauge
+	relief     *relief.Guard
 	meter      *meter.Meter
 	sampler    *monitor.Sampler
 	backups    *backup.Service
@@ -268,6 +270,7 @@ func (a *Agent) runNode(n *node, key string) {
 	a.spawn("usage", n.usage.Run)
 	a.spawn("memory gauge", afterReplay(n.gauge.Run))
 	a.spawn("space gauge", afterReplay(n.space.Run))
+	a.spawn("relief", n.relief.Run)
 	a.spawn("meter", n.meter.Run)
 	a.spawn("samples", n.sampler.Run)
 	a.spawn("migrations", n.migrator.Runner.Run)

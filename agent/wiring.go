@@ -43,6 +43,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/orphans"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
+	"github.com/vzcluster/vzcluster/agent/worker/relief"
 	"github.com/vzcluster/vzcluster/agent/worker/replica"
 	"github.com/vzcluster/vzcluster/agent/worker/session"
 	"github.com/vzcluster/vzcluster/agent/worker/sleep"
@@ -182,6 +183,7 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 	a.wireReconciler(n)
 	a.wireMigrator(n)
 	a.wireSleep(n)
+	a.wireRelief(n)
 	n.routes = &reconcile.RouteSyncer{Isolator: isolator, Log: log}
 	n.dhcp = &dhcp.Keeper{Host: host, Store: st, Client: rt.DHCP, Log: log}
 	n.translator = &nat.Translator{
@@ -303,6 +305,15 @@ func (a *Agent) wireSleep(n *node) {
 	n.sleep.Open()
 }
 
+func (a *Agent) wireRelief(n *node) {
+	rt := a.deps.Runtime
+	n.relief = &relief.Guard{
+		Host: a.cfg.Name, State: n.store.State, Reading: n.gauge.Reading, Measured: wait.NewBell(), Log: a.log,
+		Kernel: rt.Pressure, SetOOMLevel: rt.Updater.SetOOMLevel, MakeRoom: n.sleep.MakeRoom, Record: n.events.Record,
+	}
+	n.gauge.Bells = append(n.gauge.Bells, n.relief.Measured)
+}
+
 func (a *Agent) wireMonitor(n *node) {
 	host := a.cfg.Name
 	timing := a.deps.Timing
@@ -316,6 +327,7 @@ func (a *Agent) wireMonitor(n *node) {
 	}
 	n.limits = &monitor.LimitWatcher{
 		Runtime: rt, Host: host, Store: n.store, Timing: timing, Applied: n.applied, Record: n.events.Record,
+		HostRanOut: n.gauge.RanOut,
 	}
 	n.limits.Open()
 	n.softLimits = &monitor.SoftLimitWatcher{

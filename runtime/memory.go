@@ -20,3 +20,15 @@ type Occupancy struct {
 	Used     int64
 	Reserved int64 // allocated in advance, and not written yet
 }
+
+// Throttle slows the growth of a container's memory. The zero value does not.
+type Throttle struct {
+	// Memory is the number of bytes above which allocations wait. Only cgroup v2 can do that.
+	Memory int64
+	// MilliCPU is the CPU limit that cgroup v1 gets instead.
+	MilliCPU int64
+}
+
+// MaxOOMLevel is the level of the containers that the OOM killer chooses first. Each level outweighs about a tenth of
+// the host's memory.
+const MaxOOMLevel = 8

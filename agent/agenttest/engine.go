@@ -97,7 +97,7 @@ func (e *Engine) Runtime() worker.Runtime {
 		Setup: e.Setup, Lifecycle: e, Inspector: e, Updater: e, Suspender: e, Checkpointer: e, RootFS: e, Execer: e,
 		Layers: e, Disks: e, Snapshots: e, Volumes: e, Network: e, Flows: &noFlows{e}, Fencer: &e.fence,
 		Floating: fakeFloating{}, Stats: e, DiskStats: e, DiskHealth: fakeHealth{e}, Data: e, Sleeper: &e.sleeper,
-		Memory: fakeMemory{e},
+		Memory: fakeMemory{e}, Pressure: fakeMemory{e},
 	}
 }
 
@@ -502,6 +502,9 @@ func (e *Engine) Sessions() (n int) {
 }
 
 func (e *Engine) TrimLog(int) error { return nil }
+
+// SetOOMLevel does nothing.
+func (e *Engine) SetOOMLevel(int, int) error { return nil }
 
 // ProtectInit does nothing.
 func (e *Engine) ProtectInit(int) error { return nil }

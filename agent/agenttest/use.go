@@ -70,6 +70,10 @@ func (f fakeMemory) Memory(id int) (use runtime.MemoryUse, err error) {
 	return use, nil
 }
 
+func (fakeMemory) Confine(int64) error                  { return nil }
+func (fakeMemory) Throttle(int, runtime.Throttle) error { return nil }
+func (fakeMemory) Reclaim(int, int64) error             { return nil }
+
 func (f fakeMemory) HostMemory() (h runtime.HostMemory, err error) {
 	f.e.With(func(e *Engine) {
 		for id, c := range e.cts {

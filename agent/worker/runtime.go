@@ -39,6 +39,7 @@ type Runtime struct {
 	Floating     runtime.FloatingHost
 	Stats        Stats
 	Memory       Memory
+	Pressure     Pressure
 	DiskStats    DiskStats
 	DiskHealth   DiskHealth
 	Data         ownership.Engine
@@ -90,6 +91,8 @@ type Updater interface {
 	Connect(id int, nics []runtime.NIC) error
 	// ProtectInit makes the OOM killer choose init last. It must be called periodically.
 	ProtectInit(id int) error
+	// SetOOMLevel makes the OOM killer choose the container before those of lower levels; see runtime.MaxOOMLevel.
+	SetOOMLevel(id, level int) error
 	// SetHostname sets the hostname to that of spec.
 	SetHostname(ctx context.Context, spec runtime.Spec) error
 }
@@ -273,6 +276,16 @@ type Memory interface {
 	Memory(id int) (runtime.MemoryUse, error)
 	// HostMemory measures all containers together. It is about as cheap as Memory.
 	HostMemory() (runtime.HostMemory, error)
+}
+
+// Pressure keeps a host from running out of memory. Its methods need no lock of a container.
+type Pressure interface {
+	// Confine limits the memory of all containers together, in bytes; 0: no limit. They must use less.
+	Confine(bytes int64) error
+	// Throttle replaces the throttle of a container. It has no effect from a freeze to its thaw.
+	Throttle(id int, t runtime.Throttle) error
+	// Reclaim drops about so many bytes of a container's caches.
+	Reclaim(id int, bytes int64) error
 }
 
 // DiskHealth finds failing disks.

@@ -34,14 +34,15 @@ type Config struct {
 
 // Manager implements runtime.Cgroups. Its methods may be called concurrently for different containers.
 type Manager struct {
-	tree    Tree
-	parent  string
-	disk    string
-	mounts  func(id int) []string
-	created func()
-	times   fdCache // open CPU time files
-	memory  memoryFiles
-	ooms    oomEvents
+	tree      Tree
+	parent    string
+	disk      string
+	mounts    func(id int) []string
+	created   func()
+	times     fdCache // open CPU time files
+	memory    memoryFiles
+	ooms      oomEvents
+	throttles throttles
 	control
 
 	expected sync.Map // CTID to the context.CancelFunc of its Expect
@@ -82,6 +83,8 @@ func New(c Config) (*Manager, error) {
 		return nil, err
 	}
 	m := &Manager{tree: tree, parent: c.Parent, disk: c.Disk, mounts: c.Mounts, created: c.Created}
+	m.throttles.wanted = map[int]runtime.Throttle{}
+	m.throttles.paused = map[int]int{}
 	m.memory = memoryFilesOf(tree)
 	if tree.v2 {
 		m.control, err = newV2(tree.root)
@@ -137,6 +140,8 @@ func (m *Manager) setLimits(id int, l runtime.Limits) error {
 	if err := validate(l); err != nil {
 		return err
 	}
+	m.pauseThrottle(id, pausedByUpdate)
+	defer m.resumeThrottle(id, pausedByUpdate)
 	on, err := m.hardware(id, l)
 	if err != nil {
 		return err
@@ -212,5 +217,6 @@ func (m *Manager) PIDs(id int) ([]int, error) { return m.tree.Procs(m.Path(id)) 
 func (m *Manager) Remove(id int) error {
 	m.cancelExpect(id)
 	defer m.times.remove(id)
+	defer m.forgetThrottle(id)
 	return m.tree.Remove(context.Background(), m.Path(id))
 }

@@ -15,6 +15,7 @@ import (
 
 // Freeze freezes a container and waits until every process is frozen. If ctx is done first, it thaws the container.
 func (m *Manager) Freeze(ctx context.Context, id int) error {
+	m.pauseThrottle(id, pausedByFreeze)
 	var still []int
 	if pids, err := m.PIDs(id); err == nil && !m.tree.v2 {
 		still = stopped(pids)
@@ -23,6 +24,7 @@ func (m *Manager) Freeze(ctx context.Context, id int) error {
 		if !errors.Is(err, runtime.ErrNotFound) {
 			_ = m.setFrozen(m.Path(id), false)
 		}
+		m.resumeThrottle(id, pausedByFreeze)
 		return err
 	}
 	stopAgain(still)
@@ -46,7 +48,7 @@ func (m *Manager) freeze(ctx context.Context, id int) error {
 		if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
 			return err
 		}
-		if err := m.Thaw(ctx, id); err != nil {
+		if err := m.setFrozenAndWait(ctx, id, false); err != nil {
 			return err
 		}
 		time.Sleep(time.Millisecond) // the waiting task continues
@@ -62,7 +64,10 @@ func (m *Manager) Hold(id int) error {
 }
 
 // Thaw thaws a container and waits until its processes can run.
-func (m *Manager) Thaw(ctx context.Context, id int) error { return m.setFrozenAndWait(ctx, id, false) }
+func (m *Manager) Thaw(ctx context.Context, id int) error {
+	defer m.resumeThrottle(id, pausedByFreeze)
+	return m.setFrozenAndWait(ctx, id, false)
+}
 
 // setFrozenAndWait writes the state again on every poll, because on v1 a concurrent fork can undo a freeze in progress.
 func (m *Manager) setFrozenAndWait(ctx context.Context, id int, on bool) error {
@@ -126,6 +131,7 @@ func (m *Manager) KillAll(ctx context.Context, id int) error {
 	if !m.tree.Exists(m.Path(id)) {
 		return nil
 	}
+	_ = m.Throttle(id, runtime.Throttle{}) // it would only slow the exit
 	if m.tree.v2 {
 		return m.killV2(ctx, id)
 	}

@@ -1,6 +1,8 @@
 package engine
 
 import (
+	"fmt"
+
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/oomscore"
 )
@@ -12,7 +14,24 @@ func (u *Updater) ProtectInit(id int) error {
 	if err != nil || !st.Running {
 		return err
 	}
+	u.scores.Lock()
+	defer u.scores.Unlock()
 	return oomScores(u.cgroups, id, st.PID).ProtectInit()
+}
+
+// SetOOMLevel makes the OOM killer choose the processes of a running container before those of lower levels.
+func (u *Updater) SetOOMLevel(id, level int) error {
+	st, err := u.oci.Status(id)
+	if err != nil {
+		return err
+	}
+	if !st.Running {
+		return fmt.Errorf("container %d: %w", id, runtime.ErrNotRunning)
+	}
+	u.scores.Lock()
+	defer u.scores.Unlock()
+	scores := oomscore.Container{Init: st.PID, PIDs: func() ([]int, error) { return u.cgroups.PIDs(id) }}
+	return scores.SetLevel(level)
 }
 
 func oomScores(cgroups runtime.CgroupStats, id, init int) oomscore.Container {

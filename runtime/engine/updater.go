@@ -21,7 +21,8 @@ type Updater struct {
 	disks   Disks
 	rootFS  *RootFS
 
-	probe sync.Mutex // held while the cgroup of probeID exists
+	scores sync.Mutex // held while OOM scores change
+	probe  sync.Mutex // held while the cgroup of probeID exists
 }
 
 // probeID is the CTID of an empty cgroup on which limits are tried. No container has it.

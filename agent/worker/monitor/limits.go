@@ -29,6 +29,8 @@ type LimitWatcher struct {
 	Applied *applied.Records
 	Timing  config.Timing
 	Record  func(cluster.TimelineEvent)
+	// HostRanOut is Gauge.RanOut. It may be nil.
+	HostRanOut func() bool
 
 	inherited map[int]applied.Run // runs found at startup; the previous agent recorded their hits
 
@@ -211,6 +213,16 @@ func describeShmem(u runtime.Usage) string {
 	return fmt.Sprintf(", or delete files: shared memory and tmpfs mounts such as /dev/shm hold %d MiB", u.Shmem>>20)
 }
 
+// explainKill completes the description of an OOM kill, or replaces it if the host has run out of memory.
+func (lw *LimitWatcher) explainKill(c *cluster.Container, text string) string {
+	if lw.HostRanOut != nil && lw.HostRanOut() {
+		return fmt.Sprintf("a process was killed because %s ran out of memory; add hosts, overcommit less, "+
+			"or raise --priority or --guarantee", lw.Host)
+	}
+	usage, _ := lw.Stats.Usage(c.ID) // it may have exited
+	return text + describeShmem(usage)
+}
+
 // compare records the failures since the previous sample and reports whether there were any. For an inherited run, the
 // first sample is only a baseline. For other runs it records only a full disk, OOM kills and refused forks, because
 // every start briefly hits some limit.
@@ -246,8 +258,7 @@ func (lw *LimitWatcher) compare(c *cluster.Container, beans []runtime.Bean, now 
 		}
 		if text := describeHit(b, b.Held-was.Held, b.Failures-was.Failures); text != "" {
 			if b.Name == runtime.BeanOOM {
-				usage, _ := lw.Stats.Usage(c.ID) // it may have exited
-				text += describeShmem(usage)
+				text = lw.explainKill(c, text)
 			}
 			addEvent(b.Name, text, b.Failures-was.Failures)
 		}

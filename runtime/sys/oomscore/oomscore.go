@@ -1,6 +1,7 @@
 // Package oomscore makes the OOM killer choose a container's init last. The kernel kills the process with the most
 // memory, and adds a thousandth of the memory limit for each point of its oom_score_adj. Init keeps the score 0, and
-// all other processes get a higher one.
+// all other processes get a higher one. A level adds the same offset to all of them, so that the kernel chooses this
+// container before others when the host runs out of memory.
 //
 // The one rule for callers: never give a container a negative score, which would protect it at the expense of the host.
 package oomscore
@@ -56,6 +57,48 @@ func (c Container) ProtectInit() error {
 	return c.raise(pids, c.lowest())
 }
 
+// levelStep is the offset of one level. The score of init records the offset, so it follows the container to other
+// hosts. No multiple of this step is a score that people choose.
+const levelStep = 97
+
+// offset returns what SetLevel has added to the scores.
+func (c Container) offset() int {
+	if score, ok := scoreOf(c.Init); ok && score > 0 && score%levelStep == 0 {
+		return score
+	}
+	return 0
+}
+
+// SetLevel replaces the offset of all scores. Level 0 has none, and the highest level is 10. A score that would exceed
+// the kernel's maximum is cut, and is lower than before once the offset is gone.
+func (c Container) SetLevel(level int) error {
+	had := c.offset()
+	want := level * levelStep
+	if had == want {
+		return nil
+	}
+	pids, err := c.PIDs()
+	if err != nil {
+		return err
+	}
+
+	pids = slices.DeleteFunc(pids, func(pid int) bool { return pid == c.Init })
+	for some := range slices.Chunk(pids, maxOpen) {
+		if err := c.change(some, func(score int) int { return withOffset(score, had) - had + want }); err != nil {
+			return err
+		}
+	}
+	return c.change([]int{c.Init}, func(int) int { return want })
+}
+
+// withOffset adds an offset to a score that cannot have it yet, such as the one that systemd gives a new service.
+func withOffset(score, offset int) int {
+	if score < offset {
+		return score + offset
+	}
+	return score
+}
+
 // AddCommand gives a process that was started from outside the score of the container's own processes.
 func (c Container) AddCommand(pid int) error {
 	if proc.Name(c.Init) == "systemd" {
@@ -72,14 +115,27 @@ func (c Container) lowest() int {
 	return lowest(max(size, smallInit), c.RAM)
 }
 
-// maxOpen is the most processes that one call of raise changes. The next call of ProtectInit continues.
+// maxOpen is the most processes that one call of change changes. The next call of ProtectInit continues.
 const maxOpen = 512
 
-// raise gives processes at least a score. It skips init, and processes that exit meanwhile.
-func (c Container) raise(pids []int, score int) error {
+// raise gives processes other than init the offset, and at least a score above it.
+func (c Container) raise(pids []int, least int) error {
+	offset := c.offset()
+	pids = slices.DeleteFunc(slices.Clone(pids), func(pid int) bool { return pid == c.Init })
+	return c.change(pids, func(score int) int { return max(withOffset(score, offset), least+offset) })
+}
+
+// change replaces the scores of processes. It skips those that exit meanwhile.
+func (c Container) change(pids []int, replace func(score int) int) error {
+	const kernelMax = 1000
+	next := func(pid int) (score int, differs bool) {
+		old, ok := scoreOf(pid)
+		score = min(replace(old), kernelMax)
+		return score, ok && score != old
+	}
 	files := map[int]*os.File{}
 	for _, pid := range pids {
-		if pid == c.Init || len(files) == maxOpen || !isBelow(pid, score) {
+		if _, differs := next(pid); !differs || len(files) == maxOpen {
 			continue
 		}
 		if f, err := os.OpenFile(proc.Path(pid, "oom_score_adj"), os.O_WRONLY, 0); err == nil {
@@ -98,20 +154,21 @@ func (c Container) raise(pids []int, score int) error {
 	}
 	return withoutSysResource(func() error {
 		for pid, f := range files {
-			if !slices.Contains(members, pid) || !isBelow(pid, score) {
+			score, differs := next(pid)
+			if !differs || !slices.Contains(members, pid) {
 				continue
 			}
 			if _, err := f.WriteString(strconv.Itoa(score)); err != nil && !errors.Is(err, unix.ESRCH) {
-				return fmt.Errorf("failed to raise the OOM score of process %d: %w", pid, err)
+				return fmt.Errorf("failed to change the OOM score of process %d: %w", pid, err)
 			}
 		}
 		return nil
 	})
 }
 
-func isBelow(pid, score int) bool {
-	current, err := strconv.Atoi(strings.TrimSpace(proc.Read(pid, "oom_score_adj")))
-	return err == nil && current < score
+func scoreOf(pid int) (score int, ok bool) {
+	score, err := strconv.Atoi(strings.TrimSpace(proc.Read(pid, "oom_score_adj")))
+	return score, err == nil
 }
 
 // withoutSysResource runs f without CAP_SYS_RESOURCE. With it, a new score would also become the lowest that the

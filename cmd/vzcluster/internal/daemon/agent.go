@@ -301,7 +301,7 @@ func hostDeps(
 		Fencer: e.Fencer, Data: e.Directories, Network: c.Network, Flows: nics.Flows(), Floating: nics.Floating(),
 		Layers: copies, Disks: layers, DiskStats: layers, Volumes: roots.Volumes(), DiskHealth: &storage.Health{},
 		Images: storage.Images{Thin: true, Log: log}, TemplateRoot: images.Path, Volatile: oci.Volatile(),
-		DHCP: nics.DHCP(), Sleeper: e.Sleeper, Memory: cgroups,
+		DHCP: nics.DHCP(), Sleeper: e.Sleeper, Memory: cgroups, Pressure: cgroups,
 	}
 	deps.Migrator = func(h *migrator.Host) (migrator.Runner, migrator.Preflight) {
 		return migrator.New(h, migrator.Engine{

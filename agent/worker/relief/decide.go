@@ -1,0 +1,160 @@
+package relief
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/worker/monitor"
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/scheduler"
+)
+
+// host is what the decisions know. Sizes are in bytes.
+type host struct {
+	fill       scheduler.Fill // including the copies in transit
+	containers []container    // those that run
+}
+
+type container struct {
+	monitor.ContainerMemory
+	id, priority int
+	guarantee    int64
+}
+
+func (c container) withinGuarantee() bool { return c.guarantee > 0 && c.Used <= c.guarantee }
+
+func (h host) level(percent int64) int64 { return h.fill.Size / 100 * percent }
+
+const (
+	// ceilingPercent is the level that throttled containers approach. The rest is for migrations, whose dumps allocate
+	// in the container, and for the executables of all containers.
+	ceilingPercent = 95
+	// leastRate is in bytes per second. Slower growth is never throttled, and a throttle allows at least that much.
+	leastRate = 1 << 20
+	// leastMilliCPU is the lowest CPU limit that the kernel accepts.
+	leastMilliCPU = 10
+	// A throttle ends calmTime after the growth, and at the latest after longestThrottle.
+	calmTime, longestThrottle = 5 * time.Second, 2 * time.Minute
+	// adjustInterval is about the time after which a container has a new rate.
+	adjustInterval = 900 * time.Millisecond
+)
+
+// brake is the throttle of one container, and its history. It has no throttle once it has lasted too long.
+type brake struct {
+	runtime.Throttle
+	since, adjusted, grew time.Time
+}
+
+// nextBrakes returns the brakes that follow the given ones, by CTID. The growing containers share the room below the
+// ceiling in such a way that it lasts for scheduler.Lookahead.
+func nextBrakes(h host, brakes map[int]brake, now time.Time) map[int]brake {
+	next := map[int]brake{}
+	if h.fill.Used <= h.level(scheduler.FullPercent) {
+		return next
+	}
+
+	var growing []container
+	var total int64
+	for _, c := range h.containers {
+		total += max(c.Rate, 0)
+		_, braked := brakes[c.id]
+		grows := braked || c.Rate > leastRate
+		if grows && !c.withinGuarantee() {
+			growing = append(growing, c)
+		}
+	}
+	budget := (h.level(ceilingPercent) - h.fill.Used) / int64(scheduler.Lookahead/time.Second)
+	for _, c := range growing {
+		allowed := max(budget/int64(len(growing)), leastRate)
+		b, braked := brakes[c.id]
+		tooFast := total > budget && c.Rate > allowed
+		if braked {
+			b = b.adjust(c, allowed, now)
+		} else if tooFast {
+			b = newBrake(c, allowed, now)
+		}
+		if now.Sub(b.grew) < calmTime {
+			next[c.id] = b
+		}
+	}
+	return next
+}
+
+func newBrake(c container, allowed int64, now time.Time) brake {
+	throttle := runtime.Throttle{Memory: c.Used + allowed, MilliCPU: max(c.MilliCPU*allowed/c.Rate, leastMilliCPU)}
+	return brake{Throttle: throttle, since: now, adjusted: now, grew: now}
+}
+
+// adjust returns the brake that lets c grow by the allowed bytes per second.
+func (b brake) adjust(c container, allowed int64, now time.Time) brake {
+	if c.Rate > leastRate/4 {
+		b.grew = now
+	}
+	if now.Sub(b.since) >= longestThrottle {
+		b.Throttle = runtime.Throttle{}
+		return b
+	}
+	elapsed := now.Sub(b.adjusted)
+	if elapsed < adjustInterval {
+		return b
+	}
+
+	// The threshold must not follow the use: the kernel delays an allocation by how far the use is above it.
+	b.Memory = min(b.Memory+allowed*elapsed.Milliseconds()/1000, c.Used+2*allowed)
+	fitting := b.MilliCPU * allowed / max(c.Rate, allowed/2)
+	b.MilliCPU = max(fitting, b.MilliCPU/4, leastMilliCPU)
+	b.MilliCPU = min(b.MilliCPU, 4*max(c.MilliCPU, leastMilliCPU)) // more than that has no effect
+	b.adjusted = now
+	return b
+}
+
+// oomLevels returns the order in which the kernel must choose its victims, as levels by CTID. Containers within their
+// guarantees have level 0, and the lowest priority has the highest level. If all are equal, all have level 0.
+func oomLevels(h host) map[int]int {
+	var priorities []int
+	var guarantee int64
+	for _, c := range h.containers {
+		if c.withinGuarantee() {
+			guarantee = max(guarantee, c.guarantee)
+		} else {
+			priorities = append(priorities, c.priority)
+		}
+	}
+	slices.Sort(priorities)
+	priorities = slices.Compact(priorities)
+	levels := map[int]int{}
+	if guarantee == 0 && len(priorities) < 2 {
+		return levels
+	}
+
+	// Even the highest priority must outweigh a process that fills its guarantee and has the usual score.
+	least := 0
+	if guarantee > 0 {
+		least = min(int(guarantee*10/h.fill.Size)+2, runtime.MaxOOMLevel-1)
+	}
+	for _, c := range h.containers {
+		if c.withinGuarantee() {
+			continue
+		}
+		rank, _ := slices.BinarySearch(priorities, c.priority)
+		steps := max(len(priorities)-1, 1)
+		below := (rank*(runtime.MaxOOMLevel-least) + steps - 1) / steps // rounded up, so that only the lowest is first
+		levels[c.id] = runtime.MaxOOMLevel - below
+	}
+	return levels
+}
+
+// idleMilliCPU is the use up to which a container can do without its caches.
+const idleMilliCPU = 20
+
+// reclaimOrder returns the idle containers without a guarantee, with the lowest priority and the most cache first.
+func reclaimOrder(h host) []container {
+	idle := slices.DeleteFunc(slices.Clone(h.containers), func(c container) bool {
+		return c.guarantee > 0 || c.MilliCPU > idleMilliCPU
+	})
+	slices.SortStableFunc(idle, func(a, b container) int {
+		return cmp.Or(cmp.Compare(a.priority, b.priority), cmp.Compare(b.Cache, a.Cache))
+	})
+	return idle
+}

@@ -216,8 +216,8 @@ func describeShmem(u runtime.Usage) string {
 // explainKill completes the description of an OOM kill, or replaces it if the host has run out of memory.
 func (lw *LimitWatcher) explainKill(c *cluster.Container, text string) string {
 	if lw.HostRanOut != nil && lw.HostRanOut() {
-		return fmt.Sprintf("a process was killed because %s ran out of memory; add hosts, overcommit less, "+
-			"or raise --priority or --guarantee", lw.Host)
+		return "a process was killed because its host ran out of memory; add hosts, overcommit less, " +
+			"or raise --priority or --guarantee"
 	}
 	usage, _ := lw.Stats.Usage(c.ID) // it may have exited
 	return text + describeShmem(usage)

@@ -193,9 +193,9 @@ func (g *Guard) announce(s *state.State, h host, brakes map[int]brake, now time.
 			continue
 		}
 		g.announced[c.id] = now
-		message := fmt.Sprintf("it was slowed down because it grew by %s per second while %s was short of memory",
-			cluster.Bytes(c.Rate), g.Host)
-		e := s.Container(c.id).NewEvent(cluster.TypeLimitHit, message, "")
+		message := fmt.Sprintf("it was slowed down because it grew by %s per second while its host was short of memory",
+			cluster.Bytes(c.Rate))
+		e := s.Container(c.id).NewEvent(cluster.TypeLimitHit, message, fmt.Sprintf("%s used %s", g.Host, h.fill))
 		e.Resource = "hostmemory"
 		e.Count = 1
 		g.Record(e)

@@ -8,6 +8,7 @@
 //	traffic beacon ADDR       sends a datagram every 10 ms: the start time of this process, and a counter in memory
 //	traffic double ADDR       reads each connection to its end, and answers with twice as many bytes
 //	traffic listen ADDR       prints each datagram as a line
+//	traffic swell MIB FILE    takes so much memory at 20 MiB/s, and holds it until FILE exists
 //	traffic take KIND N       holds up to N instances, watches, terminals, or flows to the address KIND
 //	traffic count ADDR [REST [N]]  increments over N connections in turn (1) with a sleep before each (0s) until its
 //	                          input ends, reports on stdout, and fails if a value is not the last one plus one
@@ -36,7 +37,7 @@ const replyTimeout = 60 * time.Second
 
 func main() {
 	err := fmt.Errorf("usage: traffic serve ADDR FILE | hold ADDR MIB | witness ADDR DIR | beacon ADDR | listen ADDR " +
-		"| take KIND N | double ADDR | count ADDR [REST [N]]")
+		"| swell MIB FILE | take KIND N | double ADDR | count ADDR [REST [N]]")
 	switch {
 	case len(os.Args) == 4 && os.Args[1] == "serve":
 		err = serve(os.Args[2], os.Args[3])
@@ -48,6 +49,8 @@ func main() {
 		err = double(os.Args[2])
 	case len(os.Args) == 3 && os.Args[1] == "beacon":
 		err = beacon(os.Args[2])
+	case len(os.Args) == 4 && os.Args[1] == "swell":
+		err = swell(os.Args[2], os.Args[3])
 	case len(os.Args) == 4 && os.Args[1] == "take":
 		err = take(os.Args[2], os.Args[3])
 	case len(os.Args) == 3 && os.Args[1] == "listen":

@@ -92,6 +92,7 @@ func (d *demo) steps() []step {
 		{"Build a Debian 12 template (systemd, sshd, redis, nginx) and upload it", d.template},
 		{"Create nine containers and let the cluster place them", d.createAll},
 		{"Let an idle container fall asleep, and request its page", d.sleepAndWake},
+		{"Overcommit memory, and let the containers of one host outgrow it", d.relieve},
 		{
 			"Connect an external client: one TCP connection increments a redis counter, and an ssh session stays open",
 			d.connect,

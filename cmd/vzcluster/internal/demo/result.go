@@ -16,6 +16,7 @@ type result struct {
 	Template     templateResult    `json:"template"`
 	Create       createResult      `json:"create"`
 	Wake         cluster.Wake      `json:"wake"`
+	Relief       migrationResult   `json:"relief"`
 	Migrations   []migrationResult `json:"moves"`
 	Count        countReport       `json:"count"`
 	SSHLines     int               `json:"ssh_lines"`
@@ -95,6 +96,7 @@ func (r result) view() view.View {
 		r.Create.RunningS, r.Create.MedianS)
 	add("  all serving HTTP", "after %.1f s", r.Create.ServingS)
 	add("sleeping container woken by a request", "%s", view.Millis(r.Wake.MS))
+	add("host short of memory relieved", "%s", r.Relief)
 	for i, m := range r.Migrations {
 		add(fmt.Sprintf("migration %d, %s -> %s", i+1, m.From, m.To),
 			"downtime %s, longest client wait %s, %s sent, %s total",

@@ -27,8 +27,8 @@ type Relief struct {
 // are already migrating away.
 //
 // A target stays below FullPercent, so that it does not become short itself. Its reservations are exceeded only if no
-// other host has room. A host that would still lack memory also sends containers that were migrated recently, and
-// fills its targets a little further. Relief does not keep the spare capacity of Policy.Survive.
+// other host can take the container. A host that would still lack memory also sends containers that were migrated
+// recently, and fills its targets a little further. Relief does not keep the spare capacity of Policy.Survive.
 func Relieve(snap Snapshot, short Shortage, leaving []int) Relief {
 	snap = snap.soon()
 	snap.keepApart = true
@@ -263,7 +263,7 @@ func (r *reliever) whyStuck() string {
 	var reasons []string
 	for _, i := range items[:min(len(items), 3)] {
 		c := r.containers[i]
-		reasons = append(reasons, c.Name+": "+cmp.Or(r.blocker(c, !r.cpu), "no other host has room for it"))
+		reasons = append(reasons, c.Name+": "+cmp.Or(r.blocker(c, !r.cpu), "no other host can take it"))
 	}
 	return strings.Join(reasons, "; ")
 }

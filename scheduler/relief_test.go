@@ -90,7 +90,8 @@ func TestReliefOfMemory(t *testing.T) {
 			change: func(s *Snapshot) { s.Failed = map[int]string{12: "no"} },
 		},
 		{
-			name: "rules hold", hosts: [][]float64{short, {1}}, stuck: "a1: it has --stay set; a2: its predicted downtime",
+			name: "rules hold", hosts: [][]float64{short, {1}},
+			stuck: "a1: it has --stay set; a2: its predicted downtime",
 			change: func(s *Snapshot) {
 				s.Containers[0].Rules.Stay = true
 				s.Containers[1].Rules.MaxDowntimeMS = 1
@@ -98,13 +99,13 @@ func TestReliefOfMemory(t *testing.T) {
 			},
 		},
 		{
-			name: "a guarantee must fit", hosts: [][]float64{{5, 2.5}, {.1, .1, .1, .1}}, stuck: "no other host has room",
+			name: "a guarantee must fit", hosts: [][]float64{{5, 2.5}, {.1, .1, .1, .1}}, stuck: "no other host",
 			change: func(s *Snapshot) {
 				s.Containers[0].Rules.Guarantee = gib
 				s.Containers[1].Rules.Guarantee = gib
 			},
 		},
-		{name: "a move that does not help", hosts: [][]float64{{5, 2.8, .05}, {6}}, stuck: "no other host has room"},
+		{name: "a move that does not help", hosts: [][]float64{{5, 2.8, .05}, {6}}, stuck: "no other host"},
 		{
 			name: "a parked host", hosts: [][]float64{short, {6, 1}, {}}, wake: "host3",
 			change: func(s *Snapshot) { park(&s.Hosts[2]) },

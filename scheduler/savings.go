@@ -75,9 +75,9 @@ func (s Snapshot) RevisedDemands() map[int]cluster.Demand {
 
 func (s Snapshot) consolidatedFootprint() (f Footprint) {
 	plan := Consolidate(s, 0)
+	targets := plan.targets()
 	for _, h := range s.after(plan.Moves).Hosts {
-		receivesStandby := slices.ContainsFunc(plan.Standbys, func(m cluster.StandbyMove) bool { return m.To == h.Name })
-		inUse := h.Reserved.Containers > 0 || receivesStandby
+		inUse := h.Reserved.Containers > 0 || slices.Contains(targets, h.Name)
 		if inUse && !slices.Contains(plan.Freed, h.Name) {
 			f.Hosts++
 			f.Watts += h.Watts

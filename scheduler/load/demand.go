@@ -9,8 +9,8 @@ import (
 // MinHistory is how long a container must have run before it has a demand.
 const MinHistory = 10 * time.Minute
 
-// A demand is the peak use times a margin, as in Rzadca et al., Autopilot: workload autoscaling at Google, EuroSys
-// 2020. The histograms add up to 10% more, because they round up.
+// margin is the factor from the peak use to the demand, as in Rzadca et al., Autopilot: workload autoscaling at Google,
+// EuroSys 2020. The histograms add up to 10% more, because they round up.
 const margin = 1.02
 
 // ramQuantile is the quantile of the memory use that counts as its peak. It includes a daily job of half an hour. CPU

@@ -63,7 +63,8 @@ func replayUsage(hosts []*cluster.Host, all []Container, o Options) (*Result, er
 	r := &usageReplay{hosts: hosts, containers: all, options: o, automation: cluster.Automation{}.WithDefaults()}
 	for i, c := range all {
 		start.model.Add(scheduler.Item{Need: c.Need, Rules: c.Rules})
-		r.subjects = append(r.subjects, subject{record: c.running(i + 1), track: history.NewTrack(), arrived: c.Host != ""})
+		s := subject{record: c.running(i + 1), track: history.NewTrack(), arrived: c.Host != ""}
+		r.subjects = append(r.subjects, s)
 		r.result.Placement = append(r.result.Placement, Placed{Container: c.Name, Host: c.Host})
 	}
 	if err := start.placeAssigned(); err != nil {

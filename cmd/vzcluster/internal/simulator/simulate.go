@@ -53,8 +53,8 @@ Example:
 			},
 			&cli.StringFlag{
 				Name: "usage",
-				Usage: "with replay: reserve by demand, consolidate and relieve hosts according to the use in `FILE`: " +
-					"time_s,container,cpu_milli,memory_mib",
+				Usage: "with replay: reserve by demand, consolidate and relieve hosts according to the use in " +
+					"`FILE`: time_s,container,cpu_milli,memory_mib",
 			},
 			&cli.Uint64Flag{Name: "seed", Usage: "break ties between hosts with the random seed `N` (0: by name)"},
 			&cli.IntFlag{Name: "max-moves", Usage: "allow at most `N` migrations (0: unlimited)"},

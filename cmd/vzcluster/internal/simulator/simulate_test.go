@@ -2,8 +2,10 @@ package simulator
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -107,5 +109,28 @@ func TestSimulateRefuses(t *testing.T) {
 		if _, err := os.Stat(in("M.csv")); !os.IsNotExist(err) {
 			t.Errorf("%s: moves were written: %v", name, err)
 		}
+	}
+}
+
+func TestSimulateWithUsage(t *testing.T) {
+	f := newAgent(t, nil)
+	usage := "time_s,container,cpu_milli,memory_mib\n"
+	for at := 0; at <= 3600; at += 300 {
+		usage += fmt.Sprintf("%d,a,100,500\n%[1]d,b,100,500\n", at)
+	}
+	in := writeFiles(t, map[string]string{
+		"H.csv": hostsCSV, "C.csv": "name,cpu_milli,memory_mib\na,4000,8192\nb,4000,8192\n", "U.csv": usage,
+	})
+	args := []string{"simulate", "--hosts", in("H.csv"), "--containers", in("C.csv"), "--usage", in("U.csv")}
+	if r := f.Run(args...); r.Code == 0 || !strings.Contains(r.Stderr, "--usage needs --plan replay") {
+		t.Errorf("without a replay: %+v", r)
+	}
+	r := f.Run(append(args, "--plan", "replay", "--moves", in("M.csv"), "-o", "json")...)
+	if r.Code != 0 || !strings.Contains(r.Stdout, `"mean_hosts"`) {
+		t.Fatalf("%+v", r)
+	}
+	moves, err := os.ReadFile(in("M.csv"))
+	if !regexp.MustCompile(`^step,container,from,to,time_s\n1,[ab],h[12],h[12],600\n$`).Match(moves) {
+		t.Errorf("the moves are %q: %v", moves, err)
 	}
 }

@@ -128,6 +128,9 @@ func overcommitCluster(t *testing.T, relief bool) {
 	if events := k.eventsSaying(cluster.TypeLimitHit, "killed"); len(events) > 0 {
 		t.Errorf("processes were killed: %+v", events)
 	}
+	if events := k.eventsSaying(cluster.TypeLimitHit, "raise --cpus"); len(events) > 0 {
+		t.Errorf("a throttle was taken for the container's own limit: %+v", events)
+	}
 	longest := 0.0
 	for _, c := range all {
 		longest = max(longest, c.client.latest().GapMS)

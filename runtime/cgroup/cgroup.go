@@ -83,8 +83,6 @@ func New(c Config) (*Manager, error) {
 		return nil, err
 	}
 	m := &Manager{tree: tree, parent: c.Parent, disk: c.Disk, mounts: c.Mounts, created: c.Created}
-	m.throttles.wanted = map[int]runtime.Throttle{}
-	m.throttles.paused = map[int]int{}
 	m.memory = memoryFilesOf(tree)
 	if tree.v2 {
 		m.control, err = newV2(tree.root)

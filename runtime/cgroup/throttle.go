@@ -81,6 +81,14 @@ type throttles struct {
 	paused map[int]int // by CTID: a set of the reasons below
 }
 
+func (t *throttles) lock() {
+	t.mu.Lock()
+	if t.wanted == nil {
+		t.wanted = map[int]runtime.Throttle{}
+		t.paused = map[int]int{}
+	}
+}
+
 // The reasons for which a throttle is not in force.
 const (
 	pausedByFreeze = 1 << iota
@@ -89,7 +97,7 @@ const (
 
 // Throttle slows the growth of a container's memory. The zero value ends any throttle, also one of an earlier process.
 func (m *Manager) Throttle(id int, t runtime.Throttle) error {
-	m.throttles.mu.Lock()
+	m.throttles.lock()
 	defer m.throttles.mu.Unlock()
 	m.throttles.wanted[id] = t
 	if t == (runtime.Throttle{}) {
@@ -100,14 +108,14 @@ func (m *Manager) Throttle(id int, t runtime.Throttle) error {
 
 // pauseThrottle lifts the throttle of a container until resumeThrottle is called with the same reason.
 func (m *Manager) pauseThrottle(id, reason int) {
-	m.throttles.mu.Lock()
+	m.throttles.lock()
 	defer m.throttles.mu.Unlock()
 	m.throttles.paused[id] |= reason
 	_ = m.applyThrottle(id) // the caller meets the same fault, such as a missing cgroup
 }
 
 func (m *Manager) resumeThrottle(id, reason int) {
-	m.throttles.mu.Lock()
+	m.throttles.lock()
 	defer m.throttles.mu.Unlock()
 	m.throttles.paused[id] &^= reason
 	if m.throttles.paused[id] == 0 {
@@ -117,7 +125,7 @@ func (m *Manager) resumeThrottle(id, reason int) {
 }
 
 func (m *Manager) forgetThrottle(id int) {
-	m.throttles.mu.Lock()
+	m.throttles.lock()
 	defer m.throttles.mu.Unlock()
 	delete(m.throttles.wanted, id)
 	delete(m.throttles.paused, id)

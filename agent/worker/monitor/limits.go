@@ -37,6 +37,8 @@ type LimitWatcher struct {
 	pollMu sync.Mutex // guards seen
 	seen   map[int]counterSample
 
+	throttled sync.Map // CTID -> when relief last throttled it
+
 	mu   sync.Mutex
 	hits map[hitKey]Hits
 }
@@ -112,6 +114,7 @@ func (lw *LimitWatcher) poll(now time.Time) {
 	for id := range lw.seen {
 		if !here[id] {
 			delete(lw.seen, id)
+			lw.throttled.Delete(id)
 		}
 	}
 	lw.mu.Lock()
@@ -213,6 +216,16 @@ func describeShmem(u runtime.Usage) string {
 	return fmt.Sprintf(", or delete files: shared memory and tmpfs mounts such as /dev/shm hold %d MiB", u.Shmem>>20)
 }
 
+// NoteThrottle says that relief throttles a container. The kernel counts that as hits of the container's own limits.
+func (lw *LimitWatcher) NoteThrottle(id int) { lw.throttled.Store(id, time.Now()) }
+
+// byRelief reports whether the hits of a resource since a time may stem from a throttle.
+func (lw *LimitWatcher) byRelief(id int, resource string, since time.Time) bool {
+	at, throttled := lw.throttled.Load(id)
+	affected := resource == runtime.BeanCPU || resource == runtime.BeanSoft
+	return affected && throttled && at.(time.Time).After(since)
+}
+
 // explainKill completes the description of an OOM kill, or replaces it if the host has run out of memory.
 func (lw *LimitWatcher) explainKill(c *cluster.Container, text string) string {
 	if lw.HostRanOut != nil && lw.HostRanOut() {
@@ -254,6 +267,9 @@ func (lw *LimitWatcher) compare(c *cluster.Container, beans []runtime.Bean, now 
 		refused := b.Name == runtime.BeanOOM || b.Name == beanProcesses
 		refusedSinceStart := fresh && refused
 		if !known && !refusedSinceStart {
+			continue
+		}
+		if lw.byRelief(c.ID, b.Name, old.at) {
 			continue
 		}
 		if text := describeHit(b, b.Held-was.Held, b.Failures-was.Failures); text != "" {

@@ -27,6 +27,8 @@ func (c container) withinGuarantee() bool { return c.guarantee > 0 && c.Used <= 
 func (h host) level(percent int64) int64 { return h.fill.Size / 100 * percent }
 
 const (
+	// throttlePercent is the level up to which nothing is throttled.
+	throttlePercent = 80
 	// ceilingPercent is the level that throttled containers approach. The rest is for migrations, whose dumps allocate
 	// in the container, and for the executables of all containers.
 	ceilingPercent = 95
@@ -50,7 +52,7 @@ type brake struct {
 // ceiling in such a way that it lasts for scheduler.Lookahead.
 func nextBrakes(h host, brakes map[int]brake, now time.Time) map[int]brake {
 	next := map[int]brake{}
-	if h.fill.Used <= h.level(scheduler.FullPercent) {
+	if h.fill.Used <= h.level(throttlePercent) {
 		return next
 	}
 

@@ -39,8 +39,10 @@ type Guard struct {
 	SetOOMLevel func(id, level int) error
 	// MakeRoom puts one idle container to sleep, and reports whether it found one.
 	MakeRoom func(context.Context) bool
-	Record   func(cluster.TimelineEvent)
-	Log      *slog.Logger
+	// NoteThrottle is that of monitor.LimitWatcher.
+	NoteThrottle func(id int)
+	Record       func(cluster.TimelineEvent)
+	Log          *slog.Logger
 
 	limit     *int64 // what Confine has set; nil: unknown
 	sampled   time.Time
@@ -163,11 +165,13 @@ func (g *Guard) applyLevels(s *state.State, h host, levels map[int]int) {
 
 func (g *Guard) applyBrakes(brakes map[int]brake) {
 	for id := range g.brakes {
+		g.NoteThrottle(id)
 		if _, stays := brakes[id]; !stays {
 			g.throttle(id, runtime.Throttle{})
 		}
 	}
 	for id, b := range brakes {
+		g.NoteThrottle(id)
 		if b.Throttle != g.brakes[id].Throttle {
 			g.throttle(id, b.Throttle)
 		}

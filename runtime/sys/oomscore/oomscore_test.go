@@ -2,6 +2,7 @@ package oomscore
 
 import (
 	"os/exec"
+	"slices"
 	"testing"
 )
 
@@ -18,8 +19,8 @@ func TestScoresOutweighInit(t *testing.T) {
 	}
 }
 
-func TestOnlyMembersAreChanged(t *testing.T) {
-	var pids []int
+func threeProcesses(t *testing.T) (pids []int) {
+	t.Helper()
 	for range 3 {
 		cmd := exec.CommandContext(t.Context(), "sleep", "600")
 		if err := cmd.Start(); err != nil {
@@ -28,7 +29,17 @@ func TestOnlyMembersAreChanged(t *testing.T) {
 		t.Cleanup(func() { _ = cmd.Wait() })
 		pids = append(pids, cmd.Process.Pid)
 	}
-	if !isBelow(pids[0], 1000) {
+	return pids
+}
+
+func score(pid int) int {
+	n, _ := scoreOf(pid)
+	return n
+}
+
+func TestOnlyMembersAreChanged(t *testing.T) {
+	pids := threeProcesses(t)
+	if score(pids[0]) == 1000 {
 		t.Skip("this process has the highest score already")
 	}
 
@@ -37,8 +48,31 @@ func TestOnlyMembersAreChanged(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i, role := range []string{"init", "worker", "process of the host"} {
-		if raised := !isBelow(pids[i], 1000); raised != (role == "worker") {
+		if raised := score(pids[i]) == 1000; raised != (role == "worker") {
 			t.Errorf("the score of the %s was raised: %t", role, raised)
 		}
 	}
+}
+
+// A level shifts all scores alike, also that of a service which starts later, and level 0 restores them.
+func TestLevels(t *testing.T) {
+	pids := threeProcesses(t)
+	if score(pids[0]) != 0 {
+		t.Skip("this process has a score already")
+	}
+	members := pids[:2]
+	c := Container{Init: pids[0], PIDs: func() ([]int, error) { return slices.Clone(members), nil }}
+	want := func(err error, scores ...int) {
+		t.Helper()
+		if got := []int{score(pids[0]), score(pids[1]), score(pids[2])}; err != nil || !slices.Equal(got, scores) {
+			t.Fatalf("the scores are %v, want %v: %v", got, scores, err)
+		}
+	}
+
+	want(c.raise(members, 200), 0, 200, 0)
+	want(c.SetLevel(8), 776, 976, 0)
+	members = pids
+	want(c.ProtectInit(), 776, 976, 777)
+	want(c.SetLevel(2), 194, 394, 195)
+	want(c.SetLevel(0), 0, 200, 1)
 }

@@ -310,7 +310,7 @@ func (a *Agent) wireRelief(n *node) {
 	n.relief = &relief.Guard{
 		Host: a.cfg.Name, State: n.store.State, Reading: n.gauge.Reading, Measured: wait.NewBell(), Log: a.log,
 		Kernel: rt.Pressure, SetOOMLevel: rt.Updater.SetOOMLevel, MakeRoom: n.sleep.MakeRoom, Record: n.events.Record,
-		NoteThrottle: n.limits.NoteThrottle,
+		NoteThrottle: n.limits.NoteThrottle, KillFirst: rt.Updater.KillFirst,
 	}
 	n.gauge.Bells = append(n.gauge.Bells, n.relief.Measured)
 }

@@ -11,6 +11,8 @@ type HostMemory struct {
 	MemoryUse
 	// Available is how many more bytes they can use. Both the machine's memory and their common limit bound it.
 	Available int64
+	// Refaults counts the pages that were read again after the kernel had dropped them.
+	Refaults int64
 	// OOMs rises whenever the kernel has to kill because of their common limit.
 	OOMs int64
 }

@@ -506,6 +506,9 @@ func (e *Engine) TrimLog(int) error { return nil }
 // SetOOMLevel does nothing.
 func (e *Engine) SetOOMLevel(int, int) error { return nil }
 
+// KillFirst does nothing.
+func (e *Engine) KillFirst(int) (string, error) { return "", nil }
+
 // ProtectInit does nothing.
 func (e *Engine) ProtectInit(int) error { return nil }
 

@@ -75,7 +75,9 @@ func overcommitCluster(t *testing.T, relief bool) {
 	for i := range 30 {
 		c := k.run(fmt.Sprint("c", i), "busybox", "--ram", "256M", "--cpus", "0", "--disk", "64M",
 			"--host", fmt.Sprint("host", i%3+1))
-		k.serveCounter(c)
+		// With executables on a disk, the kernel may drop and read them for minutes before it kills.
+		k.inside(c.Name, "mkdir /ram && mount -t tmpfs ram /ram && ln -s /ram/traffic /bin/traffic")
+		k.serve(c, "serve :"+port+" /ram/counter")
 		all = append(all, countedContainer{c.Name, k.countEvery(address(c)+":"+port, 100*time.Millisecond)})
 	}
 	for _, h := range []string{"host4", "host5"} {
@@ -137,6 +139,32 @@ func overcommitCluster(t *testing.T, relief bool) {
 	}
 	t.Logf("the longest wait of a client was %.0f ms", longest)
 	k.checkAllLive(all)
+}
+
+// Three containers outgrow the only host while their executables are on a disk. The one with the lowest priority loses
+// its process, whether the kernel kills or only thrashes, and the others get all their memory.
+func TestHostThatCannotBeRelieved(t *testing.T) {
+	testenv.NeedLong(t)
+	k := ownLab(t, "stuck", 1, func(o *lab.Options) { o.RAM = 256 << 20 })
+	k.vz("settings", "set", "--ram-percent", "400")
+	priorities := map[string]string{"low": "-1", "usual": "0", "high": "1"}
+	for name, priority := range priorities {
+		c := k.run(name, "busybox", "--cpus", "0", "--priority", priority)
+		k.serveCounter(c)
+		k.countEvery(address(c)+":"+port, 10*time.Millisecond)
+	}
+	for name := range priorities {
+		k.swell(name, 100)
+	}
+	for _, name := range []string{"high", "usual"} {
+		if k.waitForSwell(name, "full") {
+			t.Errorf("the process in %s was killed", name)
+		}
+	}
+	if !k.waitForSwell("low", "done") {
+		t.Error("the process in low has survived")
+	}
+	t.Log(k.vz("events", "--type", "limit"))
 }
 
 // A host runs out of memory at once, with no other host to help. The kernel kills in the container with the lowest

@@ -93,6 +93,8 @@ type Updater interface {
 	ProtectInit(id int) error
 	// SetOOMLevel makes the OOM killer choose the container before those of lower levels; see runtime.MaxOOMLevel.
 	SetOOMLevel(id, level int) error
+	// KillFirst kills the process that the OOM killer would choose, except init, and returns its name or "".
+	KillFirst(id int) (name string, err error)
 	// SetHostname sets the hostname to that of spec.
 	SetHostname(ctx context.Context, spec runtime.Spec) error
 }

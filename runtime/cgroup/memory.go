@@ -19,19 +19,21 @@ import (
 type memoryFiles struct {
 	top          string // where the hierarchy is mounted
 	usage, limit string
+	refaults     string   // key of memory.stat
 	caches       []string // keys of memory.stat
 }
 
 func memoryFilesOf(t Tree) memoryFiles {
 	if t.v2 {
 		return memoryFiles{
-			top: t.root, usage: "memory.current", limit: "memory.max",
+			top: t.root, usage: "memory.current", limit: "memory.max", refaults: "workingset_refault_file",
 			caches: []string{"active_file", "inactive_file", "slab_reclaimable"},
 		}
 	}
 	return memoryFiles{
 		top: filepath.Join(t.root, "memory"), usage: "memory.usage_in_bytes", limit: "memory.limit_in_bytes",
-		caches: []string{"total_active_file", "total_inactive_file"}, // v1 does not tell which slabs are reclaimable
+		refaults: "total_workingset_refault_file",
+		caches:   []string{"total_active_file", "total_inactive_file"}, // v1 does not tell which slabs are reclaimable
 	}
 }
 
@@ -85,6 +87,7 @@ func (m *Manager) HostMemory() (h runtime.HostMemory, err error) {
 	if limit, err := readNumber(m.memory.at(m.parent, m.memory.limit)); err == nil {
 		h.Available = min(h.Available, max(limit-h.Used, 0))
 	}
+	h.Refaults = keyOrZero(m.memory.at(m.parent, ""), "memory.stat", m.memory.refaults)
 	if m.tree.v2 {
 		h.OOMs = keyOrZero(m.memory.at(m.parent, ""), "memory.events.local", "oom")
 	} else {

@@ -34,6 +34,16 @@ func (u *Updater) SetOOMLevel(id, level int) error {
 	return scores.SetLevel(level)
 }
 
+// KillFirst kills the process of a container that the OOM killer would choose, but never its init. It returns the name
+// of the process, or "" if there is none.
+func (u *Updater) KillFirst(id int) (name string, err error) {
+	st, err := u.oci.Status(id)
+	if err != nil || !st.Running {
+		return "", err
+	}
+	return oomScores(u.cgroups, id, st.PID).KillFirst()
+}
+
 func oomScores(cgroups runtime.CgroupStats, id, init int) oomscore.Container {
 	usage, _ := cgroups.Usage(id) // a container that has just exited has no processes either
 	return oomscore.Container{Init: init, RAM: usage.Limit, PIDs: func() ([]int, error) { return cgroups.PIDs(id) }}

@@ -30,11 +30,12 @@ type Replica interface {
 type Reading struct {
 	At time.Time
 	// Fill omits the copies of containers that another host owns. They arrive or have left, and take Transit bytes.
-	Fill       scheduler.Fill
-	Transit    int64
-	Cache      int64                   // bytes
-	Containers map[int]ContainerMemory // those that this host owns and that have a cgroup
-	Sampled    time.Time               // when Containers was read
+	Fill    scheduler.Fill
+	Transit int64
+	// Available and Refaults are those of runtime.HostMemory.
+	Available, Refaults int64
+	Containers          map[int]ContainerMemory // those that this host owns and that have a cgroup
+	Sampled             time.Time               // when Containers was read
 }
 
 // Gauge measures the memory of this host's containers. It polls their total, and reads the single containers only if
@@ -155,7 +156,8 @@ func (g *Gauge) measure(now time.Time) (watch bool) {
 
 	r := g.Reading()
 	r.At = now
-	r.Cache = total.Cache
+	r.Available = total.Available
+	r.Refaults = total.Refaults
 	r.Transit = min(max(transit, g.transit()), total.Used) // a copy may be growing or vanishing
 	r.Fill.Used = total.Used - r.Transit
 	r.Fill.Size = max(min(host.Capacity.RAM-host.Reserve.RAM, total.Used+total.Available), 1)

@@ -147,6 +147,46 @@ func oomLevels(h host) map[int]int {
 	return levels
 }
 
+const (
+	// A host thrashes if it has less than thrashPercent and thrashBytes available for thrashTime, and has read
+	// thrashRefaults pages again in that time. After a kill, killPause is enough.
+	thrashPercent, thrashBytes = 2, 128 << 20
+	thrashTime, killPause      = 5 * time.Second, time.Second
+	thrashRefaults             = 256
+)
+
+// thrashing finds a host that is out of memory while the kernel kills nothing. The kernel can go on for minutes to drop
+// the executables of the containers and to read them again, and all containers stall meanwhile.
+type thrashing struct {
+	due      time.Time // zero while memory is available
+	refaults int64     // at the start
+}
+
+// lasts adds a reading, and reports whether a process must be killed.
+func (t *thrashing) lasts(r monitor.Reading, now time.Time) bool {
+	if r.Available >= min(r.Fill.Size/100*thrashPercent, thrashBytes) {
+		*t = thrashing{}
+		return false
+	}
+	if now.Before(t.due) {
+		return false
+	}
+	thrashed := !t.due.IsZero() && r.Refaults-t.refaults >= thrashRefaults
+	*t = thrashing{due: now.Add(thrashTime), refaults: r.Refaults}
+	return thrashed
+}
+
+func (t *thrashing) killed(now time.Time) { t.due = now.Add(killPause) }
+
+// killOrder returns the containers that exceed their guarantees, with the lowest priority and the most memory first.
+func killOrder(h host) []container {
+	order := slices.DeleteFunc(slices.Clone(h.containers), container.withinGuarantee)
+	slices.SortStableFunc(order, func(a, b container) int {
+		return cmp.Or(cmp.Compare(a.priority, b.priority), cmp.Compare(b.Used-b.guarantee, a.Used-a.guarantee))
+	})
+	return order
+}
+
 // idleMilliCPU is the use up to which a container can do without its caches.
 const idleMilliCPU = 20
 

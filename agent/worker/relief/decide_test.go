@@ -2,9 +2,11 @@ package relief
 
 import (
 	"maps"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/worker/monitor"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
@@ -112,5 +114,38 @@ func TestOOMLevels(t *testing.T) {
 		if got := oomLevels(c.host); !maps.Equal(got, c.want) {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
+	}
+}
+
+func TestThrashing(t *testing.T) {
+	for name, c := range map[string]struct {
+		available, refaults int64 // MiB, and pages per second
+		want                int   // the second of the first kill
+	}{"thrashes": {10, 1000, 5}, "full and calm": {10, 1, -1}, "reads files": {30, 1000, -1}} {
+		var watch thrashing
+		got := -1
+		for second := 0; second < 600 && got < 0; second++ {
+			r := monitor.Reading{Fill: hostWith().fill, Available: c.available * mib}
+			r.Refaults = c.refaults * int64(second)
+			if watch.lasts(r, time.Unix(int64(second), 0)) {
+				got = second
+			}
+		}
+		if got != c.want {
+			t.Errorf("%s: killed in second %d, want %d", name, got, c.want)
+		}
+	}
+}
+
+func TestKillOrder(t *testing.T) {
+	h := hostWith(using(1, 300, 0), using(2, 100, 0), using(3, 10, 0), using(4, 500, 0))
+	h.containers[2].priority = -1
+	h.containers[3].guarantee = 500 * mib
+	var got []int
+	for _, c := range killOrder(h) {
+		got = append(got, c.id)
+	}
+	if !slices.Equal(got, []int{3, 1, 2}) {
+		t.Errorf("the order is %v", got)
 	}
 }

@@ -35,7 +35,8 @@ type Guard struct {
 	// Measured rings after each reading.
 	Measured wait.Bell
 	Kernel   worker.Pressure
-	// SetOOMLevel is that of worker.Updater.
+	// SetOOMLevel and KillFirst are those of worker.Updater.
+	KillFirst   func(id int) (name string, err error)
 	SetOOMLevel func(id, level int) error
 	// MakeRoom puts one idle container to sleep, and reports whether it found one.
 	MakeRoom func(context.Context) bool
@@ -46,6 +47,7 @@ type Guard struct {
 
 	limit     *int64 // what Confine has set; nil: unknown
 	sampled   time.Time
+	thrashing thrashing
 	runs      map[int]run
 	brakes    map[int]brake
 	announced map[int]time.Time
@@ -110,10 +112,36 @@ func (g *Guard) step(now time.Time) (short bool) {
 		g.applyBrakes(nil)
 		return false
 	}
+	if g.thrashing.lasts(r, now) {
+		g.kill(s, h)
+	}
 	brakes := nextBrakes(h, g.brakes, now)
 	g.announce(s, h, brakes, now)
 	g.applyBrakes(brakes)
 	return h.fill.Soon().Short()
+}
+
+// kill kills one process, in the first container of the order that has one.
+func (g *Guard) kill(s *state.State, h host) {
+	for _, victim := range killOrder(h) {
+		c := s.Container(victim.id)
+		if s.ActiveMigration(c.ID) != nil {
+			continue // it is about to free all of its memory
+		}
+		name, err := g.KillFirst(c.ID)
+		if err != nil || name == "" {
+			continue
+		}
+
+		message := fmt.Sprintf("its process %q was killed because its host ran out of memory; add hosts, "+
+			"overcommit less, or raise --priority or --guarantee", name)
+		e := c.NewEvent(cluster.TypeLimitHit, message, fmt.Sprintf("%s used %s", g.Host, h.fill))
+		e.Resource = runtime.BeanOOM
+		e.Count = 1
+		g.Record(e)
+		g.thrashing.killed(time.Now())
+		return
+	}
 }
 
 // confine limits the containers together to what the host offers. The rest of the machine's memory then stays with the

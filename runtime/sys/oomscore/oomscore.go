@@ -91,6 +91,39 @@ func (c Container) SetLevel(level int) error {
 	return c.change([]int{c.Init}, func(int) int { return want })
 }
 
+// KillFirst kills the process that the OOM killer would choose, but never init. It returns the name of the process, or
+// "" if there is none.
+func (c Container) KillFirst() (name string, err error) {
+	pids, err := c.PIDs()
+	if err != nil {
+		return "", err
+	}
+	victim := 0
+	var most int64
+	for _, pid := range pids {
+		score, _ := scoreOf(pid)
+		size := proc.Status(pid).Bytes("VmRSS")
+		badness := size + int64(score)*c.RAM/1000
+		if pid != c.Init && size > 0 && badness > most {
+			victim = pid
+			most = badness
+		}
+	}
+	if victim == 0 {
+		return "", nil
+	}
+
+	process, err := os.FindProcess(victim) // holds a pidfd, so the second list proves that the pid was not reused
+	if err != nil {
+		return "", err
+	}
+	defer process.Release()
+	if pids, err = c.PIDs(); err != nil || !slices.Contains(pids, victim) {
+		return "", err
+	}
+	return proc.Name(victim), process.Kill()
+}
+
 // withOffset adds an offset to a score that cannot have it yet, such as the one that systemd gives a new service.
 func withOffset(score, offset int) int {
 	if score < offset {

@@ -34,9 +34,9 @@ func (l *Cluster) SetUse(id int, memory, disk int64) {
 	}
 }
 
-// SetRoom sets the bytes of memory and disk space that other programs leave to the containers of this host; 0: plenty.
-// The leader knows the figures when SetRoom returns.
-func (h *Host) SetRoom(memory, disk int64) {
+// SetAvailable sets the bytes of memory and disk space that other programs leave to the containers of this host; 0: plenty.
+// The leader knows the figures when SetAvailable returns.
+func (h *Host) SetAvailable(memory, disk int64) {
 	h.Engine.With(func(e *Engine) {
 		e.use.memoryTop = memory
 		e.use.diskTop = disk
@@ -52,8 +52,8 @@ func (h *Host) reportUse() {
 	}
 }
 
-// room returns what is left of top.
-func room(top, used int64) int64 {
+// remaining returns what is left of top.
+func remaining(top, used int64) int64 {
 	if top == 0 {
 		return cluster.Unlimited
 	}
@@ -81,7 +81,7 @@ func (f fakeMemory) HostMemory() (h runtime.HostMemory, err error) {
 				h.Used += e.use.memory[id]
 			}
 		}
-		h.Available = room(e.use.memoryTop, h.Used)
+		h.Available = remaining(e.use.memoryTop, h.Used)
 	})
 	return h, nil
 }
@@ -98,7 +98,7 @@ func (e *Engine) FreeSpace() (free int64, err error) {
 		for _, id := range ids {
 			used += e.use.disk[id]
 		}
-		free = room(e.use.diskTop, used)
+		free = remaining(e.use.diskTop, used)
 	})
 	return free, nil
 }

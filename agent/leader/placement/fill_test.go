@@ -22,7 +22,8 @@ func TestReportedMemoryAndDisk(t *testing.T) {
 		t.Helper()
 		agenttest.Eventually(t, "the use of a host", func() error {
 			if v := l.Leader().Node().Services.Placement.Hosts()[host]; v.Memory != memory || v.Disk != disk {
-				return fmt.Errorf("%s has memory %+v and disk %+v, want %+v and %+v", v.Name, v.Memory, v.Disk, memory, disk)
+				return fmt.Errorf("%s has memory %+v and disk %+v, want %+v and %+v",
+					v.Name, v.Memory, v.Disk, memory, disk)
 			}
 			return nil
 		})
@@ -30,9 +31,9 @@ func TestReportedMemoryAndDisk(t *testing.T) {
 
 	l.SetUse(web.ID, 300*mib, 700*mib)
 	want(0, scheduler.Fill{Size: 1 << 30, Used: 300 * mib}, scheduler.Fill{Size: 10 << 30, Used: 700 * mib})
-	h.SetRoom(600*mib, 2<<30)
+	h.SetAvailable(600*mib, 2<<30)
 	want(0, scheduler.Fill{Size: 600 * mib, Used: 300 * mib}, scheduler.Fill{Size: 2 << 30, Used: 700 * mib})
-	h.SetRoom(0, 0)
+	h.SetAvailable(0, 0)
 
 	op, err := h.Migrate(t.Context(), "web", api.MigrateRequest{To: "host2"})
 	agenttest.Must(t, err)

@@ -48,7 +48,7 @@ type brake struct {
 	since, adjusted, grew time.Time
 }
 
-// nextBrakes returns the brakes that follow the given ones, by CTID. The growing containers share the room below the
+// nextBrakes returns the brakes that follow the given ones, by CTID. The growing containers share the memory below the
 // ceiling in such a way that it lasts for scheduler.Lookahead.
 func nextBrakes(h host, brakes map[int]brake, now time.Time) map[int]brake {
 	next := map[int]brake{}

@@ -37,8 +37,8 @@ func TestWhoIsThrottled(t *testing.T) {
 		host host
 		want bool
 	}{
-		"much room":             {hostWith(using(1, 300, 50), using(2, 400, 0)), false},
-		"enough room":           {hostWith(using(1, 300, 5), using(2, 550, 0)), false},
+		"much is free":          {hostWith(using(1, 300, 50), using(2, 400, 0)), false},
+		"enough is free":        {hostWith(using(1, 300, 5), using(2, 550, 0)), false},
 		"too fast":              {hostWith(using(1, 300, 20), using(2, 550, 0)), true},
 		"another one grows":     {hostWith(using(1, 300, 0), using(2, 640, 20)), false},
 		"within its guarantee":  {hostWith(guaranteed, using(2, 640, 0)), false},

@@ -38,8 +38,8 @@ type Guard struct {
 	// SetOOMLevel and KillFirst are those of worker.Updater.
 	KillFirst   func(id int) (name string, err error)
 	SetOOMLevel func(id, level int) error
-	// MakeRoom puts one idle container to sleep, and reports whether it found one.
-	MakeRoom func(context.Context) bool
+	// SleepEarly puts one idle container to sleep, and reports whether it found one.
+	SleepEarly func(context.Context) bool
 	// NoteThrottle is that of monitor.LimitWatcher.
 	NoteThrottle func(id int)
 	Record       func(cluster.TimelineEvent)
@@ -249,7 +249,7 @@ func (g *Guard) free(ctx context.Context, short wait.Bell) {
 		if h.fill.Short() {
 			g.reclaim(h, reclaimed, now)
 		}
-		g.MakeRoom(ctx)
+		g.SleepEarly(ctx)
 	}
 }
 

@@ -59,7 +59,7 @@ func TestReliefOfAClusterThatIsFullOnPaper(t *testing.T) {
 	l.SetUse(leaves, 500*mib, 0)
 	l.SetUse(stays, 450*mib, 0)
 	wantRelieved(h, "leaves", "host2")
-	h.SetRoom(470*mib, 0)
+	h.SetAvailable(470*mib, 0)
 	h.WantEvent(cluster.TypeHostShort, "stays: it has --stay set")
 }
 

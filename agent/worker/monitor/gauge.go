@@ -241,7 +241,11 @@ func (g *Gauge) pass(s *state.State, now time.Time) (all map[int]ContainerMemory
 		g.unsettled = g.unsettled || memory.Rate >= leastGrowth
 	}
 	g.histories = histories
-	g.nextPass = now.Add(samplePause * min(time.Since(start), calmInterval/samplePause))
+	pause := samplePause * time.Since(start)
+	if g.unsettled {
+		pause = min(pause, max(time.Second, pause/5)) // a throttle and a migration need current figures
+	}
+	g.nextPass = now.Add(min(pause, calmInterval))
 	return all, growth
 }
 

@@ -223,6 +223,7 @@ func (lw *LimitWatcher) NoteThrottle(id int) { lw.throttled.Store(id, time.Now()
 func (lw *LimitWatcher) byRelief(id int, resource string, since time.Time) bool {
 	at, throttled := lw.throttled.Load(id)
 	affected := resource == runtime.BeanCPU || resource == runtime.BeanSoft
+	since = since.Add(-calmInterval) // the notes may be that far apart
 	return affected && throttled && at.(time.Time).After(since)
 }
 

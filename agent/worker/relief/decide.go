@@ -32,7 +32,7 @@ const (
 	// ceilingPercent is the level that throttled containers approach. The rest is for migrations, whose dumps allocate
 	// in the container, and for the executables of all containers.
 	ceilingPercent = 95
-	// leastRate is in bytes per second. Slower growth is never throttled, and a throttle allows at least that much.
+	// leastRate is in bytes per second. Slower growth is never throttled, and a throttle below the ceiling allows that.
 	leastRate = 1 << 20
 	// leastMilliCPU is the lowest CPU limit that the kernel accepts.
 	leastMilliCPU = 10
@@ -71,7 +71,9 @@ func nextBrakes(h host, brakes map[int]brake, now time.Time) map[int]brake {
 		allowed := max(budget/int64(len(growing)), leastRate)
 		b, braked := brakes[c.id]
 		tooFast := total > budget && c.Rate > allowed
-		if braked {
+		if braked && budget <= 0 {
+			b = b.hold(c, now)
+		} else if braked {
 			b = b.adjust(c, allowed, now)
 		} else if tooFast {
 			b = newBrake(c, allowed, now)
@@ -86,6 +88,15 @@ func nextBrakes(h host, brakes map[int]brake, now time.Time) map[int]brake {
 func newBrake(c container, allowed int64, now time.Time) brake {
 	throttle := runtime.Throttle{Memory: c.Used + allowed, MilliCPU: max(c.MilliCPU*allowed/c.Rate, leastMilliCPU)}
 	return brake{Throttle: throttle, since: now, adjusted: now, grew: now}
+}
+
+// hold returns the brake for a host at its ceiling. The threshold no longer rises, which stops the growth on cgroup v2.
+// The brake then stays although the container seems calm.
+func (b brake) hold(c container, now time.Time) brake {
+	next := b.adjust(c, leastRate, now)
+	next.Memory = min(next.Memory, b.Memory)
+	next.grew = now
+	return next
 }
 
 // adjust returns the brake that lets c grow by the allowed bytes per second.

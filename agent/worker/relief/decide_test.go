@@ -80,11 +80,12 @@ func TestThrottleEnds(t *testing.T) {
 		after time.Duration
 		stays bool
 	}{
-		"it still grows":         {short, calmTime, true},
-		"it has just paused":     {hostWith(using(1, 400, 0), using(2, 540, 0)), time.Second, true},
-		"it has stopped growing": {hostWith(using(1, 400, 0), using(2, 540, 0)), calmTime, false},
-		"the host has recovered": {hostWith(using(1, 400, 20)), time.Second, false},
-		"it has lasted too long": {short, longestThrottle, false},
+		"it still grows":            {short, calmTime, true},
+		"it has just paused":        {hostWith(using(1, 400, 0), using(2, 540, 0)), time.Second, true},
+		"it has stopped growing":    {hostWith(using(1, 400, 0), using(2, 540, 0)), calmTime, false},
+		"it is held at the ceiling": {hostWith(using(1, 420, 0), using(2, 540, 0)), calmTime, true},
+		"the host has recovered":    {hostWith(using(1, 400, 20)), time.Second, false},
+		"it has lasted too long":    {short, longestThrottle, false},
 	} {
 		next := nextBrakes(c.host, brakes, start.Add(c.after))
 		next = nextBrakes(c.host, next, start.Add(c.after+time.Second))

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
@@ -100,5 +101,27 @@ func TestSocketsThatWouldBeUnreachableAreRefused(t *testing.T) {
 		if !slices.ContainsFunc(found, func(o runtime.Obstacle) bool { return strings.Contains(o.What, want) }) {
 			t.Errorf("no obstacle says %q: %v", want, found)
 		}
+	}
+}
+
+// A migration that fails at the freeze has begun its checkpoint. CRIU then waits for an answer of the page server.
+func TestCheckpointEndsBeforeItsPagesAreServed(t *testing.T) {
+	h, s := newHost(t)
+	must(t, h.Lifecycle.Start(t.Context(), s))
+	root, err := h.Lifecycle.Root(t.Context(), s)
+	must(t, err)
+	images := filepath.Join(h.dir, "images")
+	must(t, os.Mkdir(images, 0o755))
+	must(t, h.Migration.PrepareCheckpoint(s.ID, images))
+	must(t, h.Migration.BeginCheckpoint(s, root, images, &runtime.Pages{}, false))
+
+	ended := make(chan error, 1)
+	go func() { ended <- h.Migration.WaitForCRIU(t.Context(), images) }()
+	select {
+	case err := <-ended:
+		must(t, err)
+	case <-time.After(20 * time.Second):
+		h.killCriu(images)
+		t.Fatal("CRIU does not exit")
 	}
 }

@@ -272,13 +272,13 @@ func (s *session) closePassed() {
 // close closes the connection and waits for CRIU to exit. A running page server stops by itself.
 func (s *session) close() {
 	s.conn.Close()
+	if s.pages.served == nil {
+		s.pages.ours.Close() // a dump that fails waits for an answer of the page server
+	}
 	<-s.exited
 	s.files.Release()
 	if s.pending != nil {
 		s.pending.dir.Close()
-	}
-	if s.pages.served == nil {
-		s.pages.ours.Close()
 	}
 }
 

@@ -84,6 +84,9 @@ func (s *addressSpace) inheritedEnd(m *proc.Mapping, overlaps bool) uint64 {
 	if own.Start > m.Start || own.Device != m.Device || own.Inode != m.Inode {
 		return 0
 	}
+	if strings.HasPrefix(m.Name, "/memfd:") { // CRIU 4.2.1 does not recognize the parent's mapping as the same
+		return 0
+	}
 	sameBounds := own.Start == m.Start && own.End == m.End
 	anonymous := m.Inode == "0"
 	if sameBounds || overlaps && anonymous {

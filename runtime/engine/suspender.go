@@ -71,6 +71,7 @@ func (su *Suspender) suspend(
 		func() error { return su.checkpointer.Freeze(ctx, s.ID) },
 		frozen,
 		func() error { return su.checkpointer.SaveMemory(ctx, s, images) },
+		func() error { return checkpoint.MarkSuspended(images) },
 		func() error { return saved(images) },
 		func() error { return renameSynced(images, filepath.Join(dir, memory)) },
 	} {

@@ -20,6 +20,7 @@ type Magic uint32
 // The magic numbers in CRIU's magic.h.
 const (
 	Cgroup    Magic = 0x59383330
+	Clocks    Magic = 0x43114433
 	Core      Magic = 0x55053847
 	Files     Magic = 0x56303138
 	IDs       Magic = 0x54432030

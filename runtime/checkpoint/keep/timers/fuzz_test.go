@@ -13,11 +13,11 @@ func FuzzFiles(f *testing.F) {
 	f.Add(append(head, 4, 0, 0, 0, 8, 17, 16, 1))
 	f.Add([]byte("no image"))
 	f.Fuzz(func(t *testing.T, image []byte) {
-		out, _, err := fixTimers(image)
+		out, _, err := fixTimers(image, 0)
 		if err != nil {
 			return
 		}
-		if _, changed, err := fixTimers(out); err != nil || changed {
+		if _, changed, err := fixTimers(out, 0); err != nil || changed {
 			t.Errorf("fixed twice: %v, %v", changed, err)
 		}
 	})

@@ -132,11 +132,11 @@ func TestForeignFilesAreRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	for n := range good {
-		if _, _, err := fixTimers(good[:n]); err == nil && n != filesHead && !boundary(good, n) {
+		if _, _, err := fixTimers(good[:n], 0); err == nil && n != filesHead && !boundary(good, n) {
 			t.Errorf("%d of %d bytes are taken for an image", n, len(good))
 		}
 	}
-	if _, _, err := fixTimers(append([]byte{1}, good...)); err == nil {
+	if _, _, err := fixTimers(append([]byte{1}, good...), 0); err == nil {
 		t.Error("a foreign head is taken for CRIU's")
 	}
 }

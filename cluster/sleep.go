@@ -6,6 +6,21 @@ import "time"
 type SleepSettings struct {
 	SleepAfter Millis `json:"sleep_after,omitempty"` // idle time after which it sleeps; 0: never
 	WakeEvery  Millis `json:"wake_every,omitempty"`  // it is awake at each multiple of this time; 0: off
+	// the ports whose packets wake it, each such as "tcp/443" or "udp/5000-5010"; empty: all on which it listens
+	WakeOn []string `json:"wake_on,omitzero" since:"2"`
+}
+
+// maxWakeOn limits the length of SleepSettings.WakeOn.
+const maxWakeOn = 64
+
+// ParseWakePorts parses an element of SleepSettings.WakeOn. Only the protocol and the ports of the result are set.
+func ParseWakePorts(text string) (FirewallRule, error) {
+	r, err := ParseFirewallRule(text)
+	hasPorts := r.First != 0 && (r.Proto == "tcp" || r.Proto == "udp")
+	if err != nil || !hasPorts {
+		return r, Refuse(ErrInvalid, "invalid --wake-on %q; use a value such as tcp/443 or udp/5000-5010, or all", text)
+	}
+	return r, nil
 }
 
 // Limits of the SleepSettings that are not 0.
@@ -25,6 +40,14 @@ func (s SleepSettings) check() error {
 	}
 	if invalid(s.WakeEvery, MinWakeEvery) {
 		return Refuse(ErrInvalid, "invalid --wake-every; use %s to 365d, or never", MinWakeEvery)
+	}
+	if len(s.WakeOn) > maxWakeOn {
+		return Refuse(ErrInvalid, "--wake-on has more than %d values; use ranges such as tcp/8000-8100", maxWakeOn)
+	}
+	for _, ports := range s.WakeOn {
+		if _, err := ParseWakePorts(ports); err != nil {
+			return err
+		}
 	}
 	return nil
 }

@@ -103,6 +103,8 @@ type Spec struct {
 	Nesting  bool       // it may run containers itself
 	// FullSandboxes leaves on the sandbox options of systemd that prevent a live migration.
 	FullSandboxes bool `json:",omitempty"`
+	// WakeOn is that of OpenPorts.
+	WakeOn []PortRange `json:"-"`
 	// OnNextLayer mounts the next layer and its volumes (see Layers), so that a restore changes no current disk.
 	OnNextLayer bool `json:"-"`
 	// OnlyFiles says that no process will run on the mounted root, so its volumes may have any device numbers.

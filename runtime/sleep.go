@@ -13,15 +13,69 @@ type Activity struct {
 	Disk int64 // bytes read and written
 
 	Opened    int64 // TCP connections, including those on the loopback interface
+	Accepted  int64 // those of them that it has accepted
 	Sent      int64 // packets on the other interfaces
-	Datagrams int64 // UDP datagrams read and sent
-	// Incidental is an upper bound of the Datagrams that were broadcasts, multicasts or on the loopback interface.
-	Incidental int64
-	Unread     int64 // bytes that wait in its UDP sockets
+	SentBytes int64
+	Datagrams Datagrams
+	Unread    int64 // bytes that wait in its UDP sockets
 
-	Peer  netip.AddrPort // the other end of a TCP connection that leaves the container; zero: there is none
-	Ports OpenPorts
-	Timer time.Time // the earliest wall-clock timer; zero: none
+	Peer netip.AddrPort // the other end of a TCP connection that leaves the container; zero: there is none
+	// HalfClosed has the peers that have closed their side, and for which no data waits. It is sorted.
+	HalfClosed []netip.AddrPort
+	Ports      OpenPorts
+
+	Timer       time.Time // the earliest timer whose clock continues during a sleep; zero: none
+	Cron        CronJob   // the next one; zero: there is none
+	Tasks       []Task
+	KeptAwakeBy GuestProcess // has KeepAwakeFile open; zero: none
+}
+
+// NoActivity returns a sample that precedes all others, and from which nothing can be concluded.
+func NoActivity() *Activity { return &Activity{Opened: -1} }
+
+// NextTimer returns when the container must next be awake, or the zero time. It may be in the past.
+func (a Activity) NextTimer() time.Time {
+	cronIsFirst := !a.Cron.From.IsZero() && a.Cron.From.Before(a.Timer)
+	if a.Timer.IsZero() || cronIsFirst {
+		return a.Cron.From
+	}
+	return a.Timer
+}
+
+// KeepAwakeFile is the base name of a file that a program keeps open so that its container does not sleep.
+const KeepAwakeFile = "vzcluster-awake"
+
+// CronJob says when a container must be awake for a job of cron.
+type CronJob struct {
+	From, Until time.Time
+	Lag         time.Duration // how long cron needs after a wake to notice a job that is overdue
+}
+
+// GuestProcess is a process as its container sees it.
+type GuestProcess struct {
+	PID  int
+	Name string // chosen by the process
+}
+
+// Task is a process that may be a job: a child of cron, or the leader of a session, as systemd makes each service.
+type Task struct {
+	GuestProcess
+	OfCron bool
+}
+
+// Datagrams counts UDP datagrams. The kernel has no counter of those that were exchanged with one other machine.
+type Datagrams struct {
+	Read, Sent           int64
+	GroupRead, GroupSent int64 // estimates of the broadcasts and multicasts among them
+	Loopback             int64 // an estimate of those on the loopback interface, which are both sent and read
+}
+
+// ExternalSince reports whether a container has probably exchanged a datagram with another machine between two samples.
+func (d Datagrams) ExternalSince(was Datagrams) bool {
+	loopback := max(d.Loopback-was.Loopback, 0)
+	read := d.Read - was.Read - max(d.GroupRead-was.GroupRead, 0)
+	sent := d.Sent - was.Sent - max(d.GroupSent-was.GroupSent, 0)
+	return read > loopback || sent > loopback
 }
 
 // OpenPorts describes how a container treats packets from outside.
@@ -29,6 +83,20 @@ type OpenPorts struct {
 	Listeners []Listener `json:"listeners,omitempty"`
 	Filters   bool       `json:"filters,omitempty"`   // it has a firewall of its own, which may drop any packet
 	Redirects bool       `json:"redirects,omitempty"` // it has NAT rules, so any port may lead to a listener
+	// WakeOn has the ports that may wake the container; empty: all. It is a setting, and is not saved with the memory.
+	WakeOn []PortRange `json:"-"`
+}
+
+// PortRange is a range of TCP or UDP ports, including both ends.
+type PortRange struct {
+	Proto       byte
+	First, Last uint16
+}
+
+// Wakes reports whether WakeOn allows a packet for a port to wake the container.
+func (p OpenPorts) Wakes(proto byte, port uint16) bool {
+	covers := func(r PortRange) bool { return r.Proto == proto && r.First <= port && port <= r.Last }
+	return len(p.WakeOn) == 0 || slices.ContainsFunc(p.WakeOn, covers)
 }
 
 // Listener is a socket that takes packets from outside of its container.
@@ -58,7 +126,7 @@ type Sleep struct {
 	Epoch  uint64    `json:"epoch"`  // of the run that it continues
 	Memory int64     `json:"memory"` // bytes that it used, without the page cache
 	Ports  OpenPorts `json:"ports"`
-	Timer  time.Time `json:"timer,omitzero"` // as in Activity
+	Timer  time.Time `json:"timer,omitzero"` // see Activity.NextTimer
 }
 
 // StandIns takes the place of sleeping containers in their networks. A stand-in answers address resolution, and holds

@@ -60,7 +60,7 @@ func (s *fakeSleeper) Activity(id int, _ *runtime.Activity) (runtime.Activity, e
 	if !s.engine.Runs(id) {
 		return runtime.Activity{}, runtime.ErrNotRunning
 	}
-	return runtime.Activity{Datagrams: int64(len(s.engine.Received(id)))}, nil
+	return runtime.Activity{Datagrams: runtime.Datagrams{Read: int64(len(s.engine.Received(id)))}}, nil
 }
 
 func (s *fakeSleeper) Sleep(

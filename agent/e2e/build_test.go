@@ -7,6 +7,9 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
+// lamp is the template of a web server. Only long tests use it.
+const lamp = "lamp"
+
 // recipes are the templates that tests build from packages. Each one takes a minute or two until it is cached, so add
 // packages to one of them instead of adding another.
 var recipes = map[string]struct{ suite, packages string }{
@@ -15,6 +18,7 @@ var recipes = map[string]struct{ suite, packages string }{
 	workloads: {debian, "cron,nginx,postgresql,python3,redis-server"},
 	routers:   {debian, "dnsmasq-base,keepalived,openvpn"},
 	guarded:   {debian13, "fail2ban,nftables,python3-systemd"},
+	lamp:      {debian13, "apache2,cron,libapache2-mod-php,mariadb-server,php-mysql"},
 	everyday: {
 		debian,
 		"busybox,iputils-ping,less,openssh-client,openvpn,screen,sudo,tmux,vim-tiny,wireguard-go,wireguard-tools",

@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -38,6 +39,7 @@ func (b Builder) Build(s *state.State, c *cluster.Container) (runtime.Spec, erro
 		Nesting: slices.Contains(c.Features, cluster.FeatureNesting), Devices: c.Features.Devices(),
 	}
 	spec.FullSandboxes = slices.Contains(c.Features, cluster.FeatureFullSandboxes)
+	spec.WakeOn = wakeOn(c)
 	spec.UserData = c.UserData
 	spec.FQDN = userdata.FQDN(c.UserData, c.Hostname)
 	spec.MaxSavedMemory = s.MaxSavedMemory(c)
@@ -119,3 +121,13 @@ func Mounts(c *cluster.Container) (out []runtime.DirMount) {
 
 // maxNameServers is the number of resolv.conf entries that a resolver uses.
 const maxNameServers = 3
+
+// wakeOn returns the ports that may wake c.
+func wakeOn(c *cluster.Container) (all []runtime.PortRange) {
+	protocols := map[string]byte{"tcp": syscall.IPPROTO_TCP, "udp": syscall.IPPROTO_UDP}
+	for _, text := range c.WakeOn {
+		r, _ := cluster.ParseWakePorts(text) // the state has checked it
+		all = append(all, runtime.PortRange{Proto: protocols[r.Proto], First: r.First, Last: r.Last})
+	}
+	return all
+}

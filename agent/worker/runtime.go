@@ -126,7 +126,8 @@ var ErrBusy = errors.New("it is busy with another operation")
 type Sleeper interface {
 	// Notify sets the receiver of the stand-ins' events.
 	Notify(runtime.StandInEvents)
-	// Activity samples a running container. An earlier sample in last makes it cheaper, but may omit TCP listeners.
+	// Activity samples a running container. An earlier sample in last makes it quick, but it may then omit TCP
+	// listeners, and does not look for the next job of cron.
 	Activity(id int, last *runtime.Activity) (runtime.Activity, error)
 	// Sleep is like Suspend, but loses no packet, and gives up if idle returns an error for the frozen container.
 	Sleep(ctx context.Context, spec runtime.Spec, epoch uint64, idle func(runtime.Activity) error) error

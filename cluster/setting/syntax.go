@@ -280,6 +280,24 @@ func parseOrNever(word string) (time.Duration, error) {
 	return d, err
 }
 
+// parseWakeOn checks the ports that wake a container. A word may have several, with commas. A bare port means TCP.
+func parseWakeOn(words []string) ([]string, error) {
+	all := []string{} // null would mean no change
+	for word := range strings.SplitSeq(strings.ToLower(strings.Join(words, ",")), ",") {
+		if word == "all" || word == "" {
+			continue
+		}
+		if '0' <= word[0] && word[0] <= '9' && !strings.Contains(word, "/") {
+			word = "tcp/" + word
+		}
+		if _, err := cluster.ParseWakePorts(word); err != nil {
+			return nil, err
+		}
+		all = append(all, word)
+	}
+	return all, nil
+}
+
 func formatOrNever(d time.Duration) string {
 	if d == 0 {
 		return "never"

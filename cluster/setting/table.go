@@ -365,7 +365,12 @@ var table = sync.OnceValue(func() []*Setting {
 		{
 			Key: "wake_every", Kind: duration(parseOrNever, formatOrNever), Group: Starting, Access: project,
 			Min: cluster.MinWakeEvery.Milliseconds(), Max: cluster.MaxSleepTime.Milliseconds(),
-			Help: "wake the container at each multiple of `DURATION` in UTC, such as 1h, for cron (default: never)",
+			Help: "wake the container at each multiple of `DURATION` in UTC, such as 1h (default: never)",
+		},
+		{
+			Key: "wake_on", Kind: list("list", parseWakeOn, slices.Clone), Group: Starting, Access: project,
+			Help: "wake the container only for packets to `PORTS`, such as tcp/443 or udp/5000-5010; all (default) " +
+				"means each port on which it listens (repeatable)",
 		},
 		{
 			Key: "disabled", Kind: boolean, Group: Starting, Access: operator("disable or enable a container"),

@@ -16,7 +16,10 @@ import (
 )
 
 // guestFiles is an fs.FS for a directory that a container may change at any time.
-type guestFiles struct{ dir *os.File }
+type guestFiles struct {
+	dir         *os.File
+	followLinks bool // within dir
+}
 
 // openGuestFiles opens the root of a running container, and the private layer of any other.
 func openGuestFiles(oci runtime.OCI, disks Disks, id int) (guestFiles, error) {
@@ -26,7 +29,7 @@ func openGuestFiles(oci runtime.OCI, disks Disks, id int) (guestFiles, error) {
 	}
 	if !st.Running {
 		layer, err := disks.OpenLayer(id)
-		return guestFiles{layer}, err
+		return guestFiles{dir: layer}, err
 	}
 
 	root, err := os.OpenFile(fmt.Sprintf("/proc/%d/root", st.PID), unix.O_PATH|unix.O_DIRECTORY, 0)
@@ -36,15 +39,20 @@ func openGuestFiles(oci runtime.OCI, disks Disks, id int) (guestFiles, error) {
 	if now, err := oci.Status(id); err != nil || now.PID != st.PID { // the pid may have been reused
 		return guestFiles{}, errors.Join(runtime.ErrNotRunning, err, root.Close())
 	}
-	return guestFiles{root}, nil
+	return guestFiles{dir: root}, nil
 }
 
-// Open implements fs.FS. It follows no link, and opens only directories and regular files that are not empty. That
-// excludes the files of /proc, which the host could read with more rights than the container.
+// Open implements fs.FS. It opens only directories and regular files that are not empty. That excludes the files of
+// /proc, which the host could read with more rights than the container.
 func (g guestFiles) Open(name string) (fs.File, error) {
-	fd, err := unix.Openat2(int(g.dir.Fd()), name, &unix.OpenHow{
-		Flags: unix.O_PATH | unix.O_CLOEXEC, Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS,
-	})
+	how := unix.OpenHow{Flags: unix.O_PATH | unix.O_CLOEXEC, Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS}
+	if g.followLinks {
+		how.Resolve = unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS
+	}
+	fd, err := unix.Openat2(int(g.dir.Fd()), name, &how)
+	for tries := 0; err == unix.EAGAIN && tries < 100; tries++ { // any rename on the host disturbs a lookup of ".."
+		fd, err = unix.Openat2(int(g.dir.Fd()), name, &how)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"errors"
+	"io/fs"
 	"os"
 	"testing"
 
@@ -18,12 +19,21 @@ func TestGuestFilesOpensOnlyPlainFiles(t *testing.T) {
 	}
 	defer dir.Close()
 	for name, opens := range map[string]bool{".": true, "file": true, "link": false, "fifo": false, "..": false} {
-		f, err := guestFiles{dir}.Open(name)
+		f, err := guestFiles{dir: dir}.Open(name)
 		if err == nil {
 			f.Close()
 		}
 		if (err == nil) != opens {
 			t.Errorf("%s: %v", name, err)
+		}
+	}
+
+	if err := errors.Join(os.Symlink("/file", at+"inside"), os.Symlink(at+"file", at+"outside")); err != nil {
+		t.Fatal(err)
+	}
+	for name, opens := range map[string]bool{"link": true, "inside": true, "outside": false, "fifo": false} {
+		if _, err := fs.Stat(guestFiles{dir: dir, followLinks: true}, name); (err == nil) != opens {
+			t.Errorf("%s, if it follows links: %v", name, err)
 		}
 	}
 }

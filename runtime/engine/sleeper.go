@@ -40,7 +40,8 @@ type Sleeper struct {
 // Notify calls runtime.StandIns.Notify.
 func (sl *Sleeper) Notify(events runtime.StandInEvents) { sl.standIns.Notify(events) }
 
-// Activity returns a sample of a running container. If last is an earlier sample, the result may lack TCP listeners.
+// Activity returns a sample of a running container. If last is an earlier sample, the result may lack TCP listeners,
+// and has the cron job of that sample. Otherwise the call reads files of the container, which may take seconds.
 func (sl *Sleeper) Activity(id int, last *runtime.Activity) (a runtime.Activity, err error) {
 	st, err := sl.oci.Status(id)
 	if err == nil && !st.Running {
@@ -53,11 +54,16 @@ func (sl *Sleeper) Activity(id int, last *runtime.Activity) (a runtime.Activity,
 	u, unmeasured := sl.cgroups.Usage(id)
 	cpu := time.Duration(u.CPUUsec) * time.Microsecond
 	if last != nil && cpu < last.CPU { // it has restarted
-		last = nil
+		last = runtime.NoActivity()
 	}
 	a, err = activity.Read(st.PID, pids, last)
 	a.CPU = cpu
 	a.Disk = u.Read + u.Written
+	if last != nil {
+		a.Cron = last.Cron
+	} else if err == nil {
+		a.Cron, err = sl.inspector.guests.nextCronJob(id, pids)
+	}
 	return a, errors.Join(unlisted, unmeasured, err)
 }
 
@@ -84,7 +90,8 @@ func (sl *Sleeper) Sleep(ctx context.Context, s runtime.Spec, epoch uint64, idle
 		u, _ := sl.cgroups.Usage(s.ID)
 		record.Memory = u.Own
 		record.Ports = a.Ports
-		record.Timer = a.Timer
+		record.Ports.WakeOn = s.WakeOn
+		record.Timer = a.NextTimer()
 		if record.Ports.Filters, record.Ports.Redirects, err = activity.OwnRules(st.PID); err != nil {
 			return err
 		}
@@ -138,6 +145,7 @@ func (sl *Sleeper) Release(ctx context.Context, id int) error {
 
 // StandIn creates or updates the stand-in of a sleeping container (idempotent).
 func (sl *Sleeper) StandIn(s runtime.Spec, ports runtime.OpenPorts) error {
+	ports.WakeOn = s.WakeOn
 	return sl.standIns.Begin(s.ID, s.NICs, &ports)
 }
 
@@ -158,7 +166,10 @@ func (sl *Sleeper) EndStandIn(ctx context.Context, s runtime.Spec) error {
 	if err := c.Thaw(ctx, s); err != nil { // it also takes the traffic back
 		return err
 	}
-	return sl.standIns.End(s.ID, s.NICs)
+	err = sl.standIns.End(s.ID, s.NICs)
+	pids, _ := sl.cgroups.PIDs(s.ID) // it may have exited
+	interruptCron(pids)
+	return err
 }
 
 // WaitBooted calls Inspector.WaitBooted.

@@ -42,6 +42,7 @@ type Asleep struct {
 	Since  time.Time `json:"since"`
 	Timer  time.Time `json:"timer,omitzero"` // as in runtime.Sleep
 	Memory int64     `json:"memory"`
+	WakeOn []string  `json:"wake_on,omitempty"` // the setting that its stand-in has
 }
 
 // Current reports whether a has the generation and epoch of c.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -28,7 +29,7 @@ func whileAsleep(c *cluster.Container, l observedState) action {
 		return stayOff(l)
 	case l.Running || !l.Applied.Current(c) || l.Applied.Asleep == nil:
 		return action{Do: doStandIn}
-	case l.Applied.Network != l.Network:
+	case l.Applied.Network != l.Network || !slices.Equal(l.Applied.Asleep.WakeOn, c.WakeOn):
 		return action{Do: doStandIn}
 	}
 	return action{Do: doNothing}
@@ -103,7 +104,7 @@ func (ss *SleepSteps) Sleep(ctx context.Context, id int, idle func(runtime.Activ
 			return errors.Join(err, unknown)
 		}
 		rc.Log.Debug("a container fell asleep", "container", id)
-		a.Asleep = asleep(record)
+		a.Asleep = asleep(c, record)
 		return errors.Join(err, rc.Applied.Record(id, a))
 	})
 }
@@ -119,9 +120,9 @@ func maySleep(host string, c *cluster.Container, l observedState) bool {
 	return decide(host, c, l).Do == doNothing
 }
 
-func asleep(record *runtime.Sleep) *applied.Asleep {
+func asleep(c *cluster.Container, record *runtime.Sleep) *applied.Asleep {
 	return &applied.Asleep{
-		Since: time.Now().UTC(), Timer: record.Timer, Memory: record.Memory,
+		Since: time.Now().UTC(), Timer: record.Timer, Memory: record.Memory, WakeOn: c.WakeOn,
 	}
 }
 
@@ -149,8 +150,9 @@ func (ss *SleepSteps) standIn(ctx context.Context, c *cluster.Container, l obser
 		a = applied.State{Generation: c.Generation, Epoch: c.Epoch, DNS: unknownDNS}
 	}
 	a.Network = spec.Fingerprint(want.NICs)
-	if a.Asleep == nil {
-		a.Asleep = asleep(l.Sleep)
+	a.Asleep = asleep(c, l.Sleep)
+	if l.Applied.Current(c) && l.Applied.Asleep != nil {
+		a.Asleep.Since = l.Applied.Asleep.Since
 	}
 	if err := rc.Sleeper.StandIn(want, l.Sleep.Ports); err != nil {
 		a.Network = "" // the next step tries again

@@ -15,6 +15,7 @@ const (
 	doIgnore      verb = "ignore" // nothing becomes due until its record or its applied state changes
 	doWatch       verb = "watch"  // only report its state, and decide again later
 	doSleepIfIdle verb = "sleep-if-idle"
+	doWakeIfDue   verb = "wake-if-due"
 	doWake        verb = "wake"
 )
 
@@ -22,10 +23,10 @@ const (
 type action struct {
 	do      verb
 	cause   string
-	planned bool // as in watch.woke
+	planned bool // no client waits for it
 }
 
-// decide returns what is due for a container of this host.
+// decide returns what is due for a container of this host. The wakes for timers are left to planWakes.
 func decide(now time.Time, c *cluster.Container, a applied.State) action {
 	if c.Desired != cluster.WantRunning || !a.Current(c) {
 		return action{do: doIgnore}
@@ -35,10 +36,10 @@ func decide(now time.Time, c *cluster.Container, a applied.State) action {
 		if c.Sleep.WantedBy != "" { // it may have been moved here for that
 			return action{do: doWake, cause: c.Sleep.WantedBy}
 		}
-		if cause := alarm(now, a.Asleep.Timer, c.SleepSettings); cause != "" {
-			return action{do: doWake, cause: cause, planned: true}
+		if scheduled(now, c.WakeEvery.Duration()) {
+			return action{do: doWake, cause: "--wake-every", planned: true}
 		}
-		return action{do: doWatch}
+		return action{do: doWakeIfDue}
 	}
 
 	sleepsByItself := c.SleepAfter != 0

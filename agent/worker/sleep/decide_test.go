@@ -43,6 +43,7 @@ func stopping(s *situation) { s.c.Desired = cluster.WantStopped }
 
 func TestDecide(t *testing.T) {
 	enabled := func(s *situation) { s.c.SleepSettings = oneMinute }
+	hourly := func(s *situation) { s.c.WakeEvery = 3600_000 }
 	timer := func(s *situation) { s.a.Asleep.Timer = noon }
 
 	for _, c := range []struct {
@@ -54,9 +55,9 @@ func TestDecide(t *testing.T) {
 		{"may sleep", facts{enabled}, action{do: doSleepIfIdle}},
 		{"busy", facts{enabled, func(s *situation) { s.c.Operation = "op" }}, action{do: doWatch}},
 		{"restarting", facts{enabled, func(s *situation) { s.c.Epoch++ }}, action{do: doIgnore}},
-		{"asleep", facts{enabled, asleep}, action{do: doWatch}},
+		{"asleep", facts{enabled, asleep}, action{do: doWakeIfDue}},
 		{"unreported wake", facts{reported}, action{do: doWatch}},
-		{"timer", facts{asleep, timer}, action{doWake, "a timer", true}},
+		{"scheduled", facts{asleep, hourly}, action{doWake, "--wake-every", true}},
 		{"wanted", facts{asleep, timer, wanted}, action{doWake, "tcp/80", false}},
 		{"wanted but stopping", facts{asleep, wanted, stopping}, action{do: doIgnore}},
 	} {
@@ -104,7 +105,9 @@ func TestConfirmIdle(t *testing.T) {
 	}{
 		{name: "idle", idle: true, requested: true},
 		{name: "computes", activity: runtime.Activity{CPU: time.Second}, requested: true},
-		{name: "datagram", activity: runtime.Activity{Datagrams: 1}},
+		{name: "datagram", activity: runtime.Activity{Datagrams: runtime.Datagrams{Read: 1}}},
+		{name: "timer", activity: runtime.Activity{Timer: noon.Add(5 * time.Second)}, requested: true},
+		{name: "kept awake", activity: runtime.Activity{KeptAwakeBy: runtime.GuestProcess{PID: 7}}},
 		{name: "connection", activity: runtime.Activity{Peer: netip.MustParseAddrPort("192.0.2.7:22")}},
 		{name: "session", facts: facts{func(s *situation) { s.e.sessions = 1 }}},
 		{name: "held packet", facts: facts{waking}},

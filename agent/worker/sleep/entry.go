@@ -10,14 +10,16 @@ import (
 // entry is what the keeper knows of one container. Keeper.mu guards it.
 type entry struct {
 	watch
-	sessions  int
-	falling   bool // it is falling asleep
-	waking    *wakeCall
-	admitted  bool      // the host's memory is set aside for its wake or start
-	wantedBy  string    // as in cluster.SleepStatus
-	rest      time.Time // until which no wake is tried, because one has failed
-	held      time.Time // until which no transition begins, because a migration is about to
-	reporting bool
+	sessions    int
+	falling     bool // it is falling asleep
+	waking      *wakeCall
+	admitted    bool      // the host's memory is set aside for its wake or start
+	yielding    bool      // it falls asleep for the client of another container, and its timers must wait
+	wantedBy    string    // as in cluster.SleepStatus
+	rest        time.Time // until which no wake is tried, because one has failed
+	restPlanned bool      // that wake was planned, so it delays no client
+	held        time.Time // until which no transition begins, because a migration is about to
+	reporting   bool
 }
 
 // Reasons for which a container is awake.
@@ -38,16 +40,22 @@ func (e *entry) inTransition() bool { return e.falling || e.waking != nil }
 func (e *entry) mayBeginSleep(now time.Time) bool { return !e.inTransition() && now.After(e.held) }
 
 // mayBeginWake reports whether no wake is in progress, and none has failed just now.
-func (e *entry) mayBeginWake(now time.Time) bool { return e.waking == nil && !now.Before(e.rest) }
+func (e *entry) mayBeginWake(now time.Time, planned bool) bool {
+	resting := now.Before(e.rest) && (planned || !e.restPlanned)
+	return e.waking == nil && !resting
+}
 
 // confirmIdle adds a sample of a container that is falling asleep, and returns an activeError if it must stay awake.
-// If a user has requested the sleep, the use of the CPU and the disk does not count.
+// If a user has requested the sleep, timers and the use of the CPU and the disk do not count.
 func (e *entry) confirmIdle(now time.Time, a runtime.Activity, requested bool) error {
 	before := e.watch
 	e.observe(now, a)
 
 	if a.Peer.IsValid() {
 		return activeError(openConnection(a))
+	}
+	if a.KeptAwakeBy.PID != 0 {
+		return activeError(keptAwake(a))
 	}
 	if e.sessions > 0 || e.waking != nil {
 		return activeError("a session or a packet arrived for it")
@@ -59,6 +67,9 @@ func (e *entry) confirmIdle(now time.Time, a runtime.Activity, requested bool) e
 	}
 	if active {
 		return activeError("it " + e.what + " while it was falling asleep")
+	}
+	if why := e.waitsForTimer(now); why != "" && !requested && !e.yielding {
+		return activeError(why)
 	}
 	return nil
 }

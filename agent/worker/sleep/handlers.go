@@ -51,7 +51,7 @@ func (k *Keeper) use(ctx context.Context, id int, cause string) (done func(), er
 		e.rest = time.Time{}
 	})
 	done = func() {
-		k.with(id, func(e *entry) { e.sessions--; e.touch(time.Now(), "had a session") })
+		k.with(id, func(e *entry) { e.sessions--; e.touch(time.Now(), "had a session", wholeTime) })
 	}
 	c := k.Store.State().Container(id)
 	if c == nil {

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -22,14 +23,17 @@ func TestWhatKeepsAContainerAwake(t *testing.T) {
 		want     string
 	}{
 		{runtime.Activity{CPU: time.Second, Disk: 1 << 20}, ""},
-		{runtime.Activity{Sent: 9}, ""},                                // pings
-		{runtime.Activity{Opened: 9, Datagrams: 9, Incidental: 9}, ""}, // loopback and broadcasts
+		{runtime.Activity{Sent: 9}, ""}, // pings
+		{runtime.Activity{Opened: 9, Datagrams: runtime.Datagrams{Read: 9, GroupRead: 4, Sent: 5, Loopback: 5}}, ""},
+		{runtime.Activity{Cron: runtime.CronJob{From: now.Add(time.Minute), Until: now.Add(2 * time.Minute)}}, ""},
+		{runtime.Activity{Cron: runtime.CronJob{From: now.Add(-time.Minute), Until: now.Add(time.Second)}}, "cron"},
+		{runtime.Activity{KeptAwakeBy: runtime.GuestProcess{PID: 7, Name: "flock"}}, `process 7 ("flock")`},
 		{runtime.Activity{Timer: now.Add(time.Minute)}, ""},
 		{runtime.Activity{Timer: now.Add(5 * time.Second)}, "timers"},
 		{runtime.Activity{CPU: 10 * time.Second}, "10% of a core"},
 		{runtime.Activity{Disk: 100 << 20}, "its disk"},
 		{runtime.Activity{Opened: 1, Sent: 1}, "the network"},
-		{runtime.Activity{Datagrams: 1}, "the network"},
+		{runtime.Activity{Datagrams: runtime.Datagrams{Read: 1}}, "the network"},
 		{runtime.Activity{Peer: netip.MustParseAddrPort("192.0.2.7:22")}, "connection to 192.0.2.7:22"},
 	} {
 		var w watch
@@ -47,30 +51,21 @@ func TestBackOff(t *testing.T) {
 	for i, c := range []struct {
 		slept   time.Duration
 		planned bool
-		minutes time.Duration
+		seconds time.Duration
 	}{{time.Second, true, 1}, {0, false, 2}, {0, false, 4}, {0, false, 8}, {0, false, 8}, {time.Hour, false, 1}} {
-		if w.woke(c.slept, c.planned); w.idleTime(oneMinute) != c.minutes*time.Minute {
-			t.Errorf("after wake %d, the idle time is %s", i, w.idleTime(oneMinute))
+		w.woke(noon.Add(c.slept), applied.Asleep{Since: noon}, c.planned)
+		if got := w.idleTime(cluster.SleepSettings{SleepAfter: 1000}); got != c.seconds*time.Second {
+			t.Errorf("after wake %d, the idle time is %s", i, got)
+		}
+		if got := w.idleTime(oneMinute); got != time.Minute {
+			t.Errorf("after wake %d, an idle time of a minute is %s", i, got)
 		}
 	}
+	w = watch{}
 	w.observe(noon.Add(-time.Hour), runtime.Activity{})
 	w.failed(noon, "it failed")
 	w.failed(noon, "it failed")
 	if w.awake(noon.Add(19*time.Second), oneMinute, 0) == "" || w.awake(noon.Add(20*time.Second), oneMinute, 0) != "" {
 		t.Errorf("after two failures, the next attempt is at %s", w.retry)
-	}
-}
-
-func TestAlarm(t *testing.T) {
-	hourly := cluster.SleepSettings{WakeEvery: 3600_000}
-	for seconds, want := range map[time.Duration]bool{-70: false, -61: true, 5: true, 20: false} {
-		if got := alarm(noon.Add(seconds*time.Second), time.Time{}, hourly); (got != "") != want {
-			t.Errorf("%d s after the hour: %q", seconds, got)
-		}
-	}
-	for seconds, want := range map[time.Duration]bool{-5: false, -1: true, 3600: true} {
-		if got := alarm(noon.Add(seconds*time.Second), noon, oneMinute); (got != "") != want {
-			t.Errorf("%d s after the timer: %q", seconds, got)
-		}
 	}
 }

@@ -52,6 +52,8 @@ type Keeper struct {
 	bell        wait.Bell     // starts a pass
 	checkpoints chan struct{} // a semaphore for the containers that fall asleep by themselves
 
+	turns turns
+
 	mu      sync.Mutex
 	entries map[int]*entry
 }
@@ -121,18 +123,25 @@ func (k *Keeper) reattach(ctx context.Context, id int) error {
 // pass starts what is due, and reports whether anything can become due without a change.
 func (k *Keeper) pass(now time.Time) (poll bool) {
 	s := k.Store.State()
+	var sleepers []sleeper
 	for _, c := range s.On(k.Host) {
-		next := decide(now, c, k.Applied.Get(c.ID).State)
+		a := k.Applied.Get(c.ID).State
+		next := decide(now, c, a)
 		switch next.do {
 		case doIgnore:
 			continue
 		case doSleepIfIdle:
 			k.sleepIfIdle(now, c)
+		case doWakeIfDue:
+			k.with(c.ID, func(e *entry) { sleepers = append(sleepers, e.sleeper(now, c, a.Asleep)) })
 		case doWake:
 			k.wake(c.ID, next.cause, next.planned)
 		}
 		k.report(c)
 		poll = true
+	}
+	for _, w := range planWakes(now, sleepers) {
+		k.wake(w.id, w.cause, true)
 	}
 
 	k.mu.Lock()
@@ -150,7 +159,7 @@ func (k *Keeper) pass(now time.Time) (poll bool) {
 // sample observes a running container, unless its last sample is younger than age.
 func (k *Keeper) sample(id int, age time.Duration) (err error) {
 	var due bool
-	var last *runtime.Activity
+	last := runtime.NoActivity()
 	k.with(id, func(e *entry) {
 		due = time.Since(e.sampled) >= age && !e.inTransition()
 		if due && !e.sampled.IsZero() {
@@ -168,7 +177,9 @@ func (k *Keeper) sample(id int, age time.Duration) (err error) {
 
 func (k *Keeper) sleepIfIdle(now time.Time, c *cluster.Container) {
 	const jitter = 100 * time.Millisecond
-	if k.sample(c.ID, interval(c.SleepSettings)-jitter) != nil {
+	var interval time.Duration
+	k.with(c.ID, func(e *entry) { interval = e.interval(now, c.SleepSettings) })
+	if k.sample(c.ID, interval-jitter) != nil {
 		return
 	}
 	idle := func(e *entry) bool { return e.awake(now, c.SleepSettings, e.idleTime(c.SleepSettings)) == "" }
@@ -218,13 +229,14 @@ func (k *Keeper) sleep(ctx context.Context, c *cluster.Container, requested bool
 	}
 	k.with(c.ID, func(e *entry) {
 		e.falling = false
+		e.yielding = false
 		switch {
 		case err == nil:
 			e.failed(time.Now(), "")
 		case errors.As(err, new(activeError)):
-			e.touch(time.Now(), "was active")
+			e.touch(time.Now(), "was active", briefIdle)
 		case errors.Is(err, worker.ErrBusy):
-			e.touch(time.Now(), "was busy with another operation")
+			e.touch(time.Now(), "was busy with another operation", firstRetry)
 		case ctx.Err() == nil:
 			k.Log.Warn("failed to put a container to sleep", "container", c.ID, "error", err)
 			e.failed(time.Now(), cannotCheckpoint+runtime.Explain(err, k.Host))

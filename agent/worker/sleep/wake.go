@@ -3,6 +3,7 @@ package sleep
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -30,6 +31,11 @@ const (
 type wakeCall struct {
 	done chan struct{}
 	err  error
+
+	// Keeper.mu guards these. They change when a client joins a planned wake.
+	cause   string
+	since   time.Time
+	planned bool // no client waits for it
 }
 
 // Wanted implements runtime.StandInEvents.
@@ -51,16 +57,22 @@ func (k *Keeper) Undelivered(id int, frames [][]byte) {
 	})
 }
 
-// wake starts to wake a container, unless that is in progress. It returns nil shortly after a wake has failed.
+// wake starts to wake a container, unless that is in progress. It returns nil shortly after a wake has failed. A
+// planned wake waits for its turn, and does not move the container to another host.
 func (k *Keeper) wake(id int, cause string, planned bool) (call *wakeCall) {
 	since := time.Now()
 	first := false
 	k.with(id, func(e *entry) {
-		first = e.mayBeginWake(since)
+		first = e.mayBeginWake(since, planned)
 		if first {
-			e.waking = &wakeCall{done: make(chan struct{})}
+			e.waking = &wakeCall{done: make(chan struct{}), cause: cause, since: since, planned: planned}
 		}
 		call = e.waking
+		if call != nil && call.planned && !planned {
+			call.cause = cause
+			call.since = since
+			call.planned = false
+		}
 	})
 	if !first {
 		return call
@@ -69,16 +81,20 @@ func (k *Keeper) wake(id int, cause string, planned bool) (call *wakeCall) {
 		defer close(call.done)
 		defer k.bell.Ring()
 		asleep := k.Applied.Get(id).Asleep
-		call.err = k.tryToWake(ctx, id, cause, since)
+		call.err = k.tryToWake(ctx, id, call)
+		booted := k.Applied.Get(id).Woke == nil
 		k.with(id, func(e *entry) {
+			cause = call.cause
 			e.waking = nil
 			e.admitted = false
 			e.wantedBy = ""
 			e.rest = time.Time{}
 			if call.err != nil {
 				e.rest = time.Now().Add(restTime)
+				e.restPlanned = call.planned
 			} else if asleep != nil {
-				e.woke(since.Sub(asleep.Since), planned)
+				e.woke(time.Now(), *asleep, call.planned)
+				e.resumed = !booted
 			}
 		})
 
@@ -96,37 +112,57 @@ func (k *Keeper) wake(id int, cause string, planned bool) (call *wakeCall) {
 var errGone = errors.New("it was migrated, stopped or destroyed")
 
 // tryToWake wakes a container as soon as this host has the memory, and nothing else works on the container.
-func (k *Keeper) tryToWake(ctx context.Context, id int, cause string, since time.Time) error {
-	for deadline := since.Add(wakeTimeout); ; {
+func (k *Keeper) tryToWake(ctx context.Context, id int, call *wakeCall) error {
+	defer k.turns.leave(id)
+	var deadline time.Time
+	for {
 		s := k.Store.State()
 		c := s.Container(id)
 		if c == nil || c.Host != k.Host || c.Desired != cluster.WantRunning {
 			return errGone
 		}
-		var err error
 		var held bool
+		var w wakeCall
 		k.with(id, func(e *entry) {
+			w = *call
 			held = time.Now().Before(e.held)
 			if held {
 				e.admitted = false
 			}
 		})
+		deadline = later(deadline, w.since.Add(wakeTimeout))
+
+		var err error
 		if s.ActiveMigration(id) != nil || held {
+			k.turns.leave(id)
 			err = worker.ErrBusy
 			deadline = time.Now().Add(wakeTimeout)
+		} else if !k.turns.take(id, w.planned, time.Since(w.since)) {
+			err = worker.ErrBusy
+			deadline = later(deadline, time.Now().Add(time.Second)) // for at least one attempt
 		} else if err = k.admit(s, c); err == nil {
-			if err = k.Steps.Wake(ctx, id, cause, since); !errors.Is(err, worker.ErrBusy) {
+			if err = k.Steps.Wake(ctx, id, w.cause, w.since); !errors.Is(err, worker.ErrBusy) {
 				return err
 			}
-		} else if k.sleepNeighbour(ctx, s) {
+		} else if k.sleepNeighbour(ctx, s, w.planned) {
 			continue
-		} else if time.Since(since) >= neighbourTimeout {
-			k.with(id, func(e *entry) { e.wantedBy = cause }) // the leader looks for another host
+		} else if !w.planned && time.Since(w.since) >= neighbourTimeout {
+			k.with(id, func(e *entry) { e.wantedBy = w.cause }) // the leader looks for another host
 		}
-		if time.Now().After(deadline) || wait.Sleep(ctx, 50*time.Millisecond) != nil {
+
+		k.turns.pass(id)
+		if time.Now().After(deadline) || wait.Sleep(ctx, retryInterval(w.planned)) != nil {
 			return err
 		}
 	}
+}
+
+// retryInterval returns the time between the attempts of a wake. Hundreds of planned ones may be waiting.
+func retryInterval(planned bool) time.Duration {
+	if planned {
+		return 50*time.Millisecond + rand.N(200*time.Millisecond)
+	}
+	return 50 * time.Millisecond
 }
 
 // admitStart sets the host's memory aside for the start of c until done is called, which is also due after an error.
@@ -136,7 +172,7 @@ func (k *Keeper) admitStart(ctx context.Context, c *cluster.Container) (done fun
 		return func() {}, nil
 	}
 	k.with(c.ID, func(*entry) {})
-	for err = k.admit(k.Store.State(), c); err != nil && k.sleepNeighbour(ctx, k.Store.State()); {
+	for err = k.admit(k.Store.State(), c); err != nil && k.sleepNeighbour(ctx, k.Store.State(), false); {
 		err = k.admit(k.Store.State(), c)
 	}
 	return func() { k.with(c.ID, func(e *entry) { e.admitted = false }) }, err
@@ -170,8 +206,8 @@ func (k *Keeper) admit(s *state.State, c *cluster.Container) error {
 }
 
 // sleepNeighbour puts the container to sleep that has been idle for the longest time, among those that may sleep. It
-// reports whether it found one.
-func (k *Keeper) sleepNeighbour(ctx context.Context, s *state.State) bool {
+// reports whether it found one. Unless the memory is for a planned wake, it also takes one that waits for a timer.
+func (k *Keeper) sleepNeighbour(ctx context.Context, s *state.State, planned bool) bool {
 	active := map[int]time.Time{}
 	awake := slices.DeleteFunc(s.On(k.Host), func(c *cluster.Container) bool {
 		if decide(time.Now(), c, k.Applied.Get(c.ID).State).do != doSleepIfIdle {
@@ -181,17 +217,28 @@ func (k *Keeper) sleepNeighbour(ctx context.Context, s *state.State) bool {
 		return false
 	})
 	slices.SortFunc(awake, func(a, b *cluster.Container) int { return active[a.ID].Compare(active[b.ID]) })
-	for _, c := range awake {
-		idle := func(e *entry) bool { return e.awake(time.Now(), c.SleepSettings, earlyIdle) == "" }
-		if k.sample(c.ID, earlyIdle) != nil {
-			continue
-		}
-		if !k.claim(c.ID, idle) {
-			continue
-		}
-		if k.sleep(ctx, c, false) == nil {
-			return true
+	for _, yielding := range slices.Compact([]bool{false, !planned}) {
+		for _, c := range awake {
+			if k.sleepEarly(ctx, c, yielding) {
+				return true
+			}
 		}
 	}
 	return false
+}
+
+// sleepEarly puts a container to sleep if it has been idle for earlyIdle, and reports whether it has. A yielding one
+// also sleeps while it waits for a timer or in a job.
+func (k *Keeper) sleepEarly(ctx context.Context, c *cluster.Container, yielding bool) bool {
+	if k.sample(c.ID, earlyIdle) != nil {
+		return false
+	}
+	idle := func(e *entry) bool {
+		if !yielding {
+			return e.awake(time.Now(), c.SleepSettings, earlyIdle) == ""
+		}
+		e.yielding = e.sessions == 0 && e.busy(time.Now(), c.SleepSettings, earlyIdle) == ""
+		return e.yielding
+	}
+	return k.claim(c.ID, idle) && k.sleep(ctx, c, false) == nil
 }

@@ -1,5 +1,5 @@
-// Package activity reads from /proc whether a container uses its network, on which ports it listens, and when its next
-// wall-clock timer expires. It does not decide whether the container is idle.
+// Package activity reads from /proc whether a container uses its network, on which ports it listens, which jobs
+// it runs, and when its next timer expires. It does not decide whether the container is idle.
 //
 // The one rule for callers: the result is exact only for a container that is frozen and gets no packets.
 package activity
@@ -20,12 +20,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
-// Read returns the counters, sockets and timer of a container's activity. pids are its processes, and init is one of
-// them. last is an earlier sample of the same run, or nil. If the container had no connection then and has opened none
-// since, the result lacks its TCP listeners.
+// Read returns the counters, sockets, tasks and timer of a container's activity. pids are its processes, and init is
+// one of them. last is an earlier sample of the same run, or nil. If the container had no connection then and has
+// opened none since, the result lacks its TCP listeners.
 func Read(init int, pids []int, last *runtime.Activity) (a runtime.Activity, err error) {
 	files := map[string]string{}
 	// The counters come first, so that a connection is either in the tables or counted in the next sample.
@@ -41,7 +40,11 @@ func Read(init int, pids []int, last *runtime.Activity) (a runtime.Activity, err
 		files[name] = string(b)
 	}
 	a = parse(files)
-	a.Timer = nextTimer(pids)
+	if _, read := files["tcp"]; !read {
+		a.HalfClosed = last.HalfClosed
+	}
+	addDescriptors(&a, pids)
+	a.Tasks = readStatuses(pids).tasks()
 	return a, nil
 }
 
@@ -49,25 +52,50 @@ func Read(init int, pids []int, last *runtime.Activity) (a runtime.Activity, err
 func parse(files map[string]string) (a runtime.Activity) {
 	n := counters(files["snmp"] + files["netstat"] + files["snmp6"])
 	a.Opened = opened(n)
-	a.Datagrams = n["UdpInDatagrams"] + n["UdpOutDatagrams"] + n["Udp6InDatagrams"] + n["Udp6OutDatagrams"]
-	a.Incidental = n["IpExtInMcastPkts"] + n["IpExtOutMcastPkts"] + n["IpExtInBcastPkts"] + n["IpExtOutBcastPkts"] +
-		n["Ip6InMcastPkts"] + n["Ip6OutMcastPkts"]
+	a.Accepted = n["TcpPassiveOpens"]
+	var loopback int64
 	for line := range strings.Lines(files["dev"]) {
-		const sentPackets = 9
+		const sentBytes, sentPackets = 8, 9
 		name, rest, _ := strings.Cut(line, ":")
 		if f := strings.Fields(rest); len(f) > sentPackets && strings.TrimSpace(name) == "lo" {
-			a.Incidental += 2 * number(f[sentPackets], 10) // a datagram is sent and read
+			loopback = number(f[sentPackets], 10)
 		} else if len(f) > sentPackets {
 			a.Sent += number(f[sentPackets], 10)
+			a.SentBytes += number(f[sentBytes], 10)
 		}
 	}
+	a.Datagrams = datagrams(n, loopback)
 	addSockets(&a, unix.IPPROTO_TCP, files["tcp"]+files["tcp6"])
 	addSockets(&a, unix.IPPROTO_UDP, files["udp"]+files["udp6"])
 	slices.SortFunc(a.Ports.Listeners, func(x, y runtime.Listener) int {
 		return cmp.Or(cmp.Compare(x.Proto, y.Proto), x.Address.Compare(y.Address))
 	})
 	a.Ports.Listeners = slices.Compact(a.Ports.Listeners)
+	slices.SortFunc(a.HalfClosed, netip.AddrPort.Compare)
 	return a
+}
+
+// datagrams takes the SNMP counters, and the packets of all protocols on the loopback interface.
+func datagrams(n map[string]int64, loopback int64) runtime.Datagrams {
+	sum := func(names string) (total int64) {
+		for name := range strings.FieldsSeq(names) {
+			total += n[name]
+		}
+		return total
+	}
+	// A segment from outside either belongs to a connection, which is activity anyway, or is answered with a reset.
+	// A reset on the loopback interface is received too, and ends an attempt or a connection.
+	segments := sum("TcpInSegs TcpAttemptFails TcpEstabResets") - n["TcpOutRsts"]
+	icmp := sum("IcmpInDestUnreachs Icmp6InDestUnreachs") + 2*sum("IcmpInEchoReps Icmp6InEchoReplies")
+	unread := sum("UdpIgnoredMulti Udp6IgnoredMulti Icmp6InRouterAdvertisements Icmp6InGroupMembQueries")
+	return runtime.Datagrams{
+		Read:      sum("UdpInDatagrams Udp6InDatagrams"),
+		Sent:      sum("UdpOutDatagrams Udp6OutDatagrams"),
+		GroupRead: sum("IpExtInMcastPkts IpExtInBcastPkts Ip6InMcastPkts") - unread,
+		GroupSent: sum("IpExtOutMcastPkts IpExtOutBcastPkts Ip6OutMcastPkts") -
+			sum("Icmp6OutMLDv2Reports Icmp6OutRouterSolicits"),
+		Loopback: loopback - segments - icmp,
+	}
 }
 
 func opened(n map[string]int64) int64 { return n["TcpActiveOpens"] + n["TcpPassiveOpens"] }
@@ -101,7 +129,8 @@ func number(word string, base int) int64 {
 func addSockets(a *runtime.Activity, proto byte, table string) {
 	for line := range strings.Lines(table) {
 		f := strings.Fields(line)
-		if len(f) < 5 {
+		const inode = 9
+		if len(f) <= inode {
 			continue
 		}
 		local := endpoint(f[1])
@@ -115,12 +144,16 @@ func addSockets(a *runtime.Activity, proto byte, table string) {
 			continue
 		}
 
+		unsent, unread, _ := strings.Cut(f[4], ":")
+		// The program has closed it, and the peer has acknowledged everything. A scanner may never close its side.
+		abandoned := state == unix.BPF_TCP_FIN_WAIT2 && f[inode] == "0"
 		switch {
 		case proto == unix.IPPROTO_UDP || state == unix.BPF_TCP_LISTEN:
 			a.Ports.Listeners = append(a.Ports.Listeners, runtime.Listener{Proto: proto, Address: local})
-			_, unread, _ := strings.Cut(f[4], ":")
 			a.Unread += number(unread, 16)
-		case state != unix.BPF_TCP_TIME_WAIT && state != unix.BPF_TCP_CLOSE:
+		case state == unix.BPF_TCP_CLOSE_WAIT && number(unsent, 16) == 0:
+			a.HalfClosed = append(a.HalfClosed, remote)
+		case state != unix.BPF_TCP_TIME_WAIT && state != unix.BPF_TCP_CLOSE && !abandoned:
 			a.Peer = remote
 		}
 	}
@@ -138,30 +171,9 @@ func endpoint(text string) netip.AddrPort {
 	return netip.AddrPortFrom(a.Unmap(), uint16(number(port, 16)))
 }
 
-// nextTimer returns when the first timerfd of the processes expires that is set to a time of day, or the zero time.
-// Relative timers do not count, because their clocks stop with the container.
-func nextTimer(pids []int) (first time.Time) {
-	for _, pid := range pids {
-		fds, _ := proc.Descriptors(pid) // the process may have exited
-		for _, fd := range fds {
-			if fd.Target != "anon_inode:[timerfd]" {
-				continue
-			}
-			info := proc.FDInfo(pid, fd.FD)
-			left := wallClockTimer(string(info))
-			if left <= 0 {
-				continue
-			}
-			if first.IsZero() || left < time.Until(first) {
-				first = time.Now().Round(0).Add(left)
-			}
-		}
-	}
-	return first
-}
-
-// wallClockTimer returns the time that is left of the timerfd with this fdinfo, or 0 unless it is set to a time of day.
-func wallClockTimer(info string) time.Duration {
+// timeLeft returns the time that is left of the timerfd with this fdinfo. It returns 0 unless the timer is set to a
+// time of day or uses CLOCK_BOOTTIME, because the others stop with the container.
+func timeLeft(info string) time.Duration {
 	const never = 50 * 365 * 24 * 3600 // seconds; programs set such a timer to learn of changes of the clock
 	var clock, ticks, flags, seconds, nanoseconds int64
 	_, timer, _ := strings.Cut(info, "clockid:")
@@ -173,7 +185,9 @@ func wallClockTimer(info string) time.Duration {
 
 	wallClock := clock == unix.CLOCK_REALTIME || clock == unix.CLOCK_REALTIME_ALARM
 	absolute := flags&unix.TFD_TIMER_ABSTIME != 0
-	if !wallClock || !absolute || seconds > never {
+	bootTime := clock == unix.CLOCK_BOOTTIME || clock == unix.CLOCK_BOOTTIME_ALARM
+	continues := bootTime || (wallClock && absolute)
+	if !continues || seconds > never {
 		return 0
 	}
 	return time.Duration(seconds)*time.Second + time.Duration(nanoseconds)

@@ -5,7 +5,9 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -17,7 +19,7 @@ import (
 func TestSockets(t *testing.T) {
 	const loopback, any4, own, client = "0100007F", "00000000", "010200C0", "070200C0"
 	row := func(local, remote string, state int) string {
-		return fmt.Sprintf(" 0: %s %s %02X 00000000:00000010 00:00000000\n", local, remote, state)
+		return fmt.Sprintf(" 0: %s %s %02X 00000000:00000010 00:00000000 0 0 0 0\n", local, remote, state)
 	}
 	quiet := "  sl  local_address rem_address   st tx_queue rx_queue\n" +
 		row(any4+":0050", any4+":0000", unix.BPF_TCP_LISTEN) +
@@ -29,9 +31,58 @@ func TestSockets(t *testing.T) {
 	if got := fmt.Sprint(a.Ports.Listeners); a.Peer.IsValid() || got != "[{6 0.0.0.0:80} {17 192.0.2.1:53}]" {
 		t.Errorf("it has the peer %s and the listeners %s", a.Peer, got)
 	}
-	a = parse(map[string]string{"tcp": quiet + row(own+":0050", client+":9001", unix.BPF_TCP_CLOSE_WAIT)})
-	if a.Peer != netip.MustParseAddrPort("192.0.2.7:36865") {
-		t.Errorf("it has the peer %s", a.Peer)
+	connection := func(state int) string { return row(own+":0050", client+":9001", state) }
+	for table, want := range map[string]string{
+		connection(unix.BPF_TCP_ESTABLISHED): "192.0.2.7:36865 []",
+		connection(unix.BPF_TCP_CLOSE_WAIT):  "invalid AddrPort [192.0.2.7:36865]",
+		connection(unix.BPF_TCP_FIN_WAIT2):   "invalid AddrPort []",
+		// Data waits for the peer, and the program still has the socket.
+		strings.Replace(connection(unix.BPF_TCP_CLOSE_WAIT), " 00000000:", " 00000001:", 1): "192.0.2.7:36865 []",
+		strings.Replace(connection(unix.BPF_TCP_FIN_WAIT2), " 0\n", " 77\n", 1):             "192.0.2.7:36865 []",
+	} {
+		a = parse(map[string]string{"tcp": quiet + table})
+		if got := fmt.Sprint(a.Peer, a.HalfClosed); got != want {
+			t.Errorf("%s: the peer and the half-closed connections are %s", table, got)
+		}
+	}
+}
+
+func TestDatagramsFromOutside(t *testing.T) {
+	type counts = map[string]int64
+	for name, noise := range map[string]counts{
+		"nothing":                  {},
+		"a local TCP server":       {"lo": 40, "TcpInSegs": 40},
+		"a local UDP server":       {"lo": 40, "UdpInDatagrams": 40, "UdpOutDatagrams": 40},
+		"a closed local UDP port":  {"lo": 40, "UdpOutDatagrams": 20, "IcmpInDestUnreachs": 20},
+		"a closed local TCP port":  {"lo": 40, "TcpInSegs": 40, "TcpOutRsts": 20, "TcpAttemptFails": 20},
+		"broadcasts that it reads": {"UdpInDatagrams": 40, "IpExtInBcastPkts": 40},
+		"other broadcasts":         {"UdpIgnoredMulti": 40, "IpExtInBcastPkts": 40},
+		"a scan and a local UDP server": {
+			"TcpInSegs": 9, "TcpOutRsts": 9, "lo": 40, "UdpInDatagrams": 40, "UdpOutDatagrams": 40,
+		},
+	} {
+		if datagrams(noise, noise["lo"]).ExternalSince(runtime.Datagrams{}) {
+			t.Errorf("%s counts as a client", name)
+		}
+		noise["UdpInDatagrams"]++
+		noise["UdpOutDatagrams"]++
+		if !datagrams(noise, noise["lo"]).ExternalSince(runtime.Datagrams{}) {
+			t.Errorf("%s hides a client", name)
+		}
+	}
+}
+
+func TestReadFindsTheFileThatKeepsItAwake(t *testing.T) {
+	self := os.Getpid()
+	f, err := os.Create(filepath.Join(t.TempDir(), runtime.KeepAwakeFile))
+	if err != nil {
+		t.Fatal(err)
+	}
+	open, _ := Read(self, []int{self}, nil)
+	f.Close()
+	closed, _ := Read(self, []int{self}, nil)
+	if open.KeptAwakeBy.PID != self || closed.KeptAwakeBy.PID != 0 {
+		t.Errorf("it is kept awake by %v, and after the close by %v", open.KeptAwakeBy, closed.KeptAwakeBy)
 	}
 }
 
@@ -79,13 +130,17 @@ func TestReadCountsAndFindsTheTimer(t *testing.T) {
 	if err != nil || before.Timer.Sub(due).Abs() > time.Minute {
 		t.Fatalf("the timer is at %s, want %s: %v", before.Timer, due, err)
 	}
+	set(unix.CLOCK_BOOTTIME, 0, int64(time.Hour/2))
+	if a, _ := Read(self, []int{self}, nil); due.Sub(a.Timer).Round(10*time.Minute) != time.Hour/2 {
+		t.Errorf("with a timer of CLOCK_BOOTTIME, the first one is at %s", a.Timer)
+	}
 	c, err := net.Dial("udp", "127.0.0.1:9")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
 	fmt.Fprint(c, "x")
-	if after, _ := Read(self, nil, nil); after.Datagrams <= before.Datagrams || after.Incidental <= before.Incidental {
+	if after, _ := Read(self, nil, nil); after.Datagrams.Sent <= before.Datagrams.Sent {
 		t.Errorf("a datagram on the loopback interface changed %+v to %+v", before, after)
 	}
 }

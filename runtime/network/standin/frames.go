@@ -54,6 +54,9 @@ func (id Identity) judge(b []byte, ports *runtime.OpenPorts) verdict {
 	}
 
 	if name, to := opens(p); name != "" && ports.Listens(p.Protocol, to) {
+		if !ports.Wakes(p.Protocol, to.Port()) {
+			return verdict{} // no reset: the port is open, and the sender gets through if something else wakes it
+		}
 		return verdict{hold: true, cause: fmt.Sprintf("%s/%d from %s", name, to.Port(), p.From)}
 	}
 	if ports.Filters || p.Fragment {

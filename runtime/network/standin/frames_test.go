@@ -89,6 +89,13 @@ func TestJudge(t *testing.T) {
 			}
 		}
 	}
+	onlyWeb := webAndNameServer
+	onlyWeb.WakeOn = []runtime.PortRange{{Proto: unix.IPPROTO_TCP, First: 50, Last: 80}}
+	for i, want := range []string{"wakes", "wakes", "is dropped"} {
+		if got := outcome(identity.judge(samples()["wakes"][i], &onlyWeb)); got != want {
+			t.Errorf("if only TCP wakes it, frame %d %s", i, got)
+		}
+	}
 	closed := transport(own4, unix.IPPROTO_TCP, 81, packet.SYN)
 	for want, ports := range map[string]*runtime.OpenPorts{
 		"is held": nil, "is dropped": {Filters: true}, "wakes": {Filters: true, Redirects: true},

@@ -63,6 +63,7 @@ func sleepText(c api.Container) string {
 	}
 	say(c.SleepAfter > 0, "after "+c.SleepAfter.Duration().String()+" idle")
 	say(c.WakeEvery > 0, "wakes every "+c.WakeEvery.Duration().String())
+	say(len(c.WakeOn) > 0, "wakes only for "+strings.Join(c.WakeOn, " "))
 	say(!c.Sleep.Since.IsZero(), "asleep since "+Time(c.Sleep.Since))
 	say(c.Sleep.ReservedPercent > 0, fmt.Sprintf("reserves %d%% of its memory and CPU", c.Sleep.ReservedPercent))
 	say(c.Sleep.WantedBy != "", "waits for memory to wake for "+c.Sleep.WantedBy)

@@ -65,7 +65,7 @@ const titles: Record<string, string> = {
 /** The keys whose title is the key itself. Any other word with two dashes may be the flag of another program. */
 const plain = new Set(
   `template swap disk read_rate write_rate network name hostname labels description command user stop_signal
-  sleep_after wake_every disabled group max_per_host max_per_zone priority stay host project size user_data
+  sleep_after wake_every wake_on disabled group max_per_host max_per_zone priority stay host project size user_data
   wait_for_capacity`.split(/\s+/),
 );
 

@@ -90,7 +90,7 @@ function Details({ container: c }: Props) {
   );
 }
 
-function Sleep({ container: { sleep, sleep_after, wake_every, awake } }: Props) {
+function Sleep({ container: { sleep, sleep_after, wake_every, wake_on, awake } }: Props) {
   const last = sleep?.last_wake;
   return (
     <Panel title="Sleep">
@@ -98,6 +98,7 @@ function Sleep({ container: { sleep, sleep_after, wake_every, awake } }: Props) 
         items={{
           Sleeps: sleep_after ? `after ${shortDuration(sleep_after)} without activity` : "only on request",
           "Wakes every": wake_every && shortDuration(wake_every),
+          "Wakes on": wake_on?.join(", "),
           "Fell asleep": sleep?.since && <Time value={sleep.since} />,
           "Awake because": awake,
           "Waits for memory": sleep?.wanted_by && `to wake for ${sleep.wanted_by}`,

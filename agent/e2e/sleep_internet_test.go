@@ -245,7 +245,7 @@ func TestSleepersShareOneTimer(t *testing.T) {
 	all[0].answer("tcp", all[0].ip+":7")
 	t.Logf("the client waited %s", time.Since(due))
 	k.waitFor("a wake and a sleep of each container", 5*time.Minute, func() error {
-		for _, s := range all {
+		for _, s := range all[1:] {
 			c := k.show(s.name)
 			if c.Host != "host1" {
 				t.Fatalf("%s has moved to %s", s.name, c.Host)

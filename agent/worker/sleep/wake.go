@@ -144,7 +144,7 @@ func (k *Keeper) tryToWake(ctx context.Context, id int, call *wakeCall) error {
 			if err = k.Steps.Wake(ctx, id, w.cause, w.since); !errors.Is(err, worker.ErrBusy) {
 				return err
 			}
-		} else if k.sleepNeighbour(ctx, s, w.planned) {
+		} else if k.sleepNeighbour(ctx, s, !w.planned) {
 			continue
 		} else if !w.planned && time.Since(w.since) >= neighbourTimeout {
 			k.with(id, func(e *entry) { e.wantedBy = w.cause }) // the leader looks for another host
@@ -172,7 +172,7 @@ func (k *Keeper) admitStart(ctx context.Context, c *cluster.Container) (done fun
 		return func() {}, nil
 	}
 	k.with(c.ID, func(*entry) {})
-	for err = k.admit(k.Store.State(), c); err != nil && k.sleepNeighbour(ctx, k.Store.State(), false); {
+	for err = k.admit(k.Store.State(), c); err != nil && k.sleepNeighbour(ctx, k.Store.State(), true); {
 		err = k.admit(k.Store.State(), c)
 	}
 	return func() { k.with(c.ID, func(e *entry) { e.admitted = false }) }, err
@@ -206,8 +206,8 @@ func (k *Keeper) admit(s *state.State, c *cluster.Container) error {
 }
 
 // sleepNeighbour puts the container to sleep that has been idle for the longest time, among those that may sleep. It
-// reports whether it found one. Unless the memory is for a planned wake, it also takes one that waits for a timer.
-func (k *Keeper) sleepNeighbour(ctx context.Context, s *state.State, planned bool) bool {
+// reports whether it found one. For a client, it also takes one that waits for a timer.
+func (k *Keeper) sleepNeighbour(ctx context.Context, s *state.State, forClient bool) bool {
 	active := map[int]time.Time{}
 	awake := slices.DeleteFunc(s.On(k.Host), func(c *cluster.Container) bool {
 		if decide(time.Now(), c, k.Applied.Get(c.ID).State).do != doSleepIfIdle {
@@ -217,7 +217,7 @@ func (k *Keeper) sleepNeighbour(ctx context.Context, s *state.State, planned boo
 		return false
 	})
 	slices.SortFunc(awake, func(a, b *cluster.Container) int { return active[a.ID].Compare(active[b.ID]) })
-	for _, yielding := range slices.Compact([]bool{false, !planned}) {
+	for _, yielding := range slices.Compact([]bool{false, forClient}) {
 		for _, c := range awake {
 			if k.sleepEarly(ctx, c, yielding) {
 				return true

@@ -25,6 +25,7 @@ func (a *Agent) wireMetrics(n *node) rpc.Handlers {
 		exporter.Worker = &metrics.Worker{
 			Samples: n.sampler.Samples, Hits: n.limits.Hits, Lag: n.syncer.Lag, Observe: n.boot.Observe,
 			Fenced: n.renewer.Fenced, NetworkFault: n.repairs.Fault, NetworkRepairs: n.repairs.Repairs,
+			Memory: n.gauge.Reading, Space: n.space.Reading,
 		}
 	}
 	diagnose := func(r *http.Request) (any, error) {

@@ -118,7 +118,7 @@ func (a *Agent) wireLeader(n *node) {
 		rescuer := &rescue.Duty{Controller: migrator, Timing: timing, Record: n.events.Record}
 		relief := &overcommit.Relief{Controller: migrator, Power: switcher, Record: n.events.Record}
 		demands := &overcommit.Demands{Store: st, Placement: placer, Interval: 2 * timing.Measure}
-		notifications := notify.NewDuty(n.notifier.Service)
+		notifications := notify.NewDuty(n.notifier.Service, placer.Usage.Shortages)
 		return []leader.Duty{
 			{Name: "begin failovers", Tick: watcher.Tick, Wait: watcher.Wait},
 			{

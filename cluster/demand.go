@@ -1,5 +1,7 @@
 package cluster
 
+import "cmp"
+
 // ReliefLevel is the feature level of demands, and of migrations that may exceed the reservations of their target.
 const ReliefLevel Level = 2
 
@@ -43,13 +45,33 @@ func (c *Container) UpdateDemand(p Policy) {
 	if !c.Demand.Known() {
 		return
 	}
-	limits := c.Limits.Resources()
-	ram := max(min(c.Demand.RAM, limits.RAM), c.Rules.Guarantee)
-	cpu := c.Demand.MilliCPU
-	if limits.MilliCPU > 0 {
-		cpu = min(cpu, limits.MilliCPU)
+	d := c.Demand.Within(&c.Spec)
+	c.ReservedDemand = Demand{MilliCPU: scale(d.MilliCPU, p.CPUPercent), RAM: scale(d.RAM, p.RAMPercent)}
+}
+
+// Within returns the demand that a container counts with: at most its limits, and at least its guarantee. An unknown
+// demand stays zero.
+func (d Demand) Within(spec *Spec) Demand {
+	if !d.Known() {
+		return Demand{}
 	}
-	c.ReservedDemand = Demand{MilliCPU: scale(cpu, p.CPUPercent), RAM: scale(ram, p.RAMPercent)}
+	limits := spec.Limits.Resources()
+	if limits.RAM > 0 {
+		d.RAM = min(d.RAM, limits.RAM)
+	}
+	d.RAM = max(d.RAM, spec.Rules.Guarantee)
+	if limits.MilliCPU > 0 {
+		d.MilliCPU = min(d.MilliCPU, limits.MilliCPU)
+	}
+	return d
+}
+
+// WithoutRatios converts reserved CPU and memory to real cores and bytes. It reverses what UpdateDemand does.
+func (p Policy) WithoutRatios(reserved Resources) Demand {
+	return Demand{
+		MilliCPU: reserved.MilliCPU * 100 / cmp.Or(p.CPUPercent, 100),
+		RAM:      reserved.RAM * 100 / cmp.Or(p.RAMPercent, 100),
+	}
 }
 
 // scale is like percent, but exact for small values.

@@ -10,7 +10,7 @@ type Topic string
 
 // The topics.
 const (
-	TopicHost          Topic = "host"           // a host is down or unhealthy
+	TopicHost          Topic = "host"           // a host is down, unhealthy or short of memory
 	TopicQuorum        Topic = "quorum"         // a host has no leader
 	TopicFailover      Topic = "failover"       // a container has failed over, or waits to
 	TopicUnprotected   Topic = "unprotected"    // a highly available container cannot fail over

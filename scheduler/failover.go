@@ -3,6 +3,7 @@ package scheduler
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -13,6 +14,7 @@ type Loss struct {
 	Host     string
 	Protects int        // number of protected containers on it
 	Unplaced []Unplaced // protected containers that would fit nowhere
+	Short    []string   // a sentence for each host that the failovers would leave short of memory
 }
 
 // WhatIf returns where the protected containers of a host would go if it failed, and which would fit nowhere.
@@ -24,7 +26,12 @@ func WhatIf(snap Snapshot, host string) (Loss, []cluster.Move) {
 	}
 	loss := Loss{Host: host}
 	var moves []cluster.Move
-	targets := m.failoverTargets(h)
+	var targets map[int]int
+	m.withoutHost(h, func(protected []int) {
+		loss.Short = m.shortAfterFailover(m.failOver(h, cs))
+		targets = m.placeAfterLoss(protected)
+	})
+	why := "no host has capacity for it after placing the other containers of " + host
 	for _, i := range m.protectedOn(h) {
 		loss.Protects++
 		c := cs[i]
@@ -34,10 +41,55 @@ func WhatIf(snap Snapshot, host string) (Loss, []cluster.Move) {
 			})
 			continue
 		}
-		loss.Unplaced = append(loss.Unplaced,
-			Unplaced{c.ID, c.Name, "no host has capacity for it after placing the other containers of " + host})
+		loss.Unplaced = append(loss.Unplaced, Unplaced{c.ID, c.Name, why + describeUse(snap.Uses[c.ID])})
 	}
 	return loss, moves
+}
+
+func describeUse(use Use) string {
+	if use.Memory == 0 {
+		return ""
+	}
+	return fmt.Sprintf("; it uses %s of memory and %s of disk space",
+		cluster.Bytes(use.Memory), cluster.Bytes(use.Disk))
+}
+
+// failOver puts the highly available containers of a host on the hosts of their standbys, and returns those hosts in
+// order. Call it within withoutHost.
+func (m *Model) failOver(host int, cs []cluster.Container) (receivers []int) {
+	for i := range cs {
+		to := int(m.items[i].standby) - 1
+		hasStandby := to >= 0 && !stuck(m.unavailable[to])
+		if cs[i].Host == m.Name(host) && hasStandby && !m.items[i].protected() {
+			m.Put(i, to)
+			receivers = append(receivers, to)
+		}
+	}
+	slices.Sort(receivers)
+	return slices.Compact(receivers)
+}
+
+// shortAfterFailover describes those of the hosts that are short of overcommitted memory. The reservation of a standby
+// does not prevent that.
+func (m *Model) shortAfterFailover(hosts []int) (sentences []string) {
+	for _, h := range hosts {
+		size := m.capacity[h].UsedRAM
+		memory := Fill{Size: size, Used: size - m.free[h].UsedRAM - m.headroom[h]}
+		if m.policy.OvercommitsMemory() && memory.Short() {
+			sentences = append(sentences,
+				fmt.Sprintf("%s would be short of memory: %s would be in use", m.Name(h), memory))
+		}
+	}
+	return sentences
+}
+
+// placeAfterLoss is placeBestFit for the items of a failed host. Those that fit nowhere else may use the headroom.
+func (m *Model) placeAfterLoss(items []int) map[int]int {
+	targets := m.placeBestFit(items)
+	left := slices.DeleteFunc(slices.Clone(items), func(i int) bool { return m.Host(i) >= 0 })
+	defer m.lendHeadroom()()
+	maps.Copy(targets, m.placeBestFit(left))
+	return targets
 }
 
 // protectedOn lists the protected items of a host by priority, then largest first.
@@ -104,23 +156,36 @@ type Headroom struct {
 	Now      int
 	AfterAny int    // after the worst host failure and its failover
 	Worst    string // the host of that failure
+	// Idle is what Now would be if the new containers used nothing. So many can be created.
+	Idle int
+	// Memory and Disk are the bytes that each is expected to use. They are 0 where reservations prevent a shortage.
+	Memory, Disk int64
 }
 
 // maxHeadroom caps the count, because an empty shape always fits.
 const maxHeadroom = 1_000_000
 
-// Capacity counts how many more containers like the request fit, now and after any one host failure.
+// Capacity counts how many more containers like the request fit, now and after any one host failure. Where memory or
+// disk space is overcommitted, it expects them to use as much as the present containers do.
 func Capacity(snap Snapshot, req Request) Headroom {
+	snap.useHeadroom = req.Rules.Pinned != "" // as in Place
 	m, _ := snap.model()
-	headroom := Headroom{Now: fill(m, req)}
+	headroom := Headroom{Idle: fill(m, req)}
+	expected := snap.expectedUse(req.Need)
+	headroom.Memory = expected.Memory
+	headroom.Disk = expected.Disk
+	req.Need = withUse(req.Need, expected)
+	m, _ = snap.model()
+	headroom.Now = fill(m, req)
 	headroom.AfterAny = headroom.Now
 	for h := range m.hosts {
 		if m.unavailable[h] != "" {
 			continue
 		}
-		m, _ := snap.model()
+		m, cs := snap.model()
 		m.withoutHost(h, func(protected []int) {
-			m.placeBestFit(protected)
+			m.failOver(h, cs)
+			m.placeAfterLoss(protected)
 			if n := fill(m, req); n < headroom.AfterAny || headroom.Worst == "" {
 				headroom.AfterAny = min(n, headroom.AfterAny)
 				headroom.Worst = m.Name(h)
@@ -128,6 +193,54 @@ func Capacity(snap Snapshot, req Request) Headroom {
 		})
 	}
 	return headroom
+}
+
+// expectedUse predicts the memory and disk space that a new container with these limits will use, if the policy or the
+// lack of a limit lets that exceed what the hosts have.
+func (s Snapshot) expectedUse(limits cluster.Resources) (expected Use) {
+	var memory, disk typicalUse
+	for _, c := range s.Containers {
+		use := s.Uses[c.ID]
+		memory.add(use.Memory, c.Limits.RAM)
+		disk.add(use.Disk, c.NeedByLimits().Disk)
+	}
+	if s.Policy.OvercommitsMemory() || limits.RAM == 0 {
+		expected.Memory = memory.of(limits.RAM)
+	}
+	if s.Policy.DiskPercent > 100 || limits.Disk == 0 {
+		expected.Disk = disk.of(limits.Disk)
+	}
+	return expected
+}
+
+// typicalUse sums up what the measured containers use of one resource.
+type typicalUse struct {
+	containers, used    int64
+	limits, usedOfLimit float64 // of those that have a limit
+}
+
+func (t *typicalUse) add(used, limit int64) {
+	if used == 0 {
+		return
+	}
+	t.containers++
+	t.used += used
+	if limit > 0 {
+		t.limits += float64(limit)
+		t.usedOfLimit += float64(min(used, limit))
+	}
+}
+
+// of returns the same share of a limit as the others use of theirs. Without limits to compare, it returns their mean.
+func (t *typicalUse) of(limit int64) int64 {
+	mean := t.used / max(t.containers, 1)
+	switch {
+	case limit == 0:
+		return mean
+	case t.limits == 0:
+		return min(mean, limit)
+	}
+	return int64(float64(limit) * (t.usedOfLimit / t.limits))
 }
 
 // fill adds containers until no more fit, and returns their number. A highly available one takes two hosts.
@@ -170,6 +283,8 @@ func copiesThatFit(m *Model, h int, req Request) int {
 		{int64(m.free[h].Network), int64(req.Need.Network)},
 		{m.free[h].Containers, req.Need.Containers},
 		{m.free[h].Guaranteed, req.Need.Guaranteed},
+		{m.free[h].UsedRAM, req.Need.UsedRAM},
+		{m.free[h].UsedDisk, req.Need.UsedDisk},
 	} {
 		if part[1] > 0 {
 			n = min(n, part[0]/part[1])
@@ -182,6 +297,7 @@ func scale(r cluster.Resources, n int64) cluster.Resources {
 	return cluster.Resources{
 		MilliCPU: r.MilliCPU * n, RAM: r.RAM * n, Disk: r.Disk * n,
 		Network: r.Network * cluster.BitRate(n), Containers: r.Containers * n, Guaranteed: r.Guaranteed * n,
+		UsedRAM: r.UsedRAM * n, UsedDisk: r.UsedDisk * n,
 	}
 }
 

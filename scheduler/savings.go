@@ -23,17 +23,25 @@ type Savings struct {
 // SavingsByDemand predicts what a cluster that reserves by limits would save if it reserved by demand. It plans two
 // consolidations, so it can take seconds on a large cluster.
 func SavingsByDemand(snap Snapshot) Savings {
-	savings := Savings{ByLimits: snap.consolidatedFootprint()}
+	savings := Savings{ByLimits: snap.consolidatedFootprint(), Unmeasured: snap.Unmeasured()}
 	snap.Policy.ReserveByDemand = true
 	demands := map[int]cluster.Demand{}
 	for _, c := range snap.Containers {
 		demands[c.ID] = snap.Uses[c.ID].Demand
-		if !demands[c.ID].Known() && !c.InTrash() {
-			savings.Unmeasured++
-		}
 	}
 	savings.ByDemand = snap.WithDemands(demands).consolidatedFootprint()
 	return savings
+}
+
+// Unmeasured counts the containers that have no demand yet.
+func (s Snapshot) Unmeasured() (n int) {
+	for _, c := range s.Containers {
+		known := c.Demand.Known() || s.Uses[c.ID].Demand.Known()
+		if !known && !c.InTrash() {
+			n++
+		}
+	}
+	return n
 }
 
 // WithDemands returns the snapshot after the state has stored these demands, by CTID.

@@ -30,6 +30,10 @@ type Container struct {
 	// network_fault is a fault of its host, so a restart of the container does not help
 	NetworkFaultOfHost bool `json:"network_fault_of_host,omitempty"`
 
+	// CountedDemand is its measured demand within its limits and its guarantee. It reserves that while the cluster
+	// reserves by demand. It is absent until the container has been measured for long enough.
+	CountedDemand cluster.Demand `json:"counted_demand,omitzero"`
+
 	LastMove *cluster.MoveResult `json:"last_move,omitempty"`
 	// messages for the user about this request, one sentence each
 	Notes    []string          `json:"notes,omitempty"`

@@ -52,6 +52,49 @@ type Host struct {
 	OfferedDisk int64             `json:"offered_disk"` // bytes, like offered_cpu
 	UsedCPU     int64             `json:"used_cpu"`     // millicores that its containers used recently
 	Pressure    *Pressure         `json:"pressure"`     // over the last minute; null if unknown
+
+	UsedRAM  int64 `json:"used_ram"`  // bytes that its containers use, without caches that the kernel can drop
+	UsedDisk int64 `json:"used_disk"` // bytes that the disks of its containers occupy
+	// UsableRAM is the most that its containers can use, in bytes and without overcommit; 0: not measured.
+	UsableRAM  int64 `json:"usable_ram"`
+	UsableDisk int64 `json:"usable_disk"` // like usable_ram
+
+	ByDemand  *HostDemand `json:"by_demand,omitempty"` // only while the cluster reserves by demand
+	Shortages []Shortage  `json:"shortages,omitempty"`
+}
+
+// HostDemand describes the reservations of a host in a cluster that reserves by demand.
+type HostDemand struct {
+	// Reserved is the reserved CPU and memory divided by the overcommit ratios, so it compares with the capacity.
+	Reserved cluster.Demand `json:"reserved"`
+	Limits   cluster.Demand `json:"limits"` // what the containers and standbys would reserve by their limits
+}
+
+// ShortResource is something that a host can run short of.
+type ShortResource string
+
+// The resources of a Shortage.
+const (
+	ShortOfMemory ShortResource = "memory"
+	ShortOfDisk   ShortResource = "disk space"
+)
+
+// Shortage is a warning that a host has little of a resource left, although the limits of its containers allow more.
+type Shortage struct {
+	Resource ShortResource `json:"resource"`
+	Since    time.Time     `json:"since"`
+	Detail   string        `json:"detail"` // how much is in use
+	Remedy   string        `json:"remedy"` // what to do next
+}
+
+// RealReserved returns the reservations in the form that compares with the capacity of the host.
+func (h *Host) RealReserved() cluster.Resources {
+	r := h.Reserved
+	if h.ByDemand != nil {
+		r.MilliCPU = h.ByDemand.Reserved.MilliCPU
+		r.RAM = h.ByDemand.Reserved.RAM
+	}
+	return r
 }
 
 // NewHost converts a stored host.

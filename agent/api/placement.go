@@ -50,6 +50,11 @@ type CapacityReply struct {
 	Now       int    `json:"now"`
 	AfterLoss int    `json:"after_loss"` // after losing any one host and placing its protected containers elsewhere
 	Worst     string `json:"worst"`      // the host whose loss gives AfterLoss
+	// Idle is the number that would fit now if they used no memory and no disk space. So many can be created.
+	Idle int `json:"idle"`
+	// ExpectedRAM is what each is expected to use, in bytes. It is absent if reservations rule out a shortage.
+	ExpectedRAM  int64 `json:"expected_ram,omitempty"`
+	ExpectedDisk int64 `json:"expected_disk,omitempty"` // like expected_ram
 }
 
 // WhatIfReply describes the effect of losing a host. Its own fields say where the containers without high availability
@@ -61,6 +66,8 @@ type WhatIfReply struct {
 	Protected int            `json:"protected"` // number of protected containers on the host
 	Homes     []cluster.Move `json:"homes"`     // where they would be placed
 	Unplaced  []Unplaced     `json:"unplaced"`  // those that would fit nowhere
+	// Short has a sentence for each host that the failovers would leave short of memory.
+	Short []string `json:"short,omitempty"`
 }
 
 // Unplaced is a container that would fit on no host.

@@ -76,6 +76,21 @@ type PlanRequest struct {
 	Steps []cluster.Move `json:"steps,omitempty"`
 }
 
+// Savings compares the hosts that would be in use after a consolidation, under both ways to reserve CPU and memory.
+type Savings struct {
+	Enabled  bool      `json:"enabled"` // the cluster reserves by demand already, so nothing is compared
+	ByLimits Footprint `json:"by_limits,omitzero"`
+	ByDemand Footprint `json:"by_demand,omitzero"`
+	// Unmeasured counts the containers that have no demand yet. They count by their limits either way.
+	Unmeasured int `json:"unmeasured"`
+}
+
+// Footprint is the number and the power draw of the hosts that have containers or standbys.
+type Footprint struct {
+	Hosts int   `json:"hosts"`
+	Watts int64 `json:"watts,omitempty"` // absent if none of those hosts has a power draw
+}
+
 // Default and maximum of PlanRequest.Parallel.
 const (
 	DefaultParallel = 2

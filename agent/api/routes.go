@@ -134,6 +134,7 @@ const (
 	RouteDrain         Route = "POST /v1/hosts/{host}/drain"
 	RouteLeave         Route = "POST /v1/hosts/{host}/leave"
 	RouteConsolidate   Route = "POST /v1/consolidate"
+	RouteSavings       Route = "GET /v1/savings"
 	RouteRebalance     Route = "POST /v1/rebalance"
 	RouteMaintain      Route = "POST /v1/maintain"
 	RoutePlanAction    Route = "POST /v1/plans/{id}/{action}"
@@ -521,6 +522,7 @@ func Routes() []RouteInfo {
 		{RouteDrain, "Migrate all containers off a host", ByLeader, ClusterOperator, PlanRequest{}, Operation{}},
 		{RouteLeave, "Drain a host and remove it from the cluster", ByLeader, ClusterAdmin, PlanRequest{}, Operation{}},
 		{RouteConsolidate, "Pack containers onto fewer hosts", ByLeader, ClusterOperator, PlanRequest{}, Operation{}},
+		{RouteSavings, "Predict what reserving by demand would save", ByLeader, ClusterViewer, nil, Savings{}},
 		{RouteRebalance, "Even out the load of the hosts", ByLeader, ClusterOperator, PlanRequest{}, Operation{}},
 		{RouteMaintain, "Start rolling maintenance", ByLeader, ClusterAdmin, PlanRequest{}, Operation{}},
 		{RoutePlanAction, "Approve, reject, pause, resume or stop a plan", ByLeader, ClusterOperator, nil, Operation{}},

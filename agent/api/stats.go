@@ -29,6 +29,8 @@ type Stats struct {
 	UsualCPU int64 `json:"usual_cpu"`
 	PeakCPU  int64 `json:"peak_cpu"`
 	PeakRAM  int64 `json:"peak_ram"`
+	// Demand is its measured use with a margin, within its limits and its guarantee. It is absent at first.
+	Demand cluster.Demand `json:"demand,omitzero"`
 
 	// total since its creation, across hosts, restarts and restores
 	Traffic cluster.Traffic `json:"traffic"`

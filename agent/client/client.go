@@ -265,6 +265,11 @@ func (c *Client) Consolidate(ctx context.Context, r api.PlanRequest) (api.Operat
 	return call[api.Operation](ctx, c, api.RouteConsolidate, r)
 }
 
+// Savings predicts what reserving by demand would save. It can take seconds in a large cluster.
+func (c *Client) Savings(ctx context.Context) (api.Savings, error) {
+	return call[api.Savings](ctx, c, api.RouteSavings, nil)
+}
+
 // StopOperation stops a plan. Running migrations finish, and no new ones start.
 func (c *Client) StopOperation(ctx context.Context, id string) (api.Operation, error) {
 	return call[api.Operation](ctx, c, api.RouteOperationStop.With(id), nil)

@@ -34,6 +34,13 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Host {{ $labels.host }} cannot repair its network."
+      - alert: VzclusterHostShort
+        # A host near the threshold crosses it often, so the alert asks for most of the time.
+        expr: avg_over_time(vzcluster_host_short[5m]) > 0.5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Host {{ $labels.host }} uses more than 90% of its overcommitted {{ $labels.resource }}."
       - alert: VzclusterNoLeader
         expr: max by (job) (vzcluster_raft_has_leader) == 0
         for: 1m

@@ -45,6 +45,9 @@ type Worker struct {
 
 	NetworkFault   func() cluster.NetworkFault
 	NetworkRepairs func() int
+
+	Memory func() monitor.Reading
+	Space  func() monitor.SpaceReading
 }
 
 // ServeHTTP implements http.Handler.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/trust"
+	"github.com/vzcluster/vzcluster/scheduler"
 )
 
 func (s *scrape) host() {
@@ -48,6 +49,24 @@ func (s *scrape) host() {
 		s.emit(metric{"host_memory_" + amount.name + "_bytes", "", "Memory " + amount.help}, float64(amount.RAM))
 		s.emit(metric{"host_disk_" + amount.name + "_bytes", "", "Disk space " + amount.help}, float64(amount.Disk))
 	}
+	s.fills()
+}
+
+// fills reports the memory and the disk space that the containers really use.
+func (s *scrape) fills() {
+	if s.Worker == nil {
+		return
+	}
+	promised := scheduler.PromisedTo(s.state.On(s.Host), s.state.Reserved(s.Host))
+	emit := func(resource, what string, f scheduler.Fill, promised int64) {
+		s.emit(metric{"host_" + resource + "_used_bytes", "", what + " that the containers use."}, float64(f.Used))
+		s.emit(metric{"host_" + resource + "_usable_bytes", "", what + " that the containers can use at most."},
+			float64(f.Size))
+		s.emit(metric{"host_short", "resource", "Whether little is left, although the containers' limits allow more."},
+			oneIf(f.Short() && promised > f.Size), resource)
+	}
+	emit("memory", "Memory", s.Worker.Memory().Fill, promised.Memory)
+	emit("disk", "Disk space", s.Worker.Space().Fill, promised.Disk)
 }
 
 // peers reports the other hosts, so that a dead host does not merely vanish from the metrics.

@@ -16,6 +16,7 @@ import (
 // the replicated state, so the next leader continues.
 type Duty struct {
 	*Service
+	shortages        Shortages
 	notifiers        notifiers
 	watch            watch
 	ticked, measured time.Time
@@ -26,8 +27,8 @@ type Duty struct {
 }
 
 // NewDuty returns the duty for a new term.
-func NewDuty(s *Service) *Duty {
-	return &Duty{Service: s, disks: map[string]DiskUsage{}, notifiers: notifiers{
+func NewDuty(s *Service, shortages Shortages) *Duty {
+	return &Duty{Service: s, shortages: shortages, disks: map[string]DiskUsage{}, notifiers: notifiers{
 		unit: s.Unit, log: s.Log, origin: s.origin,
 		load: func(t *cluster.NotificationTarget) cluster.DeliveryStatus { return t.Status },
 		save: func(ctx context.Context, t *cluster.NotificationTarget, status cluster.DeliveryStatus) error {
@@ -59,6 +60,7 @@ func (d *Duty) Tick(ctx context.Context, now time.Time) error {
 	found := d.watch.markDue(findProblems(observation{
 		state: s, alive: d.Peers.Alive, disks: disks,
 		fault: func(host string) string { return d.Peers.Fault(host).Reason },
+		short: func(host string) ([]api.Shortage, bool) { return d.shortages(s, host, now) },
 	}), d.Unit, now)
 	d.notifiers.start(ctx, targets, func(nt *notifier, t *cluster.NotificationTarget) { nt.step(ctx, t, found, now) })
 	return nil

@@ -13,12 +13,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // The delays of findings, as multiples of config.Timing.Notify.
 const (
+	moment   = 1   // 30 seconds by default
 	brief    = 20  // 10 minutes by default
 	extended = 120 // an hour by default
 	// uncertain is the delay of a problem that cannot be judged now. It neither begins nor ends.
@@ -41,7 +43,11 @@ type observation struct {
 	alive func(host string) bool
 	fault func(host string) string // why a live host is unhealthy, or ""
 	disks map[string]DiskUsage     // by host; a host that has not answered is missing
+	short func(host string) (found []api.Shortage, settled bool)
 }
+
+// Shortages returns the resources that a host is short of. If settled is false, others may follow.
+type Shortages func(s *state.State, host string, now time.Time) (found []api.Shortage, settled bool)
 
 type findings []finding
 
@@ -101,6 +107,25 @@ func (fs *findings) ofHost(o observation, h *cluster.Host) {
 	fs.ofNetwork(o, h)
 	usage, measured := o.disks[h.Name]
 	fs.ofDisk(cluster.TopicDisk, key+"/disk", 0, h.Name, usage.Host, measured)
+	fs.ofShortages(o, h.Name, usage.Host.percent() >= fullPercent)
+}
+
+// ofShortages adds what a host is short of. diskReported means that its nearly full disk is a problem already.
+func (fs *findings) ofShortages(o observation, host string, diskReported bool) {
+	found, settled := o.short(host)
+	add := func(topic cluster.Topic, key string, resource api.ShortResource, duplicate bool) {
+		key = "host/" + host + "/short-of-" + key
+		i := slices.IndexFunc(found, func(s api.Shortage) bool { return s.Resource == resource })
+		switch {
+		case i >= 0 && !duplicate && o.alive(host):
+			fs.add(topic, key, moment, host+" is short of "+string(resource),
+				found[i].Detail+". To resolve it, "+found[i].Remedy+".")
+		case i >= 0, !settled:
+			fs.add(topic, key, uncertain, "", "")
+		}
+	}
+	add(cluster.TopicHost, "memory", api.ShortOfMemory, false)
+	add(cluster.TopicDisk, "disk", api.ShortOfDisk, diskReported)
 }
 
 func (fs *findings) ofNetwork(o observation, h *cluster.Host) {

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/gossip"
 	"github.com/vzcluster/vzcluster/cluster/state"
@@ -25,6 +26,8 @@ type world struct {
 
 	down, sick string
 	disks      map[string]DiskUsage
+	short      []api.Shortage // of h3
+	unsettled  string
 }
 
 func newWorld() *world {
@@ -47,6 +50,9 @@ func (w *world) find(t *testing.T) []finding {
 	return findProblems(observation{
 		state: s, disks: w.disks, alive: func(h string) bool { return h != w.down },
 		fault: func(h string) string { return map[string]string{w.sick: "its disk is full"}[h] },
+		short: func(h string) ([]api.Shortage, bool) {
+			return map[string][]api.Shortage{"h3": w.short}[h], h != w.unsettled
+		},
 	})
 }
 
@@ -60,6 +66,22 @@ func TestFindProblems(t *testing.T) {
 		"healthy":   {func(*world, *ct) {}, "", ""},
 		"unhealthy": {func(w *world, _ *ct) { w.sick = "h3" }, "host/h3/unhealthy:0", "its disk is full"},
 		"parked":    {func(w *world, _ *ct) { w.down, w.Hosts[2].State = "h3", cluster.HostParked }, "", ""},
+		"short": {
+			func(w *world, _ *ct) {
+				w.short = []api.Shortage{
+					{Resource: api.ShortOfMemory, Remedy: "add a host"}, {Resource: api.ShortOfDisk},
+				}
+			}, "host/h3/short-of-memory:1 host/h3/short-of-disk:1", "add a host",
+		},
+		"short of a disk that is nearly full": {
+			func(w *world, _ *ct) {
+				w.short = []api.Shortage{{Resource: api.ShortOfDisk}}
+				w.disks["h3"] = DiskUsage{Host: Space{95, 5}}
+			}, "host/h3/disk:0 host/h3/short-of-disk:-1", "nearly full",
+		},
+		"not reported yet": {
+			func(w *world, _ *ct) { w.unsettled = "h3" }, "host/h3/short-of-memory:-1 host/h3/short-of-disk:-1", "",
+		},
 		"network fault": {
 			func(w *world, _ *ct) {
 				w.Hosts[0].NetworkFault = cluster.NetworkFault{Reason: "vzx7 is missing", Containers: []int{101}}

@@ -197,7 +197,10 @@ func (ha *hostAPI) handleCapacity(r *http.Request, req api.CreateRequest) (any, 
 	c := cluster.Container{Spec: cluster.Spec{Limits: req.Limits, Rules: req.Rules}}
 	capacity := scheduler.Capacity(ha.Placement.Snapshot(""),
 		scheduler.Request{Need: c.Need(), Rules: req.Rules, HA: req.HighlyAvailable()})
-	return api.CapacityReply{Now: capacity.Now, AfterLoss: capacity.AfterAny, Worst: capacity.Worst}, nil
+	return api.CapacityReply{
+		Now: capacity.Now, AfterLoss: capacity.AfterAny, Worst: capacity.Worst,
+		Idle: capacity.Idle, ExpectedRAM: capacity.Memory, ExpectedDisk: capacity.Disk,
+	}, nil
 }
 
 // handleWhatIf simulates the loss of a host. It changes nothing.
@@ -209,6 +212,7 @@ func (ha *hostAPI) handleWhatIf(r *http.Request) (any, error) {
 	loss, moves := scheduler.WhatIf(ha.Placement.Snapshot(""), host)
 	reply := api.WhatIfReply{
 		Host: host, Why: loss.String(), Protected: loss.Protects, Homes: moves, Unplaced: []api.Unplaced{},
+		Short: loss.Short,
 	}
 	reply.HostLoss = ha.Standbys.Predict(r.Context(), host)
 	for _, u := range loss.Unplaced {

@@ -26,6 +26,7 @@ func (oa *operationAPI) handlers() rpc.Handlers {
 		api.RouteDrain:         oa.drain(false),
 		api.RouteLeave:         oa.drain(true),
 		api.RouteConsolidate:   starts(oa.Planner.Consolidate),
+		api.RouteSavings:       rpc.JSON(func(*http.Request) (any, error) { return oa.Planner.Savings(), nil }),
 		api.RouteRebalance:     starts(oa.Planner.Rebalance),
 		api.RouteMaintain:      starts(oa.Planner.Maintain),
 		api.RoutePlanAction:    rpc.JSON(oa.handlePlanAction),

@@ -1,9 +1,11 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"slices"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -91,10 +93,32 @@ func (vw *views) host(s *state.State, h *cluster.Host) api.Host {
 	v.OfferedCPU = offer.MilliCPU
 	v.OfferedRAM = offer.RAM
 	v.OfferedDisk = offer.Disk
-	v.UsedCPU = vw.Placement.Usage.ByHost(s)[h.Name].CPU
+	if v.Alive && leader == vw.Host { // otherwise the last report may be outdated
+		use := vw.Placement.Usage.ByHost(s)[h.Name]
+		v.UsedCPU = use.CPU
+		v.UsedRAM = use.Memory.Used
+		v.UsedDisk = use.Disk.Used
+		v.UsableRAM = use.Memory.Size
+		v.UsableDisk = use.Disk.Size
+		v.Shortages, _ = vw.Placement.Usage.Shortages(s, h.Name, time.Now())
+	}
+	if s.Policy().ReserveByDemand && !h.Witness {
+		v.ByDemand = hostDemand(s, h.Name)
+	}
 	v.Pressure = vw.Placement.Usage.Pressure(h.Name)
 	v.KernelLacks = vw.Placement.Kernels.Lacks(h.Name)
 	return v
+}
+
+func hostDemand(s *state.State, host string) *api.HostDemand {
+	var limits cluster.Resources
+	for _, c := range slices.Concat(s.On(host), s.StandbysOn(host)) {
+		limits = limits.Add(c.NeedByLimits())
+	}
+	return &api.HostDemand{
+		Reserved: s.Policy().WithoutRatios(s.Reserved(host)),
+		Limits:   cluster.Demand{MilliCPU: limits.MilliCPU, RAM: limits.RAM},
+	}
 }
 
 func (vw *views) containers(r *http.Request) []api.Container {
@@ -114,6 +138,7 @@ func (vw *views) containers(r *http.Request) []api.Container {
 func (vw *views) container(s *state.State, c *cluster.Container) api.Container {
 	v := api.NewContainer(c)
 	v.LastMove = s.LastMove(c.ID)
+	v.CountedDemand = cmp.Or(c.Demand, vw.Placement.Usage.Demand(c)).Within(&c.Spec)
 	v.TemplateOutdated = s.NewerTemplate(c) != nil
 	if leader, _ := vw.Store.Leader(); leader == "" && c.Host == vw.Host {
 		v.State, v.Detail = vw.Observe(c)

@@ -44,6 +44,8 @@ type hostReport struct {
 	pressure     *api.Pressure
 	memory, disk scheduler.Fill
 	at           time.Time
+
+	memoryShort, diskShort episode
 }
 
 // Record stores a host's report. It ignores containers that the host does not own.
@@ -55,6 +57,8 @@ func (h *UsageCache) Record(s *state.State, host string, r peer.UsageReport, now
 		h.hosts = map[string]hostReport{}
 	}
 	report := hostReport{pressure: r.Pressure, memory: r.Memory, disk: r.Disk, at: now}
+	report.memoryShort = h.hosts[host].memoryShort.after(r.Memory, now)
+	report.diskShort = h.hosts[host].diskShort.after(r.Disk, now)
 	for _, c := range s.On(host) {
 		if use, reported := r.Uses[c.ID]; reported {
 			h.uses[c.ID] = cachedUsage{Use: use, created: c.Created, at: now}
@@ -112,6 +116,14 @@ func (h *UsageCache) ByHost(s *state.State) map[string]HostUse {
 func (h *UsageCache) ByContainer(s *state.State) map[int]scheduler.Use {
 	uses, _ := h.all(s)
 	return uses
+}
+
+// Demand returns the demand that the host of a container has measured, or zero.
+func (h *UsageCache) Demand(c *cluster.Container) cluster.Demand {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	use, _ := h.useOf(c)
+	return use.Demand
 }
 
 // Pressure returns the last reported pressure stall information of host, or nil.

@@ -12,6 +12,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/singleflight"
+
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/leader/placement"
 	"github.com/vzcluster/vzcluster/agent/leader/power"
@@ -31,6 +33,7 @@ type Planner struct {
 	Power     *power.Controller
 
 	waiting sync.Map // plan ID -> the sentence of Progress
+	savings singleflight.Group
 }
 
 // Drain cordons a host and starts a plan that empties it. With leave set, the host then leaves the cluster.

@@ -84,6 +84,19 @@ tests:
           - exp_labels: {job: vzcluster, severity: critical, host: a}
             exp_annotations: {summary: "Host a cannot repair its network."}
 
+  - name: a is short of memory for a minute, and later for most of the time
+    interval: 1m
+    input_series:
+      - series: 'vzcluster_host_short{job="vzcluster",host="a",resource="memory"}'
+        values: 0x5 1 0x5 1x5 0 1x10
+    alert_rule_test:
+      - {alertname: VzclusterHostShort, eval_time: 8m}
+      - alertname: VzclusterHostShort
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: {job: vzcluster, severity: warning, host: a, resource: memory}
+            exp_annotations: {summary: "Host a uses more than 90% of its overcommitted memory."}
+
   - name: first one host has no leader, then none has
     interval: 1m
     input_series:

@@ -170,6 +170,7 @@ func (p *policy) filterContainer(c api.Container) api.Container {
 	}
 	c.NetworkFault = filterNetworkFault(c.NetworkFault)
 	c.Placement = ""
+	c.ReservedDemand = cluster.Demand{} // it would reveal the overcommit ratios
 	c.UIDBase = 0
 	c.AdoptedFrom = ""
 	c.HA.Warning = ""
@@ -272,6 +273,7 @@ func (p *policy) filterOperations(ops []api.Operation) []api.Operation {
 func (p *policy) filterOperation(op api.Operation) api.Operation {
 	op.Why = ""
 	op.Parent = ""
+	op.Relief = false // it says that a host was short
 	if op.Backup != nil {
 		op = p.filterJob(op)
 		op.Error = p.hideTargets(op.Error)

@@ -255,7 +255,7 @@ func (ut *UsageTracker) handleStats(r *http.Request) (any, error) {
 			CPUUsec: u.CPUUsec, MilliCPU: int64(c.Limits.MilliCPU),
 			RAM: u.RAM, RAMLimit: c.Limits.RAM, PIDs: u.PIDs, OOMKills: u.OOMKills,
 			Read: u.Read, Written: u.Written, Received: u.Received, Sent: u.Sent, Waited: (*api.StallTime)(u.Pressure),
-			UsualCPU: use.Mean, PeakCPU: use.Peak, PeakRAM: use.PeakRAM,
+			UsualCPU: use.Mean, PeakCPU: use.Peak, PeakRAM: use.PeakRAM, Demand: use.Demand.Within(&c.Spec),
 			Traffic: ut.Traffic(c), Dropped: describeDrops(s, c, drops[c.ID]),
 		})
 		if only != "" {

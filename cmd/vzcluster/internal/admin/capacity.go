@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -22,6 +23,9 @@ func capacityCommand() *cli.Command {
 		Name: "capacity", Usage: "show how many more containers of a given size fit in the cluster", ArgsUsage: " ",
 		Description: `Describe the container with the same flags as for 'create'. The output shows how many fit
 now, how many fit after any one host fails, and which host's failure costs the most.
+
+Where memory or disk space is overcommitted, each new container is expected to use the same
+share of its limit as the present ones do.
 
 Example:
   vzcluster capacity --ram 2G --cpus 1 --group web --max-per-zone 10`,
@@ -44,9 +48,25 @@ Example:
 					},
 					Names: []string{strconv.Itoa(capacity.Now)},
 				}
+				if capacity.Idle > capacity.Now {
+					e.Progressf("%s", describeExpectedUse(capacity))
+				}
 				return e.Show(c, capacity, v)
 			}),
 	}
+}
+
+// describeExpectedUse explains why fewer containers fit than the reservations allow.
+func describeExpectedUse(capacity api.CapacityReply) string {
+	var uses []string
+	if capacity.ExpectedRAM > 0 {
+		uses = append(uses, cluster.Bytes(capacity.ExpectedRAM)+" of memory")
+	}
+	if capacity.ExpectedDisk > 0 {
+		uses = append(uses, cluster.Bytes(capacity.ExpectedDisk)+" of disk space")
+	}
+	return fmt.Sprintf("going by the present containers, each will use %s; %d would fit if they used none",
+		strings.Join(uses, " and "), capacity.Idle)
 }
 
 func whatIfCommand() *cli.Command {
@@ -74,6 +94,9 @@ Example:
 						return err
 					}
 					e.Progressf("%s", whatIfSummary(w))
+					for _, sentence := range w.Short {
+						e.Progressf("warning: %s", sentence)
+					}
 					if len(w.Unplaced) > 0 {
 						return api.Errorf(api.CodeNoFit, "", "%s", w.Why)
 					}

@@ -40,6 +40,25 @@ func TestJoinTokens(t *testing.T) {
 	}
 }
 
+func TestStatusOfAShortHostThatReservesByDemand(t *testing.T) {
+	h := clitest.Hosts()[0]
+	h.Reserved = cluster.Resources{MilliCPU: 5000, RAM: 18 << 30} // times the ratios
+	h.ByDemand = &api.HostDemand{
+		Reserved: cluster.Demand{MilliCPU: 500, RAM: 6 << 30}, Limits: cluster.Demand{MilliCPU: 8000, RAM: 32 << 30},
+	}
+	h.Shortages = []api.Shortage{{Resource: api.ShortOfMemory, Detail: "92% is in use", Remedy: "add a host"}}
+	st := api.Status{Host: "host1", Joined: true, Leader: "host1", Quorum: true, Hosts: []api.Host{h}}
+	got := newAgent(t, map[api.Route]any{api.RouteStatus: st}).Run("status").Stdout
+	for _, want := range []string{
+		"reserved by demand", "0.5/4   0.25 (6%)  2x\n", "[########..]  6G/8G   1G (12%)   4x\n",
+		"warning: host1 is short of memory: 92% is in use; add a host\n",
+	} {
+		if !strings.Contains(got, want) {
+			t.Errorf("the status lacks %q:\n%s", want, got)
+		}
+	}
+}
+
 func TestStatus(t *testing.T) {
 	st := api.Status{
 		Host: "host1", Joined: true, Leader: "host1", Quorum: true, Hosts: clitest.Hosts(),
@@ -55,13 +74,13 @@ func TestStatus(t *testing.T) {
 	want := `leader host1, quorum, 2 hosts (1 down)
 2 containers (1 running), reported by host1
 
-HOST   STATE                RESERVED               OVERCOMMIT
-host1  active         cpus  [..........]  0/4      0x, max 1x
-       leader         ram   [###.......]  2G/8G    0.25x, max 1x
-       1 container    disk  [..........]  0/100G   0x, max 1x
-host2  down,cordoned  cpus  [####......]  1.5/4    0.38x, max 2x
-       voter          ram   [#.........]  512M/8G  0.06x, max 1x
-       1 container    disk  [#.........]  2G/100G  0.02x, max 1x
+HOST   STATE                RESERVED               USED       OVERCOMMIT
+host1  active         cpus  [..........]  0/4      0.25 (6%)  0x, max 1x
+       leader         ram   [###.......]  2G/8G    1G (12%)   0.25x, max 1x
+       1 container    disk  [..........]  0/100G   5G (5%)    0x, max 1x
+host2  down,cordoned  cpus  [####......]  1.5/4    -          0.38x, max 2x
+       voter          ram   [#.........]  512M/8G  -          0.06x, max 1x
+       1 container    disk  [#.........]  2G/100G  -          0.02x, max 1x
 
 ID   NAME  HOST   STATE    ADDRESS       RAM   CPUS  TEMPLATE   PORTS
 101  web   host2  running  10.77.0.5/16  512M  1.5   debian-12  -

@@ -11,9 +11,9 @@ import (
 
 func TestHosts(t *testing.T) {
 	f := newAgent(t, map[api.Route]any{api.RouteHosts: clitest.Hosts(), api.RouteHostState: clitest.Hosts()[1]})
-	want := `NAME   STATE          ROLE    CONTAINERS  CPUS   RAM      DISK     ADDRESS        CPU CLASS
-host1  active         leader  1           0/4    2G/8G    0/100G   10.0.0.1:7443  amd-x86-64-v3-5f0c2a
-host2  down,cordoned  voter   1           1.5/4  512M/8G  2G/100G  10.0.0.2:7443  amd-x86-64-v4-933548
+	want := `NAME   STATE          ROLE    CONTAINERS  CPUS   RAM      DISK     USED RAM  ADDRESS        CPU CLASS
+host1  active         leader  1           0/4    2G/8G    0/100G   1G        10.0.0.1:7443  amd-x86-64-v3-5f0c2a
+host2  down,cordoned  voter   1           1.5/4  512M/8G  2G/100G  -         10.0.0.2:7443  amd-x86-64-v4-933548
 `
 	if r := f.Run("host", "list"); r.Stdout != want {
 		t.Errorf("host list:\n%s\nwant\n%s", r.Stdout, want)

@@ -139,7 +139,10 @@ func consolidateCommand() *cli.Command {
 'vzcluster host set --watts'. It may fill an empty host to free several others.
 
 It shows the plan before it starts. You can save the plan with --dry-run -o json and run it
-later with --plan. To interrupt it, use 'vzcluster operation stop'.`,
+later with --plan. To interrupt it, use 'vzcluster operation stop'.
+
+--dry-run also says how many more hosts and watts 'vzcluster settings set --reserve-by demand'
+would save.`,
 		Flags: append(planFlags(), &cli.IntFlag{Name: "max", Usage: "free at most `N` hosts (0: as many as possible)"},
 			&cli.BoolFlag{
 				Name:  "park",
@@ -156,7 +159,7 @@ later with --plan. To interrupt it, use 'vzcluster operation stop'.`,
 				if err != nil {
 					return err
 				}
-				return runPlan(ctx, e, c, planRun{
+				err = runPlan(ctx, e, c, planRun{
 					cl: cl, name: "consolidation", emptyText: "no host can be freed",
 					start: func(dry bool) (api.Operation, error) {
 						r := planRequest(c, dry)
@@ -166,6 +169,20 @@ later with --plan. To interrupt it, use 'vzcluster operation stop'.`,
 						return cl.Consolidate(ctx, r)
 					},
 				})
+				if err == nil && c.Bool("dry-run") && steps == nil {
+					showSavings(ctx, e, cl)
+				}
+				return err
 			}),
+	}
+}
+
+// showSavings says what reserving by demand would save. A failure is no error, because the plan has been shown.
+func showSavings(ctx context.Context, e *command.Env, cl *client.Client) {
+	savings, err := cl.Savings(ctx)
+	if err != nil {
+		e.Progressf("warning: failed to predict the savings of --reserve-by demand: %v", err)
+	} else if text := view.Savings(savings); text != "" {
+		e.Progressf("%s", text)
 	}
 }

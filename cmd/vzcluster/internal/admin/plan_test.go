@@ -87,6 +87,23 @@ func TestConsolidate(t *testing.T) {
 	}
 }
 
+func TestDryRunOfConsolidatePredictsSavings(t *testing.T) {
+	nothing := api.Operation{Operation: cluster.Operation{Kind: cluster.OpConsolidate}}
+	five := api.Footprint{Hosts: 5, Watts: 900}
+	saves := api.Savings{ByLimits: five, ByDemand: api.Footprint{Hosts: 2, Watts: 300}}
+	unmeasured := api.Savings{ByLimits: five, ByDemand: five, Unmeasured: 7}
+	for want, answer := range map[string]any{
+		"save 3 more hosts and 600 W: the containers would need 2 hosts (300 W) instead of 5 hosts (900 W)": saves,
+		"save no further host\nthe demand of 7 containers is not measured yet":                              unmeasured,
+		"warning: failed to predict": api.Errorf(api.CodeNotFound, "", "the agent is older"),
+	} {
+		f := newAgent(t, map[api.Route]any{api.RouteConsolidate: nothing, api.RouteSavings: answer})
+		if r := f.Run("consolidate", "--dry-run"); r.Code != 0 || !strings.Contains(r.Stderr, want) {
+			t.Errorf("got %+v, want %q", r, want)
+		}
+	}
+}
+
 func TestReadPlan(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "plan.json")
 	if steps, err := readPlan(""); steps != nil || err != nil {

@@ -49,6 +49,7 @@ func Hosts() []api.Host {
 			Capacity: capacity,
 			Leader:   true, Alive: true, Reserved: cluster.Resources{RAM: 2 << 30}, OfferedCPU: 4000, Containers: 1,
 			OfferedRAM: capacity.RAM, OfferedDisk: capacity.Disk, CPUClass: "amd-x86-64-v3-5f0c2a",
+			UsedCPU: 254, UsedRAM: 1 << 30, UsableRAM: capacity.RAM, UsedDisk: 5 << 30, UsableDisk: capacity.Disk,
 		},
 		{
 			Name: "host2", Address: "10.0.0.2:7443", State: cluster.HostCordoned, Voter: true, Capacity: capacity,

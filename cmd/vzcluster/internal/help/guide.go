@@ -88,7 +88,8 @@ func FlagGroups(command string) []Selection {
 		}
 	case "settings set":
 		return []Selection{
-			selection("Placement", "placement cpu-percent ram-percent disk-percent survive"),
+			selection("Placement", "placement survive"),
+			selection("Overcommit", "reserve-by relief cpu-percent ram-percent disk-percent sleep-percent"),
 			selection("Automatic plans", "rebalance consolidate window imbalance min-gain hold rest cool-down"),
 			selection("Power saving", "park spare idle"),
 			selection("Migrations", "post-copy migrations-per-host host-migration-rate migration-rate"),

@@ -24,7 +24,8 @@ func statsCommand() *cli.Command {
 hosts are omitted.
 
 -o wide adds disk and network rates, pressure, the average CPU usage of the last minutes,
-and the 95th percentiles of CPU and memory usage.
+the 95th percentiles of CPU and memory usage, and the demand, which is what a container
+reserves with 'vzcluster settings set --reserve-by demand'.
 
 --net shows the traffic since the container was created. LOCAL counts the networks in
 network.near in agent.yaml, and OUTSIDE counts all others.
@@ -102,7 +103,8 @@ func statsView(before, now []api.Stats) view.View {
 	v := view.View{Header: []string{
 		"CTID", "NAME", "HOST", "CPU %", "CPUS", "RAM", "LIMIT", "PIDS", "OOM KILLS",
 		"READ/S", "WRITTEN/S", "RECEIVED/S", "SENT/S", "PRESSURE", "AVG CPU %", "P95 CPU %", "P95 RAM",
-	}, WideColumns: 8, Optional: []string{"OOM KILLS", "PIDS", "CPUS", "HOST"}}
+		"DEMAND CPUS", "DEMAND RAM",
+	}, WideColumns: 10, Optional: []string{"OOM KILLS", "PIDS", "CPUS", "HOST"}}
 	for _, s := range now {
 		v.Names = append(v.Names, cluster.Qualify(s.Project, s.Name))
 		v.Rows = append(v.Rows, append([]string{
@@ -133,6 +135,7 @@ func trafficView(now []api.Stats) view.View {
 // wideColumns returns the I/O rates, pressure and long-term usage for -o wide.
 func wideColumns(before []api.Stats, now api.Stats) []string {
 	out := []string{"-", "-", "-", "-", "-", percent(now.UsualCPU), percent(now.PeakCPU), view.Size(now.PeakRAM)}
+	out = append(out, view.Cores(now.Demand.MilliCPU), view.Size(now.Demand.RAM))
 	if was, took := previousSample(before, now); took > 0 {
 		for i, n := range []int64{
 			now.Read - was.Read, now.Written - was.Written, now.Received - was.Received, now.Sent - was.Sent,

@@ -70,6 +70,19 @@ func sleepText(c api.Container) string {
 	return strings.Join(parts, ", ")
 }
 
+// demandText describes the demand of a container, and whether the cluster counts it that way.
+func demandText(c api.Container) string {
+	d := c.CountedDemand
+	if d == (cluster.Demand{}) {
+		return ""
+	}
+	text := cluster.Cores(d.MilliCPU) + " cpus, " + cluster.Bytes(d.RAM) + " of memory"
+	if c.Demand.Known() {
+		return text + "; it reserves that instead of its limits"
+	}
+	return text + "; it reserves its limits"
+}
+
 func lastWake(s cluster.SleepStatus) string {
 	if s.Wakes == 0 {
 		return ""
@@ -157,7 +170,7 @@ func Container(c api.Container, wide bool) View {
 		"dropped frames", droppedFrames(c), "relaxed units", relaxedUnits(c),
 		"features", features(c), "uid base", strconv.FormatUint(uint64(c.UIDBase), 10),
 	}, applicationPairs(c.Application), haPairs(&c), limitPairs(&c.Spec), []string{
-		"user data", map[bool]string{true: "yes"}[c.UserDataDigest != ""],
+		"demand", demandText(c), "user data", map[bool]string{true: "yes"}[c.UserDataDigest != ""],
 		"labels", labels(c.Labels), "operation", c.Operation, "created", Time(c.Created), "restart",
 		string(c.Restart.OrDefault()), "restarts", restarted, "rules", rulesText(c.Rules), "placement", c.Placement,
 		"history", history(c.History), "migratable", blockers(c), "last migration", last, "last backup",

@@ -14,21 +14,17 @@ import (
 func Hosts(hs []api.Host) View {
 	v := View{
 		Header: []string{
-			"NAME", "STATE", "ROLE", "CONTAINERS", "CPUS", "RAM", "DISK", "ADDRESS", "USED CPUS", "PRESSURE", "GOSSIP",
-			"VERSION", "LABELS",
-		}, WideColumns: 5, Optional: []string{"ADDRESS", "CONTAINERS", "DISK", "ROLE", "CPUS", "RAM"},
+			"NAME", "STATE", "ROLE", "CONTAINERS", "CPUS", "RAM", "DISK", "USED RAM", "ADDRESS", "USED CPUS",
+			"USED DISK", "PRESSURE", "GOSSIP", "VERSION", "LABELS",
+		}, WideColumns: 6, Optional: []string{"ADDRESS", "CONTAINERS", "DISK", "ROLE", "CPUS", "USED RAM", "RAM"},
 	}
 	for _, h := range hs {
-		r := h.Reserved
-		c := h.Capacity
+		cpu, ram, disk := gauges(h)
 		v.Names = append(v.Names, h.Name)
 		v.Rows = append(v.Rows, []string{
 			h.Name, hostState(h), role(h), strconv.Itoa(h.Containers),
-			cluster.Cores(r.MilliCPU) + "/" + cluster.Cores(c.MilliCPU),
-			cluster.Bytes(r.RAM) + "/" + cluster.Bytes(c.RAM), cluster.Bytes(r.Disk) + "/" + cluster.Bytes(c.Disk),
-			h.Address,
-			cluster.Cores(h.UsedCPU / 10 * 10), Pressure(h.Pressure), Dash(h.Gossip), Dash(h.Version),
-			Dash(labels(h.Labels)),
+			cpu.reservation(), ram.reservation(), disk.reservation(), ram.use(), h.Address,
+			cpu.use(), disk.use(), Pressure(h.Pressure), Dash(h.Gossip), Dash(h.Version), Dash(labels(h.Labels)),
 		})
 		if h.Witness {
 			copy(v.Rows[len(v.Rows)-1][3:], []string{"-", "-", "-", "-"})
@@ -98,12 +94,16 @@ func CPUClasses(hs []api.Host, host string) string {
 
 // HostUsage lists the load of hosts.
 func HostUsage(hs []api.Host) View {
-	v := View{Header: []string{"NAME", "STATE", "USED CPUS", "RESERVED RAM", "PRESSURE"}, Optional: []string{"STATE"}}
+	v := View{
+		Header:   []string{"NAME", "STATE", "USED CPUS", "USED RAM", "RESERVED RAM", "USED DISK", "PRESSURE"},
+		Optional: []string{"STATE", "USED DISK", "RESERVED RAM"},
+	}
 	for _, h := range hs {
+		cpu, ram, disk := gauges(h)
 		v.Names = append(v.Names, h.Name)
 		v.Rows = append(v.Rows, []string{
-			h.Name, hostState(h), cluster.Cores(h.UsedCPU/10*10) + "/" + cluster.Cores(h.Capacity.MilliCPU),
-			cluster.Bytes(h.Reserved.RAM) + "/" + cluster.Bytes(h.Capacity.RAM), Pressure(h.Pressure),
+			h.Name, hostState(h), cpu.useOfUsable(), ram.useOfUsable(), ram.reservation(), disk.useOfUsable(),
+			Pressure(h.Pressure),
 		})
 	}
 	return v
@@ -113,6 +113,7 @@ func HostUsage(hs []api.Host) View {
 func Host(h api.Host) View {
 	r := h.Reserved
 	c := h.Capacity
+	cpu, ram, disk := gauges(h)
 	health := "healthy"
 	if !h.Alive {
 		health = "down"
@@ -127,9 +128,8 @@ func Host(h api.Host) View {
 		"feature level", strconv.Itoa(int(h.Level.OrFirst())), "cpu class", h.CPUClass,
 		"kernel lacks", strings.ReplaceAll(string(h.KernelLacks), ",", ", "),
 		"containers", strconv.Itoa(h.Containers),
-		"cpus", cluster.Cores(r.MilliCPU) + "/" + cluster.Cores(c.MilliCPU), "ram",
-		cluster.Bytes(r.RAM) + "/" + cluster.Bytes(c.RAM),
-		"disk", cluster.Bytes(r.Disk) + "/" + cluster.Bytes(c.Disk), "network", bandwidth,
+		"cpus", cpu.String(), "ram", ram.String(), "disk", disk.String(), "network", bandwidth,
+		"warning", strings.Join(Strings(h.Shortages, shortage), "\n"),
 		"labels", labels(h.Labels), "joined", Time(h.Joined), "wireguard", cmp.Or(h.WireGuard.Fault, h.WireGuard.Key),
 	}}
 }

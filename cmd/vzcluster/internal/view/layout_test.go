@@ -27,8 +27,9 @@ func TestTableOnATerminal(t *testing.T) {
 
 func TestBarsAgreeWithTheirNumbers(t *testing.T) {
 	for reserved, want := range map[int64]string{
-		0: "[..........] 0/4 0x, max 4x", 10: "[#.........] 0.01/4 0x, max 4x", 3000: "[########..] 3/4 0.75x, max 4x",
-		3900: "[#########.] 3.9/4 0.98x, max 4x", 12500: "[##########] 12.5/4 3.13x, max 4x",
+		0: "[..........] 0/4 - 0x, max 4x", 10: "[#.........] 0.01/4 - 0x, max 4x",
+		3000: "[########..] 3/4 - 0.75x, max 4x", 3900: "[#########.] 3.9/4 - 0.98x, max 4x",
+		12500: "[##########] 12.5/4 - 3.13x, max 4x",
 	} {
 		h := api.Host{
 			Capacity: cluster.Resources{MilliCPU: 4000}, Reserved: cluster.Resources{MilliCPU: reserved},

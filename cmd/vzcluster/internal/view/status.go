@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -25,7 +26,8 @@ func orphanLine(hosts []api.Host) string {
 	return strings.Join(parts, ", ") + ": data that no container or volume uses; see 'vzcluster orphan ls'\n"
 }
 
-// healthLines returns a line for each host that is unhealthy, has a network fault, or is prepared for an upgrade.
+// healthLines returns a line for each host that is unhealthy, is short, has a network fault, or is prepared for an
+// upgrade.
 func healthLines(hosts []api.Host) string {
 	var b strings.Builder
 	for _, h := range hosts {
@@ -35,6 +37,9 @@ func healthLines(hosts []api.Host) string {
 		if h.NetworkFault.Exists() && h.Alive {
 			fmt.Fprintf(&b, "warning: %s has a network fault that affects %s: %s\n", h.Name,
 				Count(len(h.NetworkFault.Containers), "container"), h.NetworkFault.Reason)
+		}
+		for _, short := range h.Shortages {
+			fmt.Fprintf(&b, "warning: %s is %s\n", h.Name, shortage(short))
 		}
 		if h.Restarting && h.Alive {
 			fmt.Fprintf(&b, "%s begins no operation because it is being upgraded; %s\n", h.Name,
@@ -133,38 +138,32 @@ func headline(st api.Status) string {
 			running += fmt.Sprintf(" with %d%% reserved", cmp.Or(st.SleepPercent, 100))
 		}
 	}
+	if slices.ContainsFunc(st.Hosts, func(h api.Host) bool { return h.ByDemand != nil }) {
+		source = "reserved by demand, " + source
+	}
 	return fmt.Sprintf("%s, %s, %s\n%s (%s), %s\n", leader, quorum, hosts,
 		Count(len(st.Containers), "container"), running, source)
 }
 
-// hostBars shows what the containers of each host have reserved. The bar, the numbers and the overcommit ratio all
-// compare that with the host's physical capacity.
+// hostBars shows what the containers of each host have reserved, and what they use. The bar, the numbers and the
+// overcommit ratio all compare a reservation with the host's physical capacity.
 func hostBars(hs []api.Host) View {
-	v := View{Header: []string{"HOST", "STATE", "", "RESERVED", "", "OVERCOMMIT"}}
+	v := View{Header: []string{"HOST", "STATE", "", "RESERVED", "", "USED", "OVERCOMMIT"}}
 	for _, h := range hs {
 		if h.Witness {
-			v.Rows = append(v.Rows, []string{h.Name, hostState(h), "", "-", "", "-"},
-				[]string{"", role(h), "", "", "", ""})
+			v.Rows = append(v.Rows, []string{h.Name, hostState(h), "", "-", "", "-", "-"},
+				[]string{"", role(h), "", "", "", "", ""})
 			continue
 		}
-		row := func(
-			name, state, resource string, format func(int64) string, reserved, capacity, offered int64,
-		) []string {
-			overcommit := "-"
-			if capacity > 0 {
-				overcommit = ratio(reserved, capacity) + ", max " + ratio(offered, capacity)
-			}
-			return []string{
-				name, state, resource, bar(reserved, capacity), format(reserved) + "/" + format(capacity), overcommit,
-			}
+		names := []string{h.Name, "", ""}
+		states := []string{hostState(h), role(h), Count(h.Containers, "container")}
+		cpu, ram, disk := gauges(h)
+		for i, g := range []gauge{cpu, ram, disk} {
+			v.Rows = append(v.Rows, []string{
+				names[i], states[i], g.name, bar(g.reserved, g.capacity), g.reservation(), g.useAndShare(),
+				g.overcommit(),
+			})
 		}
-		r := h.Reserved
-		c := h.Capacity
-		v.Rows = append(v.Rows,
-			row(h.Name, hostState(h), "cpus", cluster.Cores, r.MilliCPU, c.MilliCPU, h.OfferedCPU),
-			row("", role(h), "ram", cluster.Bytes, r.RAM, c.RAM, h.OfferedRAM),
-			row("", Count(h.Containers, "container"), "disk", cluster.Bytes, r.Disk, c.Disk, h.OfferedDisk),
-		)
 	}
 	return v
 }

@@ -245,6 +245,29 @@ browserTest("preview, approve, follow and stop a drain", async (page) => {
   await vz("host", "activate", "host1");
 });
 
+browserTest("the pages show use, shortages, and what reserving by demand would save", async (page) => {
+  await page.route("**/v1/savings", (route) =>
+    route.fulfill({
+      json: { by_limits: { hosts: 3, watts: 540 }, by_demand: { hosts: 1, watts: 180 }, unmeasured: 2 },
+    }),
+  );
+  await page.route("**/v1/status", async (route) => {
+    const status = await vz("status");
+    const shortage = { resource: "memory", detail: "92% is in use", remedy: "add a host" };
+    Object.assign(status.hosts[0], { used_ram: 942 << 20, usable_ram: 1 << 30, shortages: [shortage] });
+    await route.fulfill({ json: status });
+  });
+  await logIn(page);
+  await page.getByText("is short of memory: 92% is in use. Add a host.").waitFor();
+  assert.equal(await page.getByRole("meter", { name: "Memory used" }).first().getAttribute("aria-valuenow"), "92");
+  await choose(page, "Plans");
+  await page.getByText("360 W").waitFor();
+  await page.getByText("The demand of 2 containers is not measured yet").waitFor();
+  assert.deepEqual(await accessibilityFaults(page), []);
+  await screenshots(page, "savings");
+  await page.unrouteAll({ behavior: "wait" });
+});
+
 browserTest("a failure names its action, and does not outlast the page", async (page) => {
   await page.route("**/v1/hosts/*/state", (route) => route.fulfill({ status: 409, json: { message: "it is busy" } }));
   await page.clock.install();

@@ -4,7 +4,7 @@ import { dateTime } from "../format";
 import { Button, Checkbox, CopyText, Dialog, Empty, Loaded, openDialog, Page, Panel, Table, useForm } from "../kit";
 import { useRoute } from "../router";
 import { HostPage } from "./hosts/HostPage";
-import { conditionOf, HostActions, HostLink, HostState, Reservation, roleOf, useOffer } from "./hosts/shared";
+import { conditionOf, Gauges, HostActions, HostLink, HostState, roleOf } from "./hosts/shared";
 
 export function Hosts() {
   const [, name] = useRoute().segments;
@@ -14,22 +14,21 @@ export function Hosts() {
 function HostList() {
   const { admin, operate } = useAccess();
   const query = useStatus();
-  const offer = useOffer();
   const member = query.data?.hosts?.find((h) => h.leader);
   const add = async () => {
     const token = await api.post<TokenReply>("/v1/tokens", {});
     openDialog(<JoinDialog address={member!.address} token={token} />);
   };
-  const reserved = (title: string, resource: "ram" | "cpus" | "disk", hide?: "phone" | "tablet") => ({
+  const gauges = (title: string, resource: "ram" | "cpus" | "disk", hide?: "phone" | "tablet") => ({
     title,
     hide,
     width: "15%",
-    cell: (h: Host) => !h.witness && <Reservation compact host={h} offer={offer(h)} resource={resource} />,
+    cell: (h: Host) => !h.witness && <Gauges compact host={h} resource={resource} />,
   });
   return (
     <Page
       title="Hosts"
-      description="The bars show what containers and standbys reserve of what each host offers."
+      description="The bars show what containers really use, and what containers and standbys reserve."
       actions={
         admin && (
           <Button kind="primary" icon={Plus} task="Create a join token" disabled={!member} onClick={add}>
@@ -53,9 +52,9 @@ function HostList() {
                 { title: "Role", hide: "phone", sort: roleOf, cell: roleOf },
                 !!upgrade && { title: "Version", sort: (h) => h.version ?? "", cell: (h) => h.version },
                 { title: "Containers", hide: "phone", sort: (h) => h.containers, cell: (h) => h.containers },
-                reserved("Memory", "ram"),
-                reserved("CPU", "cpus", "phone"),
-                reserved("Disk", "disk", "tablet"),
+                gauges("Memory", "ram"),
+                gauges("CPU", "cpus", "phone"),
+                gauges("Disk", "disk", "tablet"),
                 operate && {
                   title: "Actions",
                   actions: true,

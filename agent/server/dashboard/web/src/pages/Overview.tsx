@@ -7,7 +7,7 @@ import { RecentActivity } from "./containers/Activity";
 import { CreateButton } from "./containers/Create";
 import { ContainerTable, NoContainers } from "./containers/List";
 import { isUp } from "./containers/state";
-import { useOffer } from "./hosts/shared";
+import { gaugesOf } from "./hosts/gauges";
 import { Hosts } from "./overview/Hosts";
 import { Migrations } from "./overview/Migrations";
 import { isParked, problemsOf, type Problem } from "./overview/problems";
@@ -31,14 +31,14 @@ interface Props {
 }
 
 function ClusterOverview({ status, problems }: Props) {
-  const offerOf = useOffer();
   const hosts = status.hosts ?? [];
   const up = hosts.filter((host) => host.alive);
   const parked = hosts.filter(isParked).length;
   const sum = (value: (host: Host) => number | undefined) =>
     up.filter((host) => !host.witness).reduce((total, host) => total + (value(host) ?? 0), 0);
   const [cpuUsed, cpu] = [sum((host) => host.used_cpu), sum((host) => host.capacity.milli_cpu)];
-  const [ramReserved, ram] = [sum((host) => host.reserved.ram), sum((host) => offerOf(host).ram)];
+  const [ramUsed, ram] = [sum((host) => host.used_ram), sum((host) => host.usable_ram)];
+  const ramReserved = sum((host) => gaugesOf(host).ram.reserved) / sum((host) => gaugesOf(host).ram.offer);
   return (
     <>
       <div class="stats">
@@ -51,8 +51,8 @@ function ClusterOverview({ status, problems }: Props) {
         <Stat label="CPU in use" value={percent(cpuUsed / cpu)}>
           {cores(cpuUsed)} of {cores(cpu)} cores
         </Stat>
-        <Stat label="Memory reserved" value={percent(ramReserved / ram)}>
-          {bytes(ramReserved)} of {bytes(ram)}
+        <Stat label="Memory in use" value={percent(ramUsed / ram)}>
+          {percent(ramReserved)} is reserved
         </Stat>
       </div>
       <Attention problems={problems} />

@@ -16,6 +16,7 @@ import {
 } from "./plans/operations";
 import "./plans/plans.css";
 import { Preview } from "./plans/Preview";
+import { SavingsPanel } from "./plans/Savings";
 
 export function Plans() {
   const [, id] = useRoute().segments;
@@ -50,6 +51,7 @@ function PlanList() {
             <>
               <OpenPlans title="In progress" plans={open.filter((op) => op.status !== "proposed")} />
               <OpenPlans title="Waiting for approval" plans={open.filter((op) => op.status === "proposed")} />
+              <SavingsPanel />
               <Past operations={newest.filter((op) => !open.includes(op))} />
             </>
           );

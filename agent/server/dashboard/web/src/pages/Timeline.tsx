@@ -15,7 +15,7 @@ const types = [
     value:
       "container.failed,container.restarted,task.failed,migration.failed,failover,standby.lagging,standby.copy-lost," +
       "standby.diverged,backup.failed,backup.overdue," +
-      "plan.failed,host.down,host.unhealthy,limit,request.refused,request.failed,events",
+      "plan.failed,host.down,host.unhealthy,host.short,limit,request.refused,request.failed,events",
     label: "Problems",
   },
   ...["container", "task", "backup", "migration", "failover", "standby", "plan", "host", "limit", "request"].map(

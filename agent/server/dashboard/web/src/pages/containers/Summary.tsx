@@ -1,5 +1,5 @@
 import { path, useAccess, useQuery, type Container, type Disk } from "../../api";
-import { bytes, count, dateTime, duration, sentence, shortDuration } from "../../format";
+import { bytes, cores, count, dateTime, duration, sentence, shortDuration } from "../../format";
 import { Facts, Labels, Meter, Panel, State, Time, ToneIcon, type Tone } from "../../kit";
 import { href } from "../../router";
 import { Blockers } from "./Migrate";
@@ -66,6 +66,10 @@ function Details({ container: c }: Props) {
           "Published ports": lines(portsOf(c)),
           CPUs: c.cpus || "no limit",
           Memory: c.ram ? bytes(c.ram) : "no limit",
+          Demand:
+            c.counted_demand &&
+            `${cores(c.counted_demand.milli_cpu)} CPUs and ${bytes(c.counted_demand.ram)}` +
+              (c.demand ? ", reserved instead of the limits" : ""),
           Disk:
             disk && c.disk ? (
               <Meter

@@ -7,7 +7,6 @@ import {
   Facts,
   Labels,
   Loaded,
-  Meter,
   Notice,
   Page,
   Panel,
@@ -19,7 +18,8 @@ import {
 } from "../../kit";
 import { href, useRoute } from "../../router";
 import { HostUsage } from "../containers/Usage";
-import { conditionOf, HostActions, HostLink, HostState, Reservation, roleOf, useOffer } from "./shared";
+import { describeShortage } from "../overview/problems";
+import { conditionOf, Gauges, HostActions, HostLink, HostState, roleOf } from "./shared";
 
 export function HostPage({ name }: { name: string }) {
   const query = useStatus();
@@ -53,7 +53,6 @@ export function HostPage({ name }: { name: string }) {
 }
 
 function Summary({ host, containers }: { host: Host; containers: Container[] }) {
-  const offer = useOffer()(host);
   const { name, pressure } = host;
   const capacity = { milli_cpu: 0, ...host.capacity };
   const standbys = containers.filter((c) => c.ha?.standby === name);
@@ -67,25 +66,29 @@ function Summary({ host, containers }: { host: Host; containers: Container[] }) 
           {name} is unhealthy: {host.unhealthy}
         </Notice>
       )}
+      {host.shortages?.map((shortage) => (
+        <Notice key={shortage.resource} tone="warn">
+          {name} {describeShortage(shortage)}.
+        </Notice>
+      ))}
       {host.state === "cordoned" && <Notice>{name} is cordoned, so it accepts no new containers.</Notice>}
       <div class="columns">
         {!host.witness && (
           <Panel title="Capacity">
             {(["ram", "cpus", "disk"] as const).map((resource) => (
-              <Reservation key={resource} host={host} offer={offer} resource={resource} />
+              <Gauges key={resource} host={host} resource={resource} />
             ))}
-            {host.alive && (
-              <Meter
-                label="Cores that its containers use"
-                value={host.used_cpu}
-                max={capacity.milli_cpu}
-                text={`${cores(host.used_cpu)} of ${cores(capacity.milli_cpu)}`}
-              />
-            )}
-            {offer.cpus * 1000 > capacity.milli_cpu && (
+            {host.by_demand ? (
               <small>
-                With overcommit, {count(capacity.milli_cpu / 1000, "core")} count as {cores(offer.cpus * 1000)} CPUs.
+                Containers reserve their demand. Their limits add up to {bytes(host.by_demand.limits.ram)} of memory and{" "}
+                {cores(host.by_demand.limits.milli_cpu)} CPUs.
               </small>
+            ) : (
+              host.offered_cpu > capacity.milli_cpu && (
+                <small>
+                  With overcommit, {count(capacity.milli_cpu / 1000, "core")} count as {cores(host.offered_cpu)} CPUs.
+                </small>
+              )
             )}
           </Panel>
         )}
@@ -152,7 +155,7 @@ function WhatIf({ name }: { name: string }) {
   };
   return (
     <Loaded query={query}>
-      {({ quorum }) => (
+      {({ quorum, short }) => (
         <>
           <Notice tone={quorum ? "good" : "bad"}>
             {quorum
@@ -160,6 +163,11 @@ function WhatIf({ name }: { name: string }) {
               : `The cluster would lose its quorum without ${name}. ` +
                 `It would accept no changes, and nothing would fail over.`}
           </Notice>
+          {short?.map((text) => (
+            <Notice key={text} tone="warn">
+              {text}.
+            </Notice>
+          ))}
           <Panel
             title="What would happen to each container"
             flush

@@ -1,18 +1,8 @@
-import { api, path, useAccess, useQuery, type Host, type Settings } from "../../api";
-import { bytes, cores } from "../../format";
+import { api, path, useAccess, type Host } from "../../api";
+import { bytesOf, cores, percent } from "../../format";
 import { Button, Meter, State, toast } from "../../kit";
 import { href, navigate } from "../../router";
-
-/** Returns the function that says what a host offers to containers, including overcommit, in bytes and cores. */
-export function useOffer() {
-  const policy = useQuery<Settings>("/v1/settings").data?.policy;
-  return ({ name, capacity, reserve, offered_cpu }: Host) => ({
-    name,
-    ram: ((capacity.ram! - (reserve?.ram ?? 0)) * (policy?.ram_percent || 100)) / 100,
-    disk: ((capacity.disk! - (reserve?.disk ?? 0)) * (policy?.disk_percent || 100)) / 100,
-    cpus: offered_cpu / 1000,
-  });
-}
+import { gaugesOf, type Resource } from "./gauges";
 
 /** The state of a host, unless a fault matters more. */
 export function conditionOf(host: Host): string {
@@ -27,19 +17,31 @@ export const HostLink = ({ name }: { name?: string }) => (name ? <a href={href("
 export const roleOf = (host: Host) =>
   [host.leader ? "leader" : host.voter ? "voter" : "non-voter", host.witness && "witness"].filter(Boolean).join(", ");
 
-interface ReservationProps {
+interface GaugesProps {
   host: Host;
-  offer: Record<ReservationProps["resource"], number>;
-  resource: "ram" | "cpus" | "disk";
+  resource: Resource;
+  /** Leaves out the name of the resource, as in a table's cell. */
   compact?: boolean;
+  /** Gives percentages instead of amounts. */
+  brief?: boolean;
 }
 
-export function Reservation({ host, offer, resource, compact }: ReservationProps) {
-  const value = resource === "cpus" ? host.reserved.milli_cpu! / 1000 : host.reserved[resource]!;
-  const format = resource === "cpus" ? (n: number) => cores(n * 1000) : bytes;
-  const label = { ram: "Memory", cpus: "CPUs", disk: "Disk" }[resource] + " reserved";
-  const text = `${format(value)} of ${format(offer[resource])}`;
-  return <Meter compact={compact} label={label} value={value} max={offer[resource]} text={text} />;
+/** What the containers of a host use of one resource, and what they reserve. */
+export function Gauges({ host, resource, compact, brief }: GaugesProps) {
+  const { used, usable, reserved, offer } = gaugesOf(host)[resource];
+  const name = { ram: "Memory", cpus: "CPUs", disk: "Disk" }[resource];
+  const format = resource === "cpus" ? (a: number, b: number) => `${cores(a * 1000)} / ${cores(b * 1000)}` : bytesOf;
+  const meter = (what: string, value: number, max: number, tone?: "neutral") => {
+    const amount = brief ? percent(value / max) : format(value, max);
+    const text = max > 0 ? amount + (compact ? ` ${what}` : "") : "not measured";
+    return <Meter label={`${name} ${what}`} {...{ compact, value, max, text, tone }} />;
+  };
+  return (
+    <div class="gauges">
+      {meter("used", used, usable)}
+      {meter("reserved", reserved, offer, "neutral")}
+    </div>
+  );
 }
 
 export function HostActions({ host: { name, state, witness }, small }: { host: Host; small?: boolean }) {

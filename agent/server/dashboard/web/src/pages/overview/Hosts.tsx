@@ -1,12 +1,11 @@
 import { ArrowRight, Server } from "lucide-preact";
 import type { Container, Host, Operation, Status } from "../../api";
-import { bytesOf, cores, count } from "../../format";
-import { Badge, Meter, Panel, toneOf } from "../../kit";
+import { count } from "../../format";
+import { Badge, Panel, toneOf } from "../../kit";
 import { href } from "../../router";
-import { HostState, useOffer } from "../hosts/shared";
+import { Gauges, HostState } from "../hosts/shared";
 
 export function Hosts({ status }: { status: Status }) {
-  const offerOf = useOffer();
   const hosts = status.hosts ?? [];
   const containers = status.containers ?? [];
   const migrations = (status.operations ?? []).filter(({ kind }) => kind === "migrate");
@@ -17,7 +16,7 @@ export function Hosts({ status }: { status: Status }) {
         {hosts.map((host) => (
           <li key={host.name} class="host-summary">
             <Heading host={host} />
-            {!host.witness && <Capacity host={host} offer={offerOf(host)} />}
+            {!host.witness && <Capacity host={host} />}
             {!host.witness && <Chips {...{ host, containers, migrations, limit }} />}
           </li>
         ))}
@@ -42,22 +41,12 @@ function Heading({ host }: { host: Host }) {
   );
 }
 
-function Capacity({ host, offer }: { host: Host; offer: { ram: number; disk: number } }) {
-  const cpu = host.capacity.milli_cpu ?? 0;
-  const reserved = (label: string, resource: "ram" | "disk") => {
-    const [value, max] = [host.reserved[resource] ?? 0, offer[resource]];
-    return <Meter label={label} value={value} max={max} text={bytesOf(value, max)} />;
-  };
+function Capacity({ host }: { host: Host }) {
   return (
     <div class="host-capacity">
-      <Meter
-        label="CPU in use"
-        value={host.used_cpu}
-        max={cpu}
-        text={`${cores(host.used_cpu)} / ${cores(cpu)} cores`}
-      />
-      {reserved("Memory reserved", "ram")}
-      {reserved("Disk reserved", "disk")}
+      {(["cpus", "ram", "disk"] as const).map((resource) => (
+        <Gauges key={resource} brief host={host} resource={resource} />
+      ))}
     </div>
   );
 }

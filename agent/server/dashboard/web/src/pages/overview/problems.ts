@@ -1,5 +1,5 @@
-import type { Container, Host, Operation, Status } from "../../api";
-import { count } from "../../format";
+import type { Container, Host, Operation, Shortage, Status } from "../../api";
+import { count, sentence } from "../../format";
 import { href } from "../../router";
 
 /** Something that needs attention. `subject` and `text` form one sentence. */
@@ -17,6 +17,10 @@ const because = (text: string, detail?: string) => (detail ? `${text}: ${detail}
 /** Reports whether a host is off on purpose. */
 export const isParked = ({ state }: Host) => ["parking", "parked", "waking"].includes(state);
 
+/** Completes a sentence that begins with the name of a host. */
+export const describeShortage = ({ resource, detail, remedy }: Shortage) =>
+  `is short of ${resource}: ${detail}. ${sentence(remedy)}`;
+
 function ofHost(host: Host): Finding[] {
   if (isParked(host)) return [];
   if (!host.alive)
@@ -24,6 +28,7 @@ function ofHost(host: Host): Finding[] {
   return [
     !host.healthy && ["bad", because("is unhealthy", host.unhealthy)],
     !!host.network_fault && ["bad", because("has a network fault", host.network_fault.reason)],
+    ...(host.shortages ?? []).map((shortage): Finding => ["warn", describeShortage(shortage)]),
     host.state === "cordoned" && ["info", "is cordoned and gets no new containers"],
     !!host.orphans && ["warn", `has ${count(host.orphans, "orphan")}; see 'vzcluster orphan ls'`],
   ];

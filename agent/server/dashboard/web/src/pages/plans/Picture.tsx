@@ -1,9 +1,10 @@
 import { useState } from "preact/hooks";
-import type { Host, Status } from "../../api";
+import { useQuery, type Host, type Settings, type Status } from "../../api";
 import { bytes, cores, count, percent } from "../../format";
 import { Badge, Checkbox, Panel, Segmented, toneOf } from "../../kit";
 import { href } from "../../router";
-import { conditionOf, useOffer } from "../hosts/shared";
+import { gaugesOf, sizeOf } from "../hosts/gauges";
+import { conditionOf } from "../hosts/shared";
 import { picture, ribbons, scale, share, type Block, type Plan, type Resource, type Ribbon, type Row } from "./model";
 
 /** With more hosts than this, the rows are lower, and those that the plan does not change can be hidden. */
@@ -21,10 +22,12 @@ export function Picture({ plan, cluster, started, ended }: PictureProps) {
   const [resource, setResource] = useState<Resource>("ram");
   const [showAll, setShowAll] = useState(false);
   const [selected, select] = useState<string>();
-  const offer = useOffer();
+  const policy = useQuery<Settings>("/v1/settings").data?.policy;
+  const offer = (h: Host) => ({ name: h.name, ram: gaugesOf(h).ram.offer, cpus: gaugesOf(h).cpus.offer });
+  const guests = (cluster.containers ?? []).map((c) => ({ ...c, ...sizeOf(c, policy) }));
   const hosts = new Map(cluster.hosts?.filter((h) => !h.witness).map((h) => [h.name, h]));
   const sorted = [...hosts.values()].sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
-  const { rows: all, flows } = picture(sorted.map(offer), cluster.containers ?? [], plan, resource);
+  const { rows: all, flows } = picture(sorted.map(offer), guests, plan, resource);
   const changed = all.filter((row) => row.changed);
   const hidable = all.length > manyHosts && changed.length > 0 ? all.length - changed.length : 0;
   const rows = hidable && !showAll ? changed : all;

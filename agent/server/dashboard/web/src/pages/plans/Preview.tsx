@@ -8,6 +8,7 @@ import { href, navigate, useParam } from "../../router";
 import { samePlan } from "./model";
 import { act, confirmLosses, isPlan, kinds, plansLink, Reason, titleOf, withSteps, type Kind } from "./operations";
 import { PlanView } from "./PlanView";
+import { SavingsPanel } from "./Savings";
 
 /** Computes a plan without running it. Unlike a query, it does not change while the user reads it. */
 function useDryRun(address: string | null, options: object) {
@@ -164,6 +165,7 @@ export function Preview({ kind }: { kind: Kind }) {
           )}
         </Loaded>
       )}
+      {kind === "consolidate" && <SavingsPanel />}
     </Page>
   );
 }

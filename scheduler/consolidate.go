@@ -251,7 +251,7 @@ func (c *consolidation) why(s Step) string {
 	for _, i := range c.on[s.From] {
 		if c.containers[i].ID >= 0 {
 			n++
-			memory += c.model.items[i].Need.RAM
+			memory += c.containers[i].Limits.RAM
 		}
 	}
 	return fmt.Sprintf("%s can be freed: its %s (%s of memory) fit elsewhere; %s goes to %s", from,

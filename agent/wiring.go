@@ -309,8 +309,8 @@ func (a *Agent) wireRelief(n *node) {
 	rt := a.deps.Runtime
 	n.relief = &relief.Guard{
 		Host: a.cfg.Name, State: n.store.State, Reading: n.gauge.Reading, Measured: wait.NewBell(), Log: a.log,
-		Kernel: rt.Pressure, SetOOMLevel: rt.Updater.SetOOMLevel, SleepEarly: n.sleep.SleepEarly, Record: n.events.Record,
-		NoteThrottle: n.limits.NoteThrottle, KillFirst: rt.Updater.KillFirst,
+		Kernel: rt.Pressure, SetOOMLevel: rt.Updater.SetOOMLevel, SleepEarly: n.sleep.SleepEarly,
+		Record: n.events.Record, NoteThrottle: n.limits.NoteThrottle, KillFirst: rt.Updater.KillFirst,
 	}
 	n.gauge.Bells = append(n.gauge.Bells, n.relief.Measured)
 }

@@ -34,8 +34,8 @@ func (l *Cluster) SetUse(id int, memory, disk int64) {
 	}
 }
 
-// SetAvailable sets the bytes of memory and disk space that other programs leave to the containers of this host; 0: plenty.
-// The leader knows the figures when SetAvailable returns.
+// SetAvailable sets the bytes of memory and disk space that other programs leave to the containers of this host;
+// 0: plenty. The leader knows the figures when SetAvailable returns.
 func (h *Host) SetAvailable(memory, disk int64) {
 	h.Engine.With(func(e *Engine) {
 		e.use.memoryTop = memory

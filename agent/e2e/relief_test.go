@@ -172,9 +172,9 @@ func TestHostThatCannotBeRelieved(t *testing.T) {
 func TestLowestPrioritySuffersFirst(t *testing.T) {
 	k := ownLab(t, "oom", 1, func(o *lab.Options) { o.RAM = 256 << 20 })
 	k.vz("settings", "set", "--ram-percent", "400")
-	k.run("safe", "busybox", "--ram", "128M", "--guarantee", "100M")
+	k.run("safe", "busybox", "--ram", "128M", "--guarantee", "100M", "--cpus", "0")
 	k.run("usual", "busybox", "--ram", "200M", "--cpus", "0")
-	k.run("low", "busybox", "--ram", "128M", "--priority", "-5")
+	k.run("low", "busybox", "--ram", "128M", "--priority", "-5", "--cpus", "0")
 	waitForScore := func(name, want string) {
 		t.Helper()
 		k.waitFor("the OOM score of "+name, recoveryTimeout, func() error {

@@ -9,7 +9,7 @@ import (
 
 func TestStageStopsGrowingWhenTheHostRunsShort(t *testing.T) {
 	for floor, want := range map[int64]int64{1: 1 << 30, math.MaxInt64: 0} {
-		st := &stage{size: 1 << 30, floor: floor}
+		st := &stage{session: &session{criu: &Criu{}}, size: 1 << 30, floor: floor}
 		if st.countWritten(recheckBytes); st.Size() != want {
 			t.Errorf("with a floor of %d bytes, the size is %d", floor, st.Size())
 		}

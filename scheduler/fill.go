@@ -105,6 +105,17 @@ func (m *Model) freeShare(h int, free cluster.Resources) (share float64, scarces
 	return freeShare(free, m.capacity[h])
 }
 
+// crowding returns the used share of a host's overcommitted memory above idleShare. A placement subtracts it from the
+// score, because the reservations of such a host say little.
+func (m *Model) crowding(h int) float64 {
+	size := m.capacity[h].UsedRAM
+	if size <= 0 || !m.policy.OvercommitsMemory() {
+		return 0
+	}
+	used := size - m.free[h].UsedRAM - m.headroom[h]
+	return max(float64(used)/float64(size)-idleShare, 0)
+}
+
 // withUse adds the memory and disk space that a container uses to what it reserves.
 func withUse(need cluster.Resources, use Use) cluster.Resources {
 	need.UsedRAM = use.Memory

@@ -186,6 +186,9 @@ func evaluateHost(m *Model, item, host int, h HostView, req Request) HostReason 
 		if policy := m.placement(&req.Rules); policy != cluster.Spread {
 			r.Score = m.score(host, &req.Need, policy)
 		}
+		if m.placement(&req.Rules) != cluster.Pack {
+			r.Score -= m.crowding(host)
+		}
 		if busy := m.describeBusy(host); busy != "" {
 			r.Score -= m.busy(host)
 			r.Reason += ", " + busy

@@ -215,3 +215,10 @@ func TestConsolidationWaitsAfterRelief(t *testing.T) {
 		}
 	}
 }
+
+func TestOvercommittedPlacementPrefersFreeMemoryToFreeReservations(t *testing.T) {
+	s := inUse([]float64{5}, []float64{.5, .5, .5})
+	if d := Place(s, Request{Need: res(0, 3, 1)}); d.Host != "host2" {
+		t.Error(d.Why)
+	}
+}

@@ -20,6 +20,7 @@ type container struct {
 	monitor.ContainerMemory
 	id, priority int
 	guarantee    int64
+	leaving      bool // it is migrating, and will free all of its memory
 }
 
 func (c container) withinGuarantee() bool { return c.guarantee > 0 && c.Used <= c.guarantee }
@@ -190,12 +191,18 @@ func (t *thrashing) lasts(r monitor.Reading, now time.Time) bool {
 func (t *thrashing) killed(now time.Time) { t.due = now.Add(killPause) }
 
 // killOrder returns the containers that exceed their guarantees, with the lowest priority and the most memory first.
+// It omits those that are leaving, and the higher priorities, which must not suffer in their place.
 func killOrder(h host) []container {
 	order := slices.DeleteFunc(slices.Clone(h.containers), container.withinGuarantee)
 	slices.SortStableFunc(order, func(a, b container) int {
 		return cmp.Or(cmp.Compare(a.priority, b.priority), cmp.Compare(b.Used-b.guarantee, a.Used-a.guarantee))
 	})
-	return order
+	first := slices.IndexFunc(order, func(c container) bool { return c.leaving })
+	if first < 0 {
+		return order
+	}
+	highest := order[first].priority
+	return slices.DeleteFunc(order, func(c container) bool { return c.leaving || c.priority > highest })
 }
 
 // idleMilliCPU is the use up to which a container can do without its caches.

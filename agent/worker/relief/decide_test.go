@@ -150,3 +150,12 @@ func TestKillOrder(t *testing.T) {
 		t.Errorf("the order is %v", got)
 	}
 }
+
+func TestHigherPriorityIsSparedWhileALowerOneLeaves(t *testing.T) {
+	h := hostWith(using(1, 300, 0), using(2, 100, 0), using(3, 10, 0))
+	h.containers[0].priority = 1
+	h.containers[1].leaving = true
+	if order := killOrder(h); len(order) != 1 || order[0].id != 3 {
+		t.Errorf("the order is %+v", order)
+	}
+}

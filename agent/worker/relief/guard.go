@@ -86,6 +86,7 @@ func (g *Guard) observe(s *state.State, r monitor.Reading) (h host, on bool) {
 		if memory, runs := r.Containers[c.ID]; runs {
 			h.containers = append(h.containers, container{
 				ContainerMemory: memory, id: c.ID, priority: c.Rules.Priority, guarantee: c.Rules.Guarantee,
+				leaving: s.ActiveMigration(c.ID) != nil,
 			})
 		}
 	}
@@ -125,9 +126,6 @@ func (g *Guard) step(now time.Time) (short bool) {
 func (g *Guard) kill(s *state.State, h host) {
 	for _, victim := range killOrder(h) {
 		c := s.Container(victim.id)
-		if s.ActiveMigration(c.ID) != nil {
-			continue // it is about to free all of its memory
-		}
 		name, err := g.KillFirst(c.ID)
 		if err != nil || name == "" {
 			continue

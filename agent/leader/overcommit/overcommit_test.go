@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -45,11 +46,18 @@ func wantRelieved(h *agenttest.Host, name, to string) {
 	})
 }
 
-// The other host has no reservation left. The container that must stay is reported when it is the only one.
+// The other host has no reservation left, and migrations fail at first. An event says why nothing can leave then.
 func TestReliefOfAClusterThatIsFullOnPaper(t *testing.T) {
 	t.Parallel()
-	l, hosts := agenttest.NewCluster(t, 2)
-	h := hosts[0]
+	var repaired atomic.Bool
+	l := &agenttest.Cluster{T: t, OnMigration: func(*cluster.Operation) string {
+		if repaired.Load() {
+			return ""
+		}
+		return "the agent was restarted"
+	}}
+	l.Grow(2)
+	h := l.Hosts[0]
 	set(h, api.Settings{Policy: cluster.Policy{RAMPercent: 200}})
 	stays := run(h, "host1", "stays", cluster.Rules{Stay: true})
 	leaves := run(h, "host1", "leaves", cluster.Rules{})
@@ -58,9 +66,9 @@ func TestReliefOfAClusterThatIsFullOnPaper(t *testing.T) {
 
 	l.SetUse(leaves, 500*mib, 0)
 	l.SetUse(stays, 450*mib, 0)
+	h.WantEvent(cluster.TypeHostShort, "stays: it has --stay set", "leaves: its last migration failed")
+	repaired.Store(true)
 	wantRelieved(h, "leaves", "host2")
-	h.SetAvailable(470*mib, 0)
-	h.WantEvent(cluster.TypeHostShort, "stays: it has --stay set")
 }
 
 func TestReliefWakesAParkedHost(t *testing.T) {

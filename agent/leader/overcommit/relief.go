@@ -23,10 +23,12 @@ const (
 	maxParallel = 2
 	// roundInterval is the shortest time between two rounds, each of which visits every container.
 	roundInterval = 500 * time.Millisecond
-	// retryAfter is how long relief prefers other containers after a migration has failed.
-	retryAfter = 2 * time.Minute
-	// eventInterval is the shortest time between two events about a host that cannot be relieved.
-	eventInterval = 10 * time.Minute
+	// After a failed migration, relief prefers other containers for avoidFor. If none can leave, it tries the same one
+	// again after retryAfter.
+	avoidFor, retryAfter = 2 * time.Minute, 5 * time.Second
+	// An event about a host that cannot be relieved is repeated after eventInterval, or after changeInterval if its
+	// reasons have changed.
+	eventInterval, changeInterval = 10 * time.Minute, 30 * time.Second
 )
 
 // Relief is the duty that migrates containers away from hosts that run short, and wakes parked hosts for them. It
@@ -41,7 +43,13 @@ type Relief struct {
 	active  atomic.Bool
 	running sync.WaitGroup
 
-	reported map[string]time.Time // by host; only the round uses it
+	reported map[string]report // by host; only the round uses it
+}
+
+// report is the last event about a host.
+type report struct {
+	why string
+	at  time.Time
 }
 
 // Wait blocks until the round that Tick started has returned.
@@ -79,7 +87,7 @@ func (r *Relief) Tick(ctx context.Context, now time.Time) error {
 func (r *Relief) relieve(ctx context.Context, short scheduler.Shortage) (err error) {
 	s := r.Store.State()
 	now := time.Now()
-	leaving, failed := migrationsFrom(s, short.Host, now)
+	leaving, avoided := migrationsFrom(s, short.Host, now.Add(-avoidFor))
 	slots := min(maxParallel, cmp.Or(s.Policy().MovesPerHost, maxParallel)) - len(leaving)
 	if slots <= 0 {
 		return nil
@@ -87,8 +95,12 @@ func (r *Relief) relieve(ctx context.Context, short scheduler.Shortage) (err err
 
 	snap := r.Placement.Snapshot("")
 	snap.Cooldown = time.Duration(s.Automation().WithDefaults().RestMS) * time.Millisecond
-	snap.Failed = failed
+	snap.Failed = avoided
 	relief := scheduler.Relieve(snap, short, leaving)
+	if len(relief.Moves) == 0 && len(avoided) > 0 {
+		_, snap.Failed = migrationsFrom(s, short.Host, now.Add(-retryAfter))
+		relief = scheduler.Relieve(snap, short, leaving)
+	}
 	for _, move := range relief.Moves[:min(slots, len(relief.Moves))] {
 		err = errors.Join(err, r.begin(ctx, move))
 	}
@@ -102,9 +114,9 @@ func (r *Relief) relieve(ctx context.Context, short scheduler.Shortage) (err err
 	return err
 }
 
-// migrationsFrom returns the containers that are leaving a host, and those that have recently failed to, with the
+// migrationsFrom returns the containers that are leaving a host, and those that have failed to since a time, with the
 // reasons.
-func migrationsFrom(s *state.State, host string, now time.Time) (leaving []int, failed map[int]string) {
+func migrationsFrom(s *state.State, host string, since time.Time) (leaving []int, failed map[int]string) {
 	failed = map[int]string{}
 	unsuccessful := []cluster.OperationStatus{cluster.OpAborted, cluster.OpFailed}
 	for _, op := range s.Operations() {
@@ -114,7 +126,7 @@ func migrationsFrom(s *state.State, host string, now time.Time) (leaving []int, 
 		if op.Status == cluster.OpRunning {
 			leaving = append(leaving, op.Container)
 		}
-		if slices.Contains(unsuccessful, op.Status) && now.Sub(op.Started) < retryAfter {
+		if slices.Contains(unsuccessful, op.Status) && op.Ended.After(since) {
 			failed[op.Container] = op.Error
 		}
 	}
@@ -141,13 +153,18 @@ func (r *Relief) begin(ctx context.Context, move cluster.Move) error {
 
 // report records why a host stays short.
 func (r *Relief) report(short scheduler.Shortage, why string, now time.Time) {
-	if now.Sub(r.reported[short.Host]) < eventInterval {
+	last := r.reported[short.Host]
+	interval := eventInterval
+	if why != last.why {
+		interval = changeInterval
+	}
+	if now.Sub(last.at) < interval {
 		return
 	}
 	if r.reported == nil {
-		r.reported = map[string]time.Time{}
+		r.reported = map[string]report{}
 	}
-	r.reported[short.Host] = now
+	r.reported[short.Host] = report{why: why, at: now}
 	r.Record(cluster.TimelineEvent{
 		Type:    cluster.TypeHostShort,
 		Message: fmt.Sprintf("%s is short of %s, and no container can leave it", short.Host, short.Resource()),

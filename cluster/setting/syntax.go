@@ -298,6 +298,13 @@ func parseWakeOn(words []string) ([]string, error) {
 	return all, nil
 }
 
+func formatWakeOn(ports []string) []string {
+	if len(ports) == 0 {
+		return []string{"all"}
+	}
+	return slices.Clone(ports)
+}
+
 func formatOrNever(d time.Duration) string {
 	if d == 0 {
 		return "never"

@@ -368,7 +368,7 @@ var table = sync.OnceValue(func() []*Setting {
 			Help: "wake the container at each multiple of `DURATION` in UTC, such as 1h (default: never)",
 		},
 		{
-			Key: "wake_on", Kind: list("list", parseWakeOn, slices.Clone), Group: Starting, Access: project,
+			Key: "wake_on", Kind: list("list", parseWakeOn, formatWakeOn), Group: Starting, Access: project,
 			Help: "wake the container only for packets to `PORTS`, such as tcp/443 or udp/5000-5010; all (default) " +
 				"means each port on which it listens (repeatable)",
 		},

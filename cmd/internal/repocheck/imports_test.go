@@ -192,7 +192,8 @@ func rules() []rule {
 		},
 		{"runtime/...", libraries, adapter},
 		{
-			"scheduler/simulate", []string{"cluster", "scheduler", "scheduler/load"},
+			"scheduler/simulate",
+			[]string{"cluster", "scheduler", "scheduler/load"},
 			"a simulation decides nothing of its own",
 		},
 		{"scheduler", []string{"cluster", "scheduler/load"}, "a decision depends on a snapshot and on nothing else"},

@@ -13,7 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/scheduler"
 )
 
-// Usage is only a hint. It is not stored in the raft log, so hosts send a new leader a full report.
+// Usage is not stored in the raft log, so hosts send a new leader a full report.
 const (
 	fullReportInterval = 5 * time.Minute        // between reports that include unchanged containers
 	reportInterval     = time.Minute            // longest time between reports of the host's pressure

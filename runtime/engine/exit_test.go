@@ -32,9 +32,13 @@ func TestExitReason(t *testing.T) {
 		}()
 		if command == "" {
 			must(t, h.Lifecycle.Kill(t.Context(), 101))
-		} else if code, err := h.Execer.Exec(t.Context(), 101,
-			runtime.ExecOptions{Args: strings.Fields(command)}); err != nil || code != 0 && code != 137 {
-			t.Fatalf("%s: exit code %d, %v", command, code, err) // 137: it ended together with the container
+		} else {
+			code, err := h.Execer.Exec(t.Context(), 101, runtime.ExecOptions{Args: strings.Fields(command)})
+			// The shutdown can reach the command before it exits: init sends SIGTERM, and the kernel SIGKILL.
+			endedByShutdown := code == 128+int(unix.SIGTERM) || code == 128+int(unix.SIGKILL)
+			if err != nil || code != 0 && !endedByShutdown {
+				t.Fatalf("%s: exit code %d, %v", command, code, err)
+			}
 		}
 		if got := <-end; got != want.end {
 			t.Errorf("after %q it %q, want %q", command, got, want.end)

@@ -1,0 +1,97 @@
+// Command vzcatalog takes real programs through a live migration, a sleep, a snapshot with a switch, and a failover,
+// while a client checks every answer. It creates a lab, installs each program of the directory programs in a Debian 13
+// container, and can write the results to docs/software.md. docs/internals/catalog.md explains how to add a program.
+//
+// It needs root and runs in the top directory of a checkout. It exits with 1 if a program fails.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"log"
+	"os"
+	"os/signal"
+	"slices"
+	"syscall"
+)
+
+const (
+	catalogDir = "cmd/vzcatalog/programs"
+	tablePage  = "docs/software.md"
+
+	// batchSize is the number of programs that share one failover, which mostly waits for a lease to expire.
+	batchSize = 4
+)
+
+type options struct {
+	binary, pattern, part string
+	qemu, write           bool
+}
+
+func main() {
+	var o options
+	flag.StringVar(&o.binary, "binary", "bin/vzcluster", "the vzcluster binary to test")
+	flag.StringVar(&o.pattern, "run", "", "run only the programs whose directory name matches this regular expression")
+	flag.StringVar(&o.part, "part", "1/1", "run only part `I/N` of the programs")
+	flag.BoolVar(&o.qemu, "qemu", false, "use two QEMU machines, instead of three hosts that share this kernel")
+	flag.BoolVar(&o.write, "write", false, "update the rows of these programs in "+tablePage)
+	flag.Parse()
+	log.SetFlags(log.Ltime)
+
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	err := run(ctx, o)
+	stop()
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "vzcatalog:", err)
+		os.Exit(1)
+	}
+}
+
+func run(ctx context.Context, o options) (err error) {
+	programs, err := loadPrograms(catalogDir)
+	if err != nil {
+		return err
+	}
+	if programs, err = selectPrograms(programs, o.pattern, o.part); err != nil {
+		return err
+	}
+	start, section := startSharedKernel, sharedKernelSection
+	if o.qemu {
+		start, section = startMachines, machinesSection
+	}
+	bed, err := start(ctx, o.binary)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, bed.down()) }()
+	if err := bed.prepare(ctx, programs); err != nil {
+		return err
+	}
+
+	var failed []string
+	for batch := range slices.Chunk(programs, batchSize) {
+		results, err := runBatch(ctx, bed, batch)
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		for _, r := range results {
+			fmt.Println(r.row())
+			if r.failed() {
+				failed = append(failed, r.program.name)
+			}
+		}
+		if o.write {
+			err = errors.Join(err, updatePage(tablePage, section, results))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	fmt.Printf("%d passed, %d failed\n", len(programs)-len(failed), len(failed))
+	if len(failed) > 0 {
+		return fmt.Errorf("these programs failed: %v; the log above has the reasons, and -run repeats one", failed)
+	}
+	return nil
+}

@@ -1,0 +1,4 @@
+title: Apache httpd
+packages: [apache2]
+units: [apache2]
+state: none

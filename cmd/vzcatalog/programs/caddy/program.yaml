@@ -1,0 +1,4 @@
+title: Caddy
+packages: [caddy]
+units: [caddy]
+state: none

@@ -1,0 +1,4 @@
+title: etcd
+packages: [etcd-server]
+units: [etcd]
+state: disk

@@ -1,0 +1,4 @@
+title: HAProxy with TLS
+packages: [haproxy, nginx]
+units: [haproxy, nginx]
+state: none

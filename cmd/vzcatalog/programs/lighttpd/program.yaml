@@ -1,0 +1,4 @@
+title: lighttpd
+packages: [lighttpd]
+units: [lighttpd]
+state: none

@@ -1,0 +1,2 @@
+sed -i '/^-l /d' /etc/memcached.conf
+systemctl restart memcached

@@ -1,0 +1,4 @@
+title: NATS
+packages: [nats-server]
+units: [nats-server]
+state: none

@@ -1,0 +1,4 @@
+title: nginx
+packages: [nginx]
+units: [nginx]
+state: none

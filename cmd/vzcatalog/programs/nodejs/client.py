@@ -1,0 +1,5 @@
+from catalog import Counter
+
+
+class Client(Counter):
+    port = 8080

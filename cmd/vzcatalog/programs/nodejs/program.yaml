@@ -1,0 +1,4 @@
+title: Node.js with Express
+packages: [nodejs, node-express]
+units: [app]
+state: memory

@@ -1,0 +1,5 @@
+title: OpenSSH with SFTP
+packages: [openssh-server]
+client_packages: [python3-paramiko]
+units: [ssh]
+state: disk

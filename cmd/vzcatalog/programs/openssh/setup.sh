@@ -1,0 +1,3 @@
+useradd -m writer
+echo writer:catalog | chpasswd
+systemctl enable --now ssh

@@ -1,0 +1,6 @@
+title: OpenVPN
+packages: [openvpn, nginx]
+client_packages: [openvpn]
+units: [openvpn-server@catalog, nginx]
+state: none
+flags: [--feature, tun]

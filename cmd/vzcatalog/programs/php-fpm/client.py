@@ -1,0 +1,5 @@
+from catalog import Counter
+
+
+class Client(Counter):
+    path = "/index.php"

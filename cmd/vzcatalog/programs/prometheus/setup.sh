@@ -1,0 +1,2 @@
+echo 'ARGS="--web.enable-remote-write-receiver"' >/etc/default/prometheus
+systemctl restart prometheus

@@ -1,0 +1,4 @@
+title: Puma with Sinatra
+packages: [puma, ruby-sinatra]
+units: [app]
+state: disk

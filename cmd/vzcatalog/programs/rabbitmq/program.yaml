@@ -1,0 +1,5 @@
+title: RabbitMQ
+packages: [rabbitmq-server]
+client_packages: [python3-pika]
+units: [rabbitmq-server]
+state: disk

@@ -1,0 +1,2 @@
+rabbitmqctl add_user shop catalog
+rabbitmqctl set_permissions shop '.*' '.*' '.*'

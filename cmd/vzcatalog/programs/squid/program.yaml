@@ -1,0 +1,4 @@
+title: Squid
+packages: [squid, nginx]
+units: [squid, nginx]
+state: none

@@ -1,0 +1,1 @@
+cp count.jsp /var/lib/tomcat11/webapps/ROOT/

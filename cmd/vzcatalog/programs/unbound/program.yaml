@@ -1,0 +1,5 @@
+title: Unbound
+packages: [unbound]
+client_packages: [python3-dnspython]
+units: [unbound]
+state: none

@@ -1,0 +1,5 @@
+from catalog import Files
+
+
+class Client(Files):
+    port = 6081

@@ -1,0 +1,4 @@
+title: Varnish
+packages: [varnish, nginx]
+units: [varnish, nginx]
+state: none

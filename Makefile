@@ -206,6 +206,10 @@ demo-template: demo-packages build
 bench-%: machines build ## run a set of benchmarks, such as bench-migrate; ARGS has flags for cmd/vzbench (needs root)
 	CGO_ENABLED=0 $(GO) run -trimpath ./cmd/vzbench -set $* -limit 2h $(ARGS)
 
+.PHONY: catalog
+catalog: need-containers machines build ## test real programs in a lab; ARGS has flags for cmd/vzcatalog (needs root)
+	CGO_ENABLED=0 $(GO) run -trimpath ./cmd/vzcatalog $(ARGS)
+
 EXAMPLE = --plan consolidate --hosts docs/examples/hosts.csv --containers docs/examples/containers.csv
 need-containers:
 	@$(OBSTACLE) || { exec >&2; echo "Containers cannot run here, because $$why."; \

@@ -21,7 +21,7 @@ var recipes = map[string]struct{ suite, packages string }{
 	lamp:      {debian13, "apache2,cron,libapache2-mod-php,mariadb-server,php-mysql"},
 	everyday: {
 		debian,
-		"busybox,iputils-ping,less,openssh-client,openvpn,screen,sudo,tmux,vim-tiny,wireguard-go,wireguard-tools",
+		"busybox,iputils-ping,less,openssh-client,screen,sudo,tmux,vim-tiny,wireguard-go,wireguard-tools",
 	},
 }
 

@@ -42,7 +42,7 @@ func (k *kit) startPending(c api.Container) (check func()) {
 
 const everyday = "everyday"
 
-// TestEverydayProgramsMigrate leaves real programs on terminals and two real VPNs running through each kind of
+// TestEverydayProgramsMigrate leaves real programs on terminals and a VPN with a TUN device running through each kind of
 // checkpoint. It builds a template of its own, so only the long run has it.
 func TestEverydayProgramsMigrate(t *testing.T) {
 	testenv.NeedLong(t)
@@ -55,7 +55,6 @@ func TestEverydayProgramsMigrate(t *testing.T) {
 		other := []api.Container{peer, c}[i]
 		// The keys protect nothing: both ends derive them from the number of the end.
 		k.inside(end.Name, fmt.Sprintf(`key() { printf %%032d $1$1$1 | base64; }
-			systemd-run -q -u openvpn-test openvpn --dev tun --remote %[1]s --ifconfig 10.8.0.%[2]d 10.8.0.%[3]d
 			systemd-run -q -u wireguard-test wireguard-go -f wg0
 			until wg show wg0 >/dev/null 2>&1; do sleep 0.1; done
 			key %[2]d >/run/key
@@ -98,15 +97,15 @@ func TestEverydayProgramsMigrate(t *testing.T) {
 		shellAnswers(i, "before")
 		s.write(s.program + "\r")
 	}
-	vpnsWork := func() {
+	vpnWorks := func() {
 		t.Helper()
-		k.inside(peer.Name, "ping -q -c 2 -i 0.2 -w 30 10.8.0.1 && ping -q -c 2 -i 0.2 -w 30 10.9.0.1")
+		k.inside(peer.Name, "ping -q -c 2 -i 0.2 -w 30 10.9.0.1")
 	}
-	vpnsWork()
+	vpnWorks()
 	before := k.inside(c.Name, "ps -e -o pid,tty,tpgid,comm | grep pts/; ip -o address | cut -d s -f 1; ip route")
 	for _, mode := range []string{"live", "post-copy", "live"} {
 		k.migrate(c.Name, "--mode", mode)
-		vpnsWork()
+		vpnWorks()
 	}
 	if after := k.inside(c.Name,
 		"ps -e -o pid,tty,tpgid,comm | grep pts/; ip -o address | cut -d s -f 1; ip route"); after != before {
@@ -119,5 +118,5 @@ func TestEverydayProgramsMigrate(t *testing.T) {
 	k.inside(c.Name, "test -e /srv/continued")
 	k.vz("suspend", c.Name)
 	k.vz("resume", c.Name)
-	vpnsWork()
+	vpnWorks()
 }

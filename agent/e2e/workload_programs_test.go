@@ -57,17 +57,6 @@ func startUDP(k *kit, c api.Container) check {
 	return k.client(shared.load, "udp", address(c)+":9100").check()
 }
 
-func startRedis(k *kit, c api.Container) check {
-	k.inside(c.Name, "redis-cli config set protected-mode no && redis-cli config set bind '* -::*'")
-	client := k.countEvery(address(c)+":6379", 5*time.Millisecond)
-	return check{client.waitForProgress, func() {
-		seen := client.stop()
-		if got := k.inside(c.Name, "redis-cli get counter"); got != fmt.Sprint(seen.Last) {
-			k.t.Errorf("redis has counted to %s, its client to %d", got, seen.Last)
-		}
-	}}
-}
-
 func startPostgres(k *kit, c api.Container) check {
 	k.inside(c.Name, `cd /etc/postgresql/*/main && echo "listen_addresses = '*'" > conf.d/workload.conf &&
 		echo 'host all all 0.0.0.0/0 trust' >> pg_hba.conf && systemctl restart postgresql@15-main`)
@@ -80,13 +69,6 @@ func startPostgres(k *kit, c api.Container) check {
 			k.t.Errorf("PostgreSQL complains: %s", log)
 		}
 	}}
-}
-
-func startNginx(k *kit, c api.Container) check {
-	k.inside(c.Name,
-		"echo 'keepalive_requests 1000000000;' > /etc/nginx/conf.d/workload.conf && systemctl restart nginx")
-	k.waitForPort(c, "80")
-	return k.client(shared.load, "get", "http://"+address(c)+"/").check()
 }
 
 // startDownload starts a long download of a large file.

@@ -24,12 +24,10 @@ type check struct {
 	finish   func() // called after the last migration; work in progress must complete
 }
 
-// allWorkloads run in one container and migrate together.
+// allWorkloads run in one container and migrate together. Tests of single programs belong in cmd/vzcatalog.
 var allWorkloads = []workload{
 	{"objects", startObjects},
-	{"redis", startRedis},
 	{"postgres", startPostgres},
-	{"nginx", startNginx},
 	{"download", startDownload},
 	{"go", startGo},
 	{"udp", startUDP},

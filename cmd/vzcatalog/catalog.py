@@ -100,21 +100,6 @@ class Table:
         self.connection.close()
 
 
-class Log:
-    """Appends to a remote file. A subclass opens self.file."""
-
-    def request(self, n):
-        self.file.seek(0, os.SEEK_END)
-        self.file.write(payload(n).encode())
-        old = (n + 1) // 2
-        self.file.seek((old - 1) * PAYLOAD_SIZE)
-        expect(self.file.read(PAYLOAD_SIZE).decode(), payload(old))
-
-    def stored(self):
-        self.file.seek(0, os.SEEK_END)
-        return self.file.tell() // PAYLOAD_SIZE
-
-
 def ask_over_udp(query, address):
     """Sends a DNS query as a resolver does: again after each second, because a datagram may be lost."""
     import dns.query

@@ -59,26 +59,18 @@ func (o *once) get(url string) (*http.Response, error) {
 	return resp, err
 }
 
-// get requests a URL repeatedly. With count, the bodies must be consecutive numbers; otherwise they must be equal.
-func get(url string, count bool, p *progress) error {
+// count requests a URL repeatedly. The bodies must be consecutive numbers.
+func count(url string, p *progress) error {
 	client, err := dial(url)
 	if err != nil {
 		return err
 	}
-	first := ""
 	for ; p.running(); time.Sleep(requestInterval) {
 		body, err := fetch(client, url)
 		if err != nil {
 			return fmt.Errorf("after %d answers: %w", p.done(), err)
 		}
-		if first == "" {
-			first = body
-		}
-		want := first
-		if count {
-			want = strconv.FormatInt(p.done()+1, 10)
-		}
-		if body != want || body == "" {
+		if want := strconv.FormatInt(p.done()+1, 10); body != want {
 			return fmt.Errorf("answer %d was %q, not %q", p.done()+1, body, want)
 		}
 		if err := p.record(1); err != nil {

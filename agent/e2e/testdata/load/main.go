@@ -4,7 +4,6 @@
 //
 //	load postgres ADDR N        transactions over N connections, and one transaction open all the time
 //	load count URL              GET over one kept connection: every number is the last one plus one
-//	load get URL                GET over one kept connection: every body is the first one
 //	load download URL SHA256    reads one body slowly, and the rest of it at the end
 //	load web ADDR               short connections, kept connections and slow downloads of /small and /large
 //	load udp ADDR               datagrams, each repeated until it is answered
@@ -28,7 +27,7 @@ const replyTimeout = 60 * time.Second
 const requestInterval = 5 * time.Millisecond
 
 func main() {
-	err := errors.New("usage: load postgres ADDR N | count URL | get URL | download URL SHA256 | web ADDR | udp ADDR")
+	err := errors.New("usage: load postgres ADDR N | count URL | download URL SHA256 | web ADDR | udp ADDR")
 	args := append(os.Args[1:], "", "")
 	p := newProgress(os.Stdin, os.Stdout)
 	switch n := len(os.Args) - 1; {
@@ -38,9 +37,7 @@ func main() {
 			err = postgres(args[1], workers, p)
 		}
 	case n == 2 && args[0] == "count":
-		err = get(args[1], true, p)
-	case n == 2 && args[0] == "get":
-		err = get(args[1], false, p)
+		err = count(args[1], p)
 	case n == 3 && args[0] == "download":
 		err = download(args[1], args[2], p)
 	case n == 2 && args[0] == "web":

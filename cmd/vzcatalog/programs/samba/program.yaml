@@ -1,5 +1,5 @@
 title: Samba
 packages: [samba]
-client_packages: [python3-smbprotocol]
+client_packages: [python3-impacket]
 units: [smbd]
 state: disk

@@ -10,6 +10,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tmpfs"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
@@ -29,6 +30,7 @@ type dump struct {
 	tmpfs       *tmpfs.Saver
 	tmpfsKeys   []string // external resources
 	capture     process.Capture
+	loopback    *tcp.Hold    // may be nil
 	layouts     proc.Layouts // valid once the files are inspected
 	inspectOnce sync.Once
 	inspectErr  error
@@ -101,6 +103,7 @@ func (d *dump) diagnose(err error) error {
 func (d *dump) end(err error) error {
 	s := d.session
 	_ = d.steps.wait() // after a failure of CRIU, steps may still write to the images directory
+	d.loopback.Release()
 	d.capture.Close()
 	d.tmpfs.Close()
 	s.files.Release()

@@ -109,7 +109,10 @@ func (d *dump) readThreads() error { return d.capture.Attached() }
 
 func (d *dump) saveProcesses() error { return d.capture.Save(d.images, d.layouts) }
 
-func (d *dump) saveConnections() error { return tcp.Save(d.init, d.images) }
+func (d *dump) saveConnections() (err error) {
+	d.loopback, err = tcp.Save(d.init, d.images)
+	return err
+}
 
 func (d *dump) checkAIO() error { return d.capture.CheckAIO() }
 

@@ -17,39 +17,59 @@ import (
 )
 
 // Save adds the connections without a descriptor in the network namespace of a process to the checkpoint in the
-// directory images. It must end before CRIU reads the other sockets: data that moves over loopback in between is then
-// sent twice, and not lost.
-func Save(pid int, images string) error {
-	s, err := read(pid)
+// directory images. It must end before CRIU reads the other sockets. If data can still move between local sockets, it
+// returns a Hold, which the caller must release after CRIU has read them.
+func Save(pid int, images string) (*Hold, error) {
+	s, hold, err := read(pid)
 	if err == nil {
 		err = stateImage.Write(images, s)
 	}
 	if err != nil {
-		return fmt.Errorf("failed to save the TCP connections that have no descriptor: %w", err)
+		hold.Release()
+		return nil, fmt.Errorf("failed to save the TCP connections that have no descriptor: %w", err)
 	}
-	return nil
+	return hold, nil
 }
 
-func read(pid int) (s *state, err error) {
+// read may return a Hold together with an error.
+func read(pid int) (s *state, hold *Hold, err error) {
 	kernel, err := taskinfo.Open()
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	ns, err := namespaceOf(pid)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	defer ns.Close()
-	err = inNamespace(ns, func() error {
+	err = inNamespace(ns, func() (err error) {
 		const tries = 20 // the timers of a frozen container's sockets still run
 		for try := 1; ; try++ {
 			r := reader{View: kernel.View(), places: map[uint64]int{}}
-			if s = r.all(); !errors.Is(r.Err, taskinfo.ErrChanged) || try == tries {
+			s = r.all()
+			if hold == nil && r.queued && anyLocal(r.open) {
+				if hold, err = holdLoopback(); err != nil {
+					return err
+				}
+				continue // data may have moved since it was read
+			}
+			if !errors.Is(r.Err, taskinfo.ErrChanged) || try >= tries {
 				return r.Err
 			}
 		}
 	})
-	return s, err
+	return s, hold, err
+}
+
+// anyLocal reports whether one of the connections of a namespace has its peer in that namespace.
+func anyLocal(connections []endpoints) bool {
+	own := map[netip.Addr]bool{}
+	for _, e := range connections {
+		own[e.Local.Addr()] = true
+	}
+	return slices.ContainsFunc(connections, func(e endpoints) bool {
+		return own[e.Remote.Addr()] || e.Remote.Addr().IsLoopback()
+	})
 }
 
 // reader reads the TCP sockets of the current network namespace.
@@ -58,6 +78,8 @@ type reader struct {
 	net    uint64         // address of the namespace
 	places map[uint64]int // address of an unaccepted socket -> its place in the queues, from 1
 	busy   bool
+	open   []endpoints // of the connections that have a struct tcp_sock, without Device
+	queued bool        // one of them has data or a FIN that its peer has not acknowledged
 }
 
 // maxEntries ends the walk of a list or tree that has changed into a cycle.
@@ -132,6 +154,7 @@ func (r *reader) socket(at uint64) (c connection, pieces []piece) {
 		}
 	default:
 		c, pieces = r.full(at)
+		r.open = append(r.open, addresses(common))
 	}
 	if c.Stage != "" {
 		c.endpoints = r.endpoints(common)
@@ -139,7 +162,7 @@ func (r *reader) socket(at uint64) (c connection, pieces []piece) {
 	return c, pieces
 }
 
-func (r *reader) endpoints(o taskinfo.Object) (e endpoints) {
+func addresses(o taskinfo.Object) (e endpoints) {
 	local, _ := netip.AddrFromSlice(o.Bytes("sock_common.skc_rcv_saddr"))
 	remote, _ := netip.AddrFromSlice(o.Bytes("sock_common.skc_daddr"))
 	if o.Get("sock_common.skc_family") == unix.AF_INET6 {
@@ -148,6 +171,11 @@ func (r *reader) endpoints(o taskinfo.Object) (e endpoints) {
 	}
 	e.Local = netip.AddrPortFrom(local.Unmap(), uint16(o.Get("sock_common.skc_num")))
 	e.Remote = netip.AddrPortFrom(remote.Unmap(), binary.BigEndian.Uint16(o.Bytes("sock_common.skc_dport")))
+	return e
+}
+
+func (r *reader) endpoints(o taskinfo.Object) endpoints {
+	e := addresses(o)
 	if index := int(o.Get("sock_common.skc_bound_dev_if")); index != 0 {
 		if device, err := net.InterfaceByIndex(index); err == nil { // otherwise it was deleted
 			e.Device = device.Name
@@ -176,8 +204,10 @@ func (r *reader) full(at uint64) (c connection, pieces []piece) {
 	tcpState := o.Get("sock_common.skc_state")
 	hasDescriptor := o.Get("sock.sk_socket") != 0
 	sent := get("snd_nxt") - get("snd_una")
+	queued := get("write_seq") != get("snd_una")
+	r.queued = r.queued || queued
 	if hasDescriptor {
-		r.busy = r.busy || tcpState != unix.BPF_TCP_ESTABLISHED || get("write_seq") != get("snd_una")
+		r.busy = r.busy || tcpState != unix.BPF_TCP_ESTABLISHED || queued
 		canSend := tcpState == unix.BPF_TCP_ESTABLISHED || tcpState == unix.BPF_TCP_CLOSE_WAIT
 		if sent == 0 || !canSend {
 			return c, nil

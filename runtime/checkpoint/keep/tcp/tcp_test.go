@@ -134,7 +134,11 @@ func (s *site) move() {
 	s.Helper()
 	images := s.TempDir()
 	s.client.sh(fmt.Sprintf("ip link set p%d down nomaster", s.moves))
-	must(s.T, Save(s.server.pid, images))
+	hold, err := Save(s.server.pid, images)
+	must(s.T, err)
+	if hold != nil {
+		s.Error("the loopback interface is held, but no connection uses it")
+	}
 	s.plug()
 	r, err := Load(images)
 	must(s.T, err)

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -81,6 +82,25 @@ func flocked() func() {
 	f := must(os.Create("flocked"))
 	ok(unix.Flock(int(f.Fd()), unix.LOCK_EX))
 	return func() { isHeld(f, "flock") }
+}
+
+// flockedMapping is a lock that only a mapping keeps, as in OpenJDK 21.
+func flockedMapping() func() {
+	const page = 4096
+	f := must(os.Create("/dev/shm/flocked"))
+	defer f.Close()
+	ok(f.Truncate(2 * page))
+	ok(unix.Flock(int(f.Fd()), unix.LOCK_EX))
+	mem := must(unix.Mmap(int(f.Fd()), page, page, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED))
+	ok(unix.Madvise(mem, unix.MADV_DONTFORK))
+	return func() {
+		isHeld(f, "flock")
+		mem[0]++
+		expect("the byte in the file", must(os.ReadFile(f.Name()))[page], mem[0])
+		_, entry, _ := strings.Cut(string(must(os.ReadFile("/proc/self/smaps"))), f.Name())
+		entry, _, _ = strings.Cut(entry[strings.Index(entry, "VmFlags"):], "\n")
+		expect("children do not inherit the mapping", strings.Contains(entry, " dc"), true)
+	}
 }
 
 func recordLock() func() {

@@ -118,6 +118,15 @@ func (w *writer) applyProcess(t *task, p process) error {
 	if err := p.pending.apply(w.remotes, t); err != nil {
 		return err
 	}
+	for _, l := range p.MappedLocks { // first, because closing a descriptor releases the POSIX locks on its file
+		r, err := w.remotes.of(t)
+		if err == nil {
+			err = l.restore(r)
+		}
+		if err != nil {
+			return fmt.Errorf("failed to lock the file of the mapping at %#x: %w", l.Address, err)
+		}
+	}
 	if err := restoreLocks(w.remotes, t, p.Locks); err != nil {
 		return err
 	}

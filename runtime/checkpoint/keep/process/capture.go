@@ -168,6 +168,7 @@ func (r *reader) readProcess(t *task, p *process) error {
 	for _, l := range r.checker.locks[t] {
 		p.Locks = append(p.Locks, l.lock)
 	}
+	p.MappedLocks = r.checker.mappedLocks[t]
 	if p.OneShots, err = t.readOneShots(); err != nil {
 		return err
 	}

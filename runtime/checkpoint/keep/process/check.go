@@ -82,6 +82,7 @@ type checker struct {
 	datagrams   int                    // that are dropped
 	failures    map[string]tcp.Failure // by the link of the socket
 	locks       map[*task][]lockLine
+	mappedLocks map[*task][]mappedLock
 	info        *taskinfo.Reader // nil if it cannot be loaded, which is an obstacle
 	threads     map[*task][]taskinfo.Thread
 	adjustments map[*task][]taskinfo.Adjustment

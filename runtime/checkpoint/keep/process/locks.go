@@ -117,9 +117,8 @@ func restoreLocks(rs *remotes, t *task, locks []lock) error {
 	return nil
 }
 
-// mappedFiles returns the path of each mapped file that is not on the given device, by major:minor:inode.
-func mappedFiles(maps []*proc.Mapping, except uint64) map[string]string {
-	out := map[string]string{}
+// mappedFiles returns the mappings of files that are not on the given device.
+func mappedFiles(maps []*proc.Mapping, except uint64) (out []*proc.Mapping) {
 	skipped := fmt.Sprintf("%02x:%02x", unix.Major(except), unix.Minor(except))
 	for _, m := range maps {
 		path, named := strings.CutPrefix(m.Name, "/")
@@ -129,7 +128,7 @@ func mappedFiles(maps []*proc.Mapping, except uint64) map[string]string {
 		anonymous := slices.ContainsFunc([]string{"dev/zero", "memfd:/dev/zero", "SYSV", "memfd:CRIUMFD"},
 			func(prefix string) bool { return strings.HasPrefix(path, prefix) })
 		if !anonymous {
-			out[m.Device+":"+m.Inode] = m.Name
+			out = append(out, m)
 		}
 	}
 	return out
@@ -156,8 +155,8 @@ func (c *checker) checkLeases() (err error) {
 	return nil
 }
 
-// checkMappedLocks finds locks whose file is closed and only kept open by a mapping. CRIU finds a lock only through a
-// descriptor. A mapping does not keep a file of an overlay open, so the root is left out: reading /proc/locks is slow.
+// checkMappedLocks finds locks whose file is closed and only kept open by a mapping. Those that cannot be kept are
+// obstacles. A mapping does not keep a file of an overlay open, so the root is left out: reading /proc/locks is slow.
 func (c *checker) checkMappedLocks() error {
 	var root unix.Stat_t
 	if err := unix.Stat(c.init().path("root"), &root); err != nil {
@@ -167,18 +166,15 @@ func (c *checker) checkMappedLocks() error {
 	if unix.Statfs(c.init().path("root"), &fs) != nil || fs.Type != unix.OVERLAYFS_SUPER_MAGIC {
 		root.Dev = 0
 	}
-	type mapping struct {
-		task *task
-		path string
-	}
 	layouts := c.Layouts
 	if layouts == nil {
 		layouts = proc.ReadLayouts(c.PIDs)
 	}
-	mapped := map[string]mapping{}
+	mapped := map[string][]fileMapping{} // by major:minor:inode
 	for _, t := range c.tasks {
-		for file, path := range mappedFiles(layouts[t.pid], root.Dev) {
-			mapped[file] = mapping{t, path}
+		for _, m := range mappedFiles(layouts[t.pid], root.Dev) {
+			file := m.Device + ":" + m.Inode
+			mapped[file] = append(mapped[file], fileMapping{t, m})
 		}
 	}
 	if len(mapped) == 0 {
@@ -191,7 +187,7 @@ func (c *checker) checkMappedLocks() error {
 	var suspects []lockLine
 	for line := range strings.Lines(string(table)) {
 		l, ok := parseLock(strings.Fields(line))
-		if !ok || l.Kind == "POSIX" || mapped[l.file].task == nil {
+		if !ok || l.Kind == "POSIX" || mapped[l.file] == nil {
 			continue
 		}
 		outsider := l.pid > 0 && c.byPID[l.pid] == nil && !proc.HasExited(l.pid)
@@ -205,9 +201,14 @@ func (c *checker) checkMappedLocks() error {
 			suspects = slices.DeleteFunc(suspects, func(s lockLine) bool { return s == l })
 		}
 	}
+	c.mappedLocks = map[*task][]mappedLock{}
 	for _, l := range suspects {
-		m := mapped[l.file]
-		c.transient(m.task, "it holds a lock on "+m.path+" only through a memory mapping, which would be lost")
+		m := mapped[l.file][0]
+		if keepable(l, mapped[l.file]) {
+			c.mappedLocks[m.task] = append(c.mappedLocks[m.task], mappedLock{Address: m.Start, Write: l.Write})
+			continue
+		}
+		c.transient(m.task, "it holds a lock on "+m.Name+" only through a memory mapping, which would be lost")
 	}
 	return nil
 }

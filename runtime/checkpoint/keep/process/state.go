@@ -43,12 +43,13 @@ type state struct {
 }
 
 type process struct {
-	PID            int        `json:"pid"`
-	CoredumpFilter uint32     `json:"coredump_filter"`
-	Threads        []thread   `json:"threads"`
-	Files          []file     `json:"files,omitempty"`
-	Locks          []lock     `json:"locks,omitempty"`
-	OneShots       []oneShots `json:"one_shots,omitempty"`
+	PID            int          `json:"pid"`
+	CoredumpFilter uint32       `json:"coredump_filter"`
+	Threads        []thread     `json:"threads"`
+	Files          []file       `json:"files,omitempty"`
+	Locks          []lock       `json:"locks,omitempty"`
+	MappedLocks    []mappedLock `json:"mapped_locks,omitempty"`
+	OneShots       []oneShots   `json:"one_shots,omitempty"`
 	hidden
 	pending
 }

@@ -1,9 +1,14 @@
 package runtime
 
-import "slices"
+import (
+	"path"
+	"slices"
+	"strings"
+)
 
 // Database is an SQLite database that a process has open or mapped. SQLite identifies an open database by its device
 // and inode number. If either changes under the process, committed transactions are lost or writes fail.
+// The log of a Dovecot index counts as a database too; see IsDovecotLog.
 type Database struct {
 	Path  string // as the process sees it
 	Mount string // mount point that holds the file, as the container's init sees it; "" if init has no such mount
@@ -11,8 +16,18 @@ type Database struct {
 	TmpfsMinor uint32
 }
 
+// IsDovecotLog reports whether a path names the transaction log of one of Dovecot's indexes. If the device number of an
+// open log changes, Dovecot 2.4 takes it for a second log, fails the command, and reports a duplicate sequence.
+func IsDovecotLog(name string) bool {
+	base := path.Base(name)
+	return strings.HasPrefix(base, "dovecot.") && strings.HasSuffix(base, ".index.log")
+}
+
 // Problem says why the database blocks a checkpoint, with the process as "it".
 func (d Database) Problem() string {
+	if IsDovecotLog(d.Path) {
+		return "it has the Dovecot index " + d.Path + " open, which is damaged if its device or inode number changes"
+	}
 	return "it has the SQLite database " + d.Path + " open, which loses data if its device or inode number changes"
 }
 

@@ -40,6 +40,7 @@ for path, mode in ("/srv/wal", "wal"), ("/data/journal", "delete"), ("/dev/shm/o
     kept.append(sqlite3.connect(path, isolation_level=None))
     kept[-1].executescript(f"pragma journal_mode={mode}; create table t(x); insert into t values(1)")
 kept.append(sqlite3.connect("/srv/unused"))
+kept.append(open("/srv/dovecot.list.index.log", "a"))
 open("/run/db.ready", "w").close()
 time.sleep(999)
 `)
@@ -50,6 +51,9 @@ time.sleep(999)
 		if r.code != 7 || !strings.Contains(r.stdout, "SQLite database "+path+" ") {
 			t.Errorf("the preflight does not name %s: %v", path, r)
 		}
+	}
+	if !strings.Contains(r.stdout, "Dovecot index /srv/dovecot.list.index.log ") {
+		t.Errorf("the preflight does not name the index of Dovecot: %v", r)
 	}
 	for _, args := range [][]string{
 		{"migrate", c.Name},

@@ -79,7 +79,8 @@ func (f *databaseFinder) find(pid int, maps []*proc.Mapping) (out []runtime.Data
 			return
 		}
 		mount, is := f.isDatabase(pid, link, fdinfo, linked || hasDatabaseSuffix(name))
-		if is {
+		isMailIndex := mount != nil && runtime.IsDovecotLog(name)
+		if is || isMailIndex {
 			out = append(out, f.describe(name, link, mount))
 		} else if mount != nil && mount.FSType == "tmpfs" {
 			files = f.addTmpfsFile(files, name, link, mount)

@@ -55,6 +55,13 @@ class HTTP:
             raise AssertionError(f"{method} {path}: status {response.status}: {content!r:.500}")
         return content
 
+    def disconnect(self):
+        """Returns when the server has closed the connection too, so that a tunnel may end."""
+        if self.connection.sock:
+            self.connection.sock.shutdown(socket.SHUT_WR)
+            self.connection.sock.recv(1)
+        self.connection.close()
+
 
 class Files(HTTP):
     """Downloads small.txt and large.txt, which hold the output of `seq 100` and `seq 200000`."""

@@ -28,6 +28,7 @@ const (
 type options struct {
 	binary, pattern, part string
 	qemu, write           bool
+	migrations            uint
 }
 
 func main() {
@@ -35,6 +36,7 @@ func main() {
 	flag.StringVar(&o.binary, "binary", "bin/vzcluster", "the vzcluster binary to test")
 	flag.StringVar(&o.pattern, "run", "", "run only the programs whose directory name matches this regular expression")
 	flag.StringVar(&o.part, "part", "1/1", "run only part `I/N` of the programs")
+	flag.UintVar(&o.migrations, "migrations", 3, "migrate each program `N` times")
 	flag.BoolVar(&o.qemu, "qemu", false, "use two QEMU machines, instead of three hosts that share this kernel")
 	flag.BoolVar(&o.write, "write", false, "update the rows of these programs in "+tablePage)
 	flag.Parse()
@@ -66,11 +68,13 @@ func run(ctx context.Context, o options) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, bed.down()) }()
+	bed.migrations = max(1, int(o.migrations))
 	if err := bed.prepare(ctx, programs); err != nil {
 		return err
 	}
 
 	var failed []string
+	skipped := 0
 	for batch := range slices.Chunk(programs, batchSize) {
 		results, err := runBatch(ctx, bed, batch)
 		if ctx.Err() != nil {
@@ -80,6 +84,8 @@ func run(ctx context.Context, o options) (err error) {
 			fmt.Println(r.row())
 			if r.failed() {
 				failed = append(failed, r.program.name)
+			} else if r.outcomes[setupStep] != passed {
+				skipped++
 			}
 		}
 		if o.write {
@@ -89,7 +95,7 @@ func run(ctx context.Context, o options) (err error) {
 			return err
 		}
 	}
-	fmt.Printf("%d passed, %d failed\n", len(programs)-len(failed), len(failed))
+	fmt.Printf("%d passed, %d failed, %d skipped\n", len(programs)-len(failed)-skipped, len(failed), skipped)
 	if len(failed) > 0 {
 		return fmt.Errorf("these programs failed: %v; the log above has the reasons, and -run repeats one", failed)
 	}

@@ -30,12 +30,13 @@ const (
 
 // testbed is a lab that is driven through the command line, as a user would.
 type testbed struct {
-	binary   string
-	endpoint string    // the agent of clientHost
-	hosts    [2]string // the programs start on the first, and migrate between the two
-	timeout  time.Duration
-	packages *packageCache
-	down     func() error
+	binary     string
+	endpoint   string    // the agent of clientHost
+	hosts      [2]string // the programs start on the first, and migrate between the two
+	timeout    time.Duration
+	packages   *packageCache
+	migrations int // live migrations of each program
+	down       func() error
 
 	// shared is set if the hosts share this machine's kernel. Only that lab has the three hosts for a failover.
 	shared *lab.Lab

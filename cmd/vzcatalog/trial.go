@@ -21,9 +21,6 @@ const (
 	// programDir is the copy of a program's directory in its container. Its client gets a copy of it after the set-up.
 	programDir = "/srv/catalog"
 
-	// migrations is odd, so that there is a median and the container ends on the second host.
-	migrations = 3
-
 	// exitUnavailable is the exit code of a fetch.sh that cannot get its program on this machine.
 	exitUnavailable = 77
 )
@@ -168,7 +165,7 @@ func (t *trial) checkUndisturbed(ctx context.Context) error {
 // migrate migrates the container several times under its client.
 func (t *trial) migrate(ctx context.Context) error {
 	var downtimes []time.Duration
-	for i := range migrations {
+	for i := range t.bed.migrations {
 		var moved cluster.MoveResult
 		target := t.bed.hosts[(i+1)%2]
 		if err := t.bed.decode(ctx, &moved, "migrate", t.program.name, target); err != nil {
@@ -181,7 +178,7 @@ func (t *trial) migrate(ctx context.Context) error {
 		}
 	}
 	slices.Sort(downtimes)
-	t.downtime = downtimes[migrations/2]
+	t.downtime = downtimes[len(downtimes)/2]
 	return nil
 }
 
@@ -236,7 +233,7 @@ func (t *trial) snapshot(ctx context.Context) error {
 // protect gives the container a standby while it runs on the given host. It returns a request that the standby holds.
 func (t *trial) protect(ctx context.Context, host string) (int64, error) {
 	name := t.program.name
-	if t.host != host { // it did not go through the live migrations
+	if t.host != host { // it did not migrate live, or an even number of times
 		t.client.abort()
 		if err := t.bed.do(ctx, "migrate", name, host, "--offline"); err != nil {
 			return 0, err

@@ -14,6 +14,6 @@ class Client(Files):
         super().__init__("10.8.0.1")
 
     def close(self):
-        self.connection.close()
+        self.disconnect()
         self.openvpn.terminate()
         self.openvpn.wait()

@@ -1,5 +1,5 @@
 title: Unbound
-packages: [unbound]
+packages: [unbound, dns-root-data]
 client_packages: [python3-dnspython]
 units: [unbound]
 state: none

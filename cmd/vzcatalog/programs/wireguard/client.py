@@ -12,5 +12,5 @@ class Client(Files):
         super().__init__("10.9.0.1")
 
     def close(self):
-        self.connection.close()
+        self.disconnect()
         subprocess.run(["wg-quick", "down", "./wg1.conf"], check=True, capture_output=True)

@@ -21,7 +21,7 @@ func (k *kit) compareWithStock(template string) {
 	const name = stocktest.Hostname
 	k.run(name, template, "--ram", "512M", "--cpus", "0")
 	inside := func(script string) string { return k.inside(name, script) }
-	comparison := stocktest.Start(k.t, "../../docs/guests.md", buildArchive(k.t, template), inside)
+	comparison := stocktest.Start(k.t, "../../docs/guest-os.md", buildArchive(k.t, template), inside)
 
 	k.migrate(name)
 	comparison.CheckUnchanged("a migration")

@@ -108,7 +108,7 @@ func plan(
 	if state.Settings() == nil {
 		return p, nil, api.Errorf(api.CodeRefused,
 			"start a host that has one, restore the raft directory from a backup, or see 'Start over without a raft "+
-				"log' in docs/repairs.md",
+				"log' in docs/recovery.md",
 			"cannot recover: no reachable host has a raft log")
 	}
 	if h := state.Host(self.Name); h == nil || h.Key != self.Key {

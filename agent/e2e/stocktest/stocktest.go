@@ -1,6 +1,6 @@
 // Package stocktest compares a container with the stock system: the same archive, booted unchanged under
 // systemd-nspawn. A script surveys what an administrator sees in each. Every difference must have a row in the table
-// of docs/guests.md.
+// of docs/guest-os.md.
 //
 // The one rule for callers: the container has a Debian template and the hostname [Hostname].
 package stocktest
@@ -40,7 +40,7 @@ type Comparison struct {
 }
 
 // Start surveys the stock system of a template's archive, and compares the running container with it. guide is the
-// path of docs/guests.md. A row of its table that explains no difference is an error too.
+// path of docs/guest-os.md. A row of its table that explains no difference is an error too.
 func Start(t *testing.T, guide, archive string, container Exec) *Comparison {
 	t.Helper()
 	text, err := os.ReadFile(guide)

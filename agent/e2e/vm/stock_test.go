@@ -27,7 +27,7 @@ func TestGuestMatchesStockBetweenKernels(t *testing.T) {
 		})
 		return k.inside(name, "export SYSTEMD_BUS_TIMEOUT=300\n"+script)
 	}
-	comparison := stocktest.Start(t, "../../../docs/guests.md", archive, inside)
+	comparison := stocktest.Start(t, "../../../docs/guest-os.md", archive, inside)
 
 	k.migrate(name)
 	comparison.CheckUnchanged("a migration")

@@ -166,7 +166,7 @@ func TestExport(t *testing.T) {
 }
 
 func TestDocumentedExample(t *testing.T) {
-	text, err := os.ReadFile("../../../../docs/manifests.md")
+	text, err := os.ReadFile("../../../../docs/yaml-files.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -74,6 +74,26 @@ func TestBrokenExampleMeansTheSame(t *testing.T) {
 	}
 }
 
+func TestReferenceDescribesSharedFlagsOnce(t *testing.T) {
+	command := func(name, letters string) *cli.Command {
+		c := &cli.Command{Name: name}
+		for _, letter := range letters {
+			c.Flags = append(c.Flags, &cli.BoolFlag{Name: "f" + string(letter), Usage: "do " + string(letter)})
+		}
+		return c
+	}
+	page := Describe(&cli.App{Name: "vz", Commands: []*cli.Command{
+		command("most", "abcdx"), command("all", "abcdef"), command("few", "ef"),
+	}}).Markdown()
+
+	const link = "| `--fx` | do x |\n\nFlags, as for [`all`](#vz-all): `--fa`, `--fb`, `--fc`, `--fd`.\n"
+	for text, want := range map[string]int{link: 1, "| do a |": 1, "| do e |": 2} {
+		if got := strings.Count(page, text); got != want {
+			t.Errorf("%q occurs %d times, want %d:\n%s", text, got, want, page)
+		}
+	}
+}
+
 func TestMarkupIsEscaped(t *testing.T) {
 	c := describeOne(&cli.Command{
 		Name: "x", Description: ".profile has a \\n",

@@ -27,7 +27,7 @@ OBSTACLE = why=$$(sh runtime/testenv/machine.sh --setup)
 MAKEFLAGS += --no-print-directory
 
 .DEFAULT_GOAL := help
-.PHONY: help setup machines unsetup dashboard build provider package install release demo check fuzz
+.PHONY: help setup machines unsetup dashboard docs recording build provider package install release demo check fuzz
 .PHONY: $(TEST_TARGETS) test-all need-go need-containers
 
 help: ## list the targets
@@ -89,9 +89,19 @@ NODE_MODULES = $(WEB)/node_modules/.package-lock.json
 dashboard: $(NODE_MODULES) ## rebuild the dashboard's bundle after a change (needs Node.js 18 or newer, and npm)
 	cd $(WEB) && npm run --silent build
 
-$(NODE_MODULES): $(WEB)/package-lock.json
+# docs/internals/site.md explains the next two targets.
+SITE = docs/.vitepress
+docs: $(SITE)/node_modules/.package-lock.json ## build the documentation as a site in out/docs (needs Node.js and npm)
+	DOCS_BASE='$(BASE)' $(SITE)/node_modules/.bin/vitepress build docs
+	@echo "To read it, run: $(SITE)/node_modules/.bin/vitepress preview docs"
+
+recording: need-containers setup build ## record the README's migration in a lab (needs root)
+	@sh cmd/vzcluster/setup.sh packages tmux imagemagick fonts-dejavu-core
+	PATH="$(CURDIR)/bin:$$PATH" sh docs/images/record.sh docs/images/migration.gif
+
+%/node_modules/.package-lock.json: %/package-lock.json
 	@command -v npm >/dev/null || sh cmd/vzcluster/setup.sh packages npm
-	cd $(WEB) && npm ci --ignore-scripts
+	cd $* && npm ci --ignore-scripts
 
 build: need-go ## build the static binary bin/vzcluster
 	CGO_ENABLED=0 $(GO) build -trimpath -tags urfave_cli_no_docs -o bin/vzcluster \

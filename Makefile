@@ -95,7 +95,7 @@ docs: $(SITE)/node_modules/.package-lock.json ## build the documentation as a si
 	DOCS_BASE='$(BASE)' $(SITE)/node_modules/.bin/vitepress build docs
 	@echo "To read it, run: $(SITE)/node_modules/.bin/vitepress preview docs"
 
-recording: need-containers setup build ## record the README's migration in a lab (needs root)
+recording: need-containers demo-programs build ## record the README's migration in a lab (needs root)
 	@sh cmd/vzcluster/setup.sh packages tmux imagemagick fonts-dejavu-core
 	PATH="$(CURDIR)/bin:$$PATH" sh docs/images/record.sh docs/images/migration.gif
 

@@ -58,7 +58,7 @@ export default {
             combineWith: "AND",
             // These functions are copied to the browser as text, so they cannot use other names of this file.
             fuzzy: (term) => (term.length > 5 ? 0.2 : false),
-            boostDocument: (id) => (/\/(internals\/|changelog|overview)/.test(id) ? 0.2 : 1),
+            boostDocument: (id) => (/\/(#|internals\/|changelog|overview|glossary)/.test(id) ? 0.2 : 1),
           },
         },
       },

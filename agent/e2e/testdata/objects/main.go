@@ -6,6 +6,7 @@
 //	  GET /count                   counts in memory and says how far
 //	  a datagram                   is answered by the number of different datagrams so far, and its text
 //	objects held FILE KIND         succeeds if another process holds a lock of this kind on the file
+//	objects numbers                the sender of the TCP stream
 //
 // Each check leaves state that the next check must find: data in flight, a pending signal, a running timer.
 package main
@@ -83,10 +84,12 @@ var objects = []object{
 }
 
 func main() {
-	err := errors.New("usage: objects serve ADDR [NAME...] | held FILE KIND")
+	err := errors.New("usage: objects serve ADDR [NAME...] | held FILE KIND | numbers")
 	switch {
 	case len(os.Args) >= 3 && os.Args[1] == "serve":
 		err = serve(os.Args[2], os.Args[3:])
+	case len(os.Args) == 2 && os.Args[1] == "numbers":
+		err = writeNumbers()
 	case len(os.Args) == 4 && os.Args[1] == "held":
 		err = held(os.Args[2], os.Args[3])
 	}

@@ -147,7 +147,10 @@ func addSockets(a *runtime.Activity, proto byte, table string) {
 		unsent, unread, _ := strings.Cut(f[4], ":")
 		// The program has closed it, and the peer has acknowledged everything. A scanner may never close its side.
 		abandoned := state == unix.BPF_TCP_FIN_WAIT2 && f[inode] == "0"
+		// Both sides have closed it, and only the FIN lacks its acknowledgement, as when a client's VPN has ended.
+		finished := state == unix.BPF_TCP_LAST_ACK && number(unsent, 16) <= 1
 		switch {
+		case finished:
 		case proto == unix.IPPROTO_UDP || state == unix.BPF_TCP_LISTEN:
 			a.Ports.Listeners = append(a.Ports.Listeners, runtime.Listener{Proto: proto, Address: local})
 			a.Unread += number(unread, 16)

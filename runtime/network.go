@@ -210,7 +210,8 @@ type Ports interface {
 	// Plug creates the NICs, with their addresses and routes, in the network namespace of process pid. It also brings
 	// lo up and disables MPTCP. With hold, the ports stay out of the bridge until Open.
 	Plug(id, pid int, nics []NIC, hold bool) error
-	// Open adds held ports to the bridge and announces their addresses to the neighbours.
+	// Open adds held ports to the bridge and announces their addresses to the neighbours. It starts the restored
+	// WireGuard interfaces.
 	Open(id int, nics []NIC) error
 	// AnnounceOwn announces the addresses that the container with process pid has given its open NICs, if
 	// NIC.HasOwnAddresses allows them. Open does not know those. A failure is only logged.
@@ -261,10 +262,12 @@ type NetworkTransfer interface {
 	// hundreds of them and may be called while the container runs. SaveState returns the rest of the state.
 	Settings(pid int, nics []NIC) ([]byte, error)
 	SaveState(id, pid int, nics []NIC) (NetworkState, error)
-	// Immovable lists the objects that RestoreState cannot recreate, such as "the interface wg0 (wireguard)".
+	// Immovable lists the objects that RestoreState cannot recreate, such as "the interface vx0 (vxlan)".
 	Immovable(id, pid int) ([]string, error)
+	// KernelNeeds returns the optional features of the kernel without which RestoreState fails, such as "WireGuard".
+	KernelNeeds(pid int) ([]string, error)
 	// RestoreState applies the state to a newly plugged namespace before the container runs. If the kernel refuses a
-	// part, that is an error with whole set, and is logged otherwise.
+	// part, that is an error with whole set, and is logged otherwise. A lost WireGuard interface is always an error.
 	RestoreState(id, pid int, nics []NIC, own NetworkState, whole bool) error
 	// RestoreFirewall does the same for NetworkState.Firewall, which RestoreState ignores.
 	RestoreFirewall(id, pid int, saved []byte, whole bool) error

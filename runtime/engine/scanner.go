@@ -34,7 +34,16 @@ func (s *scanner) kernelNeeds(id int) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.criu.KernelNeeds(pids)
+	needs, err := s.criu.KernelNeeds(pids)
+	if err != nil {
+		return nil, err
+	}
+	st, err := s.oci.Status(id)
+	if err != nil || !st.Running {
+		return needs, err
+	}
+	ofNetwork, err := s.network.KernelNeeds(st.PID)
+	return append(needs, ofNetwork...), err
 }
 
 // precision says how a scan counts the pages that processes share.

@@ -27,6 +27,7 @@ type host struct {
 	steering *filter.Steering
 	fence    *fence.Fence
 	floating *floating
+	tunnels  *heldTunnels
 
 	beforeConnect atomic.Pointer[func() error]
 	known         sync.Map // CTID to the []learned of a restored container, until Open

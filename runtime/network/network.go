@@ -71,6 +71,7 @@ func New(c Config) (*Network, error) {
 	h.floating = &floating{host: h, gate: fence.Gate{Links: hostLinks}}
 	n := &Network{host: h, connector: &connector{h, c}, ports: &ports{h}, transfer: &transfer{h}}
 	n.standIns = &standIns{host: h, replay: n.Replay}
+	h.tunnels = &heldTunnels{dir: c.RunDir, log: c.Log, frames: n.standIns.held, replay: n.Replay}
 	n.published.relays = relays{}
 	h.state = converge.New(converge.Kernel{
 		Rules: h.rules, Steering: h.steering, Tunnel: c.Tunnel,

@@ -82,7 +82,9 @@ func (p *ports) Plug(id, pid int, nics []runtime.NIC, hold bool) (err error) {
 func (p *ports) Open(id int, nics []runtime.NIC) error {
 	c := p.state.Lock(id)
 	defer c.Unlock()
-	if err := p.open(c, nics); err != nil {
+	err := p.open(c, nics)
+	// Some callers thaw the container after an error too.
+	if err := errors.Join(err, p.tunnels.start(id, nics)); err != nil {
 		return fmt.Errorf("cannot open the NICs of container %d: %w", id, err)
 	}
 	return nil
@@ -158,6 +160,9 @@ func (p *ports) Unplug(id int) error {
 
 func (h *host) unplug(c *converge.Container) error {
 	h.known.Delete(c.ID())
+	if err := h.tunnels.forget(c.ID()); err != nil {
+		h.log.Warn("failed to delete the WireGuard keys of a container", "container", c.ID(), "error", err)
+	}
 	if c.StandIn { // it needs the rules and routes
 		c.Stage = desired.Unplugged
 		c.Process = desired.Process{}

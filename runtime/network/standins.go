@@ -169,6 +169,16 @@ func (s *standIns) Listen(id int, ports runtime.OpenPorts) (wanted bool) {
 	return wanted
 }
 
+// held returns the frames that are held for a container, and keeps them.
+func (s *standIns) held(id int) (frames [][]byte) {
+	for _, name := range naming.StandIns(id) {
+		if tap := s.tap(name); tap != nil {
+			frames = append(frames, tap.Held()...)
+		}
+	}
+	return frames
+}
+
 // take returns the held frames of a container, each after an empty virtio_net_hdr.
 func (s *standIns) take(id int) (frames [][]byte) {
 	for _, name := range naming.StandIns(id) {

@@ -6,12 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/network/filter"
 	"github.com/vzcluster/vzcluster/runtime/network/flows"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
 	"github.com/vzcluster/vzcluster/runtime/network/netstate"
+	"github.com/vzcluster/vzcluster/runtime/network/wireguard"
 )
 
 // transfer implements runtime.NetworkTransfer.
@@ -106,6 +108,13 @@ func (t *transfer) RestoreState(id, pid int, nics []runtime.NIC, own runtime.Net
 		return err
 	}
 	t.known.Store(id, l.Neighbours)
+	var now time.Time // a migration is short, and the clocks of its hosts may differ
+	if !whole {
+		now = time.Now()
+	}
+	if err := t.tunnels.hold(id, pid, l.Tunnels(now)); err != nil {
+		return fmt.Errorf("failed to keep the WireGuard keys of container %d: %w", id, err)
+	}
 	return InNamespace(pid, func() error {
 		if err := t.reportLost(id, l.Write(set, func() error { return configure(nics) }), whole); err != nil {
 			return err
@@ -127,10 +136,14 @@ func (t *transfer) RestoreFirewall(id, pid int, saved []byte, whole bool) error 
 }
 
 // reportLost returns an error for a part of the state that was not restored if whole is set, and logs it otherwise.
+// The loss of a WireGuard interface is always an error, because its traffic would take other routes unencrypted.
 func (t *transfer) reportLost(id int, lost error, whole bool) error {
 	if lost != nil && whole {
 		return fmt.Errorf("cannot restore the network configuration that container %d made itself; "+
 			"remove it, or migrate with --offline: %w", id, lost)
+	}
+	if errors.Is(lost, netstate.ErrWireGuard) {
+		return lost
 	}
 	if lost != nil {
 		t.log.Warn("failed to restore part of a container's own network configuration", "container", id, "error", lost)
@@ -154,6 +167,31 @@ func (*transfer) Immovable(id, pid int) (found []string, err error) {
 		return nil, fmt.Errorf("failed to inspect the network of process %d: %w", pid, err)
 	}
 	return found, nil
+}
+
+// KernelNeeds implements runtime.Network.
+func (*transfer) KernelNeeds(pid int) (needs []string, err error) {
+	err = InNamespace(pid, func() error {
+		uses, err := netstate.UsesWireGuard()
+		if uses {
+			needs = append(needs, wireGuardFeature)
+		}
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("failed to list the interfaces of process %d: %w", pid, err)
+	}
+	return needs, nil
+}
+
+const wireGuardFeature = "WireGuard"
+
+// KernelLacks returns the features that KernelNeeds can name and this kernel does not have.
+func KernelLacks() []string {
+	if errors.Is(wireguard.Supported(), wireguard.ErrMissing) {
+		return []string{wireGuardFeature}
+	}
+	return nil
 }
 
 func (t *transfer) anchorsOf(nics []runtime.NIC) ([]runtime.Anchor, error) {

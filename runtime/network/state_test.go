@@ -71,7 +71,7 @@ func (m testContainer) sh(t *testing.T, script string) string {
 // migrationPair returns a network, a source container that has run a script, and a target container.
 func migrationPair(t *testing.T, script string) (n *Network, a, b testContainer) {
 	t.Helper()
-	n = newNetwork(t, Config{Address: "10.77.0.1/16"})
+	n = newNetwork(t, Config{Address: "10.77.0.1/16", RunDir: t.TempDir()})
 	ids := []syscall.SysProcIDMap{{HostID: 1 << 20, Size: runtime.UIDs}}
 	as := syscall.SysProcAttr{
 		Cloneflags: unix.CLONE_NEWNET | unix.CLONE_NEWUSER, UidMappings: ids, GidMappings: ids,

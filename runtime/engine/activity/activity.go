@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"github.com/google/nftables"
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
@@ -40,6 +42,7 @@ func Read(init int, pids []int, last *runtime.Activity) (a runtime.Activity, err
 		files[name] = string(b)
 	}
 	a = parse(files)
+	a.Datagrams.Sent += sentByWireGuard(init, files["dev"])
 	if _, read := files["tcp"]; !read {
 		a.HalfClosed = last.HalfClosed
 	}
@@ -47,6 +50,34 @@ func Read(init int, pids []int, last *runtime.Activity) (a runtime.Activity, err
 	a.Tasks = readStatuses(pids).tasks()
 	return a, nil
 }
+
+// sentByWireGuard returns the datagrams that the WireGuard interfaces of a process have sent, including keepalives. The
+// kernel's UDP counters have only those that they have received. dev is the content of /proc/net/dev.
+func sentByWireGuard(pid int, dev string) (sent int64) {
+	if !hasOwnInterfaces(dev) {
+		return 0
+	}
+	ns, err := netns.GetFromPid(pid)
+	if err != nil {
+		return 0 // it has exited
+	}
+	defer ns.Close()
+	handle, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
+	if err != nil {
+		return 0
+	}
+	defer handle.Close()
+	links, _ := handle.LinkList() // an interrupted dump has a result too
+	for _, link := range links {
+		if counted := link.Attrs().Statistics; link.Type() == "wireguard" && counted != nil {
+			sent += int64(counted.TxPackets)
+		}
+	}
+	return sent
+}
+
+// hasOwnInterfaces reports whether /proc/net/dev lists more than the loopback interface and one NIC.
+func hasOwnInterfaces(dev string) bool { return strings.Count(dev, ":") > 2 }
 
 // parse takes the files of /proc/net by name.
 func parse(files map[string]string) (a runtime.Activity) {

@@ -26,6 +26,8 @@ type iface struct {
 	Port          []byte // IFLA_INFO_SLAVE_DATA, for a bridge port
 	IsNIC         bool   // a veth whose peer is in another namespace
 	ChangedMAC    bool   // a NIC to which the container has given another MAC
+
+	WireGuard *wireGuard `json:",omitempty"` // set only by Layout.Read
 }
 
 // settable are the interface flags that user space controls.
@@ -35,10 +37,10 @@ const settable = unix.IFF_UP | unix.IFF_NOARP | unix.IFF_PROMISC | unix.IFF_ALLM
 func (i iface) createdInside() bool { return i.Name != "lo" && !i.IsNIC }
 
 // kinds returns the interface kinds that can be recreated, with the attributes to copy. The kernel reports more
-// attributes than it accepts. Tunnels in the kernel are missing because they also have keys, peers and tables.
+// attributes than it accepts. VXLAN and GRE are missing because they also have tables and an underlay.
 func kinds() map[string][]uint16 {
 	return map[string][]uint16{
-		"dummy": nil, "veth": nil, "tun": nil,
+		"dummy": nil, "veth": nil, "tun": nil, wireGuardKind: nil,
 		"macvlan": {unix.IFLA_MACVLAN_MODE},
 		"vlan": {
 			unix.IFLA_VLAN_ID, unix.IFLA_VLAN_PROTOCOL, unix.IFLA_VLAN_FLAGS, unix.IFLA_VLAN_EGRESS_QOS,
@@ -121,6 +123,12 @@ func createInterfaces(want, have []iface, tuns *tunFiles) (here indexMap, failed
 		if !w.createdInside() || createdWithPeer {
 			continue
 		}
+		if w.Kind == wireGuardKind {
+			if err := w.createWireGuard(here); err != nil {
+				failed = errors.Join(failed, fmt.Errorf("%w %s: %w", ErrWireGuard, w.Name, err))
+			}
+			continue
+		}
 		create := func() error { return w.create(want, here) }
 		if w.Kind == "tun" {
 			create = func() error { return tuns.create(w, here[w.Index]) }
@@ -145,7 +153,7 @@ func (i iface) create(all []iface, here indexMap) error {
 		// The mask: the kernel reports all bits but accepts only defined flags.
 		binary.NativeEndian.PutUint32(flags[4:], 0x1f)
 	}
-	m := i.describe(here)
+	m := append(i.describe(here), attr(unix.IFLA_TXQLEN, nl.Uint32Attr(i.QueueLength))...)
 	data := reported.encode(oneOf(kinds()[i.Kind]...))
 	if i.Kind == "veth" {
 		peer := slices.IndexFunc(all, func(p iface) bool { return p.Index == i.Link })
@@ -222,6 +230,9 @@ func configureInterfaces(want, have []iface, here indexMap) (failed error) {
 			err = cmp.Or(set(linkHead(here[w.Index], 0, unix.IFF_UP)), set(m))
 		}
 		if err := cmp.Or(err, w.setPort(here)); err != nil {
+			if w.Kind == wireGuardKind {
+				err = fmt.Errorf("%w: %w", ErrWireGuard, err)
+			}
 			failed = errors.Join(failed, fmt.Errorf("failed to configure interface %s: %w", w.Name, err))
 		}
 	}

@@ -25,6 +25,10 @@ func BeyondLoopback() (string, error) {
 		return found[0], nil
 	}
 
+	if uses, err := UsesWireGuard(); uses || err != nil { // Layout.Read would need frozen processes
+		return "a WireGuard interface", err
+	}
+
 	var firewall Firewall
 	if err := firewall.Read(); err != nil {
 		return "", err

@@ -1,7 +1,7 @@
 // Package netstate reads and recreates the network configuration that a container has made itself: interfaces,
-// addresses, routes, sysctls, firewall rules and conntrack entries. A checkpoint lacks it, because a restored container
-// gets a new network namespace. The package also reads the rules that other programs have on a host. It creates no
-// NICs.
+// WireGuard's keys and peers, addresses, routes, sysctls, firewall rules and conntrack entries. A checkpoint lacks it,
+// because a restored container gets a new network namespace. The package also reads the rules that other programs have
+// on a host. It creates no NICs.
 //
 // The one rule for callers: call everything on a thread in the network namespace that is meant.
 package netstate
@@ -32,7 +32,7 @@ type Firewall struct {
 	Tracked [][]byte // requests that create its conntrack entries
 }
 
-// Read reads the layout of a namespace that was given these NICs.
+// Read reads the layout of a namespace that was given these NICs. Its processes must be frozen if it has WireGuard.
 func (l *Layout) Read(nics []runtime.NIC) (err error) {
 	l.Listed = map[string][][]byte{}
 	if l.Interfaces, err = readInterfaces(); err != nil {
@@ -41,6 +41,12 @@ func (l *Layout) Read(nics []runtime.NIC) (err error) {
 	for at, i := range l.Interfaces {
 		given := func(nic runtime.NIC) bool { return nic.MAC == i.MAC.String() }
 		l.Interfaces[at].ChangedMAC = i.IsNIC && !slices.ContainsFunc(nics, given)
+		if i.Kind != wireGuardKind {
+			continue
+		}
+		if l.Interfaces[at].WireGuard, err = saveWireGuard(i); err != nil {
+			return err
+		}
 	}
 	for _, kind := range listings() {
 		if l.Listed[kind.name], err = kind.read(); err != nil {
@@ -66,7 +72,8 @@ func (f *Firewall) Read() (err error) {
 }
 
 // Write recreates interfaces, sysctls and routing in a namespace that already has its NICs. It continues after errors.
-// It calls configure, which must set up the NICs again, after a sysctl has removed their addresses.
+// It calls configure, which must set up the NICs again, after a sysctl has removed their addresses. WireGuard
+// interfaces stay silent until they get their Tunnels.
 func (l Layout) Write(sysctls map[string]string, configure func() error) error {
 	have, err := readInterfaces()
 	if err != nil {
@@ -104,18 +111,26 @@ func (f Firewall) Write(pid int) error {
 	return errors.Join(failed, writeTracked(f.Tracked))
 }
 
-// Unmigratable describes what cannot be recreated. ends holds the indexes of the NICs' host ends. It retries
-// interrupted netlink dumps, because the container is running.
+// Unmigratable describes what cannot be recreated. ends holds the indexes of the NICs' host ends.
 func Unmigratable(ends []uint32) (found []string, err error) {
+	err = retryInterrupted(func() (err error) {
+		found, err = findUnmigratable(ends)
+		return err
+	})
+	if errors.Is(err, errTooLarge) {
+		return []string{fmt.Sprintf("more than %d MiB of routes, rules, peers or ipsets", maxRuleset>>20)}, nil
+	}
+	return slices.Compact(found), err
+}
+
+// retryInterrupted repeats f if a running container has changed what f was dumping.
+func retryInterrupted(f func() error) (err error) {
 	for range 5 {
-		if found, err = findUnmigratable(ends); !errors.Is(err, nl.ErrDumpInterrupted) && !errors.Is(err, unix.EAGAIN) {
+		if err = f(); !errors.Is(err, nl.ErrDumpInterrupted) && !errors.Is(err, unix.EAGAIN) {
 			break
 		}
 	}
-	if errors.Is(err, errTooLarge) {
-		return []string{fmt.Sprintf("more than %d MiB of routes, rules or ipsets", maxRuleset>>20)}, nil
-	}
-	return slices.Compact(found), err
+	return err
 }
 
 func findUnmigratable(ends []uint32) (found []string, err error) {
@@ -128,6 +143,11 @@ func findUnmigratable(ends []uint32) (found []string, err error) {
 	for _, i := range all {
 		record(i.createdInside() && !i.migratable(), fmt.Sprintf("the interface %s (%s)", i.Name, i.Kind))
 		record(i.IsNIC && !slices.Contains(ends, i.Link), "the interface "+i.Name+" with a peer in another namespace")
+		if i.Kind == wireGuardKind {
+			obstacle, unread := wireGuardObstacle(i)
+			record(obstacle != "", obstacle)
+			err = errors.Join(err, unread)
+		}
 	}
 	legacy, failed := readLegacy()
 	record(slices.ContainsFunc(legacy, legacyTable.usesOwnerMatch), "an iptables-legacy rule with -m owner")

@@ -107,6 +107,16 @@ func (t *Tap) Listen(ports *runtime.OpenPorts) (wanted bool) {
 	return wanted
 }
 
+// Held returns the held frames, oldest first, and keeps them. The caller must not change them.
+func (t *Tap) Held() (frames [][]byte) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, h := range t.held {
+		frames = append(frames, h.frame)
+	}
+	return frames
+}
+
 // Take removes and returns the held frames, including those that wait in the kernel.
 func (t *Tap) Take() (frames [][]byte) {
 	_ = t.conn.Control(func(fd uintptr) { t.drain(int(fd)) }) // fails after Close

@@ -49,6 +49,9 @@ type Tunnel struct {
 	mu sync.Mutex
 }
 
+// ErrMissing reports a kernel that has no module for WireGuard.
+var ErrMissing = errors.New("the kernel has no WireGuard")
+
 // Supported returns why the kernel cannot create a WireGuard interface, or nil. It needs root and changes nothing.
 func Supported() error {
 	return osthread.Run(func() error {
@@ -67,7 +70,7 @@ func addDevice(namespace any) error {
 	attrs.Namespace = namespace
 	err := netlink.LinkAdd(&netlink.Wireguard{LinkAttrs: attrs})
 	if errors.Is(err, unix.EOPNOTSUPP) {
-		return errors.New("the kernel has no WireGuard")
+		return ErrMissing
 	}
 	if err != nil {
 		return fmt.Errorf("cannot create a WireGuard interface: %w", err)

@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	goruntime "runtime"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -272,7 +273,7 @@ func hostDeps(
 		Checkpoints: &criu.Criu{Binary: cfg.Runtime.CRIU, HostMemory: cgroups.HostMemory},
 		OpenRoot:    func(root string, uids uint32) (runtime.Inside, error) { return access.Open(root, uids) },
 		CPU:         class,
-		KernelLacks: process.KernelLacks(),
+		KernelLacks: slices.Concat(process.KernelLacks(), network.KernelLacks()),
 	}
 	deps := agent.Deps{Connector: nics, Images: images, CPUClass: class.Name(), WireGuard: nics.WireGuard()}
 	deps.KernelLacks = cluster.NewKernelFeatures(c.KernelLacks)

@@ -93,8 +93,8 @@ func (h *heldTunnels) start(id int, nics []runtime.NIC) error {
 		return h.forget(id)
 	}
 	if held.Tunnels.AheadOf(time.Now()) {
-		h.log.Warn("found this host's clock behind the last WireGuard handshake of a container; its tunnels may pause, "+
-			"so synchronize the clocks of the hosts", "container", id)
+		h.log.Warn("found this host's clock behind the last WireGuard handshake of a container; "+
+			"its tunnels may pause, so synchronize the clocks of the hosts", "container", id)
 	}
 
 	if err := InNamespace(pid, held.Tunnels.SetKeys); err != nil {

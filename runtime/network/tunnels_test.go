@@ -121,7 +121,8 @@ func TestOwnWireGuardIsRestored(t *testing.T) {
 	if needs, err := n.KernelNeeds(a.pid); err != nil || !slices.Equal(needs, []string{"WireGuard"}) {
 		t.Errorf("it needs %q, %v", needs, err)
 	}
-	const show = interfaces + routing + "; ip link show wg0; nft list ruleset; cat /proc/sys/net/ipv4/conf/all/src_valid_mark"
+	const show = interfaces + routing +
+		"; ip link show wg0; nft list ruleset; cat /proc/sys/net/ipv4/conf/all/src_valid_mark"
 	was, devices := a.sh(t, show), a.wireGuardDevices(t)
 	succeed(t, b.restoreState(n, a.networkState(t, n), true))
 	if info, err := os.Stat(n.tunnels.path(101)); err != nil || info.Mode() != 0o600 {
@@ -170,8 +171,8 @@ func TestOwnWireGuardCarriesTrafficAtOnce(t *testing.T) {
 			plug(t, n, 102, other, false)
 			other.inside(t, "", "sh", "-ec", "ip link add wg0 up type wireguard; ip address add 10.9.0.2/24 dev wg0")
 			own, others, port := newKey(t), newKey(t), 51820
-			learned := wgtypes.PeerConfig{PublicKey: others.PublicKey(), AllowedIPs: networks("10.9.0.2/32")}
-			a.setWireGuard(t, "wg0", wgtypes.Config{PrivateKey: own, ListenPort: &port, Peers: []wgtypes.PeerConfig{learned}})
+			learned := []wgtypes.PeerConfig{{PublicKey: others.PublicKey(), AllowedIPs: networks("10.9.0.2/32")}}
+			a.setWireGuard(t, "wg0", wgtypes.Config{PrivateKey: own, ListenPort: &port, Peers: learned})
 			client := wgtypes.Config{PrivateKey: others, ReplacePeers: true, Peers: []wgtypes.PeerConfig{{
 				PublicKey: own.PublicKey(), Endpoint: endpoint("10.77.1.1:51820"), AllowedIPs: networks("10.9.0.1/32"),
 			}}}
@@ -220,15 +221,18 @@ func TestOwnWireGuardCarriesTrafficAtOnce(t *testing.T) {
 
 func TestOwnWireGuardRefusals(t *testing.T) {
 	needWireGuard(t)
+	const moved = "ip link add wg0 netns %d type wireguard"
 	for name, c := range map[string]struct {
 		onHost, inside string
 		endpoint       *net.UDPAddr
 		want           string
 		onlyFrozen     bool
 	}{
-		"from the host":       {onHost: "ip link add wg0 netns %d type wireguard", inside: "ip link set wg0 up", want: "another network"},
-		"from the host, down": {onHost: "ip link add wg0 netns %d type wireguard", want: "another network", onlyFrozen: true},
-		"link-local":          {inside: "ip link add wg0 type wireguard", endpoint: endpoint("[fe80::1]:7"), want: "link-local"},
+		"from the host":       {onHost: moved, inside: "ip link set wg0 up", want: "another network"},
+		"from the host, down": {onHost: moved, want: "another network", onlyFrozen: true},
+		"link-local": {
+			inside: "ip link add wg0 type wireguard", endpoint: endpoint("[fe80::1]:7"), want: "link-local",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n, a, _ := migrationPair(t, "")
@@ -236,7 +240,8 @@ func TestOwnWireGuardRefusals(t *testing.T) {
 				succeed(t, exec.Command("sh", "-ec", fmt.Sprintf(c.onHost, a.pid)).Run())
 			}
 			a.sh(t, c.inside)
-			a.setWireGuard(t, "wg0", wgtypes.Config{Peers: []wgtypes.PeerConfig{{PublicKey: *newKey(t), Endpoint: c.endpoint}}})
+			peers := []wgtypes.PeerConfig{{PublicKey: *newKey(t), Endpoint: c.endpoint}}
+			a.setWireGuard(t, "wg0", wgtypes.Config{Peers: peers})
 			found, err := n.Immovable(101, a.pid)
 			named := len(found) == 1 && strings.Contains(found[0], c.want)
 			if err != nil || named == c.onlyFrozen {

@@ -43,7 +43,8 @@ func (k *kit) dialTunnel(own, containers wgtypes.Key, endpoint string) {
 		if err != nil {
 			return err
 		}
-		peer := device.NewDevice(withoutEvents{link}, conn.NewDefaultBind(), device.NewLogger(device.LogLevelSilent, ""))
+		silent := device.NewLogger(device.LogLevelSilent, "")
+		peer := device.NewDevice(withoutEvents{link}, conn.NewDefaultBind(), silent)
 		k.t.Cleanup(peer.Close)
 		if err := peer.IpcSet(config); err != nil {
 			return err
@@ -62,7 +63,8 @@ func (k *kit) dialTunnel(own, containers wgtypes.Key, endpoint string) {
 func (k *kit) watchBeacon(name, to string) (longestGap func() time.Duration) {
 	k.t.Helper()
 	var socket net.PacketConn
-	if err := k.lab.OnLAN(func() (err error) { socket, err = net.ListenPacket("udp", to+":0"); return err }); err != nil {
+	listen := func() (err error) { socket, err = net.ListenPacket("udp", to+":0"); return err }
+	if err := k.lab.OnLAN(listen); err != nil {
 		k.t.Fatal(err)
 	}
 	k.t.Cleanup(func() { socket.Close() })

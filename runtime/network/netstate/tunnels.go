@@ -28,7 +28,8 @@ func (l Layout) Tunnels(now time.Time) Tunnels {
 		for _, p := range i.WireGuard.Peers {
 			inSession := !p.Session.IsZero() && now.Sub(p.Session) < sessionLifetime
 			if inSession || p.Keepalive > 0 {
-				rest.Peers = append(rest.Peers, peer{PublicKey: p.PublicKey, Keepalive: p.Keepalive, Session: p.Session})
+				kept := peer{PublicKey: p.PublicKey, Keepalive: p.Keepalive, Session: p.Session}
+				rest.Peers = append(rest.Peers, kept)
 			}
 		}
 		all[i.Name] = rest

@@ -65,6 +65,7 @@ var storedTypes = map[string]string{
 	"runtime/template/store.go":                          "Info",
 	"runtime/network/converge/records.go":                "record; desired.Owned; desired.Container",
 	"runtime/network/state.go":                           "layout; netstate.Firewall",
+	"runtime/network/tunnels.go":                         "tunnelsFile",
 }
 
 // notOurFormats matches the files that read the formats of other programs, temporary files, or test data.

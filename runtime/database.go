@@ -1,7 +1,7 @@
 package runtime
 
 import (
-	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 )
@@ -19,7 +19,7 @@ type Database struct {
 // IsDovecotLog reports whether a path names the transaction log of one of Dovecot's indexes. If the device number of an
 // open log changes, Dovecot 2.4 takes it for a second log, fails the command, and reports a duplicate sequence.
 func IsDovecotLog(name string) bool {
-	base := path.Base(name)
+	base := filepath.Base(name)
 	return strings.HasPrefix(base, "dovecot.") && strings.HasSuffix(base, ".index.log")
 }
 

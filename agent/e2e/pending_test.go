@@ -42,8 +42,8 @@ func (k *kit) startPending(c api.Container) (check func()) {
 
 const everyday = "everyday"
 
-// TestEverydayProgramsMigrate leaves real programs on terminals and a VPN with a TUN device running through each kind of
-// checkpoint. It builds a template of its own, so only the long run has it.
+// TestEverydayProgramsMigrate leaves real programs on terminals and a VPN with a TUN device running through each
+// kind of checkpoint. It builds a template of its own, so only the long run has it.
 func TestEverydayProgramsMigrate(t *testing.T) {
 	testenv.NeedLong(t)
 	k := debianLab(t)

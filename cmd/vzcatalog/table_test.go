@@ -11,15 +11,19 @@ func TestMergeRows(t *testing.T) {
 	const page = start + "| b | 0 | Passes | - | - |\n| D | 0 | Passes | - | - |\n| e | 0 | Passes | - | - |\n" + end
 	results := []result{
 		{
-			program: program{Title: "C"}, version: "1.2~rc+dfsg", downtime: 340 * time.Millisecond, wake: 2 * time.Second,
-			outcomes: map[step]outcome{setupStep: passed, migrationStep: passed, sleepStep: passed, snapshotStep: passed},
+			program: program{Title: "C"}, version: "1.2~rc+dfsg",
+			downtime: 340 * time.Millisecond, wake: 2 * time.Second,
+			outcomes: map[step]outcome{
+				setupStep: passed, migrationStep: passed, sleepStep: passed, snapshotStep: passed,
+			},
 		},
 		{program: program{Title: "b"}, version: "2", outcomes: map[step]outcome{setupStep: passed, sleepStep: failed}},
 		{program: program{Title: "D"}, outcomes: map[step]outcome{setupStep: unavailable}},
 		{
 			program: program{Title: "a", Refused: map[step]string{sleepStep: "FUSE"}}, version: "3",
 			outcomes: map[step]outcome{
-				setupStep: passed, migrationStep: passed, sleepStep: refused, snapshotStep: passed, failoverStep: passed,
+				setupStep: passed, migrationStep: passed, sleepStep: refused,
+				snapshotStep: passed, failoverStep: passed,
 			},
 		},
 	}

@@ -33,11 +33,14 @@ func TestSockets(t *testing.T) {
 	}
 	connection := func(state int) string { return row(own+":0050", client+":9001", state) }
 	for table, want := range map[string]string{
-		connection(unix.BPF_TCP_ESTABLISHED):                                              "192.0.2.7:36865 []",
-		connection(unix.BPF_TCP_CLOSE_WAIT):                                               "invalid AddrPort [192.0.2.7:36865]",
-		connection(unix.BPF_TCP_FIN_WAIT2):                                                "invalid AddrPort []",
+		connection(unix.BPF_TCP_ESTABLISHED): "192.0.2.7:36865 []",
+		connection(unix.BPF_TCP_CLOSE_WAIT):  "invalid AddrPort [192.0.2.7:36865]",
+		connection(unix.BPF_TCP_FIN_WAIT2):   "invalid AddrPort []",
+
+		// Only the FIN, or data too, lacks its acknowledgement.
 		strings.Replace(connection(unix.BPF_TCP_LAST_ACK), " 00000000:", " 00000001:", 1): "invalid AddrPort []",
 		strings.Replace(connection(unix.BPF_TCP_LAST_ACK), " 00000000:", " 00000002:", 1): "192.0.2.7:36865 []",
+
 		// Data waits for the peer, and the program still has the socket.
 		strings.Replace(connection(unix.BPF_TCP_CLOSE_WAIT), " 00000000:", " 00000001:", 1): "192.0.2.7:36865 []",
 		strings.Replace(connection(unix.BPF_TCP_FIN_WAIT2), " 0\n", " 77\n", 1):             "192.0.2.7:36865 []",

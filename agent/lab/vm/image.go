@@ -24,7 +24,7 @@ var recipe string
 // agentPackages are the dependencies of the agent, which the recipe installs only if it gets no list of packages.
 const agentPackages = "nftables,libseccomp2,libnet1,libnl-3-200,libprotobuf-c1"
 
-// DefaultCache is the directory of the cached image. `vzcluster setup remove` deletes its parent.
+// DefaultCache is the directory of the cached images. `vzcluster setup remove` deletes its parent.
 const DefaultCache = "/var/cache/vzcluster/vm"
 
 // Image holds the paths of the files that a machine boots from. They are never modified.
@@ -66,33 +66,74 @@ func CheckHost() error {
 	return nil
 }
 
-// Ensure returns the cached image, and builds it first if the cache has none for the current recipe. A build takes some
-// minutes, downloads about 100 MB and removes unused images of other recipes. The caller must close the image after its
-// machines have exited. The arguments are passed to the recipe.
-func Ensure(ctx context.Context, cache string, args ...string) (image Image, err error) {
-	if err := os.MkdirAll(cache, 0o755); err != nil {
-		return image, fmt.Errorf("failed to create the image cache: %w", err)
+// Ensure returns the cached image of a Debian release, such as "trixie", and builds it first if necessary. Packages, if
+// there are any, replace the agent's dependencies. A build takes some minutes, downloads about 200 MB and removes the
+// unused images of other recipes. The caller must close the image after its machines have exited.
+func Ensure(ctx context.Context, cache, suite string, packages ...string) (Image, error) {
+	list := strings.Join(packages, ",")
+	slot := filepath.Join(cache, digest(recipe)+"-"+suite+"-"+digest(list))
+	if err := os.MkdirAll(slot, 0o755); err != nil {
+		return Image{}, fmt.Errorf("failed to create the image cache: %w", err)
 	}
-	lock, err := lockDir(cache, unix.LOCK_EX) // only one process builds the image
+	used, err := lockDir(slot, unix.LOCK_SH)
 	if err != nil {
-		return image, err
+		return Image{}, err
 	}
-	defer lock.Close()
-	sum := sha256.Sum256([]byte(recipe + strings.Join(args, "\n")))
-	dir := filepath.Join(cache, hex.EncodeToString(sum[:6]))
-	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
-		if err := removeUnused(filepath.Join(cache, "*")); err != nil {
-			return image, err
+	dir := filepath.Join(slot, "image")
+	if err := buildOnce(ctx, dir, suite, list); err != nil {
+		return Image{}, errors.Join(err, used.Close())
+	}
+	return Image{filepath.Join(dir, "vmlinuz"), filepath.Join(dir, "initrd"), filepath.Join(dir, "root.img"), used}, nil
+}
+
+func digest(text string) string {
+	sum := sha256.Sum256([]byte(text))
+	return hex.EncodeToString(sum[:6])
+}
+
+// buildOnce builds the image in dir unless it exists. Different images can be built at the same time.
+func buildOnce(ctx context.Context, dir, suite, packages string) error {
+	slot := filepath.Dir(dir)
+	turn := filepath.Join(slot, "lock")
+	if err := os.MkdirAll(turn, 0o755); err != nil {
+		return err
+	}
+	building, err := lockDir(turn, unix.LOCK_EX)
+	if err != nil {
+		return err
+	}
+	defer building.Close()
+	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err := removeOtherRecipes(filepath.Dir(slot)); err != nil {
+		return err
+	}
+	unfinished := dir + ".new"
+	if err := os.RemoveAll(unfinished); err != nil {
+		return err
+	}
+	if err := build(ctx, unfinished, suite, packages); err != nil {
+		return errors.Join(err, os.RemoveAll(unfinished))
+	}
+	return os.Rename(unfinished, dir)
+}
+
+// removeOtherRecipes removes the unused images that were built by another version of the recipe.
+func removeOtherRecipes(cache string) error {
+	slots, err := os.ReadDir(cache)
+	if err != nil {
+		return err
+	}
+	for _, slot := range slots {
+		if strings.HasPrefix(slot.Name(), digest(recipe)) {
+			continue
 		}
-		if err := build(ctx, dir+".new", args); err != nil {
-			return image, errors.Join(err, os.RemoveAll(dir+".new"))
-		}
-		if err := os.Rename(dir+".new", dir); err != nil {
-			return image, err
+		if err := removeUnused(filepath.Join(cache, slot.Name())); err != nil {
+			return err
 		}
 	}
-	used, err := lockDir(dir, unix.LOCK_SH)
-	return Image{filepath.Join(dir, "vmlinuz"), filepath.Join(dir, "initrd"), filepath.Join(dir, "root.img"), used}, err
+	return nil
 }
 
 // lockDir locks a directory until the returned file is closed.
@@ -128,12 +169,11 @@ func removeUnused(pattern string) error {
 	return nil
 }
 
-func build(ctx context.Context, dir string, args []string) error {
+func build(ctx context.Context, dir, suite, packages string) error {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return err
 	}
-	out, err := exec.CommandContext(ctx, "sh",
-		append([]string{"-c", recipe, "image.sh", dir}, args...)...).CombinedOutput()
+	out, err := exec.CommandContext(ctx, "sh", "-c", recipe, "image.sh", dir, suite, packages).CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("failed to build the machine image: %w: %s", err, tail(out))
 	}

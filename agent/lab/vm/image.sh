@@ -1,33 +1,40 @@
 #!/bin/sh
-# Builds the disk that every lab machine boots: `sh image.sh DIR` writes DIR/vmlinuz, DIR/initrd and DIR/root.img.
-# It holds Debian 13 with the cloud kernel, systemd, sshd and the agent's dependencies. Files that differ between machines
-# or between builds of vzcluster are on a second disk (payload.go), which the image mounts at boot.
+# Builds the disk that every lab machine boots: `sh image.sh DIR SUITE` writes DIR/vmlinuz, DIR/initrd and DIR/root.img.
+# It holds the Debian release SUITE with its standard kernel, AppArmor, systemd, sshd and the agent's dependencies. Files
+# that differ between machines or between builds of vzcluster are on a second disk (payload.go), which the image mounts at
+# boot.
 #
-# `sh image.sh DIR SUITE PACKAGES` builds a fresh system of that Debian release instead. It has the comma-separated
-# packages in place of the agent's dependencies.
+# `sh image.sh DIR SUITE PACKAGES` installs the comma-separated packages in place of the agent's dependencies.
 set -eu
 umask 022
 export LC_ALL=C
 
 dir=$1
-suite=${2:-trixie}
+suite=$2
 extra=${3:-}
 root=$dir/root
 keyring=/usr/share/keyrings/debian-archive-keyring.gpg
 mirror=$(apt-get indextargets --format '$(REPO_URI)' 2>/dev/null | grep -E '/debian/?$' | head -n 1) || :
 
 # The kernel is unpacked, not installed: its package depends on initramfs-tools, and our initrd is only modules and a shell.
+# The drivers of hardware that a machine lacks are left out, because they are most of the size and of the work of depmod.
 cat >"$dir/kernel.sh" <<-'HOOK'
 	set -eu
 	export APT_CONFIG="$MMDEBSTRAP_APT_CONFIG"
-	name=$(apt-cache depends linux-image-cloud-amd64 | sed -n 's/.*Depends: \(linux-image-[0-9][^ ]*\)$/\1/p' | head -n 1)
+	name=$(apt-cache depends linux-image-amd64 | sed -n 's/.*Depends: \(linux-image-[0-9][^ ]*\)$/\1/p' | head -n 1)
 	cd "$1/tmp"
 	apt-get -o APT::Sandbox::User=root download "$name"
-	dpkg-deb --fsys-tarfile ./linux-image-*.deb | tar -x --keep-directory-symlink -C "$1"
+	for unused in sound drivers/comedi drivers/gpu drivers/hid drivers/hwmon drivers/iio drivers/infiniband drivers/input \
+		drivers/media drivers/net/ethernet drivers/net/usb drivers/net/wireless drivers/platform drivers/scsi \
+		drivers/staging drivers/usb; do
+		echo "*/kernel/$unused"
+	done >unused
+	dpkg-deb --fsys-tarfile ./linux-image-*.deb | tar -x --keep-directory-symlink --exclude-from=unused -C "$1"
+	rm unused
 	rm ./linux-image-*.deb "$1"/var/cache/apt/archives/*.deb 2>/dev/null || :
 HOOK
 
-packages=systemd,systemd-sysv,kmod,iproute2,busybox-static,openssh-server,e2fsprogs
+packages=apparmor,systemd,systemd-sysv,kmod,iproute2,busybox-static,openssh-server,e2fsprogs
 modules=virtio_net
 if [ -n "$extra" ]; then
 	set --

@@ -1,39 +1,45 @@
 package vm
 
 import (
-	"crypto/sha256"
-	"encoding/hex"
 	"os"
 	"path/filepath"
 	"testing"
+
+	"golang.org/x/sys/unix"
 )
 
-// Two checkouts may need different images at the same time. Neither may remove the image that the other is using.
-func TestImageInUseIsKept(t *testing.T) {
+// A lab needs the images of several releases, and another checkout may use an image of another recipe meanwhile.
+func TestOnlyUnusedImagesOfOtherRecipesAreRemoved(t *testing.T) {
 	cache := t.TempDir()
-	sum := sha256.Sum256([]byte(recipe))
-	ours, old := filepath.Join(cache, hex.EncodeToString(sum[:6])), filepath.Join(cache, "old")
-	for _, dir := range []string{ours, old} {
-		if err := os.Mkdir(dir, 0o755); err != nil {
+	current := digest(recipe) + "-bookworm-" + digest("")
+	kept := map[string]bool{current: true, "old-in-use": true, "old": false}
+	for slot := range kept {
+		if err := os.MkdirAll(filepath.Join(cache, slot, "image"), 0o755); err != nil {
 			t.Fatal(err)
 		}
 	}
-	image, err := Ensure(t.Context(), cache)
+	used, err := lockDir(filepath.Join(cache, "old-in-use"), unix.LOCK_SH)
 	if err != nil {
 		t.Fatal(err)
 	}
-	there := func(dir string) bool { _, err := os.Stat(dir); return err == nil }
-	for _, want := range []bool{true, false} {
-		if err := removeUnused(filepath.Join(cache, "*")); err != nil {
-			t.Fatal(err)
+	defer used.Close()
+
+	if err := removeOtherRecipes(cache); err != nil {
+		t.Fatal(err)
+	}
+	for slot, want := range kept {
+		if _, err := os.Stat(filepath.Join(cache, slot)); (err == nil) != want {
+			t.Errorf("%s: want kept = %t, got %v", slot, want, err)
 		}
-		if there(ours) != want || there(old) {
-			t.Errorf("image in use exists = %t, want %t; unused image exists = %t", there(ours), want, there(old))
-		}
-		if want {
-			if err := image.Close(); err != nil {
-				t.Fatal(err)
-			}
-		}
+	}
+
+	image, err := Ensure(t.Context(), cache, "bookworm")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer image.Close()
+	if lock, err := lockDir(filepath.Join(cache, current), unix.LOCK_EX|unix.LOCK_NB); err == nil {
+		lock.Close()
+		t.Error("another checkout can remove an image that is in use")
 	}
 }

@@ -8,7 +8,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -59,14 +58,11 @@ func Up(ctx context.Context, o Options) (*Lab, error) {
 		return nil, err
 	}
 	l, err := up(ctx, o, copies, texts, func(i int) (Image, error) {
-		if len(o.Packages) > 0 {
-			suite := cmp.Or(o.Suites[i], "trixie")
-			return Ensure(ctx, o.Cache+"-extended-"+suite, suite, agentPackages+","+strings.Join(o.Packages, ","))
+		suite := cmp.Or(o.Suites[i], "trixie")
+		if len(o.Packages) == 0 {
+			return Ensure(ctx, o.Cache, suite)
 		}
-		if suite, other := o.Suites[i]; other {
-			return Ensure(ctx, o.Cache+"-agent-"+suite, suite)
-		}
-		return Ensure(ctx, o.Cache)
+		return Ensure(ctx, o.Cache, suite, append([]string{agentPackages}, o.Packages...)...)
 	})
 	if err != nil {
 		return nil, err
@@ -94,12 +90,7 @@ func UpFresh(ctx context.Context, o FreshOptions) (*Lab, error) {
 		return nil, err
 	}
 	return up(ctx, Options{Hosts: len(o.Suites), Memory: o.Memory, Progress: o.Progress}, o.Files, nil,
-		func(i int) (Image, error) {
-			if len(o.Packages) == 0 {
-				return Ensure(ctx, DefaultCache+"-agent-"+o.Suites[i], o.Suites[i])
-			}
-			return Ensure(ctx, DefaultCache+"-"+o.Suites[i], o.Suites[i], strings.Join(o.Packages, ","))
-		})
+		func(i int) (Image, error) { return Ensure(ctx, DefaultCache, o.Suites[i], o.Packages...) })
 }
 
 // up boots machines with the files of buildPayload. image returns the image of the machine with an index.

@@ -9,7 +9,7 @@ PACKAGING = cmd/vzcluster/packaging
 VERSION ?= $(shell sh $(PACKAGING)/version.sh)
 
 # The tests build programs too. With the same settings everywhere, each package is compiled only once.
-TEST_TARGETS = test-unit test-race test test-rest test-long fixtures
+TEST_TARGETS = test-unit test-race test test-rest test-long test-kernels fixtures
 build demo check $(TEST_TARGETS): export CGO_ENABLED = 0
 build demo check $(TEST_TARGETS): export GOFLAGS += -trimpath
 
@@ -183,6 +183,10 @@ test-long: need-containers machines dashboard package ## run the long tests; PKG
 	$(GO) -C $(PROVIDER) test ./...
 	VZCLUSTER_TEST_LONG=1 VZCLUSTER_TEST_SEED='$(SEED)' VZCLUSTER_TEST_DURATION='$(DURATION)' \
 	VZCLUSTER_TEST_ONLY='$(value ONLY)' $(GO) test -count=1 -timeout 0 -p 1 -v -run '$(value RUN)' $(or $(PKG),./...)
+
+KERNELS = bookworm trixie
+test-kernels: need-containers machines ## run the kernel-facing tests on Debian's kernels in QEMU; KERNELS, PKG and RUN select (needs root)
+	$(VZTEST) -kernels '$(KERNELS)' -run '$(value RUN)' $(PKG)
 
 # Each release stores samples of its formats once, and every later version must read them.
 FIXTURES = runtime/sys/formatversion/testdata/$(RELEASE)

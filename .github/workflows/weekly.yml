@@ -22,6 +22,16 @@ jobs:
       arguments: test-long RUN='${{ matrix.tests }}' DURATION=30m
       minutes: 355
 
+  kernels:
+    strategy:
+      fail-fast: false
+      matrix:
+        release: [bookworm, trixie]
+    uses: ./.github/workflows/debian.yml
+    with:
+      arguments: test-kernels KERNELS=${{ matrix.release }}
+      minutes: 240
+
   # test-race also covers the unit tests of the packages that need root. Without CI, test may skip what needs root.
   unprivileged:
     runs-on: ubuntu-24.04

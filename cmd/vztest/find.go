@@ -21,6 +21,9 @@ const module = "github.com/vzcluster/vzcluster/"
 // testID names a test or a subtest. An empty name stands for the package.
 type testID struct{ dir, name string }
 
+// covers reports whether id names the test or its package.
+func (id testID) covers(t test) bool { return id == t.testID || id == testID{dir: t.dir} }
+
 // test is a function that go test runs.
 type test struct {
 	testID

@@ -1,13 +1,17 @@
-// Command vztest runs one tier of the Go tests, and says how many it skipped and why. The Makefile calls it in the root
-// of the checkout. docs/internals/testing.md describes the tiers.
+// Command vztest runs one tier of the Go tests, or the tests that depend on the kernel in QEMU machines. It says how
+// many it skipped and why. The Makefile calls it in the root of the checkout. See docs/internals/testing.md.
 package main
 
 import (
+	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"os"
+	"os/signal"
 	"path/filepath"
+	"strings"
+	"syscall"
 )
 
 func main() {
@@ -21,6 +25,9 @@ func run() error {
 	tier := flag.String("tier", firstTier, "the tests to run: first, rest or all")
 	race := flag.Bool("race", false, "use the race detector for concurrent packages that need no root")
 	list := flag.Bool("list", false, "print the tests instead of running them")
+	kernels := flag.String("kernels", "", "run the tests that depend on the kernel in QEMU, on these Debian `releases`; "+
+		"arguments select packages")
+	only := flag.String("run", "", "with -kernels: run only the tests that match this `pattern`")
 	patterns := flag.String("patterns", "", "internal: start a test binary with its pattern in this `directory`")
 	flag.Parse()
 	if *patterns != "" {
@@ -33,6 +40,11 @@ func run() error {
 	}
 	if err := checkTables(tests); err != nil {
 		return err
+	}
+	if *kernels != "" {
+		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+		defer stop()
+		return runOnKernels(ctx, tests, strings.Fields(*kernels), flag.Args(), *only)
 	}
 	stages, err := plan(tests, *tier, *race)
 	if err != nil {

@@ -29,6 +29,8 @@ type report struct {
 	passed  int
 	failed  []testID
 	skipped map[string]int // by reason
+
+	everyTest bool // print a line for each test that passes or skips
 }
 
 func newReport(out io.Writer) *report {
@@ -100,13 +102,17 @@ func (r *report) endTest(id testID, e event) {
 	switch e.Action {
 	case "skip":
 		r.skipped[lastMessage]++
+		if r.everyTest {
+			fmt.Fprintf(r.out, "    %s\tskipped: %s\n", id.name, lastMessage)
+		}
 	case "fail":
 		r.failed = append(r.failed, id)
 		fmt.Fprint(r.out, strings.Join(output, ""))
 	case "pass":
 		r.passed++
-		// These packages take minutes, and would show no progress otherwise.
-		if strings.HasPrefix(id.dir, endToEndDir) && !strings.Contains(id.name, "/") {
+		// Slow packages take minutes, and would show no progress otherwise.
+		slow := r.everyTest || strings.HasPrefix(id.dir, endToEndDir)
+		if slow && !strings.Contains(id.name, "/") {
 			fmt.Fprintf(r.out, "    %s\t%.1fs\n", id.name, r.seconds[id])
 		}
 	}

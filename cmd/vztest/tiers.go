@@ -106,13 +106,13 @@ func plan(tests []test, tier string, race bool) ([]stage, error) {
 
 // checkTables returns an error if a table names a test that does not exist, as after a rename.
 func checkTables(tests []test) error {
-	listed := slices.Clone(deferred)
+	listed := slices.Concat(deferred, notInMachines)
 	for _, name := range mainEndToEnd {
 		listed = append(listed, testID{endToEndDir, name})
 	}
 	for _, id := range listed {
-		if !slices.ContainsFunc(tests, func(t test) bool { return t.testID == id }) {
-			return fmt.Errorf("%s has no %s; correct the name in cmd/vztest/tiers.go", id.dir, id.name)
+		if !slices.ContainsFunc(tests, id.covers) {
+			return fmt.Errorf("%s has no test %s; correct the name in cmd/vztest", id.dir, id.name)
 		}
 	}
 	return nil

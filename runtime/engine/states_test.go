@@ -3,17 +3,34 @@ package engine_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
+
+// statesProgram compiles testdata/states.c once for all tests.
+var statesProgram = sync.OnceValues(func() ([]byte, error) {
+	dir, err := os.MkdirTemp("", "vzstates")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(dir)
+	program := filepath.Join(dir, "states")
+	gcc := exec.Command("gcc", "-static", "-pthread", "-o", program, "testdata/states.c")
+	if out, err := gcc.CombinedOutput(); err != nil {
+		return nil, fmt.Errorf("%w: %s", err, out)
+	}
+	return os.ReadFile(program)
+})
 
 // enterState starts a container that runs testdata/states.c, and returns its root.
 func (h *host) enterState(s runtime.Spec, state string) string {
@@ -22,11 +39,9 @@ func (h *host) enterState(s runtime.Spec, state string) string {
 	must(h.T, h.Lifecycle.Start(h.Context(), s))
 	root, err := h.Lifecycle.Root(h.Context(), s)
 	must(h.T, err)
-	program := filepath.Join(root, "bin/states")
-	gcc := exec.CommandContext(h.Context(), "gcc", "-static", "-pthread", "-o", program, "testdata/states.c")
-	if out, err := gcc.CombinedOutput(); err != nil {
-		h.Fatalf("%v: %s", err, out)
-	}
+	program, err := statesProgram()
+	must(h.T, err)
+	must(h.T, testenv.WriteProgram(filepath.Join(root, "bin/states"), program))
 	h.run("setsid states " + state + " </dev/null >/dev/null 2>&1 & " +
 		"until [ -e /ready -o -e /result ]; do usleep 10000; done")
 	return root

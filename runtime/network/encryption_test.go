@@ -155,7 +155,7 @@ func peerOf(t *testing.T, tunnel *wireguard.Tunnel) runtime.WireGuardPeer {
 	return runtime.WireGuardPeer{Key: key, Address: tunnel.Local}
 }
 
-// Package agent/e2e/vm runs this test on a kernel that has WireGuard.
+// `make test-kernels` runs this test on kernels that have WireGuard.
 func TestEncryptedOverlayAcceptsOnlyPeers(t *testing.T) {
 	testenv.NeedRoot(t)
 	if err := wireguard.Supported(); err != nil {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -15,15 +14,6 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
-
-// The machines' kernel is older than that of most developers, and has its own BPF verifier.
-func TestFenceOnMachines(t *testing.T) {
-	testenv.NeedLong(t)
-	if out := sharedLab(t).runTestBinary(shared.network, "FenceSilencesTheHostsProxy"); !strings.Contains(out,
-		"--- PASS: TestFenceSilencesTheHostsProxy") {
-		t.Fatal(out)
-	}
-}
 
 // The owner loses its power and its page cache. The hosts have different kernels, uptimes and wall clocks.
 func TestFailoverBetweenMachines(t *testing.T) {

@@ -14,15 +14,6 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-// The machines' kernel has its own BPF verifier and conntrack.
-func TestFloatingRulesOnMachines(t *testing.T) {
-	testenv.NeedLong(t)
-	if out := sharedLab(t).runTestBinary(shared.network, "TestFloating"); !strings.Contains(out,
-		"--- PASS: TestFloatingFlowsSurviveTheirTransfer") {
-		t.Fatal(out)
-	}
-}
-
 // Both machines lose their power in turn, under a kept connection and short ones. No client retries.
 func TestFloatingAddressSurvivesReboots(t *testing.T) {
 	testenv.NeedLong(t)

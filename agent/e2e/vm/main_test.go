@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -24,8 +23,6 @@ const timeout = 10 * time.Minute
 type suite struct {
 	dir                                 string
 	vzcluster, traffic, clocks, ballast string // programs
-	// test binaries of migrate/memory, runtime/disk/storage and runtime/network
-	memory, storage, network string
 
 	once sync.Once
 	lab  *vm.Lab
@@ -58,27 +55,22 @@ func (w *suite) prepare() (err error) {
 	}
 	programs := []struct {
 		program *string
-		name    string
-		args    []string
+		source  string
 	}{
-		{&w.vzcluster, "vzcluster", []string{"build", "../../../cmd/vzcluster"}},
-		{&w.traffic, "traffic", []string{"build", "../testdata/traffic"}},
-		{&w.clocks, "clocks", []string{"build", "./testdata/clocks"}},
-		{&w.ballast, "ballast", []string{"build", "./testdata/ballast"}},
-		{&w.memory, "memory.test", []string{"test", "-c", "../../../migrate/memory"}},
-		{&w.storage, "storage.test", []string{"test", "-c", "../../../runtime/disk/storage"}},
-		{&w.network, "network.test", []string{"test", "-c", "../../../runtime/network"}},
+		{&w.vzcluster, "../../../cmd/vzcluster"},
+		{&w.traffic, "../testdata/traffic"},
+		{&w.clocks, "./testdata/clocks"},
+		{&w.ballast, "./testdata/ballast"},
 	}
 	if !testenv.Long() {
 		programs = programs[:2] // only the long tests use the others
 	}
 	for _, p := range programs {
-		*p.program = filepath.Join(w.dir, p.name)
-		last := len(p.args) - 1
-		build := exec.Command("go", append(slices.Clone(p.args[:last]), "-o", *p.program, p.args[last])...)
+		*p.program = filepath.Join(w.dir, filepath.Base(p.source))
+		build := exec.Command("go", "build", "-o", *p.program, p.source)
 		build.Env = append(os.Environ(), "CGO_ENABLED=0")
 		if out, err := build.CombinedOutput(); err != nil {
-			return fmt.Errorf("build %s: %w: %s", p.name, err, out)
+			return fmt.Errorf("build %s: %w: %s", p.source, err, out)
 		}
 	}
 	return nil
@@ -102,8 +94,9 @@ func (w *suite) up() {
 	began := time.Now()
 	w.lab, w.err = vm.Up(ctx, vm.Options{
 		Hosts: 2, Binary: w.vzcluster, Memory: (768 + 3*ballastMiB()) << 20,
-		Ahead:    []time.Duration{0, 20 * time.Minute},
-		Progress: func(step string) { fmt.Fprintf(os.Stderr, "vm: %5.1f s %s\n", time.Since(began).Seconds(), step) },
+		Ahead:     []time.Duration{0, 20 * time.Minute},
+		HeadStart: 15 * time.Second,
+		Progress:  func(step string) { fmt.Fprintf(os.Stderr, "vm: %5.1f s %s\n", time.Since(began).Seconds(), step) },
 	})
 	fmt.Fprintf(os.Stderr, "vm: %5.1f s up\n", time.Since(began).Seconds())
 }

@@ -1,58 +1,15 @@
 package vm
 
 import (
-	"context"
 	"flag"
 	"fmt"
 	"io"
-	"os"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
-
-// The machines' kernel tracks written pages. This test runs the tests of migrate/memory that need that and skip
-// elsewhere. They compare the tracked pages with a full read of the memory.
-func TestWrittenPagesAreTracked(t *testing.T) {
-	testenv.NeedLong(t)
-	k := sharedLab(t)
-	out := k.runTestBinary(shared.memory, "Tracked|Omitted|Merge")
-	if strings.Contains(out, "SKIP") || !strings.Contains(out, "--- PASS: TestTrackedRoundsAgreeWithReadingAll") {
-		t.Fatal(out)
-	}
-	t.Log(out)
-}
-
-// The storage tests also pass on the machines' kernel, where a mounted image can grow.
-func TestStorageOnMachines(t *testing.T) {
-	testenv.NeedLong(t)
-	if out := sharedLab(t).runTestBinary(shared.storage, "."); strings.Contains(out, "SKIP") {
-		t.Fatal(out)
-	}
-}
-
-// runTestBinary runs tests of another package on the first machine, and returns their output. It leaves out
-// those that need programs which the machines lack.
-func (k *kit) runTestBinary(program, which string) string {
-	k.t.Helper()
-	f, err := os.Open(program)
-	if err != nil {
-		k.t.Fatal(err)
-	}
-	defer f.Close()
-	ctx, cancel := context.WithTimeout(k.t.Context(), 2*timeout)
-	defer cancel()
-	out, err := k.lab.Machines()[0].Run(ctx,
-		`cd "$(mktemp -d)" && cat > it.test && chmod +x it.test && TMPDIR=$PWD ./it.test -test.v -test.skip `+
-			`"OnXFS|OnBtrfs|Interrupted" -test.run '`+which+`'; code=$?; rm -r "$PWD"; exit $code`, f)
-	if err != nil || strings.Contains(out, testenv.ErrNoContainers.Error()) {
-		k.t.Fatalf("%v\n%s", err, out)
-	}
-	return out
-}
 
 // A program holds much memory and writes to little of it. In half of the migrations the kernel tracks the written
 // pages, so little is read while the container is frozen. Both kinds alternate and run in both directions.

@@ -51,7 +51,7 @@ func TestSourceIsLostInPostCopy(t *testing.T) {
 	target, source := k.lab.Machines()[0], k.lab.Machines()[1]
 	const unit = "/run/systemd/system/vzcluster.service.d"
 	k.on(target.Name, "mkdir -p /run/faults "+unit+`
-		printf '[Service]\nExecStart=\nExecStart=/usr/local/bin/vzcluster agent --fault-dir /run/faults\n' > `+unit+`/faults.conf
+		printf '[Service]\nExecStart=\nExecStart=/usr/bin/vzcluster agent --fault-dir /run/faults\n' > `+unit+`/faults.conf
 		systemctl daemon-reload && systemctl restart vzcluster`)
 	t.Cleanup(func() {
 		if _, err := target.Run(context.Background(),

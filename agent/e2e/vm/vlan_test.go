@@ -1,7 +1,6 @@
 package vm
 
 import (
-	"strings"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/runtime/testenv"
@@ -27,13 +26,4 @@ func TestVLANJoinsHosts(t *testing.T) {
 	reached("on one host")
 	k.migrate("caller")
 	reached("on two hosts again")
-}
-
-// The machines' kernel has VLANs, dummy interfaces and flowtables, which a container may create itself.
-func TestContainerNetworkSetupOnMachines(t *testing.T) {
-	testenv.NeedLong(t)
-	if out := sharedLab(t).runTestBinary(shared.network, "NetworkStateIsRestored/modules"); !strings.Contains(out,
-		"--- PASS: TestNetworkStateIsRestored/modules") {
-		t.Fatal(out)
-	}
 }

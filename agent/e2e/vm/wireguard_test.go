@@ -105,12 +105,6 @@ func TestEncryptedOverlay(t *testing.T) {
 	needMachines(t)
 	const floating = "10.78.0.200"
 	k := ownLab(t, vm.Options{Hosts: 2, Binary: shared.vzcluster, Memory: 768 << 20, Encrypt: true})
-	t.Run("on one host", func(t *testing.T) {
-		out := (&kit{t, k.lab}).runTestBinary(shared.network, "TestEncryptedOverlay")
-		if strings.Contains(out, "SKIP") {
-			t.Error(out)
-		}
-	})
 	k.waitForCluster()
 	tap, host1, host2 := k.wiretap(), k.lab.Machines()[0], k.lab.Machines()[1]
 	k.run("caller", "busybox", "--host", "host2")

@@ -126,7 +126,7 @@ func removeOtherRecipes(cache string) error {
 		return err
 	}
 	for _, slot := range slots {
-		if strings.HasPrefix(slot.Name(), digest(recipe)) {
+		if !slot.IsDir() || strings.HasPrefix(slot.Name(), digest(recipe)) {
 			continue
 		}
 		if err := removeUnused(filepath.Join(cache, slot.Name())); err != nil {

@@ -24,13 +24,14 @@ type Options struct {
 	Binary string // the vzcluster binary to copy into the machines
 	Memory int64  // bytes per machine
 
-	Cache    string            // of the image; empty: DefaultCache
-	Ahead    []time.Duration   // how far each host's wall clock is ahead of this machine's
-	CPUs     []CPU             // of each host; may be shorter than Hosts
-	Suites   map[int]string    // by the index of a host, its Debian release if that is not "trixie"
-	Packages []string          // Debian packages to install besides the agent's dependencies
-	Encrypt  bool              // the default network is an encrypted overlay, instead of the LAN
-	Progress func(step string) // called before each step; may be nil
+	Cache     string            // of the image; empty: DefaultCache
+	Ahead     []time.Duration   // how far each host's wall clock is ahead of this machine's
+	HeadStart time.Duration     // the least time between the boots of the first host and the others
+	CPUs      []CPU             // of each host; may be shorter than Hosts; with any, the lab is emulated
+	Suites    map[int]string    // by the index of a host, its Debian release if that is not "trixie"
+	Packages  []string          // Debian packages to install besides the agent's dependencies
+	Encrypt   bool              // the default network is an encrypted overlay, instead of the LAN
+	Progress  func(step string) // called before each step; may be nil
 }
 
 // Lab is a cluster of machines.
@@ -126,6 +127,14 @@ func up(
 		}
 		l.machines = append(l.machines, m)
 	}
+	accelerator := Emulation // KVM cannot add instructions to the real CPU, nor remove them
+	if len(o.CPUs) == 0 {
+		kvmWorks := func(ctx context.Context) bool { return KVM.boots(ctx, l.images[0]) }
+		accelerator = chooseAccelerator(ctx, cmp.Or(o.Cache, DefaultCache), kvmWorks)
+	}
+	for _, m := range l.machines {
+		m.accelerator = accelerator
+	}
 	o.Progress("programs")
 	if err := l.buildPayload(ctx, copies, texts); err != nil {
 		return nil, err
@@ -134,7 +143,7 @@ func up(
 		return nil, err
 	}
 	o.Progress("boot")
-	if err := l.bootAll(ctx, o.Memory); err != nil {
+	if err := l.bootAll(ctx, o.Memory, o.HeadStart); err != nil {
 		return nil, err
 	}
 	return l, nil
@@ -154,15 +163,19 @@ func newDir() (string, *os.File, error) {
 	return dir, lock, err
 }
 
-// bootAll boots the first machine, and the others once it is reachable. This puts its clocks far ahead of theirs, and
+// bootAll boots the first machine, and the others once it is reachable. This puts its clocks ahead of theirs, and
 // reduces the load on a host with few cores.
-func (l *Lab) bootAll(ctx context.Context, memory int64) error {
+func (l *Lab) bootAll(ctx context.Context, memory int64, headStart time.Duration) error {
+	began := time.Now()
 	for n, m := range l.machines {
 		if err := m.boot(l.images[n], l.payload(), memory, l.lan); err != nil {
 			return err
 		}
 		if n == 0 {
 			if err := m.connect(ctx, l.dir, l.lan); err != nil {
+				return err
+			}
+			if err := m.sleep(ctx, headStart-time.Since(began)); err != nil {
 				return err
 			}
 		}
@@ -176,6 +189,9 @@ func (l *Lab) bootAll(ctx context.Context, memory int64) error {
 
 // Machines returns the hosts, host1 first.
 func (l *Lab) Machines() []*Machine { return l.machines }
+
+// Accelerator returns how the machines run.
+func (l *Lab) Accelerator() Accelerator { return l.machines[0].accelerator }
 
 // Dial opens a TCP connection from the LAN's gateway.
 func (l *Lab) Dial(ctx context.Context, address string) (net.Conn, error) {

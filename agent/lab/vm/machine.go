@@ -22,15 +22,12 @@ type Machine struct {
 	index        int
 	ahead        time.Duration // offset of its wall clock
 	cpu          CPU
+	accelerator  Accelerator
 	qemu         *exec.Cmd
 	exited       chan struct{} // closed when QEMU has exited
 	ssh          *exec.Cmd     // the master connection, which carries all commands and the agent's socket
 	disconnected chan struct{} // closed when ssh has exited
 }
-
-// cpuModel disables instructions that are fast in hardware but slow in emulation. Without AES, Go's TLS uses ChaCha20.
-// Without ERMS and FSRM, the kernel copies eight bytes at a time instead of one.
-const cpuModel = "max,aes=off,pclmulqdq=off,erms=off,fsrm=off"
 
 // kernelArgs includes norandmaps, because QEMU translates a library again for each address at which it is loaded. A
 // test that needs random addresses sets kernel.randomize_va_space.
@@ -52,8 +49,8 @@ func (m *Machine) boot(image Image, payload string, memory int64, l *lan) error 
 	args := []string{
 		// Use one CPU. The kernel has crashed when it patched its own code while another emulated CPU ran it, and few
 		// hosts have cores to spare.
-		"-name", m.Name, "-accel", "tcg", "-cpu", cmp.Or(m.cpu.Model, cpuModel), "-smp", "1", "-m",
-		strconv.FormatInt(memory>>20, 10),
+		"-name", m.Name, "-accel", string(m.accelerator), "-cpu", cmp.Or(m.cpu.Model, m.accelerator.cpuModel()),
+		"-smp", "1", "-m", strconv.FormatInt(memory>>20, 10),
 		"-display", "none", "-nodefaults", "-serial", "file:" + m.Console(), "-monitor", "none",
 		"-qmp", "unix:" + m.qmpSocket() + ",server=on,wait=off",
 		"-rtc", "base=" + time.Now().Add(m.ahead).UTC().Format("2006-01-02T15:04:05"),
@@ -170,10 +167,15 @@ func (m *Machine) logTails() string {
 	return strings.Join(tails, "\n")
 }
 
+// Command returns the program and the arguments that run a shell script as root on the machine.
+func (m *Machine) Command(script string) []string {
+	return []string{"ssh", "-F", "none", "-S", m.controlSocket(), "-o", "BatchMode=yes", "root@" + m.Address, script}
+}
+
 // Run runs a shell script as root on the machine and returns its standard output. An error includes its standard error.
 func (m *Machine) Run(ctx context.Context, script string, stdin io.Reader) (string, error) {
-	cmd := exec.CommandContext(ctx, "ssh", "-F", "none", "-S", m.controlSocket(), "-o", "BatchMode=yes",
-		"root@"+m.Address, script)
+	command := m.Command(script)
+	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
 	var out, errs strings.Builder
 	cmd.Stdin = stdin
 	cmd.Stdout = &out

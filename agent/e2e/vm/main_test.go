@@ -94,9 +94,10 @@ func (w *suite) up() {
 	began := time.Now()
 	w.lab, w.err = vm.Up(ctx, vm.Options{
 		Hosts: 2, Binary: w.vzcluster, Memory: (768 + 3*ballastMiB()) << 20,
-		Ahead:     []time.Duration{0, 20 * time.Minute},
-		HeadStart: 15 * time.Second,
-		Progress:  func(step string) { fmt.Fprintf(os.Stderr, "vm: %5.1f s %s\n", time.Since(began).Seconds(), step) },
+		Ahead:      []time.Duration{0, 20 * time.Minute},
+		NoProfiles: !testenv.Long(),
+		HeadStart:  15 * time.Second,
+		Progress:   func(step string) { fmt.Fprintf(os.Stderr, "vm: %5.1f s %s\n", time.Since(began).Seconds(), step) },
 	})
 	fmt.Fprintf(os.Stderr, "vm: %5.1f s up\n", time.Since(began).Seconds())
 }

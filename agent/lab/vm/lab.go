@@ -24,14 +24,15 @@ type Options struct {
 	Binary string // the vzcluster binary to copy into the machines
 	Memory int64  // bytes per machine
 
-	Cache     string            // of the image; empty: DefaultCache
-	Ahead     []time.Duration   // how far each host's wall clock is ahead of this machine's
-	HeadStart time.Duration     // the least time between the boots of the first host and the others
-	CPUs      []CPU             // of each host; may be shorter than Hosts; with any, the lab is emulated
-	Suites    map[int]string    // by the index of a host, its Debian release if that is not "trixie"
-	Packages  []string          // Debian packages to install besides the agent's dependencies
-	Encrypt   bool              // the default network is an encrypted overlay, instead of the LAN
-	Progress  func(step string) // called before each step; may be nil
+	Cache      string            // of the image; empty: DefaultCache
+	Ahead      []time.Duration   // how far each host's wall clock is ahead of this machine's
+	HeadStart  time.Duration     // the least time between the boots of the first host and the others
+	CPUs       []CPU             // of each host; may be shorter than Hosts; with any, the lab is emulated
+	Suites     map[int]string    // by the index of a host, its Debian release if that is not "trixie"
+	Packages   []string          // Debian packages to install besides the agent's dependencies
+	Encrypt    bool              // the default network is an encrypted overlay, instead of the LAN
+	NoProfiles bool              // load no AppArmor profiles, which saves ten seconds of an emulated boot
+	Progress   func(step string) // called before each step; may be nil
 }
 
 // Lab is a cluster of machines.
@@ -121,6 +122,9 @@ func up(
 		}
 		if n <= len(o.CPUs) {
 			m.cpu = o.CPUs[n-1]
+		}
+		if o.NoProfiles {
+			m.cpu.KernelArgs += " systemd.mask=apparmor.service"
 		}
 		if err := os.Mkdir(m.dir, 0o700); err != nil {
 			return nil, err

@@ -75,6 +75,8 @@ type StepTime struct {
 // Checkpointer writes and restores the memory and kernel state of containers.
 type Checkpointer interface {
 	ProcessScanner
+	// HoldConnections starts a hold in the network namespace of a container's init.
+	HoldConnections(init int) (ConnectionHold, error)
 	Stager
 	TmpfsCopier
 	// Dump writes a checkpoint of the frozen process tree under pid to the images directory and leaves the processes
@@ -135,6 +137,15 @@ type ProcessScanner interface {
 	// Quiesce prepares frozen processes for the last copy of their memory and disks. It clears the process IDs that
 	// systemd has cached, and waits for AIO reads and writes. It fails after some seconds.
 	Quiesce(pids []int) error
+}
+
+// ConnectionHold keeps new TCP connections away from a container, on a kernel that cannot restore those that no process
+// has accepted. On other kernels it does nothing.
+type ConnectionHold interface {
+	// Pending reports whether the container still has such a connection.
+	Pending() bool
+	// Release ends the hold. A hold also ends by itself after some seconds.
+	Release() error
 }
 
 // Waits hides a freeze and a dump from threads that are blocked in a system call. Without it, sleep, poll, epoll_wait

@@ -162,8 +162,6 @@ func TestFreezeCoversSubCgroups(t *testing.T) {
 
 func TestFrozenProcessesDie(t *testing.T) {
 	hierarchies(t, func(t *testing.T, m *Manager) {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
 		if err := m.Create(ct, runtime.Limits{}, 0); err != nil {
 			t.Fatal(err)
 		}
@@ -175,6 +173,8 @@ func TestFrozenProcessesDie(t *testing.T) {
 			}
 			cats = append(cats, c)
 		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
 		if err := m.Freeze(ctx, ct); err != nil {
 			t.Fatal(err)
 		}

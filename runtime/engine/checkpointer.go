@@ -181,6 +181,34 @@ func (c *Checkpointer) freeze(ctx context.Context, id int, forDump bool) error {
 		pids, _ := c.cgroups.PIDs(id)
 		unread = c.criu.Watching(pids)
 	}
+	if !forDump {
+		return c.freezeWhen(ctx, id, func() bool { return true })
+	}
+	hold, err := c.holdConnections(id)
+	if err != nil {
+		return fmt.Errorf("failed to freeze container %d: %w", id, err)
+	}
+	settled := func() bool { return !c.unsettled(id) && !unread() && !hold.Pending() }
+	if err := errors.Join(c.freezeWhen(ctx, id, settled), hold.Release()); err != nil {
+		return err
+	}
+	frozen, _ := c.cgroups.PIDs(id)
+	if err := c.criu.Quiesce(frozen); err != nil {
+		return fmt.Errorf("failed to freeze container %d: %w", id, err)
+	}
+	return nil
+}
+
+func (c *Checkpointer) holdConnections(id int) (runtime.ConnectionHold, error) {
+	st, err := c.oci.Status(id)
+	if err != nil {
+		return nil, err
+	}
+	return c.criu.HoldConnections(st.PID)
+}
+
+// freezeWhen freezes the container and closes its ports. It thaws and tries again while the container is not settled.
+func (c *Checkpointer) freezeWhen(ctx context.Context, id int, settled func() bool) error {
 	waits := c.waitsOf(id)
 	for try := 1; ; try++ {
 		pids, _ := c.cgroups.PIDs(id) // the freeze reports a missing cgroup
@@ -189,8 +217,7 @@ func (c *Checkpointer) freeze(ctx context.Context, id int, forDump bool) error {
 			return fmt.Errorf("failed to freeze container %d: %w", id, err)
 		}
 		waits.Frozen()
-		busy := forDump && (c.unsettled(id) || unread())
-		if !busy || try == freezeTries {
+		if settled() || try == freezeTries {
 			break // the dump reports whatever still blocks it
 		}
 		if err := c.thaw(ctx, id); err != nil {
@@ -202,13 +229,6 @@ func (c *Checkpointer) freeze(ctx context.Context, id int, forDump bool) error {
 	}
 	if err := c.network.Close(id); err != nil {
 		return fmt.Errorf("failed to close the port of container %d: %w", id, err)
-	}
-	if !forDump {
-		return nil
-	}
-	frozen, _ := c.cgroups.PIDs(id)
-	if err := c.criu.Quiesce(frozen); err != nil {
-		return fmt.Errorf("failed to freeze container %d: %w", id, err)
 	}
 	return nil
 }

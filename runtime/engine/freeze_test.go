@@ -37,7 +37,7 @@ func (c closing) Close(int) error { return c.note("close") }
 // calls reports pending connections at the first freezes, and queued events at the next ones.
 type calls struct {
 	runtime.Checkpointer
-	left, events int
+	left, events, unaccepted int
 }
 
 func (c *calls) Unsettled(int, []int) (bool, error) {
@@ -48,6 +48,12 @@ func (c *calls) Unsettled(int, []int) (bool, error) {
 func (c *calls) Watching([]int) func() bool {
 	return func() bool { c.events--; return c.events >= 0 }
 }
+
+func (c *calls) HoldConnections(int) (runtime.ConnectionHold, error) { return c, nil }
+
+func (c *calls) Pending() bool { c.unaccepted--; return c.unaccepted >= 0 }
+
+func (*calls) Release() error { return nil }
 
 func (*calls) Quiesce([]int) error { return nil }
 
@@ -72,6 +78,7 @@ func TestFreezeWaitsForPendingConnections(t *testing.T) {
 	for busy, want := range map[calls][]string{
 		{}:                   {"freeze", "close"},
 		{left: 1, events: 1}: {"freeze", "thaw", "freeze", "thaw", "freeze", "close"},
+		{unaccepted: 1}:      {"freeze", "thaw", "freeze", "close"},
 		{events: 1000}:       append(slices.Repeat([]string{"freeze", "thaw"}, freezeTries-1), "freeze", "close"),
 		{left: 1000}:         append(slices.Repeat([]string{"freeze", "thaw"}, freezeTries-1), "freeze", "close"),
 	} {

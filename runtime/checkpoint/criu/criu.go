@@ -25,6 +25,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/systemd"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/waits"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/scan"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
@@ -254,6 +255,9 @@ func (*Criu) Quiesce(pids []int) error {
 	}
 	return process.WaitForIO(pids)
 }
+
+// HoldConnections implements runtime.Checkpointer.
+func (*Criu) HoldConnections(init int) (runtime.ConnectionHold, error) { return tcp.HoldSYNs(init) }
 
 // Waits implements runtime.Checkpointer.
 func (*Criu) Waits() runtime.Waits { return waits.NewWaits() }

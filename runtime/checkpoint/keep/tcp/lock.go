@@ -12,12 +12,13 @@ import (
 // passMark marks the segments that a restore delivers in the name of a peer. CRIU uses it for that too.
 const passMark = 0xc114
 
-// lock is a table in a network namespace that drops all outgoing TCP segments without passMark.
+// lock is a table in a network namespace that drops TCP segments.
 type lock struct {
 	conn  *nftables.Conn
 	table *nftables.Table
 }
 
+// newLock drops all outgoing TCP segments without passMark.
 func newLock(ns *os.File) (*lock, error) {
 	conn, err := nftables.New(nftables.AsLasting(), nftables.WithNetNSFd(int(ns.Fd())))
 	if err != nil {

@@ -68,6 +68,9 @@ func (r *Restore) Recreate() error {
 			switch {
 			case c.Stage == unacknowledged:
 			case hasNoData && c.lostAddress(): // it cannot continue
+			case c.needsRequeue() && !CanRequeue():
+				err = errors.New("that needs Linux 6.10 or newer; try again, or choose another host")
+			case c.Unanswered && !CanRequeue(): // the peer repeats its SYN
 			case c.Stage == halfOpen || c.Stage == unaccepted:
 				err = l.add(c)
 			default:

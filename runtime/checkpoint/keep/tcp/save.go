@@ -21,6 +21,10 @@ import (
 // returns a Hold, which the caller must release after CRIU has read them.
 func Save(pid int, images string) (*Hold, error) {
 	s, hold, err := read(pid)
+	if err == nil && slices.ContainsFunc(s.Connections, connection.needsRequeue) && !CanRequeue() {
+		err = runtime.UnsupportedError("it has not accepted a TCP connection, and only Linux 6.10 or newer can " +
+			"restore such a connection; try again later")
+	}
 	if err == nil {
 		err = stateImage.Write(images, s)
 	}
@@ -187,7 +191,8 @@ func (r *reader) endpoints(o taskinfo.Object) endpoints {
 func request(o taskinfo.Object) connection {
 	return connection{
 		Stage: halfOpen, Send: uint32(o.Get("tcp_request_sock.snt_isn")) + 1,
-		Receive: uint32(o.Get("tcp_request_sock.rcv_isn")) + 1,
+		Receive:    uint32(o.Get("tcp_request_sock.rcv_isn")) + 1,
+		Unanswered: o.Get("request_sock.num_retrans") > 0 && o.Get("inet_request_sock.acked") == 0,
 		options: options{
 			MSS: uint16(o.Get("request_sock.mss")), SACK: o.Get("inet_request_sock.sack_ok") != 0,
 			Scaling:   o.Get("inet_request_sock.wscale_ok") != 0,

@@ -2,7 +2,7 @@
 // descriptor. The kernel also holds connections whose socket was closed before the peer had all data, connections that
 // no process has accepted, and handshakes in progress. Save reads them from the kernel's memory without changing them,
 // and a Restore recreates them in the new network namespace. Inspect reports what is pending on a socket that does have
-// a descriptor.
+// a descriptor. A SYNHold empties the queues of listeners on kernels that cannot restore them.
 //
 // The one rule for callers: the container must be frozen, with its ports closed, during Save and a Restore.
 package tcp
@@ -70,6 +70,8 @@ type connection struct {
 	PeerFIN bool   `json:"peer_fin,omitempty"` // the peer has sent its FIN
 	Window  uint32 `json:"window,omitempty"`   // that the peer has offered, in bytes
 	Offered uint16 `json:"offered,omitempty"`  // the window field of its own segments
+	// Unanswered says that the listener has repeated its SYN-ACK, so the peer has probably not received one.
+	Unanswered bool `json:"unanswered,omitempty"`
 	options
 
 	data []byte

@@ -3,6 +3,7 @@ package tcp
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -18,6 +19,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -91,14 +93,19 @@ func eachSite(t *testing.T, deferAccept int, test func(s *site)) {
 	for _, host := range []string{"10.0.0.1", "fd00::1", "fe80::1%10"} {
 		t.Run(host, func(t *testing.T) {
 			t.Parallel()
-			s := &site{T: t, client: newMachine(t), host: host, deferAccept: deferAccept}
-			s.client.sh(`ip link add br0 index 10 address 02:00:00:00:00:02 up type bridge mcast_snooping 0; ip address add 10.0.0.2/24 dev br0
-				ip address add fd00::2/64 dev br0 nodad; ip address add fe80::2/64 dev br0 nodad`)
-			s.plug()
-			s.open()
-			test(s)
+			test(newSite(t, host, deferAccept))
 		})
 	}
+}
+
+func newSite(t *testing.T, host string, deferAccept int) *site {
+	s := &site{T: t, client: newMachine(t), host: host, deferAccept: deferAccept}
+	s.client.sh(`ip link add br0 index 10 address 02:00:00:00:00:02 up type bridge mcast_snooping 0
+		ip address add 10.0.0.2/24 dev br0
+		ip address add fd00::2/64 dev br0 nodad; ip address add fe80::2/64 dev br0 nodad`)
+	s.plug()
+	s.open()
+	return s
 }
 
 // plug makes a new server whose port is closed.
@@ -254,7 +261,82 @@ func TestClosedConnectionsDeliverTheirData(t *testing.T) {
 	})
 }
 
+// needRequeue skips a test on the kernels that TestOldKernelsEmptyTheQueuesFirst is for.
+func needRequeue(t *testing.T) {
+	t.Helper()
+	testenv.NeedRoot(t)
+	if CanRequeue() {
+		return
+	}
+	if exec.Command("sh", "-c", `printf '%s\n' 6.10 "$(uname -r)" | sort -CV`).Run() == nil {
+		t.Fatal("the probe has failed on a kernel that can requeue connections")
+	}
+	t.Skip("needs Linux 6.10")
+}
+
+// The test is not parallel, because it makes every kernel count as an old one.
+func TestOldKernelsEmptyTheQueuesFirst(t *testing.T) {
+	probe := canRequeue
+	canRequeue = func() bool { return false }
+	t.Cleanup(func() { canRequeue = probe })
+	s := newSite(t, "10.0.0.1", 60)
+	refused := func() bool {
+		_, err := Save(s.server.pid, t.TempDir())
+		return errors.As(err, new(runtime.UnsupportedError))
+	}
+
+	early := s.dial()
+	s.server.waitFor("syn-recv", 1)
+	_, err := HoldSYNs(s.server.pid) // as if the agent had crashed
+	must(t, err)
+	hold, err := HoldSYNs(s.server.pid)
+	must(t, err)
+	if !hold.Pending() || !refused() {
+		t.Error("a half-open connection would be lost")
+	}
+	s.write(early, []byte("x"))
+	s.server.waitFor("established", 1)
+	if !hold.Pending() || !refused() {
+		t.Error("an unaccepted connection would be lost")
+	}
+	s.expect(s.accept(), []byte("x"))
+
+	var late net.Conn
+	dialed := make(chan error, 1)
+	ns, err := namespaceOf(s.client.pid)
+	must(t, err)
+	defer ns.Close()
+	go func() {
+		dialed <- inNamespace(ns, func() (err error) {
+			late, err = net.DialTimeout("tcp", "10.0.0.1:80", time.Minute)
+			return err
+		})
+	}()
+	s.client.waitFor("syn-sent", 1)
+	if hold.Pending() || refused() {
+		t.Error("a new connection has passed the hold")
+	}
+
+	// The listener gets the next SYN, but the client gets no answer until the server has moved.
+	s.client.sh("nft 'table ip deaf { chain input { type filter hook input priority 0; tcp sport 80 drop; }; }'")
+	must(t, hold.Release())
+	if rules := s.server.sh("nft list ruleset"); rules != "" {
+		t.Errorf("the hold has left %s", rules)
+	}
+	s.server.waitFor("syn-recv", 1)
+	for end := time.Now().Add(20 * time.Second); refused() && time.Now().Before(end); {
+		time.Sleep(50 * time.Millisecond)
+	}
+	s.move()
+	s.client.sh("nft delete table ip deaf")
+	must(t, <-dialed)
+	defer late.Close()
+	s.write(late, []byte("y"))
+	s.expect(s.accept(), []byte("y"))
+}
+
 func TestUnacceptedConnectionsKeepTheirOrderAndData(t *testing.T) {
+	needRequeue(t)
 	eachSite(t, 0, func(s *site) {
 		var clients []*net.TCPConn
 		requests := [][]byte{random(7), nil, random(60000), random(100), nil}
@@ -299,6 +381,7 @@ func scales(t *testing.T, c *net.TCPConn) (both byte) {
 }
 
 func TestHalfOpenConnectionsComplete(t *testing.T) {
+	needRequeue(t)
 	eachSite(t, 60, func(s *site) {
 		client := s.dial()
 		s.server.waitFor("syn-recv", 1)

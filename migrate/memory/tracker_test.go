@@ -333,6 +333,7 @@ func TestOnlyChangedPagesAreReadAgain(t *testing.T) {
 	startSubject := buildSubject(t)
 	eachTracker(t, func(t *testing.T, start func(*testing.T) *transfer) {
 		s, m := startSubject(t), start(t)
+		s.do("small") // Debian's kernels use huge pages by default, and each has only one soft-dirty bit
 		first := m.round(s.asleep()...)
 		s.do("write")
 		if second := m.round(s.asleep()...); first < 4096 || second < 301 || second > 400 {

@@ -108,6 +108,10 @@ int main(int argc, char **argv)
 		on("show") check(!mprotect(a, 2 * M, RW));
 		on("guard") madvise(a + 5 * K, K, 102); /* MADV_GUARD_INSTALL, since Linux 6.13 */
 		on("huge") { madvise(map(a, 8 * M), 8 * M, MADV_HUGEPAGE); fill(a, 6 * M); }
+		on("small") {
+			madvise(map(a, 8 * M), 8 * M, MADV_NOHUGEPAGE), fill(a, 8 * M);
+			madvise(map(b, 8 * M), 8 * M, MADV_NOHUGEPAGE), fill(b, 8 * M);
+		}
 		on("collapse") madvise(b, 8 * M, 25); /* MADV_COLLAPSE */
 		on("file") {
 			check(mmap(a + M, 2 * K, RW, MAP_PRIVATE | MAP_FIXED, open(argv[0], O_RDONLY), 0) == a + M);

@@ -36,6 +36,9 @@ import (
 
 const bin = "/var/cache/vzcluster/bin/"
 
+// securityFS is where CRIU and runc look for AppArmor.
+const securityFS = "/sys/kernel/security"
+
 // TestMain runs the tests again in private mount and network namespaces.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == tracerArg {
@@ -54,7 +57,8 @@ func ownMounts() error {
 		return err
 	}
 	defer os.Remove(cgroups)
-	return errors.Join(
+	_, noAppArmor := os.Stat(securityFS + "/apparmor")
+	err = errors.Join(
 		exec.Command("ip", "link", "set", "lo", "up").Run(),
 		unix.Mount("/sys/fs/cgroup", cgroups, "", unix.MS_BIND|unix.MS_REC, ""),
 		unix.Mount("sysfs", "/sys", "sysfs", 0, ""),
@@ -62,6 +66,10 @@ func ownMounts() error {
 		// As systemd mounts it: these are flags that a container's user namespace cannot change.
 		unix.Mount("", "/dev", "", unix.MS_BIND|unix.MS_REMOUNT|unix.MS_NOSUID|unix.MS_STRICTATIME, ""),
 	)
+	if err != nil || noAppArmor != nil {
+		return err
+	}
+	return unix.Mount("securityfs", securityFS, "securityfs", 0, "")
 }
 
 // host is an engine on the real kernel.

@@ -137,7 +137,8 @@ func (r *kernelRun) boot(ctx context.Context) (*vm.Lab, error) {
 	}
 	checkout := filepath.Join(r.work, "checkout.tar")
 	const pack = `git ls-files -z --cached --others --exclude-standard | tar -cf "$0" --ignore-failed-read --null -T -`
-	if out, err := exec.CommandContext(ctx, "bash", "-o", "pipefail", "-c", pack, checkout).CombinedOutput(); err != nil {
+	shell := exec.CommandContext(ctx, "bash", "-o", "pipefail", "-c", pack, checkout)
+	if out, err := shell.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("failed to pack the checkout: %w: %s", err, out)
 	}
 	files := map[string]string{"checkout.tar": checkout}

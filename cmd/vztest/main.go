@@ -25,8 +25,8 @@ func run() error {
 	tier := flag.String("tier", firstTier, "the tests to run: first, rest or all")
 	race := flag.Bool("race", false, "use the race detector for concurrent packages that need no root")
 	list := flag.Bool("list", false, "print the tests instead of running them")
-	kernels := flag.String("kernels", "", "run the tests that depend on the kernel in QEMU, on these Debian `releases`; "+
-		"arguments select packages")
+	kernels := flag.String("kernels", "",
+		"run the tests that depend on the kernel in QEMU, on these Debian `releases`; arguments select packages")
 	only := flag.String("run", "", "with -kernels: run only the tests that match this `pattern`")
 	patterns := flag.String("patterns", "", "internal: start a test binary with its pattern in this `directory`")
 	flag.Parse()

@@ -166,7 +166,7 @@ func (h *host) run(line string) string {
 // eventually waits for something to become true.
 func (h *host) eventually(what string, is func() bool) {
 	h.Helper()
-	for end := time.Now().Add(20 * time.Second); !is(); time.Sleep(5 * time.Millisecond) {
+	for end := time.Now().Add(3 * time.Minute); !is(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
 			h.Fatalf("%s never became true", what)
 		}

@@ -24,8 +24,9 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        programs: ["nginx|redis|wireguard", "postgresql|powerdns"]
+        suite: [bookworm, trixie]
+        programs: ["nginx|redis|wireguard", "postgresql|powerdns|postfix"]
     uses: ./.github/workflows/debian.yml
     with:
-      arguments: catalog ARGS="-qemu -run '${{ matrix.programs }}'"
+      arguments: catalog ARGS="-qemu -suite ${{ matrix.suite }} -run '${{ matrix.programs }}'"
       minutes: 180

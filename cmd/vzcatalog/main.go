@@ -20,15 +20,16 @@ import (
 const (
 	catalogDir = "cmd/vzcatalog/programs"
 	tablePage  = "docs/software.md"
+	tableSuite = "trixie" // the release of the QEMU machines that the page describes
 
 	// batchSize is the number of programs that share one failover, which mostly waits for a lease to expire.
 	batchSize = 4
 )
 
 type options struct {
-	binary, pattern, part string
-	qemu, write           bool
-	migrations            uint
+	binary, pattern, part, suite string
+	qemu, write                  bool
+	migrations                   uint
 }
 
 func main() {
@@ -38,6 +39,7 @@ func main() {
 	flag.StringVar(&o.part, "part", "1/1", "run only part `I/N` of the programs")
 	flag.UintVar(&o.migrations, "migrations", 3, "migrate each program `N` times")
 	flag.BoolVar(&o.qemu, "qemu", false, "use two QEMU machines, instead of three hosts that share this kernel")
+	flag.StringVar(&o.suite, "suite", tableSuite, "the Debian release of the QEMU machines, such as bookworm")
 	flag.BoolVar(&o.write, "write", false, "update the rows of these programs in "+tablePage)
 	flag.Parse()
 	log.SetFlags(log.Ltime)
@@ -52,6 +54,10 @@ func main() {
 }
 
 func run(ctx context.Context, o options) (err error) {
+	usableSuite := o.qemu && !o.write
+	if o.suite != tableSuite && !usableSuite {
+		return errors.New("-suite needs -qemu, and excludes -write")
+	}
 	programs, err := loadPrograms(catalogDir)
 	if err != nil {
 		return err
@@ -63,7 +69,7 @@ func run(ctx context.Context, o options) (err error) {
 	if o.qemu {
 		start, section = startMachines, machinesSection
 	}
-	bed, err := start(ctx, o.binary)
+	bed, err := start(ctx, o)
 	if err != nil {
 		return err
 	}

@@ -42,8 +42,8 @@ type testbed struct {
 	shared *lab.Lab
 }
 
-func startSharedKernel(ctx context.Context, binary string) (*testbed, error) {
-	binary, err := filepath.Abs(binary)
+func startSharedKernel(ctx context.Context, o options) (*testbed, error) {
+	binary, err := filepath.Abs(o.binary)
 	if err != nil {
 		return nil, err
 	}
@@ -60,15 +60,16 @@ func startSharedKernel(ctx context.Context, binary string) (*testbed, error) {
 	}, nil
 }
 
-func startMachines(ctx context.Context, binary string) (*testbed, error) {
+func startMachines(ctx context.Context, o options) (*testbed, error) {
 	l, err := vm.Up(ctx, vm.Options{
-		Hosts: 2, Binary: binary, Memory: 6 << 30, Progress: func(step string) { log.Print("QEMU: ", step) },
+		Hosts: 2, Binary: o.binary, Memory: 6 << 30, Suites: map[int]string{0: o.suite, 1: o.suite},
+		Progress: func(step string) { log.Print("QEMU: ", step) },
 	})
 	if err != nil {
 		return nil, err
 	}
 	return &testbed{
-		binary: binary, endpoint: "unix://" + l.Machines()[0].Socket(), hosts: [2]string{"host2", clientHost},
+		binary: o.binary, endpoint: "unix://" + l.Machines()[0].Socket(), hosts: [2]string{"host2", clientHost},
 		timeout: 10 * time.Minute, down: l.Down,
 	}, nil
 }

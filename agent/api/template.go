@@ -1,6 +1,7 @@
 package api
 
 import (
+	"slices"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -36,6 +37,12 @@ func NewTemplate(t *cluster.Template) Template {
 type FilesReply struct {
 	Notes []string `json:"notes,omitempty"` // the device files and attributes that were dropped, one sentence each
 }
+
+// ProbeCommand is the command of vzcluster that the test containers of 'vzcluster doctor --live' run.
+const ProbeCommand = "doctor-probe"
+
+// IsProbe reports whether t is the temporary template of those containers, which must not become anyone's default.
+func (t Template) IsProbe() bool { return slices.Contains(t.Image.Entrypoint, ProbeCommand) }
 
 // RootReply describes the files that an imported container has received.
 type RootReply struct {

@@ -332,6 +332,10 @@ func rules() []rule {
 			cliDir + "/demo", append(commands, "agent/config", "agent/lab", "runtime/template"),
 			"the demo builds a template and runs a lab",
 		},
+		{
+			cliDir + "/livecheck/...", append(commands, "runtime/sys/kernel"),
+			"it checks the hosts only through the API and from inside containers",
+		},
 		{cliDir + "/simulator", append(commands, "scheduler/simulate"), "simulations run without an agent"},
 		{cliDir + "/backup", append(commands, "runtime/sys/atomicfile"), "an export replaces a local file"},
 		{cliDir + "/simplestreams", nil, "it only reads an image server"},

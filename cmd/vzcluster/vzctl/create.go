@@ -124,6 +124,7 @@ func (t *tool) resolveTemplate(ctx context.Context, name string) (string, error)
 	if err != nil {
 		return "", classify(err, codeSystem)
 	}
+	ts = slices.DeleteFunc(ts, api.Template.IsProbe)
 	if name == "" && len(ts) == 1 {
 		return ts[0].Name, nil
 	}

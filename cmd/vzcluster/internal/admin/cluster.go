@@ -47,6 +47,9 @@ program.`,
 				if classes := view.CPUClasses(st.Hosts, st.Host); classes != "" {
 					e.Progressf("%s", classes)
 				}
+				if !c.Bool("witness") {
+					e.Progressf("to check the network and live migration between the hosts, run: vzcluster doctor --live")
+				}
 				return showStatus(e, c, st)
 			}),
 	}

@@ -4,12 +4,16 @@
 // The one rule for callers: wire host adapters here and nowhere else.
 package daemon
 
-import "github.com/urfave/cli/v2"
+import (
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/livecheck/probe"
+)
 
 // Commands returns the commands of this package in the order of the help. The setup command runs setupScript.
 func Commands(setupScript string) []*cli.Command {
 	return []*cli.Command{
 		setupCommand(setupScript), agentCommand(), shutdownCommand(), upgradeCommand(), doctorCommand(),
-		memoryGuardCommand(), procFSCommand(), tracerCommand(),
+		memoryGuardCommand(), procFSCommand(), tracerCommand(), probe.Command(),
 	}
 }

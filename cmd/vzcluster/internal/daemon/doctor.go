@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/livecheck"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/criu"
@@ -32,15 +33,29 @@ func doctorCommand() *cli.Command {
 --context, the selected agent checks its own host instead.
 
 The exit code is 1 if a requirement for containers or live migration is missing. Warnings do
-not affect the exit code.`,
-		Flags: []cli.Flag{
+not affect the exit code.
+
+With --live, the command checks the cluster instead. It starts a small container on each
+host, and checks DNS, connections and full-sized packets between the hosts, and a published
+port. It migrates another container through the hosts under a TCP client, and prints each
+downtime. It needs no template and no internet, and removes what it has created.
+
+The exit code is then 1 if a check fails or a host is down, and 4 if no host can take a
+container. Skipped checks, such as those of a cordoned host, are listed with the reason.`,
+		Flags: append([]cli.Flag{
 			&cli.StringFlag{
 				Name: "config", Aliases: []string{"c"}, Value: defaultConfig,
 				Usage: "check against the configuration in `FILE` (the default file is optional)",
 			},
 			&cli.BoolFlag{Name: "witness", Usage: "check only what a witness needs (the default on a witness)"},
-		},
+		}, livecheck.Flags()...),
 		Action: command.WithEnv(0, 0, func(e *command.Env, c *cli.Context) error {
+			if err := checkDoctorFlags(c); err != nil {
+				return err
+			}
+			if c.Bool("live") {
+				return command.WithClient(0, 0, livecheck.Run)(c)
+			}
 			found, err := diagnose(e, c)
 			if err != nil {
 				return err
@@ -56,6 +71,21 @@ not affect the exit code.`,
 			return nil
 		}),
 	}
+}
+
+// checkDoctorFlags refuses a flag that the chosen kind of check would ignore.
+func checkDoctorFlags(c *cli.Context) error {
+	for _, name := range []string{"network", "port"} {
+		if c.IsSet(name) && !c.Bool("live") {
+			return command.Usagef(c, "--%s needs --live", name)
+		}
+	}
+	for _, name := range []string{"config", "witness"} {
+		if c.IsSet(name) && c.Bool("live") {
+			return command.Usagef(c, "--%s cannot be combined with --live", name)
+		}
+	}
+	return nil
 }
 
 // diagnose runs the checks on the selected agent, or locally if none is selected.

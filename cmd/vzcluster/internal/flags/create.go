@@ -105,6 +105,7 @@ func chooseTemplate(ctx context.Context, c *cli.Context, cl *client.Client, name
 	if slices.ContainsFunc(ts, func(t api.Template) bool { return t.Name == name }) { // as in 'incus launch IMAGE'
 		return name, nil
 	}
+	ts = slices.DeleteFunc(ts, api.Template.IsProbe)
 	suffix := ""
 	if c.IsSet("user-data") {
 		suffix = cloudSuffix

@@ -1,0 +1,220 @@
+package livecheck
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/livecheck/probe"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+)
+
+// run is one run of the command.
+type run struct {
+	progressf  func(format string, args ...any)
+	hosts      []api.Host
+	ports      []uint16 // to publish one of; empty: the network has no published ports
+	project    string
+	containers *containers
+	report     *report
+
+	started   []string                  // the hosts that have a resident
+	residents map[string]*testContainer // the container that stays on each of them
+	reach     attempts                  // whether each two residents reach each other
+	sizes     attempts                  // whether they exchange full-sized packets
+}
+
+func (r *run) checkHosts(ctx context.Context) error {
+	if err := r.startResidents(ctx); err != nil || len(r.started) == 0 {
+		return err
+	}
+	r.progressf("checking DNS, connections and full-sized packets on %s", view.Count(len(r.started), "host"))
+	r.checkNetwork(ctx)
+	r.checkUnstarted(ctx)
+	return r.checkMigrations(ctx)
+}
+
+// startResidents starts a container on each host that should take one.
+func (r *run) startResidents(ctx context.Context) error {
+	r.progressf("starting a test container on each host")
+	verdicts := make([]verdict, len(r.hosts))
+	started := make([]*testContainer, len(r.hosts))
+	errs := make([]error, len(r.hosts))
+	var starting sync.WaitGroup
+	for i, h := range r.hosts {
+		if verdicts[i] = admit(h); verdicts[i].Result == passed {
+			starting.Go(func() { started[i], errs[i] = r.containers.start(ctx, h.Name, nil) })
+		}
+	}
+	starting.Wait()
+
+	for i, h := range r.hosts {
+		if endsRun(errs[i]) {
+			return errs[i]
+		}
+		if errs[i] != nil {
+			verdicts[i] = startVerdict(h, errs[i])
+		}
+		r.report.record(h.Name, checkStart, verdicts[i])
+		if started[i] != nil {
+			r.started = append(r.started, h.Name)
+			r.residents[h.Name] = started[i]
+		}
+	}
+	return ctx.Err()
+}
+
+// endsRun reports whether an error concerns the request or the cluster, so that it says nothing about a host.
+func endsRun(err error) bool {
+	code := api.CodeOf(err)
+	return code.DeniesAccess() || slices.Contains([]api.Code{api.CodeUsage, api.CodeNoQuorum, api.CodeQuota}, code)
+}
+
+func startVerdict(h api.Host, err error) verdict {
+	if code := api.CodeOf(err); code == api.CodeNoFit || code == api.CodeConflict {
+		return skip("", "it cannot take a test container: %v", err)
+	}
+	return fail(hostRemedy(h), "the test container did not start: %v", err)
+}
+
+func hostRemedy(h api.Host) string {
+	return fmt.Sprintf("run 'vzcluster doctor' and 'journalctl -u vzcluster' on %s, and open TCP %s for the other hosts",
+		h.Name, h.Address)
+}
+
+func (r *run) host(name string) api.Host {
+	return r.hosts[slices.IndexFunc(r.hosts, func(h api.Host) bool { return h.Name == name })]
+}
+
+// trial is a task of the resident of one host that concerns another host.
+type trial struct {
+	from, to string
+	probe.Task
+	probe.Outcome
+}
+
+// tryAll runs the trials, all at once, and fills in their outcomes.
+func (r *run) tryAll(ctx context.Context, trials []trial) {
+	var trying sync.WaitGroup
+	for host, resident := range r.residents {
+		var own []*trial
+		var tasks []probe.Task
+		for i := range trials {
+			if trials[i].from == host {
+				own = append(own, &trials[i])
+				tasks = append(tasks, trials[i].Task)
+			}
+		}
+		trying.Go(func() {
+			for i, outcome := range r.containers.try(ctx, resident, tasks...) {
+				own[i].Outcome = outcome
+			}
+		})
+	}
+	trying.Wait()
+}
+
+func resolveTask(t *testContainer) probe.Task {
+	return probe.Task{Kind: probe.Resolve, Name: t.name, Address: t.addresses[0].String()}
+}
+
+// checkNetwork lets each resident ask its name server, and try every address of the other residents.
+func (r *run) checkNetwork(ctx context.Context) {
+	var trials []trial
+	for _, from := range r.started {
+		trials = append(trials, trial{from: from, to: from, Task: resolveTask(r.residents[from])})
+		for _, to := range r.started {
+			if to == from {
+				continue
+			}
+			for _, address := range r.residents[to].addresses {
+				trials = append(trials,
+					trial{from: from, to: to, Task: probe.Task{Kind: probe.Connect, Address: echoAt(address)}},
+					trial{from: from, to: to, Task: probe.Task{Kind: probe.Packets, Address: address.String()}})
+			}
+		}
+	}
+	r.tryAll(ctx, trials)
+
+	for _, t := range trials {
+		switch t.Kind {
+		case probe.Resolve:
+			r.report.record(t.from, checkDNS, dnsVerdict(t))
+		case probe.Connect:
+			r.reach = append(r.reach, attempt{t.from, t.to, reachVerdict(t, r.containers.network)})
+		case probe.Packets:
+			r.sizes = append(r.sizes, attempt{t.from, t.to, sizeVerdict(t)})
+		}
+	}
+	r.reach = r.reach.mutual()
+	r.sizes = r.sizes.mutual()
+	alone := skip("", "no other host has a test container")
+	for _, host := range r.started {
+		r.report.record(host, checkNetwork, r.reach.judgeMutual(host, alone))
+		r.report.record(host, checkMTU, r.sizes.judgeMutual(host, alone))
+	}
+}
+
+// checkUnstarted pings the hosts that failed before they had a container. A path that loses large packets also stalls
+// raft and the transfer of the template.
+func (r *run) checkUnstarted(ctx context.Context) {
+	var trials []trial
+	for _, h := range r.hosts {
+		if r.report.result(h.Name, checkStart) != failed {
+			continue
+		}
+		address, _, _ := net.SplitHostPort(h.Address) // the task reports an invalid address
+		trials = append(trials,
+			trial{from: r.started[0], to: h.Name, Task: probe.Task{Kind: probe.Packets, Address: address}})
+	}
+	r.tryAll(ctx, trials)
+	for _, t := range trials {
+		if v := sizeVerdict(t); v.Result == failed {
+			v.Detail = "between " + t.to + " and " + t.from + ": " + v.Detail
+			r.report.record(t.to, checkMTU, v)
+		}
+	}
+}
+
+// checkPorts connects to the published port of a container at each host. Where it can, it connects from the other
+// hosts, so that the connections pass the firewall as those of a real client do.
+func (r *run) checkPorts(ctx context.Context, server *testContainer) {
+	if server.port == 0 {
+		return
+	}
+	r.progressf("checking the published port %d", server.port)
+	var hosts []string
+	for _, host := range r.started {
+		if host == server.host || r.reach.passes(host, server.host) {
+			hosts = append(hosts, host)
+		} else {
+			r.report.record(host, checkPort, skip("", "it does not reach the container on %s", server.host))
+		}
+	}
+	var trials []trial
+	for _, from := range hosts {
+		for _, to := range hosts {
+			if from != to || len(hosts) == 1 {
+				trials = append(trials, trial{from: from, to: to, Task: r.portTask(to, server)})
+			}
+		}
+	}
+	r.tryAll(ctx, trials)
+
+	var all attempts
+	for _, t := range trials {
+		all = append(all, attempt{t.from, t.to, portVerdict(t, server.port)})
+	}
+	for _, host := range hosts {
+		r.report.record(host, checkPort, all.judgePort(host))
+	}
+}
+
+func (r *run) portTask(host string, server *testContainer) probe.Task {
+	address, _ := netip.ParseAddrPort(r.host(host).Address) // the task reports an invalid address
+	return probe.Task{Kind: probe.Connect, Address: netip.AddrPortFrom(address.Addr(), server.port).String()}
+}

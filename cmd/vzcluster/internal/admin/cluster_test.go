@@ -19,7 +19,8 @@ func TestJoinTokens(t *testing.T) {
 	token := "vz1." + strings.Repeat("a", 8) + "." + strings.Repeat("b", 32) + "." + strings.Repeat("c", 64)
 	if r := f.Run("join", "host1:7443", "--token", token); r.Code != 0 ||
 		f.LastBody() != `{"address":"host1:7443","token":"`+token+`"}` ||
-		!strings.Contains(r.Stderr, "host1 joined the cluster, which now has 2 hosts") {
+		!strings.Contains(r.Stderr, "host1 joined the cluster, which now has 2 hosts") ||
+		!strings.Contains(r.Stderr, "vzcluster doctor --live") {
 		t.Errorf("join: %+v, sent %s", r, f.LastBody())
 	}
 	classes := "host1 has CPU class amd-x86-64-v3-5f0c2a; a container needs a restart to migrate between classes:\n" +

@@ -245,8 +245,11 @@ func usefulness(works bool, tries int) int {
 	return givenUp
 }
 
-// byCPUClass groups the names of hosts by their CPU class, the largest group first.
+// byCPUClass groups the names of hosts by their CPU class, the largest group first. Each begins with its oldest kernel,
+// because a program that has started there uses no feature that the others lack.
 func byCPUClass(hosts []api.Host) [][]string {
+	hosts = slices.Clone(hosts)
+	slices.SortStableFunc(hosts, func(a, b api.Host) int { return cmp.Compare(len(b.KernelLacks), len(a.KernelLacks)) })
 	var groups [][]string
 	index := map[string]int{}
 	for _, h := range hosts {

@@ -166,7 +166,7 @@ func (r *run) removeEndedRuns(ctx context.Context, now time.Time) error {
 		if !isRun || other == me || t.Project != r.project {
 			continue
 		}
-		if !me.hasEnded(other, now.Sub(t.Created), owner.listens) {
+		if !me.hasEnded(other, now.Sub(t.Created)) {
 			r.progressf("keeping %s, which may still be running; if it was killed, a later run removes it, "+
 				"on the same machine or after %.0f minutes", other.name, probe.Lifetime.Minutes())
 			continue

@@ -86,9 +86,9 @@ func (o owner) owns(c api.Container) bool {
 }
 
 // hasEnded reports whether another run, which began age ago, has certainly ended.
-func (o owner) hasEnded(other owner, age time.Duration, listens func(owner) bool) bool {
+func (o owner) hasEnded(other owner, age time.Duration) bool {
 	if other.machine == o.machine {
-		return !listens(other)
+		return !other.listens()
 	}
 	return age > probe.Lifetime
 }

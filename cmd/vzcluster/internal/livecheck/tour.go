@@ -124,6 +124,11 @@ func (t *tour) hop(ctx context.Context, from, to string) (hop, error) {
 		return h, nil
 	}
 
+	if t.needsNewerKernel(ctx, to) {
+		h.verdict = skip("", "the test container uses a feature that the kernel of %s lacks", to)
+		return h, nil
+	}
+
 	client := t.residents[t.reach.clientHost(t.started, from, to)]
 	var err error
 	outcome := t.containers.withClient(ctx, client, t.mover, func() {
@@ -150,6 +155,16 @@ func (t *tour) hop(ctx context.Context, from, to string) (hop, error) {
 		t.discard(ctx)
 	}
 	return h, nil
+}
+
+// needsNewerKernel reports whether a host must refuse the mover, which is no fault.
+func (t *tour) needsNewerKernel(ctx context.Context, to string) bool {
+	lacks := t.host(to).KernelLacks
+	if lacks == "" {
+		return false
+	}
+	found, _ := t.containers.cl.Preflight(ctx, t.mover.name, api.MigrateRequest{To: to}) // the migration reports errors
+	return found.KernelNeeds.Overlaps(lacks)
 }
 
 func (t *tour) migrationVerdict(to string, err error) verdict {

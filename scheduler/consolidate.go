@@ -14,13 +14,14 @@ import (
 // Consolidate plans to lower the cost of the hosts that have containers: their number, or their power draw. It empties
 // up to limit hosts (0: no limit), and fills an empty host only if that saves more than the host and the migrations
 // cost. Every plan lowers the cost, so plans cannot undo each other. A host stays in use if it is down or has a
-// container that cannot be migrated now. A cordoned host can be emptied but receives nothing.
+// container that cannot be migrated now. A cordoned host can be emptied but receives nothing. Containers in the trash
+// stay where they are.
 //
 // If the policy requires surviving a host loss, that must hold without the emptied hosts. Busy containers are not
 // combined beyond a host's cores. A host is freed only if its standbys fit elsewhere, apart from their containers.
 func Consolidate(snap Snapshot, limit int) Plan {
 	snap.keepApart = true
-	plan := snap.restartIfBetter(
+	plan := snap.withoutTrash().restartIfBetter(
 		func(s Snapshot) Plan {
 			return s.extractStandbys(consolidateAtPeak(s.withStandbysAsContainers(), limit))
 		},
@@ -29,6 +30,7 @@ func Consolidate(snap Snapshot, limit int) Plan {
 	if plan.Empty() {
 		plan.Why += snap.classNote()
 	}
+	plan.Why += snap.trashNote(plan.Freed)
 	return plan
 }
 

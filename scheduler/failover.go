@@ -19,7 +19,7 @@ type Loss struct {
 
 // WhatIf returns where the protected containers of a host would go if it failed, and which would fit nowhere.
 func WhatIf(snap Snapshot, host string) (Loss, []cluster.Move) {
-	m, cs := snap.model()
+	m, cs := snap.withoutTrash().model()
 	h := m.Find(host)
 	if h < 0 {
 		return Loss{Host: host}, nil

@@ -53,6 +53,7 @@ type Item struct {
 	price float64 // of a migration, in percentage points
 	class classRule
 
+	trashed bool        // it will not run again, so it needs no failover target
 	ha      bool        // highly available, or a standby
 	standby int32       // 1 + the host on which its standby reserves capacity; 0: none
 	apart   *separation // nil: it may join its standby

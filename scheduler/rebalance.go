@@ -16,6 +16,7 @@ const maxRebalanceMoves = 200
 // reserved or used share of the scarcest resource plus measured CPU use. Each move must gain more than it costs. If no
 // single move does, two containers are swapped. A second run right after the plan has nothing to do.
 func Rebalance(snap Snapshot, points int) Plan {
+	snap = snap.withoutTrash()
 	snap.keepApart = true
 	moves := snap.planUntilStable(func(s Snapshot) []cluster.Move {
 		r := &rebalancing{planner: newPlanner(s), maxGap: float64(points) / 100}

@@ -163,7 +163,7 @@ func (s Snapshot) model() (*Model, []cluster.Container) {
 		cs[i].Rules = cs[i].PlacementRules()
 		m.Add(Item{
 			Need: need, Rules: &cs[i].Rules, use: s.Uses[cs[i].ID].Mean, ha: cs[i].HighlyAvailable(),
-			standby: int32(m.Find(cs[i].HA.Standby) + 1),
+			standby: int32(m.Find(cs[i].HA.Standby) + 1), trashed: cs[i].InTrash(),
 		})
 		if h := m.Find(cs[i].Host); h >= 0 {
 			m.Put(i, h)

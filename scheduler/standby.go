@@ -115,4 +115,4 @@ func (m *Model) reserve(host int, need cluster.Resources) {
 func (it *Item) hasStandbyOn(host int) bool { return int(it.standby) == host+1 }
 
 // protected reports whether spare capacity must be kept for the item. A standby's reservation already is that capacity.
-func (it *Item) protected() bool { return it.Rules.Protected() && !it.ha }
+func (it *Item) protected() bool { return it.Rules.Protected() && !it.ha && !it.trashed }

@@ -11,6 +11,12 @@ type Diagnostics struct {
 	Log     string         `json:"log"`     // its end
 }
 
+// Reach is the result of one attempt to connect from a host to a published port.
+type Reach struct {
+	Address string `json:"address"`         // host:port that was tried
+	Error   string `json:"error,omitempty"` // empty: the connection was accepted
+}
+
 // OutputMarker precedes the output of a hook or an action script in a message. That output may contain secrets, so a
 // support bundle omits the rest of such a message.
 const OutputMarker = "; it printed: "

@@ -208,6 +208,7 @@ const (
 	RouteMetrics     Route = "GET /metrics"
 	RouteHealth      Route = "GET /healthz"
 	RouteDiagnostics Route = "GET /v1/hosts/{host}/diagnostics"
+	RouteReach       Route = "GET /v1/hosts/{host}/reach/{target}/{port}"
 )
 
 // Notifications.
@@ -695,6 +696,11 @@ func Routes() []RouteInfo {
 		{
 			RouteDiagnostics, "Get the log, configuration and metrics of a host's agent", ByMember, ClusterAdmin, nil,
 			Diagnostics{},
+		},
+		{
+			RouteReach, "Connect from a host to a published TCP port at the address of a target host", ByMember,
+			ClusterAdmin, nil,
+			Reach{},
 		},
 
 		{RouteNotificationTargets, "List notification targets", ByLeader, ClusterAdmin, nil, []NotificationTarget{}},

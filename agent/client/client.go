@@ -295,6 +295,11 @@ func (c *Client) WhatIf(ctx context.Context, host string) (api.WhatIfReply, erro
 	return call[api.WhatIfReply](ctx, c, api.RouteWhatIf.With(host), nil)
 }
 
+// Reach lets a host connect to a published TCP port at the address of a target host.
+func (c *Client) Reach(ctx context.Context, host, target string, port uint16) (api.Reach, error) {
+	return call[api.Reach](ctx, c, api.RouteReach.With(host, target, port), nil)
+}
+
 // Containers lists the containers, sorted by CTID.
 func (c *Client) Containers(ctx context.Context) ([]api.Container, error) {
 	return call[[]api.Container](ctx, c, api.RouteContainers, nil)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
@@ -41,8 +42,16 @@ func (r liveReport) with(result string) string {
 	return strings.Join(names, " ")
 }
 
-// doctorLive runs the command, which must exit with a code, say all words, and leave nothing behind.
-func (k *kit) doctorLive(code int, words []string, flags ...string) (report liveReport) {
+// doctorLive is liveReport for a run that must leave nothing behind.
+func (k *kit) doctorLive(code int, words []string, flags ...string) liveReport {
+	k.t.Helper()
+	report := k.liveReport(code, words, flags...)
+	k.waitForNoTestObjects()
+	return report
+}
+
+// liveReport runs the command, which must exit with a code and say all words.
+func (k *kit) liveReport(code int, words []string, flags ...string) (report liveReport) {
 	k.t.Helper()
 	r := k.try(append([]string{"doctor", "--live", "-o", "json"}, flags...)...)
 	missing := slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(r.stdout, word) })
@@ -54,7 +63,6 @@ func (k *kit) doctorLive(code int, words []string, flags ...string) (report live
 			k.t.Logf("%s/%s: %s; %s", c.Host, c.Name, c.Detail, c.Remedy)
 		}
 	}
-	k.waitForNoTestObjects()
 	return report
 }
 
@@ -133,7 +141,7 @@ func TestDoctorLiveFindsFaults(t *testing.T) {
 		{"host1", "udp dport 4789", "host1/network", "UDP port 4789", 2},
 		{"host2", "udp dport 4789 meta length gt 1400", "host2/mtu", "the largest that passes has 1350 bytes", 2},
 		{"host3", "udp dport 53", "host3/dns", "port 53", 3},
-		{"host2", "iifname eth0 tcp dport 7950", "host2/port", "TCP port 7950", 3},
+		{"host2", "iifname eth0 tcp dport 7950", "host2/port", ":7950 for the other hosts", 3},
 	} {
 		k.dropOn(fault.host, fault.match)
 		report := k.doctorLive(1, []string{fault.word})
@@ -144,20 +152,38 @@ func TestDoctorLiveFindsFaults(t *testing.T) {
 			t.Fatal(out)
 		}
 	}
+}
+
+// These faults also disturb the cluster itself, so the clean-up may have to wait for the next run.
+func TestDoctorLiveFindsFaultsOfTheClusterPort(t *testing.T) {
+	testenv.NeedLong(t)
+	k := ownLab(t, "doctor", 3, withNAT)
+
+	// The connections that raft already has stay open, so the host looks healthy.
+	k.dropOn("host2", "tcp dport 7443 tcp flags syn")
+	got := k.liveReport(1, []string{":7443"}).with("failed")
+	if got != "host2/migration" && got != "host2/start" {
+		t.Errorf("with a blocked migration port, these failed: %s", got)
+	}
+	if out, code := k.on("host2", "nft delete table inet fault"); code != 0 {
+		t.Fatal(out)
+	}
+	k.waitForSoundHosts()
 
 	k.setSwitchMTU("host3", 1400)
-	if got := k.doctorLive(1, []string{"are lost"}).with("failed"); strings.TrimPrefix(got, "host3/start ") != "host3/mtu" {
+	got = k.liveReport(1, []string{"are lost"}).with("failed")
+	if strings.TrimPrefix(got, "host3/start ") != "host3/mtu" {
 		t.Errorf("with a small MTU at the switch, these failed: %s", got)
 	}
 	k.setSwitchMTU("host3", 1500)
 	k.waitForSoundHosts()
-
-	// The connections that raft already has stay open, so the host looks healthy.
-	k.dropOn("host2", "tcp dport 7443 tcp flags syn")
-	got := k.doctorLive(1, []string{":7443"}).with("failed")
-	if got != "host2/migration" && got != "host2/start" {
-		t.Errorf("with a blocked migration port, these failed: %s", got)
-	}
+	k.waitFor("a run passes and removes everything", 5*time.Minute, func() error { // TCP has backed off for minutes
+		if r := k.try("doctor", "--live"); r.code != 0 {
+			return errors.New(r.String())
+		}
+		return nil
+	})
+	k.waitForNoTestObjects()
 }
 
 func TestDoctorLiveSkipsHosts(t *testing.T) {
@@ -165,10 +191,10 @@ func TestDoctorLiveSkipsHosts(t *testing.T) {
 	k := ownLab(t, "doctor", 3)
 	k.serveDHCP()
 	k.vz("network", "create", "lan", "--bridge", "vzbr0")
-	k.setCPUTag("host1", "other")
+	k.setCPUTag("host2", "other")
 	k.waitForSoundHosts()
 	report := k.doctorLive(0, []string{"CPU class", "no published ports"}, "--network", "lan")
-	if got := report.with("skipped"); got != "host1/port host1/migration host2/port host3/port" {
+	if got := report.with("skipped"); got != "host1/port host2/port host2/migration host3/port" {
 		t.Errorf("with another CPU class and a bridge, these were skipped: %s", got)
 	}
 
@@ -182,6 +208,14 @@ func TestDoctorLiveSkipsHosts(t *testing.T) {
 
 	k.vz("host", "cordon", "host1")
 	k.doctorLive(4, nil)
+	cl, err := k.lab.Client("host1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cl.Close()
+	if _, err := cl.Reach(t.Context(), "host2", "host3", 7443); api.CodeOf(err) != api.CodeNotFound {
+		t.Errorf("a host connects to a port that is not published: %v", err)
+	}
 	k.mustFail(3, []string{"not found"}, "doctor", "--live", "--network", "none")
 
 	k.vz("host", "activate", "host1")

@@ -48,7 +48,7 @@ program.`,
 					e.Progressf("%s", classes)
 				}
 				if !c.Bool("witness") {
-					e.Progressf("to check the network and live migration between the hosts, run: vzcluster doctor --live")
+					e.Progressf("to check the network and live migration on all hosts, run: vzcluster doctor --live")
 				}
 				return showStatus(e, c, st)
 			}),

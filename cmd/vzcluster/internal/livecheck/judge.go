@@ -3,6 +3,7 @@ package livecheck
 import (
 	"cmp"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -59,6 +60,16 @@ func (as attempts) receives(host string) bool {
 
 func (as attempts) passes(from, to string) bool {
 	return slices.ContainsFunc(as, func(a attempt) bool { return a.from == from && a.to == to && a.Result == passed })
+}
+
+// firstClient returns a host whose attempt to reach another has passed, or "".
+func (as attempts) firstClient(to string) string {
+	for _, a := range as {
+		if a.to == to && a.Result == passed {
+			return a.from
+		}
+	}
+	return ""
 }
 
 // clientHost chooses the host of the TCP client for a hop: a third one that reaches both ends, or else the source.
@@ -146,9 +157,9 @@ func (as attempts) judgeMutual(host string, untried verdict) verdict {
 }
 
 // judgePort returns the verdict about the published port of a host. A client's host is named only if others reach the
-// same port, and its own containers reach none.
+// same port, and it reaches none.
 func (as attempts) judgePort(host string) verdict {
-	v := skip("", "no container could try it")
+	v := skip("", "no host could try it")
 	for _, a := range as {
 		culprit := a.to
 		if as.receives(a.to) && !as.sends(a.from) {
@@ -311,14 +322,33 @@ func sizeVerdict(t trial) verdict {
 	return fail(mtuRemedy, "%s", t.Error)
 }
 
-func portVerdict(t trial, port uint16) verdict {
-	switch {
-	case t.NoRoute:
-		return skip("", "the network has no route to %s", t.Address)
-	case t.Error != "":
-		remedy := fmt.Sprintf("run 'vzcluster doctor' on the host, which checks its firewall, and open TCP port %d "+
-			"between the hosts, or choose an open one with --port", port)
-		return fail(remedy, "a container on %s does not reach the published port on %s: %s", t.from, t.to, t.Error)
+// sharesIPVersion reports whether a port at the host's address can be forwarded to one of the addresses.
+func sharesIPVersion(h api.Host, addresses []netip.Addr) bool {
+	own, err := netip.ParseAddrPort(h.Address)
+	return err != nil || slices.ContainsFunc(addresses, func(a netip.Addr) bool { return a.Is4() == own.Addr().Is4() })
+}
+
+// portAttempts gives each target the next two of the hosts as clients. A host that is alone is its own client.
+func portAttempts(hosts, targets []string) (all attempts) {
+	clients := min(max(len(hosts)-1, 1), 2)
+	for _, to := range targets {
+		at := slices.Index(hosts, to)
+		for i := range clients {
+			all = append(all, attempt{from: hosts[(at+1+i)%len(hosts)], to: to})
+		}
 	}
-	return pass("%s from a container on %s", t.Address, t.from)
+	return all
+}
+
+// portVerdict takes the result of api.RouteReach. err means that the client's host did not try.
+func portVerdict(from, to string, reach api.Reach, err error) verdict {
+	switch {
+	case err != nil:
+		return skip("", "%s did not try to connect: %v", from, err)
+	case reach.Error != "":
+		remedy := fmt.Sprintf("run 'vzcluster doctor' on the host, which checks its firewall, and open TCP %s for "+
+			"the other hosts, or choose an open port with --port", reach.Address)
+		return fail(remedy, "%s does not reach the published port on %s: %s", from, to, reach.Error)
+	}
+	return pass("%s from %s", reach.Address, from)
 }

@@ -55,6 +55,13 @@ func hostsWith(r result, hosts []string, judge func(string) verdict) string {
 	return strings.Join(slices.DeleteFunc(slices.Clone(hosts), func(h string) bool { return judge(h).Result != r }), "")
 }
 
+func (f fault) ports(hosts []string) (all attempts) {
+	for _, a := range portAttempts(hosts, hosts) {
+		all = append(all, f.attempt(a.from, a.to))
+	}
+	return all
+}
+
 func TestSoundHostsNeedOneHopEach(t *testing.T) {
 	for n := 2; n <= 8; n++ {
 		hosts := hostNames(n)
@@ -83,13 +90,13 @@ func TestOneBadHostIsNamed(t *testing.T) {
 				pairs := f.mesh(hosts).mutual()
 				for name, judge := range map[string]func(string) verdict{
 					checkNetwork:   func(h string) verdict { return pairs.judgeMutual(h, skip("", "")) },
-					checkPort:      f.mesh(hosts).judgePort,
+					checkPort:      f.ports(hosts).judgePort,
 					checkMigration: f.tour(hosts).judgeMigration,
 				} {
 					named := hostsWith(failed, hosts, judge)
 					good := hostsWith(passed, hosts, judge)
 					if named != bad || len(good) != n-1 {
-						t.Errorf("%s, %s of %d broken %s: %q failed and %q passed", name, bad, n, direction, named, good)
+						t.Errorf("%s, %s of %d broken %s: %q failed, %q passed", name, bad, n, direction, named, good)
 					}
 				}
 			}
@@ -114,7 +121,7 @@ func TestNoFailureIsLost(t *testing.T) {
 			}
 		}
 		check(checkNetwork, pairs, func(h string) verdict { return pairs.judgeMutual(h, skip("", "")) })
-		check(checkPort, f.mesh(hosts), f.mesh(hosts).judgePort)
+		check(checkPort, f.ports(hosts), f.ports(hosts).judgePort)
 		check(checkMigration, done, done.judgeMigration)
 		for _, h := range hosts {
 			proven := done.sends(h) && done.receives(h)
@@ -129,7 +136,8 @@ func TestFaultBetweenTwoHostsNamesBoth(t *testing.T) {
 	for n := 2; n <= 4; n++ {
 		pairs := fault(func(from, to string) bool { return from+to == "ab" }).mesh(hostNames(n)).mutual()
 		judge := func(h string) verdict { return pairs.judgeMutual(h, skip("", "")) }
-		if named := hostsWith(failed, hostNames(n), judge); named != "ab" || judge("b").Detail != "between b and a: broken" {
+		named := hostsWith(failed, hostNames(n), judge)
+		if named != "ab" || judge("b").Detail != "between b and a: broken" {
 			t.Errorf("%d hosts: %q failed, b with %v", n, named, judge("b"))
 		}
 	}

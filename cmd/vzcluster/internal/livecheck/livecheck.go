@@ -179,6 +179,7 @@ func (r *run) removeEndedRuns(ctx context.Context, now time.Time) error {
 
 func (r *run) remove(ctx context.Context, o owner) {
 	if err := o.remove(ctx, r.containers.cl, r.project); err != nil {
-		r.report.Leftovers = append(r.report.Leftovers, fmt.Sprintf("failed to remove %s: %v", o.name, err))
+		r.report.Leftovers = append(r.report.Leftovers,
+			fmt.Sprintf("failed to remove %s, which the next run tries again: %v", o.name, err))
 	}
 }

@@ -83,9 +83,10 @@ type report struct {
 // newReport returns a report in which all checks are skipped, so that only a recorded result can be a success.
 func newReport(network string, hosts []api.Host) *report {
 	r := &report{Network: network, Hops: []hop{}, Leftovers: []string{}}
+	unchecked := skip("", "no test container ran there")
 	for _, h := range hosts {
 		for _, name := range checkNames() {
-			r.Checks = append(r.Checks, check{Host: h.Name, Name: name, verdict: skip("", "no test container ran there")})
+			r.Checks = append(r.Checks, check{Host: h.Name, Name: name, verdict: unchecked})
 		}
 	}
 	r.Skipped = len(r.Checks)

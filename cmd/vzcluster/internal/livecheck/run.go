@@ -4,13 +4,16 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"net/netip"
 	"slices"
 	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/livecheck/probe"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // run is one run of the command.
@@ -26,6 +29,7 @@ type run struct {
 	residents map[string]*testContainer // the container that stays on each of them
 	reach     attempts                  // whether each two residents reach each other
 	sizes     attempts                  // whether they exchange full-sized packets
+	published attempts                  // whether hosts reach the published port at other hosts
 }
 
 func (r *run) checkHosts(ctx context.Context) error {
@@ -47,7 +51,11 @@ func (r *run) startResidents(ctx context.Context) error {
 	var starting sync.WaitGroup
 	for i, h := range r.hosts {
 		if verdicts[i] = admit(h); verdicts[i].Result == passed {
-			starting.Go(func() { started[i], errs[i] = r.containers.start(ctx, h.Name, nil) })
+			starting.Go(func() {
+				notice := time.AfterFunc(stepTimeout/6, func() { r.progressf("still waiting for %s", h.Name) })
+				defer notice.Stop()
+				started[i], errs[i] = r.containers.start(ctx, h.Name, nil)
+			})
 		}
 	}
 	starting.Wait()
@@ -82,8 +90,8 @@ func startVerdict(h api.Host, err error) verdict {
 }
 
 func hostRemedy(h api.Host) string {
-	return fmt.Sprintf("run 'vzcluster doctor' and 'journalctl -u vzcluster' on %s, and open TCP %s for the other hosts",
-		h.Name, h.Address)
+	return fmt.Sprintf("run 'vzcluster doctor' and 'journalctl -u vzcluster' on %s, "+
+		"and open TCP %s for the other hosts", h.Name, h.Address)
 }
 
 func (r *run) host(name string) api.Host {
@@ -180,8 +188,8 @@ func (r *run) checkUnstarted(ctx context.Context) {
 	}
 }
 
-// checkPorts connects to the published port of a container at each host. Where it can, it connects from the other
-// hosts, so that the connections pass the firewall as those of a real client do.
+// checkPorts connects to the published port of a container at each host. The clients are other hosts, if there are
+// any, so that the connections pass the interface and the firewall as those of a real client do.
 func (r *run) checkPorts(ctx context.Context, server *testContainer) {
 	if server.port == 0 {
 		return
@@ -189,32 +197,42 @@ func (r *run) checkPorts(ctx context.Context, server *testContainer) {
 	r.progressf("checking the published port %d", server.port)
 	var hosts []string
 	for _, host := range r.started {
-		if host == server.host || r.reach.passes(host, server.host) {
-			hosts = append(hosts, host)
-		} else {
+		switch {
+		case host != server.host && !r.reach.passes(host, server.host):
 			r.report.record(host, checkPort, skip("", "it does not reach the container on %s", server.host))
+		case !sharesIPVersion(r.host(host), server.addresses):
+			r.report.record(host, checkPort, skip("", "its address has an IP version that the network lacks"))
+		default:
+			hosts = append(hosts, host)
 		}
 	}
-	var trials []trial
-	for _, from := range hosts {
-		for _, to := range hosts {
-			if from != to || len(hosts) == 1 {
-				trials = append(trials, trial{from: from, to: to, Task: r.portTask(to, server)})
-			}
-		}
-	}
-	r.tryAll(ctx, trials)
 
-	var all attempts
-	for _, t := range trials {
-		all = append(all, attempt{t.from, t.to, portVerdict(t, server.port)})
+	all := portAttempts(r.started, hosts)
+	var trying errgroup.Group
+	trying.SetLimit(16)
+	for i, a := range all {
+		trying.Go(func() error {
+			all[i].verdict = r.tryPort(ctx, a.from, a.to, server.port)
+			return nil
+		})
 	}
+	_ = trying.Wait() // the verdicts hold the errors
 	for _, host := range hosts {
 		r.report.record(host, checkPort, all.judgePort(host))
 	}
+	r.published = all
 }
 
-func (r *run) portTask(host string, server *testContainer) probe.Task {
-	address, _ := netip.ParseAddrPort(r.host(host).Address) // the task reports an invalid address
-	return probe.Task{Kind: probe.Connect, Address: netip.AddrPortFrom(address.Addr(), server.port).String()}
+// tryPort repeats the connection for a while, because the hosts do not apply a new port at the same moment.
+func (r *run) tryPort(ctx context.Context, from, to string, port uint16) verdict {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	deadline := time.Now().Add(probe.Patience)
+	for {
+		reach, err := r.containers.cl.Reach(ctx, from, to, port)
+		v := portVerdict(from, to, reach, err)
+		if v.Result == passed || time.Now().After(deadline) || wait.Sleep(ctx, 4*pollInterval) != nil {
+			return v
+		}
+	}
 }

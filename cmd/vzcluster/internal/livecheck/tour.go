@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/livecheck/probe"
@@ -146,7 +145,7 @@ func (t *tour) hop(ctx context.Context, from, to string) (hop, error) {
 	case err != nil:
 		h.verdict = t.migrationVerdict(to, err)
 	case outcome.Error != "":
-		h.verdict = fail("let the switches and firewalls between the hosts accept that an address moves to another host",
+		h.verdict = fail("check that the switches and firewalls let an address move from one host to another",
 			"the connection of the TCP client on %s failed: %s", client.host, outcome.Error)
 	default:
 		h.verdict = t.checkArrival(ctx, client)
@@ -184,15 +183,17 @@ func (t *tour) checkArrival(ctx context.Context, client *testContainer) verdict 
 	if t.sizes.passes(host, client.host) {
 		tasks = append(tasks, probe.Task{Kind: probe.Packets, Address: client.addresses[0].String()})
 	}
-	outcomes := t.containers.try(ctx, t.mover, tasks...)
-	portWorks := t.report.result(host, checkPort) == passed && t.report.result(client.host, checkPort) == passed
-	if portWorks && t.mover.port != 0 {
-		outcomes = append(outcomes, t.containers.try(ctx, client, t.portTask(host, t.mover))...)
+	for _, outcome := range t.containers.try(ctx, t.mover, tasks...) {
+		if outcome.Error != "" {
+			return fail("run 'vzcluster doctor' on "+host+", and compare its MTU with that of the other hosts",
+				"after the migration: %s", outcome.Error)
+		}
 	}
-
-	if i := slices.IndexFunc(outcomes, func(o probe.Outcome) bool { return o.Error != "" }); i >= 0 {
-		return fail("run 'vzcluster doctor' on "+host+", and compare its MTU with that of the other hosts",
-			"after the migration: %s", outcomes[i].Error)
+	if from := t.published.firstClient(host); from != "" && t.mover.port != 0 {
+		if v := t.tryPort(ctx, from, host, t.mover.port); v.Result != passed {
+			v.Detail = "after the migration: " + v.Detail
+			return v
+		}
 	}
 	return pass("the connection of the TCP client on %s survived", client.host)
 }

@@ -68,7 +68,7 @@ func newPinger(address string) (*pinger, error) {
 	return &pinger{ipVersion: v, conn: conn.(*net.IPConn)}, nil
 }
 
-// ping sends an IP packet of size bytes, and waits briefly for its echo. The echo of an earlier one of that size counts.
+// ping sends an IP packet of size bytes, and waits briefly for its echo. A late echo of that size counts too.
 func (p *pinger) ping(size int) error {
 	data := bytes.Repeat([]byte{0x5a}, size-p.header-icmpHeader)
 	request, err := (&icmp.Message{Type: p.request, Body: &icmp.Echo{ID: 1, Seq: size, Data: data}}).Marshal(nil)

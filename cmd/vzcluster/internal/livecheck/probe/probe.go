@@ -28,10 +28,10 @@ const EchoPort = 7
 // Lifetime is how long a test container runs if nobody removes it.
 const Lifetime = 30 * time.Minute
 
-const (
-	patience      = 8 * time.Second // for each task; a new container, port or name takes a moment to reach all hosts
-	retryInterval = 250 * time.Millisecond
-)
+// Patience is how long a failing task is repeated. A new container, port or name takes a moment to reach all hosts.
+const Patience = 8 * time.Second
+
+const retryInterval = 250 * time.Millisecond
 
 // Kind says what a Task tries.
 type Kind string
@@ -97,7 +97,7 @@ func tryCommand(e *command.Env, c *cli.Context) error {
 	if err := json.NewDecoder(e.Stdin).Decode(&tasks); err != nil {
 		return fmt.Errorf("failed to read the tasks: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(c.Context, patience)
+	ctx, cancel := context.WithTimeout(c.Context, Patience)
 	defer cancel()
 
 	outcomes := make([]Outcome, len(tasks))
@@ -112,7 +112,7 @@ func tryCommand(e *command.Env, c *cli.Context) error {
 // clientCommand prints one Outcome when it has connected, and another one at its end.
 func clientCommand(e *command.Env, c *cli.Context) error {
 	out := json.NewEncoder(e.Stdout)
-	conn, err := net.DialTimeout("tcp", c.Args().First(), patience)
+	conn, err := net.DialTimeout("tcp", c.Args().First(), Patience)
 	if err != nil {
 		return out.Encode(outcomeOf(err))
 	}

@@ -1,0 +1,67 @@
+package server
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
+)
+
+// reachAPI lets a host be the outside client of a published port. A container cannot be that client, because in an
+// overlay its connections to a host do not pass that host's own interface and its firewall.
+type reachAPI struct{ Services }
+
+const reachTimeout = 2 * time.Second
+
+func (ra reachAPI) handlers() rpc.Handlers {
+	return rpc.Handlers{api.RouteReach: rpc.JSON(ra.handleReach)}
+}
+
+// handleReach connects only to a host of the cluster and a published port, and sends no data.
+func (ra reachAPI) handleReach(r *http.Request) (any, error) {
+	from, err := ra.Store.FindHost(r.PathValue("host"))
+	if err != nil {
+		return nil, err
+	}
+	target, err := ra.Store.FindHost(r.PathValue("target"))
+	if err != nil {
+		return nil, err
+	}
+	port := r.PathValue("port")
+	if !publishes(ra.Store.State(), port) {
+		return nil, rpc.NotFound("published TCP port", port, "vzcluster ls")
+	}
+
+	var reach api.Reach
+	if from.Name != ra.Host {
+		err := ra.Peers.Call(r.Context(), from.Name, api.RouteReach.With(from.Name, target.Name, port), nil, &reach)
+		return reach, err
+	}
+	address, _, _ := net.SplitHostPort(target.Address) // the state has validated it
+	reach.Address = net.JoinHostPort(address, port)
+	ctx, cancel := context.WithTimeout(r.Context(), reachTimeout)
+	defer cancel()
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", reach.Address)
+	if err != nil {
+		reach.Error = err.Error()
+		return reach, nil
+	}
+	return reach, conn.Close()
+}
+
+func publishes(s *state.State, port string) bool {
+	matches := func(p cluster.PublishedPort) bool { return p.Proto == "tcp" && strconv.Itoa(int(p.Host)) == port }
+	for c := range s.With(state.PublishesPorts) {
+		if !c.InTrash() && slices.ContainsFunc(c.Ports, matches) {
+			return true
+		}
+	}
+	return false
+}

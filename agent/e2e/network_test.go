@@ -299,3 +299,17 @@ func (k *kit) connectEcho(from, to, addr string) (echoed func(word string)) {
 		})
 	}
 }
+
+// A host does not hear its own announcements, so it must drop what it has learned about an address's former container.
+func TestHostForgetsTheFormerOwnerOfAnAddress(t *testing.T) {
+	k := sharedLab(t)
+	const ip, formerMAC = "10.77.200.77", "02:76:ff:ff:ff:77"
+	out, code := k.on("host1", "ip neighbor replace "+ip+" lladdr "+formerMAC+" dev vzbr0 nud reachable")
+	if code != 0 {
+		t.Fatal(out)
+	}
+	k.run("successor", "busybox", "--host", "host1", "--ip", ip)
+	if out, _ := k.on("host1", "ip neighbor show "+ip); strings.Contains(out, formerMAC) {
+		t.Errorf("host1 still has %s", out)
+	}
+}

@@ -1,6 +1,7 @@
 package network
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
@@ -86,7 +88,35 @@ func (h *host) announceNIC(id int, nic runtime.NIC) error {
 	if nic.Segment.Routed {
 		copy(mac[:], bridge.Attrs().HardwareAddr)
 	}
-	return h.announce(id, segment, bridge, mac[:], nic.Addresses)
+	if err := h.announce(id, segment, bridge, mac[:], nic.Addresses); err != nil {
+		return err
+	}
+	for _, p := range nic.Addresses {
+		forgetFormerOwner(bridge, p.Addr(), mac[:])
+	}
+	return nil
+}
+
+// forgetFormerOwner deletes the neighbour entry that this host has learned for an address, if it names another MAC.
+// A bridge does not deliver announcements to the host that sends them. Published ports would therefore lead to a
+// destroyed container that had the address, until the entry expires. That also limits the harm of a failure here.
+func forgetFormerOwner(bridge netlink.Link, address netip.Addr, mac net.HardwareAddr) {
+	family := nl.GetIPFamily(address.AsSlice())
+	request := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, 0)
+	request.AddData(&netlink.Ndmsg{Family: uint8(family), Index: uint32(bridge.Attrs().Index)})
+	request.AddData(nl.NewRtAttr(netlink.NDA_DST, address.AsSlice()))
+	answers, err := request.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGH)
+	if err != nil || len(answers) == 0 {
+		return
+	}
+	entry, err := netlink.NeighDeserialize(answers[0])
+	if err != nil {
+		return
+	}
+	learned := entry.State&(netlink.NUD_REACHABLE|netlink.NUD_STALE|netlink.NUD_DELAY|netlink.NUD_PROBE) != 0
+	if learned && !bytes.Equal(entry.HardwareAddr, mac) {
+		_ = netlink.NeighDel(entry)
+	}
 }
 
 // announce sends gratuitous ARP and unsolicited neighbour advertisements, so that bridges and switches learn the

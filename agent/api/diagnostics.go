@@ -11,7 +11,7 @@ type Diagnostics struct {
 	Log     string         `json:"log"`     // its end
 }
 
-// Reach is the result of one attempt to connect from a host to a published port.
+// Reach is the result of one attempt to connect from a host to a port of another.
 type Reach struct {
 	Address string `json:"address"`         // host:port that was tried
 	Error   string `json:"error,omitempty"` // empty: the connection was accepted

@@ -698,7 +698,7 @@ func Routes() []RouteInfo {
 			Diagnostics{},
 		},
 		{
-			RouteReach, "Connect from a host to a published TCP port at the address of a target host", ByMember,
+			RouteReach, "Connect from a host to a published TCP port or the agent of a target host", ByMember,
 			ClusterAdmin, nil,
 			Reach{},
 		},

@@ -295,7 +295,7 @@ func (c *Client) WhatIf(ctx context.Context, host string) (api.WhatIfReply, erro
 	return call[api.WhatIfReply](ctx, c, api.RouteWhatIf.With(host), nil)
 }
 
-// Reach lets a host connect to a published TCP port at the address of a target host.
+// Reach lets a host connect to a published TCP port of a target host, or to the port of its agent.
 func (c *Client) Reach(ctx context.Context, host, target string, port uint16) (api.Reach, error) {
 	return call[api.Reach](ctx, c, api.RouteReach.With(host, target, port), nil)
 }

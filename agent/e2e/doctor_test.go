@@ -213,7 +213,7 @@ func TestDoctorLiveSkipsHosts(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cl.Close()
-	if _, err := cl.Reach(t.Context(), "host2", "host3", 7443); api.CodeOf(err) != api.CodeNotFound {
+	if _, err := cl.Reach(t.Context(), "host2", "host3", 7946); api.CodeOf(err) != api.CodeNotFound {
 		t.Errorf("a host connects to a port that is not published: %v", err)
 	}
 	k.mustFail(3, []string{"not found"}, "doctor", "--live", "--network", "none")

@@ -15,7 +15,8 @@ import (
 )
 
 // reachAPI lets a host be the outside client of a published port. A container cannot be that client, because in an
-// overlay its connections to a host do not pass that host's own interface and its firewall.
+// overlay its connections to a host do not pass that host's own interface and its firewall. It also proves that an
+// agent accepts new connections, which calls between agents do not, because they reuse old ones.
 type reachAPI struct{ Services }
 
 const reachTimeout = 2 * time.Second
@@ -24,7 +25,7 @@ func (ra reachAPI) handlers() rpc.Handlers {
 	return rpc.Handlers{api.RouteReach: rpc.JSON(ra.handleReach)}
 }
 
-// handleReach connects only to a host of the cluster and a published port, and sends no data.
+// handleReach connects only to a published port or the agent's port of a host, and sends no data.
 func (ra reachAPI) handleReach(r *http.Request) (any, error) {
 	from, err := ra.Store.FindHost(r.PathValue("host"))
 	if err != nil {
@@ -35,7 +36,8 @@ func (ra reachAPI) handleReach(r *http.Request) (any, error) {
 		return nil, err
 	}
 	port := r.PathValue("port")
-	if !publishes(ra.Store.State(), port) {
+	address, clusterPort, _ := net.SplitHostPort(target.Address) // the state has validated it
+	if port != clusterPort && !publishes(ra.Store.State(), port) {
 		return nil, rpc.NotFound("published TCP port", port, "vzcluster ls")
 	}
 
@@ -44,7 +46,6 @@ func (ra reachAPI) handleReach(r *http.Request) (any, error) {
 		err := ra.Peers.Call(r.Context(), from.Name, api.RouteReach.With(from.Name, target.Name, port), nil, &reach)
 		return reach, err
 	}
-	address, _, _ := net.SplitHostPort(target.Address) // the state has validated it
 	reach.Address = net.JoinHostPort(address, port)
 	ctx, cancel := context.WithTimeout(r.Context(), reachTimeout)
 	defer cancel()

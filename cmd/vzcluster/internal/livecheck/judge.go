@@ -156,7 +156,7 @@ func (as attempts) judgeMutual(host string, untried verdict) verdict {
 	return pass("with %s", as.partners(host, passed))
 }
 
-// judgePort returns the verdict about the published port of a host. A client's host is named only if others reach the
+// judgePort returns the verdict about a port of a host. A client's host is named only if others reach the
 // same port, and it reaches none.
 func (as attempts) judgePort(host string) verdict {
 	v := skip("", "no host could try it")
@@ -341,14 +341,17 @@ func portAttempts(hosts, targets []string) (all attempts) {
 }
 
 // portVerdict takes the result of api.RouteReach. err means that the client's host did not try.
-func portVerdict(from, to string, reach api.Reach, err error) verdict {
+func portVerdict(from string, to api.Host, reach api.Reach, err error) verdict {
 	switch {
 	case err != nil:
 		return skip("", "%s did not try to connect: %v", from, err)
+	case reach.Error != "" && reach.Address == to.Address:
+		return fail("open TCP "+to.Address+" for the other hosts",
+			"%s cannot open a new connection to the agent of %s: %s", from, to.Name, reach.Error)
 	case reach.Error != "":
 		remedy := fmt.Sprintf("run 'vzcluster doctor' on the host, which checks its firewall, and open TCP %s for "+
 			"the other hosts, or choose an open port with --port", reach.Address)
-		return fail(remedy, "%s does not reach the published port on %s: %s", from, to, reach.Error)
+		return fail(remedy, "%s does not reach the published port on %s: %s", from, to.Name, reach.Error)
 	}
 	return pass("%s from %s", reach.Address, from)
 }

@@ -207,20 +207,25 @@ func (r *run) checkPorts(ctx context.Context, server *testContainer) {
 		}
 	}
 
-	all := portAttempts(r.started, hosts)
+	r.published = r.tryPorts(ctx, hosts, func(string) uint16 { return server.port })
+	for _, host := range hosts {
+		r.report.record(host, checkPort, r.published.judgePort(host))
+	}
+}
+
+// tryPorts lets other hosts connect to a port of each target.
+func (r *run) tryPorts(ctx context.Context, targets []string, portOf func(host string) uint16) attempts {
+	all := portAttempts(r.started, targets)
 	var trying errgroup.Group
 	trying.SetLimit(16)
 	for i, a := range all {
 		trying.Go(func() error {
-			all[i].verdict = r.tryPort(ctx, a.from, a.to, server.port)
+			all[i].verdict = r.tryPort(ctx, a.from, a.to, portOf(a.to))
 			return nil
 		})
 	}
 	_ = trying.Wait() // the verdicts hold the errors
-	for _, host := range hosts {
-		r.report.record(host, checkPort, all.judgePort(host))
-	}
-	r.published = all
+	return all
 }
 
 // tryPort repeats the connection for a while, because the hosts do not apply a new port at the same moment.
@@ -230,7 +235,7 @@ func (r *run) tryPort(ctx context.Context, from, to string, port uint16) verdict
 	deadline := time.Now().Add(probe.Patience)
 	for {
 		reach, err := r.containers.cl.Reach(ctx, from, to, port)
-		v := portVerdict(from, to, reach, err)
+		v := portVerdict(from, r.host(to), reach, err)
 		if v.Result == passed || time.Now().After(deadline) || wait.Sleep(ctx, 4*pollInterval) != nil {
 			return v
 		}

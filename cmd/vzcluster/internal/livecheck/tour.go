@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"net/netip"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/livecheck/probe"
@@ -23,9 +24,18 @@ func (r *run) checkMigrations(ctx context.Context) error {
 	if len(r.ports) > 0 {
 		noPort = skip("free capacity, or choose a free port with --port", "no container with a published port started")
 	}
+	// A single migration could succeed behind a closed port, over a connection that is older than the firewall's rule.
+	agents := r.tryPorts(ctx, r.started, func(host string) uint16 {
+		address, _ := netip.ParseAddrPort(r.host(host).Address) // the agent refuses port 0, which skips the attempt
+		return address.Port()
+	})
 	var sound []api.Host
 	for _, host := range r.started {
 		r.report.record(host, checkPort, noPort)
+		if v := agents.judgePort(host); v.Result == failed {
+			r.report.record(host, checkMigration, v)
+			continue
+		}
 		if r.report.result(host, checkNetwork) == failed || r.report.result(host, checkMTU) == failed {
 			r.report.record(host, checkMigration, skip("", "its network must work first"))
 			continue

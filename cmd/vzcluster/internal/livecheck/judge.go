@@ -37,6 +37,17 @@ func admit(h api.Host) verdict {
 	return pass("")
 }
 
+// lacksCapacity reports whether the scheduler has refused a host that works. It uses the same code for a host that it
+// has just found to be broken, which must not count as skipped.
+func lacksCapacity(host string, err error) bool {
+	if api.CodeOf(err) != api.CodeNoFit {
+		return false
+	}
+	isBroken := func(condition string) bool { return strings.Contains(err.Error(), host+" is "+condition) }
+	hasFault := strings.Contains(err.Error(), "network fault")
+	return !isBroken("down") && !isBroken("unhealthy") && !hasFault
+}
+
 func clusterPorts(h api.Host) string {
 	return "TCP " + h.Address + " and TCP and UDP " + h.Gossip + " for the other hosts"
 }

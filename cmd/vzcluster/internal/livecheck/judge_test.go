@@ -172,6 +172,17 @@ func TestAdmit(t *testing.T) {
 	}
 }
 
+func TestBrokenHostIsNotFull(t *testing.T) {
+	for why, want := range map[string]result{
+		"memory: needs 64M, 0 free on b": skipped, "b is down": failed, "b is unhealthy": failed,
+	} {
+		refusal := api.Errorf(api.CodeNoFit, "", "no host can take it: %s", why)
+		if got := startVerdict(api.Host{Name: "b"}, refusal); got.Result != want {
+			t.Errorf("%s: got %+v", why, got)
+		}
+	}
+}
+
 func TestByCPUClass(t *testing.T) {
 	got := fmt.Sprint(byCPUClass([]api.Host{
 		{Name: "a", CPUClass: "x"}, {Name: "b", CPUClass: "y"}, {Name: "c", CPUClass: "y", KernelLacks: "mseal"},

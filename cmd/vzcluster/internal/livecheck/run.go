@@ -83,7 +83,7 @@ func endsRun(err error) bool {
 }
 
 func startVerdict(h api.Host, err error) verdict {
-	if code := api.CodeOf(err); code == api.CodeNoFit || code == api.CodeConflict {
+	if lacksCapacity(h.Name, err) || api.CodeOf(err) == api.CodeConflict {
 		return skip("", "it cannot take a test container: %v", err)
 	}
 	return fail(hostRemedy(h), "the test container did not start: %v", err)

@@ -149,7 +149,7 @@ func (t *tour) hop(ctx context.Context, from, to string) (hop, error) {
 	switch {
 	case endsRun(err):
 		return h, err
-	case api.CodeOf(err) == api.CodeNoFit:
+	case lacksCapacity(to, err):
 		h.verdict = skip("", "%v", err)
 		return h, nil
 	case err != nil:

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"os"
 	"path/filepath"
 	"sync"
@@ -45,6 +46,8 @@ type Host struct {
 	network fakeReconciler
 	cancel  context.CancelFunc
 	exited  chan error // receives Run's error
+
+	users sync.Map // the *http.Transport of each User, as keys
 }
 
 func (h *Host) deps() agent.Deps {
@@ -156,6 +159,10 @@ func (h *Host) Stop() {
 	h.Agent = nil
 	if err := <-h.exited; err != nil {
 		h.T.Errorf("the agent of %s ended with an error: %v", h.Config.Name, err)
+	}
+	// Otherwise a request to the next agent could take a connection whose end the client has not noticed yet.
+	for transport := range h.users.Range {
+		transport.(*http.Transport).CloseIdleConnections()
 	}
 }
 

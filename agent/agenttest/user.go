@@ -26,6 +26,7 @@ func (h *Host) As(token string) *User {
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"http/1.1"}},
 	}
 	h.T.Cleanup(transport.CloseIdleConnections)
+	h.users.Store(transport, nil)
 	return &User{h.T, "https://" + h.Config.Advertise, token, http.Header{}, &http.Client{Transport: transport}}
 }
 

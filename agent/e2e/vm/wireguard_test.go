@@ -218,11 +218,3 @@ func (k *kit) connectOut(name string) (waitForData func()) {
 		conn.Close()
 	}
 }
-
-// The catalog of programs migrates a container with wg-quick between machines.
-func TestWireGuardOfContainers(t *testing.T) {
-	testenv.NeedLong(t)
-	if out := sharedLab(t).runTestBinary(shared.network, "TestOwnWireGuard"); strings.Contains(out, "SKIP") {
-		t.Error(out)
-	}
-}

@@ -148,15 +148,24 @@ func probeImage(image, device string) error {
 	}
 	defer root.Close()
 	touch := func() error { return errors.Join(unix.Futimes(int(root.Fd()), nil), root.Sync()) }
-	if err := errors.Join(touch(), unix.Syncfs(int(root.Fd()))); err != nil && touch() != nil {
+	err = errors.Join(touch(), unix.Syncfs(int(root.Fd())))
+	failsAgain := err != nil && touch() != nil
+	if failsAgain || journalAborted(root) {
 		return unix.EROFS
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
 	if hostFull(image) { // another caller of syncfs may have taken the error
 		return unix.ENOSPC
 	}
 	return nil
+}
+
+// journalAborted starts a transaction that changes nothing. In Debian 12's Linux 6.1, the options of a file system with
+// an aborted journal still say "rw", and a change of a time succeeds.
+func journalAborted(root *os.File) bool {
+	return errors.Is(unix.Fremovexattr(int(root.Fd()), "trusted.vzcluster.absent"), unix.EROFS)
 }
 
 // hostFull reports whether an image has holes and the host has no space to fill them.

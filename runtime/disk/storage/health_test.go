@@ -70,12 +70,18 @@ func TestHealth(t *testing.T) {
 		h, host, image, dir := setUp(t)
 		command(t, "fsfreeze", "--freeze", host)
 		written := make(chan error, 1)
+		passedFreeze := false
 		func() {
 			defer command(t, "fsfreeze", "--unfreeze", host)
 			go func() { written <- writeSynced(filepath.Join(dir, "f"), noise(4096)) }()
-			waitForFault(t, h, image, func() {},
-				func(f runtime.DiskFault) bool { return f.Stalled > 100*time.Millisecond && !f.ReadOnly })
+			waitForFault(t, h, image, func() { passedFreeze = len(written) > 0 }, func(f runtime.DiskFault) bool {
+				stalled := f.Stalled > 100*time.Millisecond && !f.ReadOnly
+				return stalled || passedFreeze
+			})
 		}()
+		if passedFreeze {
+			t.Skip("on this kernel, a frozen file system does not stop the direct writes of a loop device")
+		}
 		must(t, <-written)
 		waitForFault(t, h, image, func() {}, func(f runtime.DiskFault) bool { return f == runtime.DiskFault{} })
 		must(t, os.Remove(filepath.Join(dir, "f")))

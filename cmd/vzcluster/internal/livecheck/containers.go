@@ -63,7 +63,8 @@ func (cs *containers) request(host string) api.CreateRequest {
 	return api.CreateRequest{Spec: spec, Host: host, Start: true}
 }
 
-// create commits a new container, which publishes the first of the ports that is free, if any.
+// create commits a new container, which publishes the first of the ports that is free, if any. A single port is
+// the user's choice, so it must be free.
 func (cs *containers) create(ctx context.Context, host string, ports []uint16) (api.Container, error) {
 	if err := ctx.Err(); err != nil {
 		return api.Container{}, err
@@ -74,8 +75,13 @@ func (cs *containers) create(ctx context.Context, host string, ports []uint16) (
 	r := cs.request(host)
 	for _, port := range ports {
 		r.Ports = []cluster.PublishedPort{{Host: port, Container: probe.EchoPort, Proto: "tcp"}}
-		if c, err := cs.cl.Create(ctx, r); api.CodeOf(err) != api.CodeConflict {
+		c, err := cs.cl.Create(ctx, r)
+		if api.CodeOf(err) != api.CodeConflict {
 			return c, err
+		}
+		if chosen := len(ports) == 1; chosen {
+			const hint = "choose another port with --port"
+			return c, api.Errorf(api.CodeUsage, hint, "cannot publish port %d: %v", port, err)
 		}
 	}
 	r.Ports = nil

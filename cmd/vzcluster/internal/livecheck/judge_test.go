@@ -261,3 +261,19 @@ func TestHasEnded(t *testing.T) {
 		t.Error("a killed run has not ended")
 	}
 }
+
+func TestHostThatGoesDownIsNamedAlone(t *testing.T) {
+	hosts := []api.Host{{Name: "a", Alive: true}, {Name: "b", Alive: true}}
+	r := newReport("default", hosts)
+	for _, h := range hosts {
+		r.record(h.Name, checkStart, pass(""))
+		r.record(h.Name, checkMigration, fail("", "no answer"))
+	}
+	if r.blameLost(hosts); r.Failed != 2 {
+		t.Errorf("with both hosts alive, %d checks have failed", r.Failed)
+	}
+	hosts[1].Alive = false
+	if r.blameLost(hosts); r.Failed != 1 || !strings.HasSuffix(r.err().Error(), "failed on b") {
+		t.Errorf("got %v from %+v", r.err(), r.Checks)
+	}
+}

@@ -107,6 +107,30 @@ func (r *report) record(host, name string, v verdict) {
 	c.verdict = v
 }
 
+// blameLost takes the hosts as they are after the checks. If one has gone down since its container started, it may have
+// caused the failures of the others, so these count as skipped.
+func (r *report) blameLost(now []api.Host) {
+	var lost []string
+	for _, h := range now {
+		isStart := func(c check) bool { return c.Host == h.Name && c.Name == checkStart && c.Result == passed }
+		if !h.Alive && slices.ContainsFunc(r.Checks, isStart) {
+			lost = append(lost, h.Name)
+		}
+	}
+	if len(lost) == 0 {
+		return
+	}
+	for _, c := range r.Checks {
+		if c.Result == failed && c.Name != checkStart {
+			r.record(c.Host, c.Name, skip("", "%s went down meanwhile", strings.Join(lost, ", ")))
+		}
+	}
+	for _, host := range lost {
+		remedy := "run 'systemctl status vzcluster' there, and repeat the checks when it is back"
+		r.record(host, checkStart, fail(remedy, "it went down during the checks"))
+	}
+}
+
 // err returns the error that sets the exit code. Skipped checks are no error, unless nothing was checked.
 func (r *report) err() error {
 	var hosts []string

@@ -39,7 +39,13 @@ func (r *run) checkHosts(ctx context.Context) error {
 	r.progressf("checking DNS, connections and full-sized packets on %s", view.Count(len(r.started), "host"))
 	r.checkNetwork(ctx)
 	r.checkUnstarted(ctx)
-	return r.checkMigrations(ctx)
+	if err := r.checkMigrations(ctx); err != nil || r.report.Failed == 0 {
+		return err
+	}
+	if now, err := r.containers.cl.Hosts(ctx); err == nil { // otherwise the verdicts stay as they are
+		r.report.blameLost(now)
+	}
+	return nil
 }
 
 // startResidents starts a container on each host that should take one.
@@ -52,7 +58,9 @@ func (r *run) startResidents(ctx context.Context) error {
 	for i, h := range r.hosts {
 		if verdicts[i] = admit(h); verdicts[i].Result == passed {
 			starting.Go(func() {
-				notice := time.AfterFunc(stepTimeout/6, func() { r.progressf("still waiting for %s", h.Name) })
+				notice := time.AfterFunc(stepTimeout/6, func() {
+					r.progressf("still waiting for %s, for at most %s; a wrong MTU can cause that", h.Name, stepTimeout)
+				})
 				defer notice.Stop()
 				started[i], errs[i] = r.containers.start(ctx, h.Name, nil)
 			})
@@ -91,7 +99,7 @@ func startVerdict(h api.Host, err error) verdict {
 
 func hostRemedy(h api.Host) string {
 	return fmt.Sprintf("run 'vzcluster doctor' and 'journalctl -u vzcluster' on %s, "+
-		"and open TCP %s for the other hosts", h.Name, h.Address)
+		"open TCP %s for the other hosts, and give all hosts the same MTU", h.Name, h.Address)
 }
 
 func (r *run) host(name string) api.Host {

@@ -86,7 +86,7 @@ func (t *tour) visit(ctx context.Context, hosts []string) error {
 		if h.Result == passed {
 			t.progressf("%s -> %s: downtime %s", h.From, h.To, view.Millis(h.DowntimeMS))
 		} else {
-			t.progressf("%s -> %s: %s", h.From, h.To, h.Result.String())
+			t.progressf("%s -> %s: %s: %s", h.From, h.To, h.Result.String(), h.Detail)
 		}
 	}
 	for _, host := range hosts {

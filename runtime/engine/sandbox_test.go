@@ -36,11 +36,13 @@ func TestSandboxesAreKept(t *testing.T) {
 				echo deleted >/incoming/f; exec 3</incoming/f; rm /incoming/f"
 			echo $name >/in/$name/index.html
 		done
+		service isolated -n true
 		rm -r /gone`)
 	const describe = `for pid in 1 $(cat /a.pid /b.pid); do
 		nsenter -t $pid -m -u -i -n sh -c 'hostname; ls /sys/class/net; wget -qO- 127.0.0.1 2>&1'
 		grep -v ' /proc/fs ' /proc/$pid/mountinfo | cut -d ' ' -f 5- | sed 's/:[0-9]*//g; s/ - .*//' | sort
 	done
+	nsenter -t $(cat /isolated.pid) -n sh -c 'ip -o link show lo | cut -d " " -f 3; ip -o address'
 	cat /proc/$(cat /a.pid)/fd/3; grep -o /unit/cgroup.procs /proc/$(cat /a.pid)/mountinfo
 	for kind in mnt uts ipc net; do for p in /proc/[0-9]*; do readlink $p/ns/$kind; done | sort -u | wc -l; done`
 	want := h.run(describe)
@@ -91,7 +93,7 @@ func TestLostContentsOfSandboxesAreRefused(t *testing.T) {
 	must(t, h.Lifecycle.Start(t.Context(), s))
 	const up = "ip link set lo up; "
 	cases := []struct{ flags, script, want string }{
-		{"-n", "true", "loopback interface that is down"},
+		{"-n", "ip link set lo mtu 1280", "loopback interface that is changed"},
 		{"-n", up + "ip addr add 192.0.2.1/32 dev lo", "addresses or routes"},
 		{"-n", up + "echo 7 >/proc/sys/net/ipv4/ip_default_ttl", "net.ipv4.ip_default_ttl"},
 		{"-n", up + "httpd -p 80; sleep 999 | nc 127.0.0.1 80 & until netstat -tn | grep -q EST; do :; done", "TCP"},

@@ -1,6 +1,7 @@
 package netstate
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -37,14 +38,37 @@ func BeyondLoopback() (string, error) {
 		return "a firewall", nil
 	}
 
+	down, err := LoopbackDown()
+	if err != nil {
+		return "", err
+	}
 	var have, want configuration
 	if err := have.read(); err != nil {
 		return "", err
 	}
-	if err := osthread.Run(want.readNew); err != nil {
+	if err := osthread.Run(func() error { return want.readNew(down) }); err != nil {
 		return "", fmt.Errorf("failed to read the defaults of a new network namespace: %w", err)
 	}
 	return have.difference(want), nil
+}
+
+func loopback() netlink.Link {
+	return &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: 1, Name: "lo"}}
+}
+
+// LoopbackDown reports whether the loopback interface of the current namespace is down, as in a new namespace.
+func LoopbackDown() (bool, error) {
+	lo, err := netlink.LinkByIndex(loopback().Attrs().Index)
+	if err != nil {
+		return false, err
+	}
+	return lo.Attrs().Flags&net.FlagUp == 0, nil
+}
+
+// ResetLoopback returns the loopback interface of the current namespace to its state in a new namespace.
+func ResetLoopback() error {
+	address := &netlink.Addr{IPNet: &net.IPNet{IP: net.IPv4(127, 0, 0, 1), Mask: net.CIDRMask(8, 32)}}
+	return errors.Join(netlink.AddrDel(loopback(), address), netlink.LinkSetDown(loopback()))
 }
 
 // configuration describes a namespace without NICs.
@@ -72,12 +96,14 @@ func isLocalhost(message []byte) bool {
 }
 
 // readNew moves the thread to a new namespace.
-func (c *configuration) readNew() error {
+func (c *configuration) readNew(down bool) error {
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 		return err
 	}
-	if err := netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "lo"}}); err != nil {
-		return err
+	if !down {
+		if err := netlink.LinkSetUp(loopback()); err != nil {
+			return err
+		}
 	}
 	return c.read()
 }
@@ -87,7 +113,7 @@ func (c *configuration) difference(want configuration) string {
 		return "the interface " + c.Interfaces[i].Name
 	}
 	if !reflect.DeepEqual(c.Interfaces, want.Interfaces) {
-		return "a loopback interface that is down or changed"
+		return "a loopback interface that is changed"
 	}
 	if !reflect.DeepEqual(c.Listed, want.Listed) {
 		return "changed addresses or routes"

@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/sandbox"
 	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 )
 
@@ -117,6 +118,11 @@ func (w *writer) applyProcess(t *task, p process) error {
 	}
 	if err := p.pending.apply(w.remotes, t); err != nil {
 		return err
+	}
+	if p.LoopbackDown {
+		if err := sandbox.ResetLoopback(t.pidfd); err != nil {
+			return fmt.Errorf("failed to set its loopback interface down: %w", err)
+		}
 	}
 	for _, l := range p.MappedLocks { // first, because closing a descriptor releases the POSIX locks on its file
 		r, err := w.remotes.of(t)

@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/sandbox"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
@@ -167,6 +168,11 @@ func (r *reader) readProcess(t *task, p *process) error {
 	}
 	for _, l := range r.checker.locks[t] {
 		p.Locks = append(p.Locks, l.lock)
+	}
+	if slices.Contains(r.members("net")[1:], t) {
+		if p.LoopbackDown, err = sandbox.LoopbackDown(t.pidfd); err != nil {
+			return fmt.Errorf("failed to read its loopback interface: %w", err)
+		}
 	}
 	p.MappedLocks = r.checker.mappedLocks[t]
 	if p.OneShots, err = t.readOneShots(); err != nil {

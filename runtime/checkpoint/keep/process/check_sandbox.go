@@ -124,6 +124,9 @@ func (c *checker) checkEmptyDatagram(t *task, socket int, anyoneMaySend bool) er
 		if err := c.checkNamespace(t, kinds[i], fd); err != nil {
 			return err
 		}
+		if down, _ := sandbox.LoopbackDown(fd); down { // it fails for an IPC namespace
+			c.lasting(t, "it keeps a net namespace without processes whose loopback interface is down", offline)
+		}
 	}
 	return nil
 }

@@ -49,7 +49,9 @@ type process struct {
 	Files          []file       `json:"files,omitempty"`
 	Locks          []lock       `json:"locks,omitempty"`
 	MappedLocks    []mappedLock `json:"mapped_locks,omitempty"`
-	OneShots       []oneShots   `json:"one_shots,omitempty"`
+	// It is the first process of a further network namespace whose loopback interface is down.
+	LoopbackDown bool       `json:"loopback_down,omitempty"`
+	OneShots     []oneShots `json:"one_shots,omitempty"`
 	hidden
 	pending
 }

@@ -52,6 +52,28 @@ func (k Kind) Lost(fd int) (what string, err error) {
 	return what, nil
 }
 
+// LoopbackDown reports whether the loopback interface of a network namespace is down, as vsftpd leaves it for its
+// sessions. A restore sets it up, so the caller must then use ResetLoopback. fd is as for Kind.Lost.
+func LoopbackDown(fd int) (down bool, err error) {
+	err = inNetwork(fd, func() (err error) {
+		down, err = netstate.LoopbackDown()
+		return err
+	})
+	return down, err
+}
+
+// ResetLoopback sets the loopback interface of a restored network namespace down.
+func ResetLoopback(fd int) error { return inNetwork(fd, netstate.ResetLoopback) }
+
+func inNetwork(fd int, do func() error) error {
+	return osthread.Run(func() error {
+		if err := unix.Setns(fd, unix.CLONE_NEWNET); err != nil {
+			return err
+		}
+		return do()
+	})
+}
+
 func findInIPC() (string, error) {
 	for _, table := range []string{"shm", "msg", "sem"} {
 		found, err := hasRow("/proc/sysvipc/"+table, func([]string) bool { return true })

@@ -1,0 +1,4 @@
+title: ngIRCd
+packages: [ngircd]
+units: [ngircd]
+state: none

@@ -1,0 +1,4 @@
+title: vsftpd
+packages: [vsftpd]
+units: [vsftpd]
+state: disk

@@ -83,8 +83,8 @@ func TestPatchesOfCRIUNeedTheirContext(t *testing.T) {
 	got := sh(t, dir, unpack+`sed -i '1i /* a new line */' criu/*.c
 		sh "$PACKAGING/../../../runtime/checkpoint/criu/patches/extend.sh" .
 		head -n 1 criu/cr-service.c`)
-	const want = `"vzcluster counters devices jit mounts nodev omit quick sandbox share sparse stage streams tmpfs ` +
-		`watches workers"`
+	const want = `"vzcluster counters devices jit mounts nodev omit quick sandbox segments share sparse stage ` +
+		`streams tmpfs watches workers"`
 	if !strings.HasSuffix(got, want) {
 		t.Errorf("CRIU would report %s, want %s", got, want)
 	}

@@ -158,7 +158,9 @@ func (r *reader) socket(at uint64) (c connection, pieces []piece) {
 		}
 	default:
 		c, pieces = r.full(at)
-		r.open = append(r.open, addresses(common))
+		if r.Err == nil { // otherwise the memory may belong to another socket
+			r.open = append(r.open, addresses(common))
+		}
 	}
 	if c.Stage != "" {
 		c.endpoints = r.endpoints(common)

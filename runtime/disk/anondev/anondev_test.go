@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -83,11 +84,15 @@ func TestPoolKeepsOtherMountsOutOfItsRange(t *testing.T) {
 		t.Errorf("a container whose number is in use got %d, which is not a spare: %v", spare, err)
 	}
 	unmount()
-	p.locked(func() {
-		if _, held := p.held[want]; !held {
-			t.Errorf("the pool has not taken %d back", want)
-		}
-	})
+	// The superblock lives on while a mount namespace of another test has a copy of the mount.
+	held := false
+	for end := time.Now().Add(time.Minute); !held && time.Now().Before(end); time.Sleep(poll) {
+		p.Reclaim(1, want)
+		p.locked(func() { _, held = p.held[want] })
+	}
+	if !held {
+		t.Errorf("the pool has not taken %d back", want)
+	}
 }
 
 func TestEveryContainerHasItsOwnNumber(t *testing.T) {

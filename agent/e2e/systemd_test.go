@@ -73,7 +73,8 @@ func TestSystemd(t *testing.T) {
 	if a.UIDBase == b.UIDBase {
 		t.Errorf("both have the user ids from %d on", a.UIDBase)
 	}
-	k.inside("deb-a", "systemd-run -q --unit apart -p Type=forking unshare -n setsid -f sleep 1000")
+	k.inside("deb-a", "systemd-run -q --unit apart -p Type=forking unshare -n "+
+		"sh -c 'ip link set lo mtu 1280; setsid -f sleep 1000'")
 	if r := k.try("migrate", "deb-a", "--check-only"); r.code != 7 || !strings.Contains(r.stdout, "apart.service") {
 		t.Errorf("the preflight does not name the unit with a network of its own: %s", r)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
 	"github.com/vzcluster/vzcluster/runtime/network/netstate"
 	"github.com/vzcluster/vzcluster/runtime/network/wireguard"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 )
 
 // transfer implements runtime.NetworkTransfer.
@@ -87,6 +88,10 @@ func (t *transfer) SaveState(id, pid int, nics []runtime.NIC) (own runtime.Netwo
 	})
 	if err != nil {
 		return own, fmt.Errorf("failed to read the network state of process %d: %w", pid, err)
+	}
+	own.Version = formatversion.First
+	if len(l.Tunnels(time.Time{})) > 0 {
+		own.Version = formatversion.CheckpointWithWireGuard
 	}
 	if own.Layout, err = json.Marshal(l); err == nil {
 		own.Firewall, err = json.Marshal(f)

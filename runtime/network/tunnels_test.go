@@ -19,10 +19,11 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/network/netstate"
 	"github.com/vzcluster/vzcluster/runtime/network/wireguard"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-// needWireGuard skips a test that package agent/e2e/vm runs on a kernel that has WireGuard.
+// needWireGuard skips a test that `make test-kernels` runs on kernels that have WireGuard.
 func needWireGuard(t *testing.T) {
 	t.Helper()
 	testenv.NeedRoot(t)
@@ -124,7 +125,11 @@ func TestOwnWireGuardIsRestored(t *testing.T) {
 	const show = interfaces + routing +
 		"; ip link show wg0; nft list ruleset; cat /proc/sys/net/ipv4/conf/all/src_valid_mark"
 	was, devices := a.sh(t, show), a.wireGuardDevices(t)
-	succeed(t, b.restoreState(n, a.networkState(t, n), true))
+	saved := a.networkState(t, n)
+	if saved.Version != formatversion.CheckpointWithWireGuard {
+		t.Errorf("the state has format version %d, whose readers know no WireGuard", saved.Version)
+	}
+	succeed(t, b.restoreState(n, saved, true))
 	if info, err := os.Stat(n.tunnels.path(101)); err != nil || info.Mode() != 0o600 {
 		t.Errorf("the file with the keys is %v, %v", info, err)
 	}

@@ -25,6 +25,10 @@ var ErrNewer = errors.New("written by a newer version")
 // lowest version that can hold its data, not the newest one that it knows.
 const First = 1
 
+// CheckpointWithWireGuard is the version of a checkpoint that has WireGuard interfaces. A reader of version 1 would
+// resume the container without them, and their traffic would take other routes unencrypted.
+const CheckpointWithWireGuard = 2
+
 // Kind is a kind of stored data that has a version of its own.
 type Kind struct {
 	newest int    // this build reads all versions from First to this one
@@ -39,7 +43,7 @@ var (
 	DataDir    = Kind{newest: 1, file: "format"}        // data_dir, and its directory of containers
 	RunDir     = Kind{newest: 1, file: "format"}        // run_dir
 	Standby    = Kind{newest: 1, file: "format"}        // a standby copy
-	Checkpoint = Kind{newest: 1, file: "vz-format.img"} // a migration sends only files that end in .img
+	Checkpoint = Kind{newest: 2, file: "vz-format.img"} // a migration sends only files that end in .img
 )
 
 // Newest returns the highest version that this build reads.

@@ -1,6 +1,7 @@
 """Runs the client of one program of the catalog, and holds what several clients share.
 
     catalog.py DIRECTORY ADDRESS
+    catalog.py DIRECTORY            # only prints whether the client has stored(): true or false
 
 DIRECTORY/client.py defines a class Client. Its constructor connects to the address. request(n) sends request number n
 and raises an exception unless the answer is right. If the program stores data, stored() returns the number of the last
@@ -146,7 +147,7 @@ def watch_input(stop):
     stop.set()
 
 
-def main(directory, address):
+def main(directory, address=None):
     if os.getpgid(0) != os.getpid():
         os.setpgid(0, 0)
     os.chdir(directory)
@@ -156,6 +157,9 @@ def main(directory, address):
     threading.Thread(target=watch_input, args=[stop], daemon=True).start()
     module = importlib.import_module("client")
     has_state = hasattr(module.Client, "stored")
+    if address is None:
+        print(str(has_state).lower())
+        return
 
     began = time.monotonic_ns()
     client = module.Client(address)

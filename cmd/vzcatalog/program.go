@@ -97,6 +97,18 @@ func (p *program) load() error {
 	return nil
 }
 
+// checkClient returns an error unless the client has the method stored exactly if the program has state.
+func (p *program) checkClient(hasStored bool) error {
+	switch {
+	case hasStored && p.State == noState:
+		return fmt.Errorf("client.py has stored(), whose result would not be checked; set state to %s or %s",
+			memoryState, diskState)
+	case !hasStored && p.State != noState:
+		return fmt.Errorf("state is %s, but client.py has no stored(); add it, or set state to %s", p.State, noState)
+	}
+	return nil
+}
+
 // selectPrograms returns one part of the programs whose names match a pattern. The part "2/3" has every third program,
 // beginning with the second.
 func selectPrograms(programs []program, pattern, part string) ([]program, error) {

@@ -48,6 +48,18 @@ func TestBadProgramsAreRefused(t *testing.T) {
 	}
 }
 
+func TestClientMustMatchTheState(t *testing.T) {
+	for state, needsStored := range map[string]bool{noState: false, memoryState: true, diskState: true} {
+		p := program{State: state}
+		if err := p.checkClient(needsStored); err != nil {
+			t.Errorf("state %s: %v", state, err)
+		}
+		if p.checkClient(!needsStored) == nil {
+			t.Errorf("state %s accepts a client for which stored() is %t", state, !needsStored)
+		}
+	}
+}
+
 func TestPartsCoverEachProgramOnce(t *testing.T) {
 	programs := []program{{name: "a"}, {name: "b"}, {name: "c"}, {name: "d"}, {name: "e"}}
 	var got []string

@@ -81,8 +81,14 @@ func (t *trial) setUp(ctx context.Context) error {
 		return err
 	}
 	unpack := fmt.Sprintf("mkdir %[1]s/%[2]s; tar -xC %[1]s/%[2]s", clientDir, p.name)
-	_, err = t.bed.shell(ctx, clientContainer, strings.NewReader(archive), unpack)
-	return err
+	if _, err := t.bed.shell(ctx, clientContainer, strings.NewReader(archive), unpack); err != nil {
+		return err
+	}
+	stores, err := t.bed.shell(ctx, clientContainer, nil, fmt.Sprintf("python3 %s %s/%s", harnessPath, clientDir, p.name))
+	if err != nil {
+		return fmt.Errorf("failed to load client.py: %w", err)
+	}
+	return p.checkClient(strings.TrimSpace(stores) == "true")
 }
 
 // fetch runs the fetch.sh of a program that Debian lacks, and returns the directory that it filled. Without that

@@ -22,6 +22,8 @@ import (
 
 // liveReport is the output of 'doctor --live -o json'.
 type liveReport struct {
+	Progress string `json:"-"` // the standard error
+
 	Passed int
 	Checks []struct{ Host, Name, Result, Detail, Remedy string }
 	Hops   []struct {
@@ -58,6 +60,7 @@ func (k *kit) liveReport(code int, words []string, flags ...string) (report live
 	if err := json.Unmarshal([]byte(r.stdout), &report); err != nil || r.code != code || missing {
 		k.t.Fatalf("want exit code %d and %q, got %v", code, words, r)
 	}
+	report.Progress = r.stderr
 	for _, c := range report.Checks {
 		if c.Result == "failed" {
 			k.t.Logf("%s/%s: %s; %s", c.Host, c.Name, c.Detail, c.Remedy)
@@ -171,7 +174,13 @@ func TestDoctorLiveFindsFaultsOfTheClusterPort(t *testing.T) {
 	k.waitForSoundHosts()
 
 	k.setSwitchMTU("host3", 1400)
-	got = k.liveReport(1, []string{"are lost"}).with("failed")
+	report := k.liveReport(1, []string{"are lost"})
+	beforeChecks, _, _ := strings.Cut(report.Progress, "checking DNS")
+	hadToWait := strings.Contains(beforeChecks, "still waiting for host3")
+	if hadToWait && !strings.Contains(beforeChecks, "host3: mtu FAILED") {
+		t.Errorf("the command waits without naming the cause:\n%s", report.Progress)
+	}
+	got = report.with("failed")
 	if strings.TrimPrefix(got, "host3/start ") != "host3/mtu" {
 		t.Errorf("with a small MTU at the switch, these failed: %s", got)
 	}
@@ -205,6 +214,9 @@ func TestDoctorLiveSkipsHosts(t *testing.T) {
 	if got := report.with("ok"); got != "host1/start host1/dns host1/port" {
 		t.Errorf("on a single host, these passed: %s", got)
 	}
+
+	k.mustFail(2, []string{"cannot publish port 7950", "--port"}, "doctor", "--live", "--port", "7950")
+	k.waitForNoTestObjects()
 
 	k.vz("host", "cordon", "host1")
 	k.doctorLive(4, nil)

@@ -333,6 +333,13 @@ func sizeVerdict(t trial) verdict {
 	return fail(mtuRemedy, "%s", t.Error)
 }
 
+// hostSizeVerdict is sizeVerdict for packets to the address of a host.
+func hostSizeVerdict(t trial) verdict {
+	v := sizeVerdict(t)
+	v.Detail = "between " + t.to + " and " + t.from + ": " + v.Detail
+	return v
+}
+
 // sharesIPVersion reports whether a port at the host's address can be forwarded to one of the addresses.
 func sharesIPVersion(h api.Host, addresses []netip.Addr) bool {
 	own, err := netip.ParseAddrPort(h.Address)

@@ -176,8 +176,9 @@ func TestBrokenHostIsNotFull(t *testing.T) {
 	for why, want := range map[string]result{
 		"memory: needs 64M, 0 free on b": skipped, "b is down": failed, "b is unhealthy": failed,
 	} {
-		refusal := api.Errorf(api.CodeNoFit, "", "no host can take it: %s", why)
-		if got := startVerdict(api.Host{Name: "b"}, refusal); got.Result != want {
+		refusal := api.Errorf(api.CodeNoFit, "use --wait-for-capacity", "no host can take it: %s", why)
+		got := startVerdict(api.Host{Name: "b"}, refusal)
+		if got.Result != want || strings.Contains(got.Detail, "--wait") {
 			t.Errorf("%s: got %+v", why, got)
 		}
 	}

@@ -59,6 +59,15 @@ type check struct {
 	verdict
 }
 
+// problem explains a check that did not pass, in one or two lines.
+func (c check) problem() string {
+	text := fmt.Sprintf("%s: %s %s: %s", c.Host, c.Name, c.Result.String(), c.Detail)
+	if c.Remedy != "" {
+		text += "\n  next: " + c.Remedy
+	}
+	return text
+}
+
 // hop is one live migration.
 type hop struct {
 	From string `json:"from"`
@@ -182,12 +191,8 @@ func (r *report) problems() string {
 			})
 		}
 		for _, c := range checks {
-			if c.Result == passed {
-				continue
-			}
-			fmt.Fprintf(&b, "%s: %s %s: %s\n", c.Host, c.Name, c.Result.String(), c.Detail)
-			if c.Remedy != "" {
-				fmt.Fprintf(&b, "  next: %s\n", c.Remedy)
+			if c.Result != passed {
+				fmt.Fprintln(&b, c.problem())
 			}
 		}
 	}

@@ -2,10 +2,12 @@ package livecheck
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -55,16 +57,24 @@ func (r *run) startResidents(ctx context.Context) error {
 	started := make([]*testContainer, len(r.hosts))
 	errs := make([]error, len(r.hosts))
 	var starting sync.WaitGroup
+	var latest atomic.Pointer[testContainer]
 	for i, h := range r.hosts {
-		if verdicts[i] = admit(h); verdicts[i].Result == passed {
-			starting.Go(func() {
-				notice := time.AfterFunc(stepTimeout/6, func() {
-					r.progressf("still waiting for %s, for at most %s; a wrong MTU can cause that", h.Name, stepTimeout)
-				})
-				defer notice.Stop()
-				started[i], errs[i] = r.containers.start(ctx, h.Name, nil)
-			})
+		if verdicts[i] = admit(h); verdicts[i].Result != passed {
+			continue
 		}
+		starting.Go(func() {
+			waiting, stopWaiting := context.WithCancel(ctx)
+			defer stopWaiting()
+			starting.Go(func() {
+				if wait.Sleep(waiting, usualStart) == nil {
+					r.explainDelay(waiting, h, latest.Load())
+				}
+			})
+			started[i], errs[i] = r.containers.start(ctx, h.Name, nil)
+			if errs[i] == nil {
+				latest.Store(started[i])
+			}
+		})
 	}
 	starting.Wait()
 
@@ -84,6 +94,28 @@ func (r *run) startResidents(ctx context.Context) error {
 	return ctx.Err()
 }
 
+// usualStart is the time after which a start is slow.
+const usualStart = 15 * time.Second
+
+// explainDelay says at once if a host is slow because it loses large packets, which stalls TCP for minutes. The run
+// still waits, because it could not remove a container from that host either. from sends the packets, and may be nil.
+func (r *run) explainDelay(ctx context.Context, h api.Host, from *testContainer) {
+	r.progressf("still waiting for %s", h.Name)
+	if from == nil {
+		return
+	}
+	t := trial{from: from.host, to: h.Name, Task: hostPacketsTask(h)}
+	t.Outcome = r.containers.try(ctx, from, t.Task)[0]
+	if v := hostSizeVerdict(t); v.Result == failed {
+		r.progressf("%s", check{h.Name, checkMTU, v}.problem())
+	}
+}
+
+func hostPacketsTask(h api.Host) probe.Task {
+	address, _, _ := net.SplitHostPort(h.Address) // the task reports an invalid address
+	return probe.Task{Kind: probe.Packets, Address: address}
+}
+
 // endsRun reports whether an error concerns the request or the cluster, so that it says nothing about a host.
 func endsRun(err error) bool {
 	code := api.CodeOf(err)
@@ -92,9 +124,17 @@ func endsRun(err error) bool {
 
 func startVerdict(h api.Host, err error) verdict {
 	if lacksCapacity(h.Name, err) || api.CodeOf(err) == api.CodeConflict {
-		return skip("", "it cannot take a test container: %v", err)
+		return skip("", "it cannot take a test container: %s", withoutHint(err))
 	}
-	return fail(hostRemedy(h), "the test container did not start: %v", err)
+	return fail(hostRemedy(h), "the test container did not start: %s", withoutHint(err))
+}
+
+// withoutHint returns the message of an error. The hint of a refused request names flags of other commands.
+func withoutHint(err error) string {
+	if known := (*api.Error)(nil); errors.As(err, &known) {
+		return known.Message
+	}
+	return err.Error()
 }
 
 func hostRemedy(h api.Host) string {
@@ -183,14 +223,11 @@ func (r *run) checkUnstarted(ctx context.Context) {
 		if r.report.result(h.Name, checkStart) != failed {
 			continue
 		}
-		address, _, _ := net.SplitHostPort(h.Address) // the task reports an invalid address
-		trials = append(trials,
-			trial{from: r.started[0], to: h.Name, Task: probe.Task{Kind: probe.Packets, Address: address}})
+		trials = append(trials, trial{from: r.started[0], to: h.Name, Task: hostPacketsTask(h)})
 	}
 	r.tryAll(ctx, trials)
 	for _, t := range trials {
-		if v := sizeVerdict(t); v.Result == failed {
-			v.Detail = "between " + t.to + " and " + t.from + ": " + v.Detail
+		if v := hostSizeVerdict(t); v.Result == failed {
 			r.report.record(t.to, checkMTU, v)
 		}
 	}

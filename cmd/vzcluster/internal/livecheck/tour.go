@@ -150,7 +150,7 @@ func (t *tour) hop(ctx context.Context, from, to string) (hop, error) {
 	case endsRun(err):
 		return h, err
 	case lacksCapacity(to, err):
-		h.verdict = skip("", "%v", err)
+		h.verdict = skip("", "%s", withoutHint(err))
 		return h, nil
 	case err != nil:
 		h.verdict = t.migrationVerdict(to, err)

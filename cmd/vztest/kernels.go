@@ -167,10 +167,11 @@ func testPackages() ([]string, error) {
 }
 
 // startTests runs a test binary in the directory of a package, with a pattern. The output passes through a file,
-// because ssh would wait for any process that a failed test leaves behind.
+// because ssh would wait for any process that a failed test leaves behind. Debian 13's /tmp is a tmpfs, on which the
+// tests of disks would skip.
 const startTests = `cd /src/%s && rm -f /var/tmp/log && : >/var/tmp/log || exit
 tail -n +1 -s 0.3 -f --pid=$$ /var/tmp/log &
-export VZCLUSTER_TEST_STRICT=1 RAPID_SEED=1
+export VZCLUSTER_TEST_STRICT=1 RAPID_SEED=1 TMPDIR=/var/tmp
 exec /var/tmp/package.test -test.v=test2json -test.paniconexit0 -test.timeout=2h -test.run=%s >>/var/tmp/log 2>&1`
 
 // install compiles the tests of a package on this machine, and copies them to the other one.

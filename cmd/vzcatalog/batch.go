@@ -37,7 +37,7 @@ func runBatch(ctx context.Context, bed *testbed, programs []program) (results []
 
 	// The programs take turns, so that one does not lengthen the downtime of another.
 	for _, t := range trials {
-		t.attempt(ctx, setupStep, func(ctx context.Context) error { return t.waitForBoot(ctx, span{}) })
+		t.attempt(ctx, setupStep, t.begin)
 		t.attempt(ctx, migrationStep, t.migrate)
 		t.attempt(ctx, sleepStep, t.sleep)
 		t.attempt(ctx, snapshotStep, t.snapshot)

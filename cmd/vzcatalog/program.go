@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/goccy/go-yaml"
 )
@@ -95,6 +96,19 @@ func (p *program) load() error {
 		}
 	}
 	return nil
+}
+
+// relaxedOptions returns the sandbox options that the program's units lack. It takes api.Container.RelaxedUnits.
+func (p *program) relaxedOptions(byUnit map[string][]string) (options []string) {
+	for _, unit := range p.Units {
+		file := strings.TrimSuffix(unit, ".service")
+		if template, _, isInstance := strings.Cut(file, "@"); isInstance {
+			file = template + "@"
+		}
+		options = append(options, byUnit[file+".service"]...)
+	}
+	slices.Sort(options)
+	return slices.Compact(options)
 }
 
 // checkClient returns an error unless the client has the method stored exactly if the program has state.

@@ -60,6 +60,16 @@ func TestClientMustMatchTheState(t *testing.T) {
 	}
 }
 
+func TestOnlyTheProgramsUnitsCountAsRelaxed(t *testing.T) {
+	p := program{Units: []string{"a", "b@1", "c.service", "d"}}
+	got := p.relaxedOptions(map[string][]string{
+		"a.service": {"Y"}, "b@.service": {"X", "Y"}, "c.service": {"W"}, "other.service": {"Z"},
+	})
+	if want := []string{"W", "X", "Y"}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
 func TestPartsCoverEachProgramOnce(t *testing.T) {
 	programs := []program{{name: "a"}, {name: "b"}, {name: "c"}, {name: "d"}, {name: "e"}}
 	var got []string

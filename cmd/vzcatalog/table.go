@@ -30,6 +30,7 @@ type result struct {
 	outcomes map[step]outcome
 	downtime time.Duration // the median of its live migrations; 0: not measured
 	wake     time.Duration // from the first packet to the first answer; 0: not measured
+	relaxed  []string      // the sandbox options that vzcluster has turned off in the program's units, sorted
 }
 
 func (r result) failed() bool {
@@ -47,6 +48,9 @@ func (r result) summary() string {
 		return "Not run"
 	}
 	var refusals, omissions []string
+	if len(r.relaxed) > 0 {
+		omissions = append(omissions, "runs without `"+strings.Join(r.relaxed, "` and `")+"`")
+	}
 	for _, s := range operations {
 		switch r.outcomes[s] {
 		case refused:

@@ -12,7 +12,7 @@ func TestMergeRows(t *testing.T) {
 	results := []result{
 		{
 			program: program{Title: "C"}, version: "1.2~rc+dfsg",
-			downtime: 340 * time.Millisecond, wake: 2 * time.Second,
+			downtime: 340 * time.Millisecond, wake: 2 * time.Second, relaxed: []string{"PrivateUsers"},
 			outcomes: map[step]outcome{
 				setupStep: passed, migrationStep: passed, sleepStep: passed, snapshotStep: passed,
 			},
@@ -30,7 +30,7 @@ func TestMergeRows(t *testing.T) {
 	const want = start +
 		"| a | 3 | sleep **refused**: FUSE | - | - |\n" +
 		"| b | 2 | **Fails** in the sleep | - | - |\n" +
-		"| C | 1.2 | Passes; failover not run | 0.3 s | 2.0 s |\n" +
+		"| C | 1.2 | Passes; runs without `PrivateUsers`; failover not run | 0.3 s | 2.0 s |\n" +
 		"| D | 0 | Passes | - | - |\n| e | 0 | Passes | - | - |\n" + end
 	if got, err := mergeRows(page, sharedKernelSection, results); got != want || err != nil {
 		t.Errorf("got %v and\n%s\nwant\n%s", err, got, want)

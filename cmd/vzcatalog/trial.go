@@ -129,6 +129,19 @@ func (t *trial) waitForBoot(ctx context.Context, want span) error {
 	return err
 }
 
+// begin connects the first client, and records what the program's sandbox lacks.
+func (t *trial) begin(ctx context.Context) error {
+	if err := t.waitForBoot(ctx, span{}); err != nil {
+		return err
+	}
+	var c api.Container
+	if err := t.bed.decode(ctx, &c, "show", t.program.name); err != nil {
+		return err
+	}
+	t.relaxed = t.program.relaxedOptions(c.RelaxedUnits)
+	return nil
+}
+
 // reconnect starts a new client, whose first attempt must succeed, and checks which requests the program holds.
 func (t *trial) reconnect(ctx context.Context, want span) (err error) {
 	if t.client, err = startClient(ctx, t.bed, t.program, t.address); err != nil {

@@ -24,9 +24,10 @@ var prepareMachine string
 
 // notInMachines lists what the rule of kernelTests would select, although it is not about the kernel.
 var notInMachines = []testID{
-	// They run the go command, or programs that only make machines unpacks.
+	// They run the go command or make, or programs that only make machines unpacks.
 	{"cmd/vzcluster/packaging", ""},
 	{"cmd/vztest", ""},
+	{"runtime/engine", "TestProgramMatchesItsSource"},
 	{"runtime/files/restic", "TestS3"},
 	{"runtime/network/nameserver", "TestSameAnswersAsNSD"},
 }

@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -291,6 +293,47 @@ func TestLimitBelowUsageIsRejected(t *testing.T) {
 	}
 	if got := files(t, m)["memory.max"]; got != before["memory.max"] {
 		t.Errorf("memory.max = %s", got)
+	}
+}
+
+// fill writes 48 MiB to a file from inside the container's memory cgroup.
+func fill(t *testing.T, m *Manager, file *os.File) {
+	t.Helper()
+	const script = `echo $$ >"$0" && exec dd if=/dev/zero bs=1M count=48 conv=fsync status=none`
+	dd := exec.Command("sh", "-c", script, m.memory.at(m.Path(ct), "cgroup.procs"))
+	dd.Stdout = file
+	dd.Stderr = t.Output()
+	if err := dd.Run(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestLowerLimitDropsCachesButNoData(t *testing.T) {
+	for dir, want := range map[string]error{"/var/tmp": nil, "/dev/shm": syscall.EBUSY} {
+		t.Run(filepath.Base(dir), func(t *testing.T) {
+			m := open(t, "")
+			if err := m.Create(ct, runtime.Limits{RAM: 128 << 20}, 0); err != nil {
+				t.Fatal(err)
+			}
+			file, err := os.CreateTemp(dir, "vztest-")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer os.Remove(file.Name())
+			defer file.Close()
+			fill(t, m, file)
+
+			result := make(chan error, 1)
+			go func() { result <- m.Update(ct, runtime.Limits{RAM: 16 << 20}) }()
+			select {
+			case err := <-result:
+				if !errors.Is(err, want) {
+					t.Errorf("Update = %v, want %v", err, want)
+				}
+			case <-time.After(time.Minute):
+				t.Error("Update does not return")
+			}
+		})
 	}
 }
 

@@ -163,20 +163,26 @@ func (m *Manager) Reclaim(id int, bytes int64) error {
 		file = m.memory.at(m.Path(id), "memory.reclaim")
 	}
 	err := osthread.Run(func() error {
-		fd, err := unix.Open(file, unix.O_WRONLY|unix.O_CLOEXEC, 0)
-		if err != nil {
-			return err
-		}
-		defer unix.Close(fd)
 		thread := unix.Gettid()
 		interrupt := time.AfterFunc(reclaimTime, func() { _ = unix.Tgkill(os.Getpid(), thread, unix.SIGURG) })
 		defer interrupt.Stop()
-		_, err = unix.Write(fd, []byte(number(bytes)))
-		return err
+		return requestReclaim(file, bytes)
 	})
 	partial := errors.Is(err, unix.EINTR) || errors.Is(err, unix.EAGAIN)
 	if err != nil && !partial {
 		return fmt.Errorf("cannot reclaim the memory of container %d: %w", id, notFound(err))
 	}
 	return nil
+}
+
+// requestReclaim writes a number of bytes to memory.reclaim or memory.force_empty. It returns EAGAIN if the kernel
+// reclaimed less, and EINTR after a signal. Package os would take EAGAIN for a full buffer, and wait forever.
+func requestReclaim(file string, bytes int64) error {
+	fd, err := unix.Open(file, unix.O_WRONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	_, err = unix.Write(fd, []byte(number(bytes)))
+	return err
 }

@@ -1,6 +1,7 @@
 package cgroup
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -100,17 +101,21 @@ func (c v2) settings(path string, l runtime.Limits, on hardware) ([]setting, err
 // reclaim reduces memory usage to a new limit. Like v1, it fails if that is impossible; v2 would kill processes
 // instead.
 func (c v2) reclaim(path string, ram int64) error {
-	usage := filepath.Join(c.root, path, "memory.current")
-	now, err := readNumber(usage)
-	if err != nil || ram == 0 || now <= ram {
-		return nil
+	exhausted := false
+	for {
+		now, err := readNumber(filepath.Join(c.root, path, "memory.current"))
+		if err != nil || ram == 0 || now <= ram {
+			return nil
+		}
+		if exhausted {
+			return fmt.Errorf("%d bytes of memory are in use: %w", now, syscall.EBUSY)
+		}
+		err = requestReclaim(filepath.Join(c.root, path, "memory.reclaim"), now-ram)
+		if err == nil {
+			return nil // a container that reads files has new caches already, which the limit drops
+		}
+		exhausted = !errors.Is(err, syscall.EINTR)
 	}
-	// The write fails if the kernel reclaims less than requested; the check below covers that.
-	_ = os.WriteFile(filepath.Join(c.root, path, "memory.reclaim"), []byte(number(now-ram)), 0)
-	if now, err = readNumber(usage); err == nil && now > ram {
-		return fmt.Errorf("%d bytes of memory are in use: %w", now, syscall.EBUSY)
-	}
-	return nil
 }
 
 // afterUpdate sets the parent's memory.min to the sum of its children's. The kernel would share a smaller value among

@@ -113,8 +113,9 @@ func TestClassAgreesWithTheKernel(t *testing.T) {
 		}
 	}
 	for flag := range strings.FieldsSeq(string(regexp.MustCompile(`(?m)^(flags|Features).*`).Find(info))) {
-		// ours is its ospke
-		if slices.Contains(known, flag) && !slices.Contains(class.Features, flag) && flag != "pku" {
+		// Our pku is the kernel's ospke. On AMD, it shows 3dnowprefetch even if CPUID does not, as under QEMU.
+		sameMeaning := slices.Contains(known, flag) && flag != "pku" && flag != "3dnowprefetch"
+		if sameMeaning && !slices.Contains(class.Features, flag) {
 			t.Errorf("%s is missing in %v", flag, class.Features)
 		}
 	}

@@ -110,13 +110,19 @@ const (
 		`[0-9]+|isolated \w+|macvlan mode \w+|Q id [0-9]+';`
 )
 
+// The kernel uses up a table's handle whenever it repeats a transaction after loading a module.
+const withoutTableHandles = "nft -a -s list ruleset | sed '/^table/s/ # handle.*//'"
+
+// A container cannot load these modules. A host with the package has loaded them.
+const hasLegacyTables = "ipset list && cat /proc/net/ip_tables_names /proc/net/ip6_tables_names"
+
 // The network state that a container has set is the same in its next namespace.
 func TestNetworkStateIsRestored(t *testing.T) {
 	testenv.NeedRoot(t)
 	for name, c := range map[string]struct{ needs, set, show string }{
 		"nothing":  {show: interfaces + routing},
 		"nftables": {set: withRuleset, show: "nft -s list ruleset"},
-		"handles": {show: "nft -a -s list ruleset", set: withRuleset + `nft add chain inet filter gone; nft add rule inet filter gone drop; nft delete chain inet filter gone
+		"handles": {show: withoutTableHandles, set: withRuleset + `nft add chain inet filter gone; nft add rule inet filter gone drop; nft delete chain inet filter gone
 			for i in 1 2 3; do nft insert rule inet filter input tcp dport { $i, 9 } drop; nft add rule inet filter input index $((7 - i)) udp dport $i drop; done
 			nft add chain inet filter young; nft add element inet filter verdicts { 7 : jump young }; nft add rule inet filter input accept`},
 		"replaced": {
@@ -149,7 +155,7 @@ func TestNetworkStateIsRestored(t *testing.T) {
 		"modules": {needs: "ip link add type dummy", show: interfaces + routing + "; nft -s list ruleset", set: `ip link add vip up type dummy
 			ip address add 192.0.2.1/32 dev vip; ip link add eth0.5 link eth0 up type vlan id 5
 			nft 'table inet f { flowtable fast { hook ingress priority 0; devices = { eth0, vip }; }; chain c { type filter hook forward priority 0; flow add @fast; }; }'`},
-		"iptables": {needs: "ipset list", show: "ipset save | sed 's/timeout [0-9]*/timeout/' | sort; iptables-nft -S; iptables-legacy -S; iptables-legacy -t nat -S; ip6tables-legacy -S", set: `
+		"iptables": {needs: hasLegacyTables, show: "ipset save | sed 's/timeout [0-9]*/timeout/' | sort; iptables-nft -S; iptables-legacy -S; iptables-legacy -t nat -S; ip6tables-legacy -S", set: `
 			ipset create gone hash:ip; ipset create all list:set; ipset create banned hash:ip timeout 600 comment counters; ipset create many hash:net hashsize 8192
 			ipset create ports bitmap:port range 1-1024; ipset add ports 22; ipset destroy gone; ipset add all banned; ipset add banned 192.0.2.9 comment ssh
 			for i in $(seq 20); do seq -f "add many 10.$i.%g.0/24" 250; done | ipset restore

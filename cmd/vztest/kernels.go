@@ -37,9 +37,9 @@ var notInMachines = []testID{
 func kernelTests(tests []test, dirs []string, pattern *regexp.Regexp) []test {
 	tests = slices.DeleteFunc(slices.Clone(tests), func(t test) bool {
 		facesKernel := t.root || strings.HasPrefix(t.dir, "runtime/")
-		endToEnd := within(t.dir, endToEndDir+"/...") // several agents are too much for one emulated CPU
+		runsCluster := t.agents || within(t.dir, endToEndDir+"/...") // too much for one emulated CPU
 		listed := slices.ContainsFunc(notInMachines, func(id testID) bool { return id.covers(t) })
-		return !facesKernel || endToEnd || listed || !pattern.MatchString(t.name)
+		return !facesKernel || runsCluster || listed || !pattern.MatchString(t.name)
 	})
 	if len(dirs) == 0 {
 		dirs = []string{"runtime/...", "migrate/...", "..."} // the closest to the kernel first

@@ -14,6 +14,7 @@ func TestKernelTestsAreSelected(t *testing.T) {
 		{testID: testID{"agent/e2e", "TestJoin"}, root: true},
 		{testID: testID{"agent/e2e/vm", "TestReboot"}, root: true},
 		{testID: testID{"agent/lab", "TestUp"}, root: true},
+		{testID: testID{"agent/ownership", "TestOrphans"}, root: true, agents: true},
 		{testID: testID{"cluster", "TestParse"}},
 		{testID: testID{"cmd/vzcluster/packaging", "TestScripts"}, root: true},
 		{testID: testID{"migrate/memory", "TestPages"}, root: true},

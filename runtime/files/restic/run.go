@@ -37,7 +37,7 @@ func (c call) with(flag string) call {
 	return c
 }
 
-func (r Repository) run(ctx context.Context, c call) error {
+func (r Repository) runOnce(ctx context.Context, c call) error {
 	running, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
 	var secrets memoryFiles
@@ -50,10 +50,14 @@ func (r Repository) run(ctx context.Context, c call) error {
 	w := newWatcher(c.args[0], cmp.Or(r.StallTimeout, DefaultStallTimeout), abort)
 	defer w.stop()
 	cmd.Stdout = c.out
-	cmd.Stderr = &lines{each: w.observe}
-	if c.message != nil {
-		cmd.Stderr = &lines{each: func(line []byte) { w.observe(line); c.message(line) }}
-	}
+	badCache := false
+	cmd.Stderr = &lines{each: func(line []byte) {
+		badCache = badCache || reportsCacheVersion(line)
+		w.observe(line)
+		if c.message != nil {
+			c.message(line)
+		}
+	}}
 	if c.line != nil {
 		cmd.Stdout = &lines{each: c.line}
 	}
@@ -68,6 +72,8 @@ func (r Repository) run(ctx context.Context, c call) error {
 		return context.Cause(ctx)
 	case running.Err() != nil:
 		return r.explain(context.Cause(running))
+	case badCache:
+		return fmt.Errorf("%w; delete %s", errCacheVersion, r.CacheDir)
 	case errors.As(err, &exit):
 		log, _ := os.ReadFile(sshLog) // without it, the error has only the words of restic
 		return r.explain(w.failure(exit, string(log)))

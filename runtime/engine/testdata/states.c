@@ -190,6 +190,8 @@ static void in_tmpfs(void) {
 		struct inotify_event event;
 		char link[32];
 		sprintf(link, "/proc/self/fd/%d", files[i]);
+		char name[64] = "";
+		CHECK(readlink(link, name, sizeof name - 1) > 0 && (i != 1 || !strcmp(name, "/dev/shm/deleted (deleted)")));
 		CHECK(flock(open(link, O_RDONLY), LOCK_SH | LOCK_NB) < 0);
 		CHECK(pwrite(files[i], "b", 1, 1) == 1 && strcmp(pages[i], "ab") == 0);
 		CHECK(read(queue, &event, sizeof event) > 0 && event.wd == i + 1 && event.mask == IN_MODIFY);

@@ -229,6 +229,9 @@ func TestDoctorLiveSkipsHosts(t *testing.T) {
 		t.Errorf("a host connects to a port that is not published: %v", err)
 	}
 	k.mustFail(3, []string{"not found"}, "doctor", "--live", "--network", "none")
+	k.vz("network", "create", "bare", "--overlay")
+	k.mustFail(2, []string{"no address pool"}, "doctor", "--live", "--network", "bare")
+	k.mustFail(2, []string{"--port needs"}, "doctor", "--live", "--network", "lan", "--port", "8080")
 
 	k.vz("host", "activate", "host1")
 	if err := k.lab.PowerOff(t.Context(), "host2"); err != nil {

@@ -1,6 +1,7 @@
 package network
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -61,6 +62,9 @@ func (h *host) segment(s runtime.Segment) (netlink.Link, error) {
 func (h *host) bridge(s runtime.Segment) (netlink.Link, error) {
 	name := naming.Bridge(s, h.conf.Bridge)
 	bridge, err := netlink.LinkByName(name)
+	if errors.As(err, new(netlink.LinkNotFoundError)) && name == s.Bridge {
+		return nil, fmt.Errorf("bridge %s: %w; create it on this host", name, err)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("bridge %s: %w", name, err)
 	}

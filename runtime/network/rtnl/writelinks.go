@@ -185,7 +185,11 @@ func Create(want object.Link, encrypted func(iproute.Vxlan) error) (err error) {
 		err = iproute.LinkAdd(&vxlan)
 	}
 	if errors.Is(err, errors.ErrUnsupported) {
-		return fmt.Errorf("the kernel has no %s interfaces; load the module 8021q or vxlan", want.Type)
+		module := string(want.Type)
+		if want.Type == object.VLAN {
+			module = "8021q"
+		}
+		return fmt.Errorf("the kernel has no %s interfaces; load the module %s", want.Type, module)
 	}
 	return err
 }

@@ -81,12 +81,17 @@ func (cs *containers) create(ctx context.Context, host string, ports []uint16) (
 		}
 		if chosen := len(ports) == 1; chosen {
 			const hint = "choose another port with --port"
-			return c, api.Errorf(api.CodeUsage, hint, "cannot publish port %d: %v", port, err)
+			return c, api.Errorf(api.CodeUsage, hint, "cannot publish port %d: %s", port, withoutHint(err))
 		}
 	}
 	r.Ports = nil
 	return cs.cl.Create(ctx, r)
 }
+
+// startError is a failed start whose cause is known, unlike that of a host that does not answer.
+type startError struct{ cause, remedy string }
+
+func (e startError) Error() string { return e.cause }
 
 // start creates a container and waits until its echo answers.
 func (cs *containers) start(ctx context.Context, host string, ports []uint16) (*testContainer, error) {
@@ -108,7 +113,10 @@ func (cs *containers) start(ctx context.Context, host string, ports []uint16) (*
 		}
 	}
 	if len(t.addresses) == 0 {
-		return nil, fmt.Errorf("it got no address: %s", cmp.Or(c.NetworkFault, "no DHCP server answered"))
+		return nil, startError{
+			cause:  "it got no address: " + cmp.Or(c.NetworkFault, "no DHCP server answered"),
+			remedy: "check that a DHCP server is reachable from " + host + ", or run 'vzcluster network add-pool'",
+		}
 	}
 	own := cs.try(ctx, t, probe.Task{Kind: probe.Connect, Address: echoAt(t.addresses[0])})[0]
 	if own.Error != "" {
@@ -121,7 +129,11 @@ func (cs *containers) awaitRunning(ctx context.Context, c api.Container) (api.Co
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	for c.State != cluster.Running {
-		if c.State == cluster.Failed || c.State == cluster.Unknown {
+		switch c.State {
+		case cluster.Failed:
+			remedy := "correct that on " + c.Host + "; 'journalctl -u vzcluster' there has the details"
+			return c, startError{cause: c.Detail, remedy: remedy}
+		case cluster.Unknown:
 			return c, fmt.Errorf("its state is %s: %s", c.State, cmp.Or(c.Detail, "its host does not respond"))
 		}
 		if wait.Sleep(ctx, 2*pollInterval) != nil {

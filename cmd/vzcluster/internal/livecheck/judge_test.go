@@ -184,6 +184,17 @@ func TestBrokenHostIsNotFull(t *testing.T) {
 	}
 }
 
+func TestRemedyFitsTheFailedStart(t *testing.T) {
+	host := api.Host{Name: "b", Address: "192.0.2.1:7443"}
+	if got := startVerdict(host, startError{"no bridge", "create it"}); got.Remedy != "create it" {
+		t.Errorf("a known cause gives %+v", got)
+	}
+	full := api.Errorf(api.CodeConflict, "", "all addresses are taken; use --ip none")
+	if got := startVerdict(host, full); got.Result != skipped || !strings.HasSuffix(got.Detail, "are taken") {
+		t.Errorf("a full pool gives %+v", got)
+	}
+}
+
 func TestByCPUClass(t *testing.T) {
 	got := fmt.Sprint(byCPUClass([]api.Host{
 		{Name: "a", CPUClass: "x"}, {Name: "b", CPUClass: "y"}, {Name: "c", CPUClass: "y", KernelLacks: "mseal"},

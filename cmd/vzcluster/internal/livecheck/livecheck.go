@@ -94,6 +94,14 @@ func prepare(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 		return nil, err
 	}
 
+	if network.Kind == cluster.NetworkOverlay && len(network.Pools) == 0 {
+		return nil, api.Errorf(api.CodeUsage, "run 'vzcluster network add-pool'",
+			"the overlay network %s has no address pool for the test containers", network.Name)
+	}
+	if c.IsSet("port") && !hasPublishedPorts(network) {
+		return nil, command.Usagef(c, "--port needs a network with published ports, and %s has none", network.Name)
+	}
+
 	r := &run{
 		progressf: e.Progressf, hosts: hosts, containers: &containers{cl: cl, network: network},
 		report: newReport(network.Name, hosts), residents: map[string]*testContainer{},

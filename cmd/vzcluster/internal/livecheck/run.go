@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -126,15 +127,24 @@ func startVerdict(h api.Host, err error) verdict {
 	if lacksCapacity(h.Name, err) || api.CodeOf(err) == api.CodeConflict {
 		return skip("", "it cannot take a test container: %s", withoutHint(err))
 	}
-	return fail(hostRemedy(h), "the test container did not start: %s", withoutHint(err))
+	remedy := hostRemedy(h)
+	if known := (startError{}); errors.As(err, &known) {
+		remedy = known.remedy
+	}
+	return fail(remedy, "the test container did not start: %s", withoutHint(err))
 }
 
 // withoutHint returns the message of an error. The hint of a refused request names flags of other commands.
 func withoutHint(err error) string {
-	if known := (*api.Error)(nil); errors.As(err, &known) {
+	var known *api.Error
+	if !errors.As(err, &known) {
+		return err.Error()
+	}
+	if known.Code != api.CodeConflict {
 		return known.Message
 	}
-	return err.Error()
+	message, _, _ := strings.Cut(known.Message, "; ") // the replicated state appends its hint
+	return message
 }
 
 func hostRemedy(h api.Host) string {
@@ -246,7 +256,7 @@ func (r *run) checkPorts(ctx context.Context, server *testContainer) {
 		case host != server.host && !r.reach.passes(host, server.host):
 			r.report.record(host, checkPort, skip("", "it does not reach the container on %s", server.host))
 		case !sharesIPVersion(r.host(host), server.addresses):
-			r.report.record(host, checkPort, skip("", "its address has an IP version that the network lacks"))
+			r.report.record(host, checkPort, skip("", "of IPv4 and IPv6, its address and the network share none"))
 		default:
 			hosts = append(hosts, host)
 		}

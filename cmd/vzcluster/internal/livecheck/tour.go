@@ -22,7 +22,8 @@ type tour struct {
 func (r *run) checkMigrations(ctx context.Context) error {
 	noPort := skip("", "a network of the kind %s without NAT has no published ports", r.containers.network.Kind)
 	if len(r.ports) > 0 {
-		noPort = skip("free capacity, or choose a free port with --port", "no container with a published port started")
+		noPort = skip("free capacity and an address, or choose a free port with --port",
+			"no container with a published port started")
 	}
 	// A single migration could succeed behind a closed port, over a connection that is older than the firewall's rule.
 	agents := r.tryPorts(ctx, r.started, func(host string) uint16 {

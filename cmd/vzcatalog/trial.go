@@ -84,7 +84,8 @@ func (t *trial) setUp(ctx context.Context) error {
 	if _, err := t.bed.shell(ctx, clientContainer, strings.NewReader(archive), unpack); err != nil {
 		return err
 	}
-	stores, err := t.bed.shell(ctx, clientContainer, nil, fmt.Sprintf("python3 %s %s/%s", harnessPath, clientDir, p.name))
+	describe := fmt.Sprintf("python3 %s %s/%s", harnessPath, clientDir, p.name)
+	stores, err := t.bed.shell(ctx, clientContainer, nil, describe)
 	if err != nil {
 		return fmt.Errorf("failed to load client.py: %w", err)
 	}

@@ -110,10 +110,11 @@ const (
 		`[0-9]+|isolated \w+|macvlan mode \w+|Q id [0-9]+';`
 )
 
-// The kernel uses up a table's handle whenever it repeats a transaction after loading a module.
+// withoutTableHandles lists the rules. The kernel uses up the handle of a table whenever it repeats a transaction after
+// loading a module.
 const withoutTableHandles = "nft -a -s list ruleset | sed '/^table/s/ # handle.*//'"
 
-// A container cannot load these modules. A host with the package has loaded them.
+// hasLegacyTables checks for modules that a container cannot load. A host with the package has loaded them.
 const hasLegacyTables = "ipset list && cat /proc/net/ip_tables_names /proc/net/ip6_tables_names"
 
 // The network state that a container has set is the same in its next namespace.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/api"
-	"github.com/vzcluster/vzcluster/runtime/network/wireguard"
+	"github.com/vzcluster/vzcluster/runtime/network/kernel/wireguard"
 )
 
 func TestEncryptionNeedsWireGuard(t *testing.T) {

@@ -15,9 +15,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/desired"
-	"github.com/vzcluster/vzcluster/runtime/network/naming"
-	"github.com/vzcluster/vzcluster/runtime/network/object"
+	"github.com/vzcluster/vzcluster/runtime/network/host/desired"
+	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/host/object"
 	"github.com/vzcluster/vzcluster/runtime/network/packet"
 )
 

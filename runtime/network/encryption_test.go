@@ -12,11 +12,11 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/desired"
-	"github.com/vzcluster/vzcluster/runtime/network/drift"
 	"github.com/vzcluster/vzcluster/runtime/network/fence"
-	"github.com/vzcluster/vzcluster/runtime/network/naming"
-	"github.com/vzcluster/vzcluster/runtime/network/wireguard"
+	"github.com/vzcluster/vzcluster/runtime/network/host/desired"
+	"github.com/vzcluster/vzcluster/runtime/network/host/drift"
+	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/kernel/wireguard"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 

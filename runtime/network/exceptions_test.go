@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/netstate"
+	netstate "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
 )
 
 func prefixList(texts ...string) (all []netip.Prefix) {

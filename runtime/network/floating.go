@@ -13,10 +13,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/desired"
 	"github.com/vzcluster/vzcluster/runtime/network/fence"
-	"github.com/vzcluster/vzcluster/runtime/network/flows"
-	"github.com/vzcluster/vzcluster/runtime/network/rtnl"
+	"github.com/vzcluster/vzcluster/runtime/network/host/desired"
+	"github.com/vzcluster/vzcluster/runtime/network/kernel/flows"
+	"github.com/vzcluster/vzcluster/runtime/network/kernel/rtnl"
 )
 
 // floating implements runtime.FloatingHost.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/flows"
+	"github.com/vzcluster/vzcluster/runtime/network/kernel/flows"
 )
 
 // published does the work for published ports that is no kernel object.

@@ -11,11 +11,11 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/converge"
-	"github.com/vzcluster/vzcluster/runtime/network/desired"
 	"github.com/vzcluster/vzcluster/runtime/network/fence"
 	"github.com/vzcluster/vzcluster/runtime/network/filter"
-	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/host/converge"
+	"github.com/vzcluster/vzcluster/runtime/network/host/desired"
+	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
 )
 
 // host holds what the parts of a Network share.

@@ -5,7 +5,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/network/filter"
-	"github.com/vzcluster/vzcluster/runtime/network/flows"
+	"github.com/vzcluster/vzcluster/runtime/network/kernel/flows"
 )
 
 // Flows returns the flows that depend on this host, and its anchors.

@@ -8,9 +8,9 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/converge"
 	"github.com/vzcluster/vzcluster/runtime/network/fence"
-	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/host/converge"
+	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
 )
 
 // leases implements runtime.Leases.

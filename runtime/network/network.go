@@ -15,12 +15,12 @@ import (
 	"net/netip"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/converge"
-	"github.com/vzcluster/vzcluster/runtime/network/desired"
 	"github.com/vzcluster/vzcluster/runtime/network/dhcp"
 	"github.com/vzcluster/vzcluster/runtime/network/fence"
 	"github.com/vzcluster/vzcluster/runtime/network/filter"
-	"github.com/vzcluster/vzcluster/runtime/network/wireguard"
+	"github.com/vzcluster/vzcluster/runtime/network/host/converge"
+	"github.com/vzcluster/vzcluster/runtime/network/host/desired"
+	"github.com/vzcluster/vzcluster/runtime/network/kernel/wireguard"
 )
 
 // Config describes a host's side of the containers' network.

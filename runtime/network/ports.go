@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/converge"
-	"github.com/vzcluster/vzcluster/runtime/network/desired"
+	"github.com/vzcluster/vzcluster/runtime/network/host/converge"
+	"github.com/vzcluster/vzcluster/runtime/network/host/desired"
 )
 
 // How long a request and a repair wait until a port forwards. A guest can keep its NIC down, and must not delay the

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/rtnl"
+	"github.com/vzcluster/vzcluster/runtime/network/kernel/rtnl"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	netstate "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
 	"github.com/vzcluster/vzcluster/runtime/network/filter"
-	"github.com/vzcluster/vzcluster/runtime/network/flows"
-	"github.com/vzcluster/vzcluster/runtime/network/naming"
-	"github.com/vzcluster/vzcluster/runtime/network/netstate"
-	"github.com/vzcluster/vzcluster/runtime/network/wireguard"
+	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/kernel/flows"
+	"github.com/vzcluster/vzcluster/runtime/network/kernel/wireguard"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 )
 

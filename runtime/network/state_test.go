@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/naming"
-	"github.com/vzcluster/vzcluster/runtime/network/netstate"
+	netstate "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
+	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 

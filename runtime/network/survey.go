@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	netstate "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
 	"github.com/vzcluster/vzcluster/runtime/network/nameserver"
-	"github.com/vzcluster/vzcluster/runtime/network/netstate"
 )
 
 // Survey describes the host's own network. It changes nothing.

@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/converge"
 	"github.com/vzcluster/vzcluster/runtime/network/fence"
-	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/host/converge"
+	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
 )
 
 // Traffic implements runtime.Network.

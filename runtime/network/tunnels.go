@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/converge"
-	"github.com/vzcluster/vzcluster/runtime/network/desired"
-	"github.com/vzcluster/vzcluster/runtime/network/netstate"
+	netstate "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
+	"github.com/vzcluster/vzcluster/runtime/network/host/converge"
+	"github.com/vzcluster/vzcluster/runtime/network/host/desired"
 	"github.com/vzcluster/vzcluster/runtime/network/packet"
 )
 

@@ -17,8 +17,8 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/netstate"
-	"github.com/vzcluster/vzcluster/runtime/network/wireguard"
+	netstate "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
+	"github.com/vzcluster/vzcluster/runtime/network/kernel/wireguard"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )

@@ -108,6 +108,10 @@ func rules() []rule {
 	libraries := slices.Clip(append(system, "runtime/files/fstree", "runtime/files/rootdir", "runtime/files/tarfile",
 		"runtime/disk/anondev", "runtime/disk/blockcopy", "runtime/disk/blocktrace", "runtime/disk/loop",
 		"runtime/rootfs/guest", "runtime/rootfs/idmap", "runtime/rootfs/nested", "runtime/template/legacy"))
+	networkLibraries := []string{
+		"runtime/network/host/naming", "runtime/network/packet", "runtime/network/kernel/conntrack",
+		"runtime/network/kernel/flows",
+	}
 	const cliDir = "cmd/vzcluster/internal"
 	shared := []string{
 		"agent/api", "agent/config", "agent/rpc", "agent/peer", "agent/store", "cluster", "cluster/state",
@@ -142,6 +146,10 @@ func rules() []rule {
 		{"runtime/sys/proc", nil, onHosts},
 		{"runtime/sys/socketpair", nil, onHosts},
 		{"runtime/sys/...", system, library},
+		{
+			"runtime/host/doctor/firewall", append(system, networkLibraries...),
+			"it injects and follows packets, and changes nothing of the host's network",
+		},
 		{"runtime/host/...", system, "they describe the host and this process, and know no container"},
 		{"runtime/cgroup/...", system, adapter},
 		{"runtime/files/tarfile/tartest", []string{"runtime/testenv"}, "test helpers know nothing of what they test"},
@@ -153,35 +161,38 @@ func rules() []rule {
 			"it combines the parts of a checkpoint, and knows no other adapter",
 		},
 		{
-			"runtime/checkpoint/...", append(system, "runtime/checkpoint", "runtime/checkpoint/imagefile",
-				"runtime/checkpoint/keep/...", "runtime/checkpoint/scan", "runtime/network/packet",
-				"runtime/network/netstate", "runtime/rootfs/nested"), "only runtime/checkpoint/criu talks to CRIU",
+			"runtime/checkpoint/keep/network", append(system, networkLibraries...),
+			"it works inside a container's namespace, and knows nothing of the host's network",
 		},
 		{
-			"runtime/network", append(system, "runtime/network/..."),
+			"runtime/checkpoint/...", append(system, "runtime/checkpoint", "runtime/checkpoint/imagefile",
+				"runtime/checkpoint/keep/...", "runtime/checkpoint/scan", "runtime/network/packet",
+				"runtime/rootfs/nested"), "only runtime/checkpoint/criu talks to CRIU",
+		},
+		{
+			"runtime/network", append(system, "runtime/network/...", "runtime/checkpoint/keep/network"),
 			"the packages below runtime/network are parts of that adapter",
 		},
 		{
-			"runtime/network/converge", append(system, "runtime/network/..."),
+			"runtime/network/host/converge", append(system, "runtime/network/..."),
 			"it applies all kinds of kernel objects",
 		},
 		{
-			"runtime/network/desired",
+			"runtime/network/host/desired",
 			[]string{
-				"runtime", "runtime/network/naming", "runtime/network/object", "runtime/network/fence",
+				"runtime", "runtime/network/host/naming", "runtime/network/host/object", "runtime/network/fence",
 				"runtime/network/filter",
 			},
 			"it only computes values",
 		},
 		{
-			"runtime/network/rtnl",
-			[]string{"runtime/network/drift", "runtime/network/object"},
+			"runtime/network/kernel/rtnl",
+			[]string{"runtime/network/host/drift", "runtime/network/host/object"},
 			"it reads and writes values, and knows no containers",
 		},
 		{
 			"runtime/network/...",
-			append(system, "runtime/network/naming", "runtime/network/flows", "runtime/network/packet",
-				"runtime/network/conntrack", "runtime/network/drift", "runtime/network/nft"),
+			append(slices.Concat(system, networkLibraries), "runtime/network/host/drift", "runtime/network/kernel/nft"),
 			"only runtime/network combines links, rules and a container's own state",
 		},
 		{

@@ -10,7 +10,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"github.com/vzcluster/vzcluster/runtime/network/drift"
+	"github.com/vzcluster/vzcluster/runtime/network/host/drift"
 )
 
 // Container is the desired state of the qdiscs and filters of a container. The Fence knows whether it has a lease.

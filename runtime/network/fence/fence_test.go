@@ -15,8 +15,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime/network/drift"
-	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/host/drift"
+	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
 	"github.com/vzcluster/vzcluster/runtime/network/packet"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 	"github.com/vzcluster/vzcluster/runtime/testenv"

@@ -9,8 +9,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"github.com/vzcluster/vzcluster/runtime/network/drift"
-	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/host/drift"
+	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
 )
 
 // filter is the desired state of one kind of filter on an interface.

@@ -15,7 +15,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime/network/drift"
+	"github.com/vzcluster/vzcluster/runtime/network/host/drift"
 )
 
 // Gate enforces the leases of addresses that move between hosts. On a guarded interface, the kernel drops the host's

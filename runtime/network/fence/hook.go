@@ -13,7 +13,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime/network/drift"
+	"github.com/vzcluster/vzcluster/runtime/network/host/drift"
 )
 
 // direction is that of a frame, as seen from the host.

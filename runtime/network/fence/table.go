@@ -13,8 +13,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime/network/drift"
-	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/host/drift"
+	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 

@@ -10,8 +10,8 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime/network/naming"
-	"github.com/vzcluster/vzcluster/runtime/network/nft"
+	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/kernel/nft"
 	"github.com/vzcluster/vzcluster/runtime/network/packet"
 )
 

@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/drift"
-	"github.com/vzcluster/vzcluster/runtime/network/flows"
+	"github.com/vzcluster/vzcluster/runtime/network/host/drift"
+	"github.com/vzcluster/vzcluster/runtime/network/kernel/flows"
 	"github.com/vzcluster/vzcluster/runtime/network/packet"
 )
 

@@ -8,7 +8,7 @@ import (
 	"github.com/google/nftables/expr"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
 )
 
 // egressBridge returns the padded name of the bridge of the containers that use e.

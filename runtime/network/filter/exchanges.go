@@ -7,7 +7,7 @@ import (
 	"github.com/google/nftables"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
 )
 
 // The UDP exchanges that a container's firewall has allowed move with the container. Otherwise a policy of deny would

@@ -12,8 +12,8 @@ import (
 	"github.com/google/nftables"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/naming"
-	"github.com/vzcluster/vzcluster/runtime/network/nft"
+	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/kernel/nft"
 )
 
 // Host holds the inputs of the tables that all containers share. What it refers to must not change afterwards.

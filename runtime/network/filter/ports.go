@@ -11,8 +11,8 @@ import (
 	"github.com/google/nftables/expr"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/naming"
-	"github.com/vzcluster/vzcluster/runtime/network/nft"
+	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/kernel/nft"
 )
 
 // The guard table has a part with the name of each port. These parts change at other times.

@@ -14,9 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/flows"
-	"github.com/vzcluster/vzcluster/runtime/network/naming"
-	"github.com/vzcluster/vzcluster/runtime/network/nft"
+	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/kernel/flows"
+	"github.com/vzcluster/vzcluster/runtime/network/kernel/nft"
 )
 
 // Steering keeps the flows through NAT with the hosts that translate them; steeringrules.go has the rules. It holds the

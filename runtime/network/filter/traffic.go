@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/naming"
-	"github.com/vzcluster/vzcluster/runtime/network/nft"
+	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/kernel/nft"
 )
 
 // Two more chains in the guard table count traffic by class and limit the outbound rate. Each dispatches frames to a

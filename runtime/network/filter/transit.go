@@ -6,7 +6,7 @@ import (
 	"github.com/google/nftables/expr"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
 )
 
 // transitTable stops this host from routing between the networks of its neighbours. It exists only if we enabled

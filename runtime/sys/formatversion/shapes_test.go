@@ -63,7 +63,7 @@ var storedTypes = map[string]string{
 	"runtime/host/handover/handover.go":                  "record",
 	"runtime/template/bundle.go":                         "manifest",
 	"runtime/template/store.go":                          "Info",
-	"runtime/network/converge/records.go":                "record; desired.Owned; desired.Container",
+	"runtime/network/host/converge/records.go":           "record; desired.Owned; desired.Container",
 	"runtime/network/state.go":                           "layout; netstate.Firewall",
 	"runtime/network/tunnels.go":                         "tunnelsFile",
 }

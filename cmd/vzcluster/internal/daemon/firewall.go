@@ -14,7 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/cluster/state"
-	"github.com/vzcluster/vzcluster/runtime/network/probe"
+	probe "github.com/vzcluster/vzcluster/runtime/host/doctor/firewall"
 )
 
 // The names of the findings about firewalls.

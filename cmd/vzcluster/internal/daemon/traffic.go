@@ -14,8 +14,8 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/naming"
-	"github.com/vzcluster/vzcluster/runtime/network/probe"
+	probe "github.com/vzcluster/vzcluster/runtime/host/doctor/firewall"
+	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
 )
 
 // neededTraffic describes what the firewall of this host must accept. s is nil outside of a cluster.

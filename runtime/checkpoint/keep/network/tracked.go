@@ -1,0 +1,92 @@
+package netstate
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"strconv"
+
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/network/kernel/conntrack"
+)
+
+// The NAT rules and the stateful firewall of a container depend on the conntrack entries of its own network namespace.
+// This file reads and recreates them.
+
+// conntrackSysctl reads a number of the current network namespace. It returns 0 if the kernel has no conntrack.
+func conntrackSysctl(name string) int {
+	b, _ := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_" + name)
+	n, _ := strconv.Atoi(string(bytes.TrimSpace(b)))
+	return n
+}
+
+// readTracked returns a request for each conntrack entry of the current network namespace that recreates it.
+func readTracked() (requests [][]byte, err error) {
+	if conntrackSysctl("count") == 0 { // a listing makes the kernel walk the entries of all namespaces
+		return nil, nil
+	}
+	if expects() {
+		return nil, errors.New(expectation + " cannot be migrated; try again later")
+	}
+	timeWait := conntrackSysctl("tcp_timeout_time_wait")
+	var related [][]byte // they need their master
+	// The container decides the size of its table. Unlike conntrack.Table.List, dump limits what it reads.
+	const get = unix.NFNL_SUBSYS_CTNETLINK<<8 | nl.IPCTNL_MSG_CT_GET
+	err = dump(unix.NETLINK_NETFILTER, get, make([]byte, genLen), func(m []byte) error {
+		switch entry := conntrack.Entry(m); {
+		case hasEnded(entry, timeWait):
+		case entry.HasMaster():
+			related = append(related, entry.Creation())
+		default:
+			requests = append(requests, entry.Creation())
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, fmt.Errorf("failed to list the conntrack entries: %w", err)
+	}
+	return append(requests, related...), nil
+}
+
+const expectation = "a connection that a conntrack helper expects"
+
+// expects reports whether a helper, such as that for FTP, has announced a connection that has not begun yet.
+func expects() (found bool) {
+	const get = 1 // IPCTNL_MSG_EXP_GET
+	// The request fails if the kernel has no ctnetlink.
+	_ = dump(unix.NETLINK_NETFILTER, unix.NFNL_SUBSYS_CTNETLINK_EXP<<8|get, make([]byte, genLen), func([]byte) error {
+		found = true
+		return nil
+	})
+	return found
+}
+
+// hasEnded reports whether both ends have closed a TCP connection and it has been idle for some seconds. A busy server
+// has many thousands of such entries. TimeWait is their initial timeout in seconds.
+func hasEnded(entry conntrack.Entry, timeWait int) bool {
+	const idle = 3 // seconds
+	return entry.TCPState() == conntrack.TimeWait && int(entry.Timeout()) < timeWait-idle
+}
+
+// writeTracked creates conntrack entries in the current network namespace. It continues after errors and returns the
+// first.
+func writeTracked(requests [][]byte) (failed error) {
+	if len(requests) == 0 {
+		return nil
+	}
+	table, err := conntrack.Open()
+	if err != nil {
+		return err
+	}
+	defer table.Close()
+
+	for _, request := range requests {
+		if err := table.Create(request); err != nil && failed == nil {
+			failed = fmt.Errorf("failed to create a conntrack entry: %w", err)
+		}
+	}
+	return failed
+}

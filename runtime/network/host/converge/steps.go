@@ -1,0 +1,322 @@
+package converge
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/vzcluster/vzcluster/runtime/network/fence"
+	"github.com/vzcluster/vzcluster/runtime/network/host/desired"
+	"github.com/vzcluster/vzcluster/runtime/network/host/drift"
+	"github.com/vzcluster/vzcluster/runtime/network/host/object"
+	"github.com/vzcluster/vzcluster/runtime/network/kernel/rtnl"
+)
+
+// comparison compares one part with the kernel.
+type comparison struct {
+	Kernel
+	host *Host
+	view *rtnl.View
+	in   *desired.Inputs
+	want desired.Part
+}
+
+// step compares one kind of object, or passes a value to a writer that compares by itself.
+type step struct {
+	compare func() ([]drift.Difference, error)
+	write   func() error
+	guards  bool // the later steps would be unsafe without it
+}
+
+func disconnectingSteps(c *comparison) []step {
+	return []step{
+		{compare: func() ([]drift.Difference, error) {
+			return c.view.CompareLinks(c.want.Links, object.Disconnect, nil)
+		}},
+		{compare: func() ([]drift.Difference, error) {
+			unwanted := object.Set{Unwanted: c.want.Unwanted}
+			return c.view.CompareEntries(unwanted, object.Addresses, object.Routes, object.Neighbours, object.Proxies)
+		}},
+	}
+}
+
+// protectingSteps connects nothing, but keeps the fences in force.
+func protectingSteps(c *comparison) []step {
+	return append(disconnectingSteps(c), step{compare: c.filters})
+}
+
+// allSteps has the order in which objects depend on each other. Rules and fences come before an interface joins a
+// bridge. Each step reads what the earlier ones have left: a new MAC or a removed address flushes neighbours.
+func allSteps(c *comparison) []step {
+	return append(disconnectingSteps(c),
+		step{write: c.checkEncryption, guards: true},
+		step{write: c.writePortRules, guards: true},
+		step{compare: c.links(object.Existence)},
+		step{compare: c.filters, guards: true},
+		step{compare: c.rates},
+		step{write: c.writeTables, guards: true},
+		step{compare: c.uplink, guards: true},
+		step{compare: c.links(object.Settings)},
+		step{compare: c.entries(object.Sysctls)},
+		step{compare: c.entries(object.ForwardingSysctls, object.Addresses)},
+		step{compare: c.entries(object.TunnelEntries, object.BridgeEntries, object.Neighbours, object.Routes,
+			object.Rules, object.Proxies)},
+		step{compare: c.tunnel},
+		step{write: c.removeGates},
+	)
+}
+
+// repairSteps also restores what the kernel makes by itself, and reports what only the administrator can repair. That
+// is no reason to fail a request.
+func repairSteps(c *comparison) []step {
+	return append(allSteps(c), step{compare: c.dormantLinks}, step{compare: c.localEntries}, step{compare: c.needs})
+}
+
+// converge makes a part as desired. The caller holds its lock.
+func (h *Host) converge(id desired.ID, steps func(*comparison) []step) (all []drift.Outcome) {
+	view, err := rtnl.Open()
+	if err != nil {
+		return []drift.Outcome{unchecked(id, err)}
+	}
+	defer view.Close()
+	in, err := observer{h, view}.inputsFor(id)
+	if err != nil {
+		return []drift.Outcome{unchecked(id, err)}
+	}
+
+	c := &comparison{h.kernel, h, view, in, in.Part(id)}
+	for _, s := range steps(c) {
+		outcomes := c.apply(s)
+		all = append(all, outcomes...)
+		if s.guards && slices.ContainsFunc(outcomes, hasFailed) {
+			break
+		}
+	}
+	return all
+}
+
+func (c *comparison) apply(s step) []drift.Outcome {
+	if s.write != nil {
+		return applyAll(c.want, nil, s.write())
+	}
+	found, err := s.compare()
+	if len(found) > 0 {
+		defer c.view.Reset()
+	}
+	return applyAll(c.want, found, err)
+}
+
+// applyAll applies the result of a comparison.
+func applyAll(part desired.Part, found []drift.Difference, err error) (all []drift.Outcome) {
+	for _, d := range found {
+		if d.Containers == nil {
+			d.Containers = part.Containers
+		}
+		all = append(all, drift.Outcome{Difference: d, Err: d.Apply()})
+	}
+	if err != nil {
+		all = append(all, unchecked(part.ID, err))
+	}
+	return all
+}
+
+func hasFailed(o drift.Outcome) bool { return o.Err != nil }
+
+// unchecked returns the outcome of an error that belongs to no single object.
+func unchecked(id desired.ID, err error) drift.Outcome {
+	d := drift.Difference{Object: "the host's network", Problem: "cannot be checked"}
+	if id.Kind == desired.Ports {
+		d.Object = fmt.Sprintf("the ports of container %d", id.Container)
+	}
+	return drift.Outcome{Difference: d, Err: err}
+}
+
+// differs reports whether converge has anything to do. It changes nothing, and needs no lock.
+func (c *comparison) differs() bool {
+	if c.inputsAreStale() {
+		return true
+	}
+	return slices.ContainsFunc(repairSteps(c), func(s step) bool {
+		if s.compare == nil {
+			return false
+		}
+		found, err := s.compare()
+		return len(found) > 0 || err != nil
+	})
+}
+
+func (c *comparison) links(diff object.LinkDiff) func() ([]drift.Difference, error) {
+	isRemoved := func(l object.Link) bool { return l.Role == object.Removed }
+	wanted := slices.DeleteFunc(slices.Clone(c.want.Links), isRemoved)
+	return func() ([]drift.Difference, error) { return c.view.CompareLinks(wanted, diff, c.create) }
+}
+
+func (c *comparison) entries(kinds ...object.Kind) func() ([]drift.Difference, error) {
+	return func() ([]drift.Difference, error) { return c.view.CompareEntries(c.want.Set, kinds...) }
+}
+
+// dormantLinks leaves a leased or disconnected container to the fence, which makes ports dormant on purpose. It skips
+// uplinks and VLANs, which are dormant during 802.1X authentication.
+func (c *comparison) dormantLinks() (all []drift.Difference, err error) {
+	container := c.in.Containers[c.want.Container]
+	leased := container != nil && container.Leased
+	if leased || c.in.Disconnected[c.want.Container] {
+		return nil, nil
+	}
+	for _, want := range c.want.Links {
+		if !slices.Contains([]string{object.Veth, object.Tap, object.VXLAN}, want.Type) {
+			continue
+		}
+		have, failed := c.view.Link(want.Name)
+		err = errors.Join(err, failed)
+		if have != nil && have.Dormant {
+			all = append(all, drift.Difference{
+				Object: want.String(), Problem: "is dormant",
+				Apply: func() error { return c.Fence.Activate(want.Name) },
+			})
+		}
+	}
+	return all, err
+}
+
+// localEntries covers the MACs at which the host receives frames.
+func (c *comparison) localEntries() (all []drift.Difference, err error) {
+	for _, l := range c.want.Links {
+		if l.MAC != (object.MAC{}) && l.Type != object.Tap {
+			found, failed := c.view.CompareLocalEntry(l)
+			all = append(all, found...)
+			err = errors.Join(err, failed)
+		}
+	}
+	return all, err
+}
+
+func (c *comparison) create(want object.Link) error {
+	if want.Type == object.Tap {
+		return c.CreateTap(want.Name)
+	}
+	err := rtnl.Create(want, c.Tunnel.AddLink)
+	if err != nil && want.Encrypted {
+		return fmt.Errorf("cannot encrypt the network: %w; see 'vzcluster doctor'", err)
+	}
+	if err == nil && want.Type == object.Bridge && c.want.Segment.VNI != 0 { // until the routes say that it has IPv6
+		silent := object.Sysctl{Path: "ipv6/conf/" + want.Name + "/disable_ipv6", Value: "1"}
+		return drift.Apply(c.view.CompareEntries(object.Set{Entries: []object.Entry{silent}}, object.Sysctls))
+	}
+	return err
+}
+
+func (c *comparison) writePortRules() error {
+	if c.want.PortRules == nil {
+		return nil
+	}
+	nics := *c.want.PortRules
+	return errors.Join(c.Rules.SetPorts(c.want.Container, nics), c.Steering.SetPresent(c.want.Container, nics))
+}
+
+// writeTables writes the shared rules. Those for floating addresses follow their fences, and those that restrict
+// forwarding come before its sysctl.
+func (c *comparison) writeTables() error {
+	tables := desired.ID{Kind: desired.Tables}
+	switch c.want.Kind {
+	case desired.Tables:
+		if err := c.Rules.SetHost(*c.want.Tables); err != nil {
+			c.host.tables.Store(nil)
+			return err
+		}
+		c.host.tables.Store(c.want.Tables)
+	case desired.Floating:
+		return c.host.Request(func(in *desired.Inputs) { in.Fenced = c.in.Subnets }, tables)
+	case desired.Forwarding:
+		return c.host.Request(func(in *desired.Inputs) {
+			in.External = c.in.External
+			in.Owned.Forwarding = c.in.Owned.Forwarding
+			in.Owned.Advertised = c.in.Owned.Advertised
+		}, tables)
+	}
+	return nil
+}
+
+// inputsAreStale reports whether the interfaces that writeTables has recorded have changed.
+func (c *comparison) inputsAreStale() bool {
+	written := c.host.Inputs()
+	switch c.want.Kind {
+	case desired.Floating:
+		return !maps.Equal(written.Fenced, c.in.Subnets)
+	case desired.Forwarding:
+		sameAdvertised := slices.Equal(written.Owned.Advertised, c.in.Owned.Advertised)
+		return !sameAdvertised || !slices.Equal(written.External, c.in.External)
+	}
+	return false
+}
+
+func (c *comparison) filters() ([]drift.Difference, error) {
+	switch {
+	case c.want.Filters != nil:
+		return c.Fence.Compare(c.want.Filters)
+	case c.want.Drops != nil:
+		return c.Drops.Compare(c.want.Drops)
+	case c.want.Gates != nil:
+		places, err := c.places()
+		if err != nil {
+			return nil, err
+		}
+		return c.Gate.Compare(places)
+	}
+	return nil, nil
+}
+
+func (c *comparison) rates() ([]drift.Difference, error) {
+	return fence.CompareRates(c.want.Filters, c.view.Qdiscs)
+}
+
+// places returns the wanted gates whose interfaces exist.
+func (c *comparison) places() (all []fence.Place, err error) {
+	for _, g := range *c.want.Gates {
+		link, err := c.view.Link(g.Link)
+		if err != nil {
+			return nil, err
+		}
+		if link != nil {
+			all = append(all, fence.Place{Link: link.Index, Address: g.Address})
+		}
+	}
+	return all, nil
+}
+
+// removeGates keeps the gates while one of their addresses could not be removed.
+func (c *comparison) removeGates() error {
+	if c.want.Gates == nil {
+		return nil
+	}
+	left, err := c.view.CompareEntries(object.Set{Unwanted: c.want.Unwanted}, object.Addresses)
+	if err != nil || len(left) > 0 {
+		return err
+	}
+	places, err := c.places()
+	if err != nil {
+		return err
+	}
+	return c.Gate.Keep(places)
+}
+
+func (c *comparison) needs() (all []drift.Difference, err error) {
+	for _, need := range c.want.Needs {
+		link, err := c.view.Link(need.Link)
+		if err != nil {
+			return nil, err
+		}
+		var have *object.Link
+		if link != nil {
+			have = &link.Link
+		}
+		if problem, advice := need.Check(have); problem != "" {
+			all = append(all, drift.Difference{
+				Object: object.Link{Name: need.Link}.String(), Problem: problem, Containers: need.Containers,
+				Apply: drift.Refuse(advice),
+			})
+		}
+	}
+	return all, nil
+}

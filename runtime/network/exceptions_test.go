@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	netstate "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
+	keepnet "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
 )
 
 func prefixList(texts ...string) (all []netip.Prefix) {
@@ -129,7 +129,7 @@ func TestOwnMACsAreRestoredAndAnnounced(t *testing.T) {
 		macvlan := func(name string, mac net.HardwareAddr) netlink.Link {
 			l := &netlink.Macvlan{LinkAttrs: netlink.NewLinkAttrs(), Mode: netlink.MACVLAN_MODE_BRIDGE}
 			l.Name, l.ParentIndex, l.HardwareAddr = name, eth0.Attrs().Index, mac
-			err = errors.Join(err, netlink.LinkAdd(l), netstate.Tune(name, nil), netlink.LinkSetUp(l))
+			err = errors.Join(err, netlink.LinkAdd(l), keepnet.Tune(name, nil), netlink.LinkSetUp(l))
 			return l
 		}
 		macvlan("backup", backup)

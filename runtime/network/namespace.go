@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	netstate "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
+	keepnet "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
 	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
 	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 )
@@ -60,7 +60,7 @@ func configureSome(some, nics []runtime.NIC) error {
 
 func configureNIC(h *netlink.Handle, nic runtime.NIC) error {
 	name := naming.Inside(nic)
-	if err := netstate.Tune(name, nic.Addresses); err != nil {
+	if err := keepnet.Tune(name, nic.Addresses); err != nil {
 		return err
 	}
 	link, err := h.LinkByName(name)

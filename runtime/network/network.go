@@ -1,7 +1,7 @@
 // Package network connects containers to a bridge on their host. Each NIC is a veth pair with anti-spoofing rules.
 // During a migration its port stays closed, and afterwards its addresses are announced to the LAN. The package turns
 // requests into the inputs of package desired, whose result package converge applies and repairs. It allocates no
-// addresses. Package netstate keeps what a container has configured itself.
+// addresses. Package keep/network keeps what a container has configured itself.
 //
 // The one rule for callers: a port that was plugged with hold passes no traffic until Open; open it only after the
 // migration has committed.

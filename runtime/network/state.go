@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	netstate "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
+	keepnet "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
 	"github.com/vzcluster/vzcluster/runtime/network/filter"
 	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
 	"github.com/vzcluster/vzcluster/runtime/network/kernel/flows"
@@ -23,7 +23,7 @@ type transfer struct{ *host }
 // layout adds what the host knows to a container's own layout.
 type layout struct {
 	ConfigHash string // configHash of the NICs that the cluster had configured
-	netstate.Layout
+	keepnet.Layout
 	Neighbours []learned
 	Anchors    []runtime.Anchor
 	Clients    []runtime.Anchor    `json:",omitempty"` // the anchors that were learned from packets
@@ -42,7 +42,7 @@ func configHash(nics []runtime.NIC) string {
 // Settings implements runtime.Network.
 func (*transfer) Settings(pid int, nics []runtime.NIC) (b []byte, err error) {
 	err = InNamespace(pid, func() error {
-		changed, err := netstate.ReadSysctls(nics)
+		changed, err := keepnet.ReadSysctls(nics)
 		if err == nil {
 			b, err = json.Marshal(changed)
 		}
@@ -76,7 +76,7 @@ func (t *transfer) SaveState(id, pid int, nics []runtime.NIC) (own runtime.Netwo
 	if l.Exchanges, err = t.rules.Exchanges(id, nics); err != nil {
 		return own, fmt.Errorf("failed to read the firewall's UDP exchanges of container %d: %w", id, err)
 	}
-	var f netstate.Firewall
+	var f keepnet.Firewall
 	err = InNamespace(pid, func() (err error) {
 		if l.Neighbours, err = readNeighbours(); err != nil {
 			return err
@@ -133,7 +133,7 @@ func (t *transfer) RestoreState(id, pid int, nics []runtime.NIC, own runtime.Net
 
 // RestoreFirewall implements runtime.Network.
 func (t *transfer) RestoreFirewall(id, pid int, saved []byte, whole bool) error {
-	var f netstate.Firewall
+	var f keepnet.Firewall
 	if err := json.Unmarshal(saved, &f); err != nil {
 		return fmt.Errorf("failed to decode the firewall of container %d: %w", id, err)
 	}
@@ -147,7 +147,7 @@ func (t *transfer) reportLost(id int, lost error, whole bool) error {
 		return fmt.Errorf("cannot restore the network configuration that container %d made itself; "+
 			"remove it, or migrate with --offline: %w", id, lost)
 	}
-	if errors.Is(lost, netstate.ErrWireGuard) {
+	if errors.Is(lost, keepnet.ErrWireGuard) {
 		return lost
 	}
 	if lost != nil {
@@ -165,7 +165,7 @@ func (*transfer) Immovable(id, pid int) (found []string, err error) {
 		}
 	}
 	err = InNamespace(pid, func() (err error) {
-		found, err = netstate.Unmigratable(ends)
+		found, err = keepnet.Unmigratable(ends)
 		return err
 	})
 	if err != nil {
@@ -177,7 +177,7 @@ func (*transfer) Immovable(id, pid int) (found []string, err error) {
 // KernelNeeds implements runtime.Network.
 func (*transfer) KernelNeeds(pid int) (needs []string, err error) {
 	err = InNamespace(pid, func() error {
-		uses, err := netstate.UsesWireGuard()
+		uses, err := keepnet.UsesWireGuard()
 		if uses {
 			needs = append(needs, wireGuardFeature)
 		}

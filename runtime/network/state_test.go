@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	netstate "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
+	keepnet "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
 	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
@@ -228,7 +228,7 @@ func TestRejectedTable(t *testing.T) {
 		t.Run(fmt.Sprint("whole ", whole), func(t *testing.T) {
 			n, a, b := migrationPair(t, withRuleset+"sysctl -w net.ipv6.conf.all.disable_ipv6=1")
 			own := a.networkState(t, n)
-			var all netstate.Firewall
+			var all keepnet.Firewall
 			if err := json.Unmarshal(own.Firewall, &all); err != nil {
 				t.Fatal(err)
 			}

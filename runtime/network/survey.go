@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	netstate "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
+	keepnet "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
 	"github.com/vzcluster/vzcluster/runtime/network/nameserver"
 )
 
@@ -52,7 +52,7 @@ func (co *connector) Survey() (s runtime.Survey, err error) {
 		s.Used = append(s.Used, hostPrefix(c.Destination))
 	}
 	s.Used = slices.DeleteFunc(s.Used, func(p netip.Prefix) bool { return !p.IsValid() })
-	firewall, unreadable := netstate.ReadHostRules()
+	firewall, unreadable := keepnet.ReadHostRules()
 	for _, l := range links {
 		a := l.Attrs()
 		if a.Flags&net.FlagLoopback != 0 || ours.MatchString(a.Name) {

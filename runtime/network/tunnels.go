@@ -13,13 +13,13 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	netstate "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
+	keepnet "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
 	"github.com/vzcluster/vzcluster/runtime/network/host/converge"
 	"github.com/vzcluster/vzcluster/runtime/network/host/desired"
 	"github.com/vzcluster/vzcluster/runtime/network/packet"
 )
 
-// heldTunnels keeps the netstate.Tunnels of restored containers until their ports open. It uses files that only root
+// heldTunnels keeps the keepnet.Tunnels of restored containers until their ports open. It uses files that only root
 // can read, because the next agent may be the one that opens the ports.
 type heldTunnels struct {
 	dir    string
@@ -31,13 +31,13 @@ type heldTunnels struct {
 // tunnelsFile is the content of such a file.
 type tunnelsFile struct {
 	Process desired.Process
-	Tunnels netstate.Tunnels
+	Tunnels keepnet.Tunnels
 }
 
 func (h *heldTunnels) path(id int) string { return filepath.Join(h.dir, fmt.Sprint("wireguard-", id)) }
 
 // hold keeps the tunnels of the container with process pid.
-func (h *heldTunnels) hold(id, pid int, tunnels netstate.Tunnels) error {
+func (h *heldTunnels) hold(id, pid int, tunnels keepnet.Tunnels) error {
 	if len(tunnels) == 0 {
 		return h.forget(id)
 	}

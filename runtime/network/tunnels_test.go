@@ -17,7 +17,7 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	netstate "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
+	keepnet "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
 	"github.com/vzcluster/vzcluster/runtime/network/kernel/wireguard"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
@@ -265,7 +265,7 @@ func TestResumeDoesNotLoseWireGuard(t *testing.T) {
 	n, _, b := migrationPair(t, "")
 	saved := `{"Interfaces": [{"Index": 9, "Name": "w/g", "Kind": "wireguard", "WireGuard": {}}]}`
 	err := b.restoreState(n, runtime.NetworkState{Layout: []byte(saved), Firewall: []byte("{}")}, false)
-	if !errors.Is(err, netstate.ErrWireGuard) {
+	if !errors.Is(err, keepnet.ErrWireGuard) {
 		t.Errorf("the resume ends with %v", err)
 	}
 }

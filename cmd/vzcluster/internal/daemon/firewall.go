@@ -14,7 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/cluster/state"
-	probe "github.com/vzcluster/vzcluster/runtime/host/doctor/firewall"
+	"github.com/vzcluster/vzcluster/runtime/host/doctor/firewall"
 )
 
 // The names of the findings about firewalls.
@@ -67,7 +67,7 @@ func probeFirewall(ctx context.Context, cfg config.Config, s *state.State) []api
 		return []api.Finding{notProbed("only a running agent knows the networks", "systemctl start vzcluster")}
 	}
 	at, _ := agent.Connection(cfg)
-	report, err := probe.Run(ctx, neededTraffic(s, cfg, at.Bridge))
+	report, err := firewall.Run(ctx, neededTraffic(s, cfg, at.Bridge))
 	if err != nil {
 		return []api.Finding{notProbed(err.Error(), "modprobe -a tun nf_tables nf_conntrack_netlink cls_bpf")}
 	}
@@ -84,7 +84,7 @@ func notProbed(why, remedy string) api.Finding {
 	}
 }
 
-func firewallFindings(r probe.Report) (all []api.Finding) {
+func firewallFindings(r firewall.Report) (all []api.Finding) {
 	for _, b := range r.Blocks {
 		f := api.Finding{
 			Name: firewallCheck, Warning: true, Remedy: b.Remedy,

@@ -14,18 +14,18 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
-	probe "github.com/vzcluster/vzcluster/runtime/host/doctor/firewall"
+	"github.com/vzcluster/vzcluster/runtime/host/doctor/firewall"
 	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
 )
 
 // neededTraffic describes what the firewall of this host must accept. s is nil outside of a cluster.
-func neededTraffic(s *state.State, cfg config.Config, lan string) probe.Host {
+func neededTraffic(s *state.State, cfg config.Config, lan string) firewall.Host {
 	own := agentPorts(cfg.Listen, cfg.Gossip.Bind)
 	if s == nil || s.Host(cfg.Name) == nil {
-		return probe.Host{Address: addressOf(cfg.Advertise), Joining: own}
+		return firewall.Host{Address: addressOf(cfg.Advertise), Joining: own}
 	}
 	self := s.Host(cfg.Name)
-	h := probe.Host{Address: addressOf(self.Address)}
+	h := firewall.Host{Address: addressOf(self.Address)}
 	var tunnels []runtime.Port
 	if !self.Witness {
 		tunnels = tunnelPorts(s)
@@ -38,7 +38,7 @@ func neededTraffic(s *state.State, cfg config.Config, lan string) probe.Host {
 		if other.Name == self.Name {
 			continue
 		}
-		peer := probe.Peer{Address: addressOf(other.Address), In: own, Out: agentPorts(other.Address, other.Gossip)}
+		peer := firewall.Peer{Address: addressOf(other.Address), In: own, Out: agentPorts(other.Address, other.Gossip)}
 		if !other.Witness {
 			peer.In = slices.Concat(peer.In, tunnels)
 			peer.Out = slices.Concat(peer.Out, tunnels)
@@ -89,16 +89,16 @@ func bridgeOf(n *cluster.Network, lan string) string {
 	return cmp.Or(n.Bridge, lan)
 }
 
-func probedPools(s *state.State, cfg config.Config, n *cluster.Network, bridge string) (all []probe.Network) {
+func probedPools(s *state.State, cfg config.Config, n *cluster.Network, bridge string) (all []firewall.Network) {
 	if len(n.Pools) == 0 {
-		return []probe.Network{{Bridge: bridge}}
+		return []firewall.Network{{Bridge: bridge}}
 	}
 	host := addressOf(s.Host(cfg.Name).Address)
 	onLAN := n.Kind == cluster.NetworkLAN
 	masqueradesLAN := onLAN && cfg.Network.NAT
 	for _, pool := range n.Pools {
 		prefix, _ := netip.ParsePrefix(pool.Prefix) // the state has validated the pool
-		p := probe.Network{
+		p := firewall.Network{
 			Bridge: bridge, Pool: prefix.Masked(), NAT: n.NAT || masqueradesLAN,
 			Overlay: n.Kind == cluster.NetworkOverlay, Routed: n.Kind == cluster.NetworkRouted,
 		}

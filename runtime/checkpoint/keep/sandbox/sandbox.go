@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	netstate "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
+	keepnet "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
 	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
@@ -56,14 +56,14 @@ func (k Kind) Lost(fd int) (what string, err error) {
 // sessions. A restore sets it up, so the caller must then use ResetLoopback. fd is as for Kind.Lost.
 func LoopbackDown(fd int) (down bool, err error) {
 	err = inNetwork(fd, func() (err error) {
-		down, err = netstate.LoopbackDown()
+		down, err = keepnet.LoopbackDown()
 		return err
 	})
 	return down, err
 }
 
 // ResetLoopback sets the loopback interface of a restored network namespace down.
-func ResetLoopback(fd int) error { return inNetwork(fd, netstate.ResetLoopback) }
+func ResetLoopback(fd int) error { return inNetwork(fd, keepnet.ResetLoopback) }
 
 func inNetwork(fd int, do func() error) error {
 	return osthread.Run(func() error {
@@ -123,7 +123,7 @@ func findInNetwork() (string, error) {
 			return "a TCP connection", err
 		}
 	}
-	return netstate.BeyondLoopback()
+	return keepnet.BeyondLoopback()
 }
 
 // hasRow reports whether a table in /proc has a matching row below its header.

@@ -1,4 +1,4 @@
-package probe
+package firewall
 
 import (
 	"encoding/binary"

@@ -1,10 +1,10 @@
-// Package netstate reads and recreates the network configuration that a container has made itself: interfaces,
+// Package network reads and recreates the network configuration that a container has made itself: interfaces,
 // WireGuard's keys and peers, addresses, routes, sysctls, firewall rules and conntrack entries. A checkpoint lacks it,
 // because a restored container gets a new network namespace. The package also reads the rules that other programs have
 // on a host. It creates no NICs.
 //
 // The one rule for callers: call everything on a thread in the network namespace that is meant.
-package netstate
+package network
 
 import (
 	"errors"

@@ -1,4 +1,4 @@
-// Package probe finds the firewalls of other programs that block the traffic of containers or of the cluster, and
+// Package firewall finds the firewalls of other programs that block the traffic of containers or of the cluster, and
 // writes the commands that allow it. It injects packets at the host's real interfaces, follows them with the tracing of
 // nftables, and drops them after the last hook. No probe reaches a container, a socket or another machine.
 //
@@ -6,7 +6,7 @@
 //
 // The one rule for callers: run it again after following its advice, because a probe shows only the first chain that
 // drops it.
-package probe
+package firewall
 
 import (
 	"context"

@@ -54,7 +54,7 @@ func (h *Host) restoreBridge(configure func(*desired.Inputs)) {
 	h.edit(configure)
 	configured := object.Address{Link: h.Inputs().Bridge, Prefix: h.Inputs().Address}
 	var repairs []drift.Outcome
-	for _, o := range h.converge(id, allSteps) {
+	for _, o := range h.converge(id, forRequest) {
 		if o.Err != nil {
 			h.log.Warn("failed to restore the bridge", "object", o.Object, "error", o.Err)
 		} else if o.Object != configured.String() { // it may be new in the configuration

@@ -48,13 +48,13 @@ func (c *Container) ID() int { return c.part.Container }
 // Apply records the container, and then makes its part as desired.
 func (c *Container) Apply() error {
 	c.Record()
-	return c.host.applyLocked(c.part, allSteps)
+	return c.host.applyLocked(c.part, forRequest)
 }
 
 // Disconnect is Apply with only the steps that stop traffic. It works whatever else is broken.
 func (c *Container) Disconnect() error {
 	c.Record()
-	return c.host.applyLocked(c.part, disconnectingSteps)
+	return c.host.applyLocked(c.part, forDisconnection)
 }
 
 // Record makes the fields the container's inputs, also for the next agent.

@@ -130,14 +130,14 @@ func (h *Host) Apply(parts ...desired.ID) (err error) {
 	for _, id := range parts {
 		lock := h.lockOf(id)
 		lock.Lock()
-		err = errors.Join(err, h.applyLocked(id, allSteps))
+		err = errors.Join(err, h.applyLocked(id, forRequest))
 		lock.Unlock()
 	}
 	return err
 }
 
-func (h *Host) applyLocked(id desired.ID, steps func(*comparison) []step) (err error) {
-	for _, o := range h.converge(id, steps) {
+func (h *Host) applyLocked(id desired.ID, p purpose) (err error) {
+	for _, o := range h.converge(id, p) {
 		if o.Err != nil {
 			err = errors.Join(err, fmt.Errorf("cannot set up %s: %w", o.Object, o.Err))
 		}
@@ -214,9 +214,9 @@ func (h *Host) SetRaised(addresses []netip.Addr, raised bool) error {
 		}
 	})
 	if raised {
-		return h.applyLocked(id, allSteps)
+		return h.applyLocked(id, forRequest)
 	}
-	return h.applyLocked(id, disconnectingSteps)
+	return h.applyLocked(id, forDisconnection)
 }
 
 // Translates reports whether the shared rules cover a floating address.

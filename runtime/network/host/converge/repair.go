@@ -90,7 +90,7 @@ func (r *repairer) repairIfWanted(id desired.ID) []drift.Outcome {
 	if !slices.Contains(r.host.Inputs().Shared(), id) {
 		return nil
 	}
-	return r.host.converge(id, repairSteps)
+	return r.host.converge(id, forRepair)
 }
 
 // manyContainers is the number of containers from which one dump of all interfaces is cheaper than their lookups.
@@ -145,9 +145,9 @@ func (r *repairer) repairContainer(part desired.ID, brokenRules []drift.Outcome)
 		return nil
 	}
 	if err := r.mayConnect(id, c, brokenRules); err != nil {
-		return append(r.host.converge(part, protectingSteps), unchecked(part, err))
+		return append(r.host.converge(part, forProtection), unchecked(part, err))
 	}
-	outcomes := r.host.converge(part, repairSteps)
+	outcomes := r.host.converge(part, forRepair)
 
 	// The kernel does not tell whether the host or the guest has deleted a veth pair.
 	plugged := slices.ContainsFunc(outcomes, func(o drift.Outcome) bool {

@@ -22,59 +22,61 @@ type comparison struct {
 	want desired.Part
 }
 
-// step compares one kind of object, or passes a value to a writer that compares by itself.
+// purpose says why a part is converged. Each purpose runs the steps of those before it too.
+type purpose int
+
+const (
+	forDisconnection purpose = iota // only remove what must go
+	forProtection                   // connect nothing, but keep the fences in force
+	forRequest                      // apply a change of the inputs
+	forRepair                       // also restore what the kernel makes by itself, and report what only an administrator can
+)
+
+// step is a row of steps. It compares one kind of object, or passes a value to a writer that compares by itself.
 type step struct {
+	name    string // in the error if a comparison fails
+	from    purpose
 	compare func() ([]drift.Difference, error)
 	write   func() error
 	guards  bool // the later steps would be unsafe without it
 }
 
-func disconnectingSteps(c *comparison) []step {
-	return []step{
-		{compare: func() ([]drift.Difference, error) {
-			return c.view.CompareLinks(c.want.Links, object.Disconnect, nil)
-		}},
-		{compare: func() ([]drift.Difference, error) {
-			unwanted := object.Set{Unwanted: c.want.Unwanted}
-			return c.view.CompareEntries(unwanted, object.Addresses, object.Routes, object.Neighbours, object.Proxies)
-		}},
+// steps returns the steps for a purpose, in the order in which objects depend on each other. Each step reads what the
+// earlier ones have left: a new MAC or a removed address flushes neighbours.
+func (c *comparison) steps(p purpose) []step {
+	all := []step{
+		// What must go is disconnected first, so that no failure below keeps it connected.
+		{name: "unwanted interfaces", from: forDisconnection, compare: c.unwantedLinks},
+		{name: "unwanted addresses and routes", from: forDisconnection, compare: c.unwantedEntries},
+
+		// Rules and fences are in force before an interface joins a bridge.
+		{name: "encryption", from: forRequest, write: c.checkEncryption, guards: true},
+		{name: "rules of ports", from: forRequest, write: c.writePortRules, guards: true},
+		{name: "interfaces", from: forRequest, compare: c.links(object.Existence)},
+		{name: "fences", from: forProtection, compare: c.filters, guards: true},
+		{name: "rate limits", from: forRequest, compare: c.rates},
+		{name: "shared rules", from: forRequest, write: c.writeTables, guards: true},
+
+		// These steps connect.
+		{name: "uplink", from: forRequest, compare: c.uplink, guards: true},
+		{name: "bridge ports and settings of interfaces", from: forRequest, compare: c.links(object.Settings)},
+		{name: "sysctls", from: forRequest, compare: c.entries(object.Sysctls)},
+		{name: "forwarding and addresses", from: forRequest, compare: c.entries(object.ForwardingSysctls, object.Addresses)},
+		{name: "neighbours and routes", from: forRequest, compare: c.entries(
+			object.TunnelEntries, object.BridgeEntries, object.Neighbours, object.Routes, object.Rules, object.Proxies)},
+		{name: "WireGuard tunnel", from: forRequest, compare: c.tunnel},
+		{name: "unwanted fences of floating addresses", from: forRequest, write: c.removeGates},
+
+		// What these steps find is no reason to fail a request.
+		{name: "dormant interfaces", from: forRepair, compare: c.dormantLinks},
+		{name: "local bridge entries", from: forRepair, compare: c.localEntries},
+		{name: "interfaces of other programs", from: forRepair, compare: c.needs},
 	}
-}
-
-// protectingSteps connects nothing, but keeps the fences in force.
-func protectingSteps(c *comparison) []step {
-	return append(disconnectingSteps(c), step{compare: c.filters})
-}
-
-// allSteps has the order in which objects depend on each other. Rules and fences come before an interface joins a
-// bridge. Each step reads what the earlier ones have left: a new MAC or a removed address flushes neighbours.
-func allSteps(c *comparison) []step {
-	return append(disconnectingSteps(c),
-		step{write: c.checkEncryption, guards: true},
-		step{write: c.writePortRules, guards: true},
-		step{compare: c.links(object.Existence)},
-		step{compare: c.filters, guards: true},
-		step{compare: c.rates},
-		step{write: c.writeTables, guards: true},
-		step{compare: c.uplink, guards: true},
-		step{compare: c.links(object.Settings)},
-		step{compare: c.entries(object.Sysctls)},
-		step{compare: c.entries(object.ForwardingSysctls, object.Addresses)},
-		step{compare: c.entries(object.TunnelEntries, object.BridgeEntries, object.Neighbours, object.Routes,
-			object.Rules, object.Proxies)},
-		step{compare: c.tunnel},
-		step{write: c.removeGates},
-	)
-}
-
-// repairSteps also restores what the kernel makes by itself, and reports what only the administrator can repair. That
-// is no reason to fail a request.
-func repairSteps(c *comparison) []step {
-	return append(allSteps(c), step{compare: c.dormantLinks}, step{compare: c.localEntries}, step{compare: c.needs})
+	return slices.DeleteFunc(all, func(s step) bool { return s.from > p })
 }
 
 // converge makes a part as desired. The caller holds its lock.
-func (h *Host) converge(id desired.ID, steps func(*comparison) []step) (all []drift.Outcome) {
+func (h *Host) converge(id desired.ID, p purpose) (all []drift.Outcome) {
 	view, err := rtnl.Open()
 	if err != nil {
 		return []drift.Outcome{unchecked(id, err)}
@@ -86,7 +88,7 @@ func (h *Host) converge(id desired.ID, steps func(*comparison) []step) (all []dr
 	}
 
 	c := &comparison{h.kernel, h, view, in, in.Part(id)}
-	for _, s := range steps(c) {
+	for _, s := range c.steps(p) {
 		outcomes := c.apply(s)
 		all = append(all, outcomes...)
 		if s.guards && slices.ContainsFunc(outcomes, hasFailed) {
@@ -101,6 +103,9 @@ func (c *comparison) apply(s step) []drift.Outcome {
 		return applyAll(c.want, nil, s.write())
 	}
 	found, err := s.compare()
+	if err != nil {
+		err = fmt.Errorf("%s: %w", s.name, err)
+	}
 	if len(found) > 0 {
 		defer c.view.Reset()
 	}
@@ -137,13 +142,22 @@ func (c *comparison) differs() bool {
 	if c.inputsAreStale() {
 		return true
 	}
-	return slices.ContainsFunc(repairSteps(c), func(s step) bool {
+	return slices.ContainsFunc(c.steps(forRepair), func(s step) bool {
 		if s.compare == nil {
 			return false
 		}
 		found, err := s.compare()
 		return len(found) > 0 || err != nil
 	})
+}
+
+func (c *comparison) unwantedLinks() ([]drift.Difference, error) {
+	return c.view.CompareLinks(c.want.Links, object.Disconnect, nil)
+}
+
+func (c *comparison) unwantedEntries() ([]drift.Difference, error) {
+	unwanted := object.Set{Unwanted: c.want.Unwanted}
+	return c.view.CompareEntries(unwanted, object.Addresses, object.Routes, object.Neighbours, object.Proxies)
 }
 
 func (c *comparison) links(diff object.LinkDiff) func() ([]drift.Difference, error) {

@@ -91,6 +91,7 @@ func newFullHost(t *testing.T) *fullHost {
 		dropTransit(t)
 	})
 	dropOverlayAfter(t, "21")
+	dropOverlayAfter(t, "22")
 	h.Network = newNetwork(t, Config{Uplink: "up0", Local: netip.MustParseAddr("10.77.0.1"), RunDir: t.TempDir()})
 	exits := []runtime.Egress{egressOf(21, "10.21.0.0/24", "10.21.0.1"), egressOf(21, "fd21::/64", "fd21::1")}
 	h.routes = runtime.Routes{
@@ -101,6 +102,8 @@ func newFullHost(t *testing.T) *fullHost {
 		Exits: exits, OverlayPools: map[int][]netip.Prefix{21: {exits[0].Pool, exits[1].Pool}},
 		Routed: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")},
 	}
+	h.routes.Overlays[22] = nil // it has no NAT
+	h.routes.OverlayPools[22] = []netip.Prefix{netip.MustParsePrefix("10.23.0.0/24"), netip.MustParsePrefix("fd22::/64")}
 	h.routes.Self.MAC = "02:00:00:00:00:aa"
 	succeed(t, h.SetRoutes(h.routes))
 	t.Cleanup(func() { succeed(t, h.SetRoutes(runtime.Routes{})) })
@@ -136,13 +139,14 @@ func TestChangesAreRepaired(t *testing.T) {
 		{"ip link del vzs104", "interface vzs104 is missing"},
 		{"ip link del vzr0; ip link del vzrk1", "route to 203.0.113.2/32 is missing"},
 		{"ip route replace 203.0.113.2 dev other metric 102", "route to 203.0.113.2/32 is missing"},
-		{"ip link del vzo21", "route to fd21::/64 in table 7653 is missing"},
+		{"ip link del vzo21", "address fd21::1/64 on vzo21 is missing"},
+		{"ip link del vzo22", "route to fd22::/64 in table 7653 is missing"},
 		{"ip link set vzo21 address 02:00:00:00:00:77", "neighbour 10.21.0.9 on vzo21 is missing"},
 		{"ip link set vzx21 type vxlan local 10.77.0.2", "interface vzx21 was changed"},
 		{"bridge fdb replace 02:00:00:00:00:09 dev vzx21 dst 10.77.0.8", "02:00:00:00:00:09 on vzx21 was changed"},
 		{"ip addr add 10.22.0.1/24 dev vzo21", "address 10.22.0.1/24 on vzo21 should not exist"},
 		{"ip route del 10.21.0.0/24", "route to 10.21.0.0/24 is missing"},
-		{ // as an earlier version has made it
+		{
 			"ip rule del pref 7653; ip rule add pref 7653 table 7653 from " + runtime.Resolver(true).String(),
 			"routing rule 7653",
 		},

@@ -19,7 +19,7 @@ const PoolMetric = 1 << 30
 //
 // Containers in an overlay reach the DNS server of their host at runtime.Resolver. The address is a local route and
 // belongs to no interface, so the host never chooses it as a source. Only its replies use resolverTable, which leads
-// into the overlays: the pool of an overlay without NAT may overlap with a network that the host uses.
+// into the overlays without NAT: their pools may overlap with a network that the host uses.
 const resolverTable = 7653
 
 // route returns a route with the kernel's default metric. systemd-networkd removes foreign routes and rules unless
@@ -49,8 +49,7 @@ func (p *Part) addRouting(in *Inputs) {
 
 	for _, vni := range slices.Sorted(maps.Keys(in.Routes.OverlayPools)) {
 		for _, pool := range in.Routes.OverlayPools[vni] {
-			p.addResolver(single(runtime.Resolver(pool.Addr().Is4())))
-			p.Add(route(pool, naming.Overlay(vni), resolverTable))
+			p.addResolver(in.Routes, vni, pool)
 		}
 	}
 
@@ -63,12 +62,19 @@ func (p *Part) addRouting(in *Inputs) {
 	}
 }
 
-func (p *Part) addResolver(address netip.Prefix) {
+// addResolver makes the DNS server reachable from a pool of an overlay.
+func (p *Part) addResolver(r *runtime.Routes, vni int, pool netip.Prefix) {
+	address := single(runtime.Resolver(pool.Addr().Is4()))
 	local := route(address, "lo", object.LocalTable)
 	local.Local = true
-	rule := object.Rule{From: address, Priority: resolverTable, Table: resolverTable, Protocol: object.ProtocolKernel}
-	p.addOnce(rule)
 	p.addOnce(local)
+
+	// With NAT, the main table has the pool. Any routing rule doubles the lookups for each forwarded packet.
+	if slices.ContainsFunc(gatewaysOf(r, vni), pool.Overlaps) {
+		return
+	}
+	p.addOnce(object.Rule{From: address, Priority: resolverTable, Table: resolverTable, Protocol: object.ProtocolKernel})
+	p.Add(route(pool, naming.Overlay(vni), resolverTable))
 }
 
 func (p *Part) addOnce(e object.Entry) {

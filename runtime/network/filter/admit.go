@@ -17,22 +17,23 @@ import (
 
 // admissionRules make these overlays accept packets only from these hosts.
 func admissionRules(overlays []int, hosts []netip.Addr) table {
-	var t table
-	if len(overlays) > 0 {
-		ours := set{key: nftables.TypeInteger, elements: map[string]string{}}
-		for _, vni := range overlays {
-			ours.elements[string(binaryutil.BigEndian.PutUint32(uint32(vni)<<8))] = ""
-		}
-		in := chain{name: "input", hook: nftables.ChainHookInput}
-		known := chain{name: "hosts"}
-		in.add(vxlan(), loadVNI(), lookup("overlays", false), goTo(known.name))
-		for _, h := range hosts {
-			v := versionOf(h)
-			known.add(family(v.family), header(v.source, h.AsSlice()), verdict(expr.VerdictAccept))
-		}
-		known.add(verdict(expr.VerdictDrop))
-		t = table{chains: []chain{in, known}, sets: map[string]set{"overlays": ours}}
+	if len(overlays) == 0 {
+		return table{}
 	}
+	ours := set{key: nftables.TypeInteger, elements: map[string]string{}}
+	for _, vni := range overlays {
+		ours.elements[string(binaryutil.BigEndian.PutUint32(uint32(vni)<<8))] = ""
+	}
+	t := table{sets: map[string]set{"overlays": ours}}
+	in := chain{name: "input", hook: nftables.ChainHookInput}
+	known := chain{name: "hosts"}
+	in.add(vxlan(), loadVNI(), lookup("overlays", false), goTo(known.name))
+	for _, v := range ipVersions() {
+		t.sets[hostSet+v.suffix] = v.set(hosts)
+		known.add(family(v.family), v.in(v.source, hostSet), verdict(expr.VerdictAccept)) // ip saddr @hosts4 accept
+	}
+	known.add(verdict(expr.VerdictDrop))
+	t.chains = []chain{in, known}
 	return t
 }
 

@@ -173,12 +173,14 @@ func (s server) sent() chain {
 	const longestACK = 84 // bytes of an IPv4 packet with all TCP options, rounded up; IPv6 does not count its header
 	flow := serverFlow{s, false}
 	ch := chain{name: s.name("sent")}
-	ch.add(through(expr.MetaKeyL4PROTO, expr.CmpOpNeq, []byte{unix.IPPROTO_TCP}), goTo(s.name("sent-other")))
-	ch.add(anyTCPFlag(packet.SYN|packet.FIN|packet.RST), goTo(s.name("opens-or-closes")))
-	// ip length < 84 ether daddr set FLOW map @asked goto refuses
-	ch.add(s.shorterThan(longestACK), flow.readdress(askedSet), goTo(s.name("refuses")))
-	// ether daddr set FLOW map @clients accept
-	ch.add(flow.readdress(clientSet), verdict(expr.VerdictAccept))
+	ordinary := tcpFlags(packet.SYN|packet.FIN|packet.RST, 0)
+	// ip length < 84 tcp flags ! fin,syn,rst ether daddr set FLOW map @asked goto refuses
+	ch.add(s.shorterThan(longestACK), ordinary, flow.readdress(askedSet), goTo(s.name("refuses")))
+	// tcp flags ! fin,syn,rst ether daddr set FLOW map @clients accept
+	ch.add(ordinary, flow.readdress(clientSet), verdict(expr.VerdictAccept))
+	ch.add(ordinary, verdict(expr.VerdictReturn))
+	ch.add(protocol(unix.IPPROTO_TCP), goTo(s.name("opens-or-closes")))
+	ch.add(goTo(s.name("sent-other")))
 	return ch
 }
 
@@ -242,8 +244,9 @@ func (s server) refuses() chain {
 	flow := serverFlow{s, false}
 	ch := chain{name: s.name("refuses")}
 	ch.add(flow.isBrief(true), verdict(expr.VerdictReturn))
-	// delete @asked { FLOW } ether saddr set TAKEN tcp flags set rst tcp sequence set tcp sequence ^ 0x80000000
-	ch.add(flow.forget(askedSet), setMAC(etherSource, takenMAC()), ackToReset())
+	// delete @asked { FLOW } ether saddr set TAKEN
+	ch.add(flow.forget(askedSet), setMAC(etherSource, takenMAC()))
+	ch.rules = append(ch.rules, ackToReset()...)
 	return ch
 }
 
@@ -255,6 +258,14 @@ type serverFlow struct {
 
 func (f serverFlow) key() []expr.Any { return f.server.loadFlow(f.received) }
 
+// keyIn loads the key that the flow has in a set. A key has at most five fields, so the salt replaces the protocol.
+func (f serverFlow) keyIn(name string) []expr.Any {
+	if name == turnSet {
+		return f.server.loadEnds(f.received, expr.MetaKeyMARK)
+	}
+	return f.key()
+}
+
 // gateway returns the offset of the MAC that is not the container's.
 func (f serverFlow) gateway() uint32 {
 	if f.received {
@@ -265,7 +276,7 @@ func (f serverFlow) gateway() uint32 {
 
 // readdress sets the gateway's MAC from a map. It does not match if the map lacks the flow.
 func (f serverFlow) readdress(name string) []expr.Any {
-	return join(f.key(), valueOf(f.server.name(name)), storeMAC(f.gateway()))
+	return join(f.keyIn(name), valueOf(f.server.name(name)), storeMAC(f.gateway()))
 }
 
 func (f serverFlow) isBrief(want bool) []expr.Any {
@@ -291,13 +302,15 @@ func (f serverFlow) forget(name string) []expr.Any {
 func (f serverFlow) change(name string, how *expr.Dynset) []expr.Any {
 	how.SrcRegKey = 1
 	how.SetName = f.server.name(name)
+	var value expr.Any = &expr.Payload{DestRegister: 4, Base: expr.PayloadBaseLLHeader, Offset: f.gateway(), Len: 6}
 	switch name {
-	case briefSet, waitingSet, sessionSet:
+	case briefSet, waitingSet, sessionSet: // they have no values
 		return append(f.key(), how)
+	case saltSet:
+		value = &expr.Meta{Key: expr.MetaKeyMARK, Register: 4}
 	}
 	how.SrcRegData = 4
-	mac := &expr.Payload{DestRegister: 4, Base: expr.PayloadBaseLLHeader, Offset: f.gateway(), Len: 6}
-	return append(f.key(), mac, how)
+	return append(f.keyIn(name), value, how)
 }
 
 // signed matches the frames with, or without, the MAC of a host as their source. The guard keeps containers from it.
@@ -315,24 +328,36 @@ func anyTCPFlag(flags byte) []expr.Any {
 		masked(expr.PayloadBaseTransportHeader, tcpFlagsOffset, []byte{flags}, []byte{0}, expr.CmpOpNeq))
 }
 
-// ackToReset turns an ACK into a reset with the farthest sequence number. Linux 7.3 refuses to write the whole word of
-// the flags, and cannot update the checksum for half of it. So the urgent pointer gains what the flags lose.
-func ackToReset() []expr.Any {
-	const sequence, checksum, urgent = 4, 16, 18
-	flip := func(offset uint32, sum expr.PayloadCsumType, bits ...byte) []expr.Any {
-		size := uint32(len(bits))
-		all := bytes.Repeat([]byte{0xff}, len(bits))
-		return []expr.Any{
-			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: offset, Len: size},
-			&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: size, Mask: all, Xor: bits},
-			&expr.Payload{
-				OperationType: expr.PayloadWrite, SourceRegister: 1, Base: expr.PayloadBaseTransportHeader,
-				Offset: offset, Len: size, CsumType: sum, CsumOffset: checksum,
-			},
-		}
+// ackToReset returns the rules that turn an ACK into a reset with the farthest sequence number.
+//
+// The kernel updates the checksum only for a whole 16-bit word, but Linux 7.3 refuses to write the word that has the
+// flags. The first rule therefore writes one byte, which lowers the sum by ACK minus RST. The second adds that amount
+// to the urgent pointer, which a reset does not use.
+func ackToReset() [][]expr.Any {
+	const sequenceOffset, urgentOffset = 4, 18
+	return [][]expr.Any{
+		// tcp flags set tcp flags ^ (rst | ack)
+		flipTCPBits(tcpFlagsOffset, []byte{packet.ACK | packet.RST}, expr.CsumTypeNone),
+		// tcp urgptr set tcp urgptr ^ 12
+		flipTCPBits(urgentOffset, []byte{0, packet.ACK - packet.RST}, expr.CsumTypeNone),
+		// tcp sequence set tcp sequence ^ 0x80000000
+		flipTCPBits(sequenceOffset, []byte{0x80, 0, 0, 0}, expr.CsumTypeInet),
 	}
-	return join(protocol(unix.IPPROTO_TCP), flip(tcpFlagsOffset, expr.CsumTypeNone, packet.ACK|packet.RST),
-		flip(urgent, expr.CsumTypeNone, 0, packet.ACK-packet.RST), flip(sequence, expr.CsumTypeInet, 0x80, 0, 0, 0))
+}
+
+// flipTCPBits inverts some bits of the field at an offset of the TCP header.
+func flipTCPBits(offset uint32, bits []byte, checksum expr.PayloadCsumType) []expr.Any {
+	const checksumOffset = 16
+	size := uint32(len(bits))
+	load := &expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: offset, Len: size}
+	flip := &expr.Bitwise{
+		SourceRegister: 1, DestRegister: 1, Len: size, Mask: bytes.Repeat([]byte{0xff}, len(bits)), Xor: bits,
+	}
+	store := &expr.Payload{
+		OperationType: expr.PayloadWrite, SourceRegister: 1, Base: expr.PayloadBaseTransportHeader,
+		Offset: offset, Len: size, CsumType: checksum, CsumOffset: checksumOffset,
+	}
+	return append(protocol(unix.IPPROTO_TCP), load, flip, store)
 }
 
 // shorterThan compares the length in the IP header.

@@ -5,7 +5,6 @@ import (
 	"os"
 
 	"github.com/google/nftables"
-	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
@@ -40,18 +39,11 @@ func conntrackLimit() uint32 {
 func conntrackRules(entries uint32) table {
 	key := nftables.MustConcatSetType(nftables.TypeEtherAddr, nftables.TypeMark) // the CTID and the list
 	counts := &nftables.Set{Name: "containers", KeyType: key, Dynamic: true, Size: 1 << 20}
-	ch := chain{name: "prerouting", hook: nftables.ChainHookPrerouting, priority: *nftables.ChainPriorityConntrack + 1}
+	in := chain{name: "prerouting", hook: nftables.ChainHookPrerouting, priority: *nftables.ChainPriorityConntrack + 1}
+	ch := chain{name: "new"}
 	const confirmed, firstNIC = 1 << 3, 0x7a // IPS_CONFIRMED; a container's MAC is 02:76:(firstNIC+index):CTID
-	isNew := []expr.Any{
-		&expr.Ct{Key: expr.CtKeySTATUS, Register: 1},
-		&expr.Bitwise{
-			SourceRegister: 1, DestRegister: 1, Len: 4, Mask: binaryutil.NativeEndian.PutUint32(confirmed),
-			Xor: make([]byte, 4),
-		},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: make([]byte, 4)},
-		&expr.Meta{Key: expr.MetaKeyIIFTYPE, Register: 1},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.NativeEndian.PutUint16(unix.ARPHRD_ETHER)},
-	}
+	// ct status ! confirmed meta iiftype ether goto new
+	in.add(compareStatus(confirmed, expr.CmpOpEq), fromEthernet(), goTo(ch.name))
 	source := &expr.Payload{DestRegister: 1, Base: expr.PayloadBaseLLHeader, Offset: etherSource, Len: 6}
 	byCTID := []expr.Any{
 		source,
@@ -77,8 +69,8 @@ func conntrackRules(entries uint32) table {
 		&expr.Verdict{Kind: expr.VerdictDrop},
 	}
 	for _, loadKey := range [][]expr.Any{byCTID, append(fromChosenMAC(), source)} {
-		ch.add(isNew, loadKey, limit)
+		ch.add(loadKey, limit)
 	}
 	chosen := set{key: nftables.TypeEtherAddr} // isolationPart has the elements
-	return table{chains: []chain{ch}, sets: map[string]set{chosenSet: chosen}, special: []*nftables.Set{counts}}
+	return table{chains: []chain{in, ch}, sets: map[string]set{chosenSet: chosen}, special: []*nftables.Set{counts}}
 }

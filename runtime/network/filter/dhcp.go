@@ -55,6 +55,8 @@ func dhcpRules() [][]expr.Any {
 	toServer4 := to(unix.ETH_P_IP, dhcp4Server)
 	toServer6 := to(unix.ETH_P_IPV6, dhcp6Server)
 	rules := [][]expr.Any{
+		// th dport != 67-68 th dport != 546-547 return
+		join(toPorts(dhcp4Server, dhcp4Client, expr.CmpOpNeq), toPorts(dhcp6Client, dhcp6Server, expr.CmpOpNeq), pass),
 		join(frameType(unix.ETH_P_IP), laterFragment(), pass), // Linux 6.1 would read its data as ports
 		join(to(unix.ETH_P_IP, dhcp4Client), drop),
 		join(toServer4, transport(udpHeaderSize, []byte{bootRequest}), transport(relayAddress, make([]byte, 4)), pass),

@@ -26,6 +26,8 @@ func egressRules(egress []runtime.Egress, lan string) table {
 	drop := verdict(expr.VerdictDrop)
 	out := natChain("postrouting", nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource)
 	in := chain{name: "forward", hook: nftables.ChainHookForward}
+	// ct state established,related th dport != 4789 accept; most packets need no other rule
+	in.add(established(), toPorts(naming.VXLANPort, naming.VXLANPort, expr.CmpOpNeq), accept)
 	for _, e := range egress { // drop VXLAN from containers: after NAT it would seem to come from this host
 		bridge := egressBridge(e, lan)
 		in.add(comesFrom(bridge), notTo(bridge), fromContainers(e), vxlan(), drop)

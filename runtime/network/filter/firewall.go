@@ -57,15 +57,20 @@ func udpFlows(t *nftables.Table, port string, v6 bool) *nftables.Set {
 	return set
 }
 
-// addFirewall adds a port's firewall. If f is nil, the chains are empty and accept everything.
-func (t *table) addFirewall(port string, f *runtime.Firewall) {
+// addFirewall adds a port's firewall, and returns the verdicts that enter its two directions. If f is nil, they accept
+// everything.
+func (t *table) addFirewall(port string, f *runtime.Firewall) (in, out []expr.Any) {
 	for _, v6 := range []bool{false, true} {
 		t.special = append(t.special, udpFlows(guardTable(), port, v6))
 	}
-	for _, w := range filterDirections() {
+	directions := filterDirections()
+	for _, w := range directions {
 		t.addChain(port+w.suffix, w.rules(port, f))
 	}
-	t.dispatch(filterMap, port, port+filterDirections()[0].suffix)
+	if f == nil {
+		return verdict(expr.VerdictAccept), verdict(expr.VerdictAccept)
+	}
+	return goTo(port + directions[0].suffix), goTo(port + directions[1].suffix)
 }
 
 // rules returns the nftables rules for this direction, in order.
@@ -74,23 +79,20 @@ func (w filterDirection) rules(port string, f *runtime.Firewall) [][]expr.Any {
 		return nil
 	}
 	accept := verdict(expr.VerdictAccept)
-	rules := [][]expr.Any{
+	rules := [][]expr.Any{join(protocol(unix.IPPROTO_TCP), notSYN(), accept)} // open connections come first
+	for _, v6 := range []bool{false, true} {
+		rules = append(rules, join(w.flow(v6), lookup(udpFlows(guardTable(), port, v6).Name, false), accept))
+	}
+	rules = append(rules,
 		join(ether(unix.ETH_P_ARP), accept),
 		join(ether(unix.ETH_P_IP), laterFragment(), accept),
-		join(ether(unix.ETH_P_IPV6), laterFragment6(), accept),
-		join(protocol(unix.IPPROTO_TCP), notSYN(), accept),
-	}
+		join(ether(unix.ETH_P_IPV6), laterFragment6(), accept))
 	for _, m := range w.icmp4 {
 		rules = append(rules, join(ether(unix.ETH_P_IP), protocol(unix.IPPROTO_ICMP), transport(0, []byte{m}), accept))
 	}
 	for _, m := range w.icmp6 {
 		rules = append(rules, join(ether(unix.ETH_P_IPV6), protocol(unix.IPPROTO_ICMPV6), transport(0, []byte{m}),
 			accept))
-	}
-	for _, v6 := range []bool{false, true} {
-		key := w.flow(v6)
-		set := udpFlows(guardTable(), port, v6)
-		rules = append(rules, join(key, []expr.Any{&expr.Lookup{SourceRegister: 1, SetName: set.Name}}, accept))
 	}
 	for _, r := range f.Rules {
 		if r.Out == w.out {
@@ -155,15 +157,23 @@ func eachProtocol(r runtime.FirewallRule, rule func(about []expr.Any) []expr.Any
 	}
 	about := protocol(r.Proto)
 	if r.Last > 0 {
-		about = join(about, []expr.Any{
-			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
-			&expr.Range{
-				Op: expr.CmpOpEq, Register: 1, FromData: binaryutil.BigEndian.PutUint16(r.First),
-				ToData: binaryutil.BigEndian.PutUint16(r.Last),
-			},
-		})
+		about = join(about, toPorts(r.First, r.Last, expr.CmpOpEq))
 	}
 	return [][]expr.Any{rule(about)}
+}
+
+// toPorts compares the destination port with a range.
+func toPorts(first, last uint16, op expr.CmpOp) []expr.Any {
+	if first == last { // the kernel compares this without a function call
+		return payload(expr.PayloadBaseTransportHeader, 2, binaryutil.BigEndian.PutUint16(first), op)
+	}
+	return []expr.Any{
+		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
+		&expr.Range{
+			Op: op, Register: 1, FromData: binaryutil.BigEndian.PutUint16(first),
+			ToData: binaryutil.BigEndian.PutUint16(last),
+		},
+	}
 }
 
 // flow loads the key of a UDP flow into the registers, starting at the first.

@@ -189,13 +189,16 @@ func wasDNATed() []expr.Any {
 }
 
 // hasStatus matches connections with any of some IPS_* bits.
-func hasStatus(bits uint32) []expr.Any {
+func hasStatus(bits uint32) []expr.Any { return compareStatus(bits, expr.CmpOpNeq) }
+
+// compareStatus compares some IPS_* bits of a connection with zero.
+func compareStatus(bits uint32, op expr.CmpOp) []expr.Any {
 	return []expr.Any{
 		&expr.Ct{Key: expr.CtKeySTATUS, Register: 1},
 		&expr.Bitwise{
 			SourceRegister: 1, DestRegister: 1, Len: 4, Mask: binaryutil.NativeEndian.PutUint32(bits),
 			Xor: make([]byte, 4),
 		},
-		&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: make([]byte, 4)},
+		&expr.Cmp{Op: op, Register: 1, Data: make([]byte, 4)},
 	}
 }

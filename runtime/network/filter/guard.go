@@ -29,21 +29,17 @@ const (
 
 // guardTable returns the bridge table of the anti-spoofing guard. A map dispatches the frames of each port to that
 // port's chain, which drops them unless their source is the container's MAC and one of its addresses.
-
 func guardTable() *nftables.Table {
 	return &nftables.Table{Family: nftables.TableFamilyBridge, Name: naming.Table}
 }
 
-// Names of the port maps of the guard and of the firewalls.
+// Names of the port maps for the frames that containers send, and for those that they receive.
 const guardMap, filterMap = "ports", "firewalls"
 
 // addDispatcher adds a port map and a base chain that looks up each frame's interface in it.
 func (t *table) addDispatcher(ports string, base chain, key expr.MetaKey) {
 	t.sets[ports] = set{key: nftables.TypeIFName}
-	base.add([]expr.Any{ // iifname vmap @ports
-		&expr.Meta{Key: key, Register: 1},
-		&expr.Lookup{SourceRegister: 1, DestRegister: 0, IsDestRegSet: true, SetName: ports},
-	})
+	base.add(jumpByPort(key, ports)) // iifname vmap @ports
 	t.chains = append(t.chains, base)
 }
 
@@ -87,6 +83,13 @@ func guardRules(mac net.HardwareAddr, nic runtime.NIC, next []expr.Any) [][]expr
 	}
 	return append(rules, join(frameType(unix.ETH_P_ARP), payload(networkHeader, arpSenderMAC, mac, expr.CmpOpNeq),
 		dropFor(runtime.DropMAC)), goTo(unmatchedChain))
+}
+
+// ownSegment matches a TCP segment from the container's MAC and one of its addresses. guardRules passes each of those.
+func ownSegment(mac net.HardwareAddr, address netip.Prefix) []expr.Any {
+	// meta l4proto tcp ip saddr ADDRESS ether saddr MAC
+	source := header(versionOf(address.Addr()).source, address.Addr().AsSlice())
+	return join(protocol(unix.IPPROTO_TCP), source, link(etherSource, mac, expr.CmpOpEq))
 }
 
 // ICMPv6 types that change the routes or neighbour tables of others.

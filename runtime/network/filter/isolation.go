@@ -9,7 +9,6 @@ import (
 	"strconv"
 
 	"github.com/google/nftables"
-	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
@@ -157,10 +156,12 @@ func frameRules(i runtime.Isolation) (table, error) {
 		}
 	}
 	if len(i.Groups) > 0 {
-		t.chains = append(t.chains, chain{
-			name: "postrouting", hook: nftables.ChainHookPostrouting, priority: priority,
-			rules: append([][]expr.Any{jumpByPort(expr.MetaKeyOIFNAME, "received")}, unknownBroadcasts(i)...),
-		})
+		received := chain{name: "postrouting", hook: nftables.ChainHookPostrouting, priority: priority}
+		broadcasts := chain{name: "broadcasts", rules: unknownBroadcasts(i)}
+		toMany := masked(expr.PayloadBaseLLHeader, 0, []byte{1}, []byte{1}, expr.CmpOpEq)
+		received.add(jumpByPort(expr.MetaKeyOIFNAME, "received"))
+		received.add(toMany, goTo(broadcasts.name))
+		t.chains = append(t.chains, received, broadcasts)
 		if err := t.addGroups(i.Groups); err != nil {
 			return t, err
 		}
@@ -177,11 +178,10 @@ func unknownBroadcasts(i runtime.Isolation) [][]expr.Any {
 	if from == nil {
 		return nil
 	}
-	toMany := masked(expr.PayloadBaseLLHeader, 0, []byte{1}, []byte{1}, expr.CmpOpEq)
 	return [][]expr.Any{
 		join(ether(unix.ETH_P_ARP), accept),
 		join(protocol(unix.IPPROTO_ICMPV6), transport(0, []byte{neighbourSolicitation}), accept),
-		join(toMany, from, loadMAC(etherSource), lookup(containerSet+"mac", true), verdict(expr.VerdictDrop)),
+		join(from, loadMAC(etherSource), lookup(containerSet+"mac", true), verdict(expr.VerdictDrop)),
 	}
 }
 
@@ -276,9 +276,15 @@ func inputChains(i runtime.Isolation) []chain {
 	drop := verdict(expr.VerdictDrop)
 	in := chain{name: "input", hook: nftables.ChainHookInput, priority: *nftables.ChainPriorityFilter}
 	const dnsPort = 53
+	neighbours := chain{name: "only-neighbours"}
 	for _, message := range []byte{neighbourSolicitation, neighbourAdvertisement} {
-		in.add(protocol(unix.IPPROTO_ICMPV6), transport(0, []byte{message}), accept)
+		neighbours.add(protocol(unix.IPPROTO_ICMPV6), transport(0, []byte{message}), accept)
 	}
+	neighbours.add(drop)
+	dns := chain{name: "resolver"}
+	dns.add(fromOverlay(), service(unix.IPPROTO_UDP, dnsPort), accept)
+	dns.add(fromOverlay(), service(unix.IPPROTO_TCP, dnsPort), accept)
+	dns.add(goTo(neighbours.name))
 	cluster := chain{name: "cluster-ports", rules: [][]expr.Any{
 		// A reply to the client of a published port may have any port.
 		join(protocol(unix.IPPROTO_TCP), notSYN(), accept),
@@ -286,27 +292,22 @@ func inputChains(i runtime.Isolation) []chain {
 		join(comesFrom(naming.Padded(naming.Router)), drop),
 	}}
 	for _, v := range ipVersions() {
-		resolver := join(family(v.family), header(v.destination, runtime.Resolver(v.key.Bytes == 4).AsSlice()))
-		in.rules = append(in.rules,
-			join(resolver, fromOverlay(), service(unix.IPPROTO_UDP, dnsPort), accept),
-			join(resolver, fromOverlay(), service(unix.IPPROTO_TCP, dnsPort), accept),
-			join(resolver, drop))
+		in.add(family(v.family), header(v.destination, runtime.Resolver(v.key.Bytes == 4).AsSlice()), goTo(dns.name))
 		cluster.rules = append(cluster.rules,
 			join(family(v.family), v.in(v.source, hostSet), accept),
 			join(family(v.family), v.in(v.source, containerSet), drop))
 	}
-	ethernet := through(expr.MetaKeyIIFTYPE, expr.CmpOpEq, binaryutil.NativeEndian.PutUint16(unix.ARPHRD_ETHER))
 	if from := fromContainerMAC(i); from != nil {
-		cluster.add(ethernet, from, drop)
+		cluster.add(fromEthernet(), from, drop)
 	}
-	cluster.add(ethernet, fromChosenMAC(), drop)
+	cluster.add(fromEthernet(), fromChosenMAC(), drop)
 	for _, vni := range i.Closed {
-		in.add(comesFrom(naming.Padded(naming.Overlay(vni))), drop)
+		in.add(comesFrom(naming.Padded(naming.Overlay(vni))), goTo(neighbours.name))
 	}
 	for _, p := range i.ClusterPorts {
 		in.add(service(p.Proto, p.Number), goTo(cluster.name))
 	}
-	return []chain{in, cluster}
+	return []chain{in, dns, neighbours, cluster}
 }
 
 // forwardChains keep packets inside the overlays without NAT. They also keep containers behind NAT from a container
@@ -318,14 +319,21 @@ func forwardChains(i runtime.Isolation) []chain {
 		name := naming.Padded(naming.Overlay(vni))
 		ch.add(comesFrom(name), notTo(name), drop)
 	}
-	leavesOverlays := join(fromOverlay(), notTo([]byte(naming.OverlayPrefix)))
+	pools := chain{name: "pools"}
 	for _, r := range i.Pools {
 		v := versionOf(r.First)
 		unknown := join(v.inRange(v.destination, r, expr.CmpOpEq), v.notIn(v.destination, containerSet),
 			v.notIn(v.destination, hostSet))
-		ch.add(leavesOverlays, family(v.family), unknown, notReply(), drop)
+		pools.add(family(v.family), unknown, drop)
 	}
-	return []chain{ch}
+	if len(pools.rules) > 0 {
+		// iifname "vzo*" oifname != "vzo*" ct direction original goto pools
+		ch.add(fromOverlay(), notTo([]byte(naming.OverlayPrefix)), notReply(), goTo(pools.name))
+	}
+	if len(ch.rules) == 0 { // every packet would pass the hook
+		return nil
+	}
+	return []chain{ch, pools}
 }
 
 // addPortFilters applies the firewalls of containers to the clients of published ports, on the first host that a
@@ -342,6 +350,7 @@ func (t *table) addPortFilters(filters []runtime.PortFilter) {
 		join(protocol(unix.IPPROTO_UDP), established(), accept),
 	}}
 	in := chain{name: "prerouting", hook: nftables.ChainHookPrerouting, priority: priority}
+	in.rules = slices.Clone(check.rules) // open connections need none of the lookups below
 	for _, v := range ipVersions() {
 		check.add(family(v.family), v.toLoopback(), accept) // the relay's own connection is checked
 		checked := join(family(v.family), v.in(v.source, hostSet))

@@ -29,30 +29,39 @@ func sharedRules(near []netip.Prefix) table {
 	t.addDropChains()
 	t.addChain(headersChain, headerRules())
 	t.addChain(dhcpChain, dhcpRules())
-	guard := chain{name: "prerouting", hook: nftables.ChainHookPrerouting, priority: -300}
-	t.addDispatcher(guardMap, guard, expr.MetaKeyIIFNAME)
+	sent := chain{name: "prerouting", hook: nftables.ChainHookPrerouting, priority: -300}
+	t.addDispatcher(guardMap, sent, expr.MetaKeyIIFNAME)
 	t.addDispatcher(filterMap, chain{name: "postrouting", hook: nftables.ChainHookPostrouting}, expr.MetaKeyOIFNAME)
 	for _, v := range ipVersions() {
 		t.sets[hostSet+v.suffix] = v.set(nil) // trustedHosts has the elements
 	}
-	t.addTrafficClasses(near)
+	t.addLocalNetworks(near)
 	return t
 }
 
-// portParts returns the anti-spoofing, firewall and accounting rules of a port, and its counters.
+// portParts returns the accounting, anti-spoofing and firewall rules of a port, and its counters. A frame that the
+// container sends passes the chains PORT-sent, PORT and PORT-out. One that it receives passes PORT-received and PORT-in.
 func portParts(port string, nic runtime.NIC) (rules, counters nft.Part, err error) {
 	mac, err := net.ParseMAC(nic.MAC)
 	if err != nil {
 		return rules, counters, err
 	}
 	var t table
-	t.addChain(port, guardRules(mac, nic, goTo(port+filterDirections()[1].suffix)))
-	t.dispatch(guardMap, port, port)
-	t.addFirewall(port, nic.Firewall)
+	firewallIn, firewallOut := t.addFirewall(port, nic.Firewall)
+	t.addChain(port, guardRules(mac, nic, firewallOut))
+
+	sent := chain{name: outbound().chain(port), rules: rateLimit(nic.Rates.Out)}
+	for _, p := range nic.Addresses { // most frames need no other rule of the guard
+		sent.rules = append(sent.rules, outbound().countIP(port, versionOf(p.Addr()), ownSegment(mac, p), firewallOut)...)
+	}
+	sent.rules = append(sent.rules, outbound().count(port, goTo(port))...)
+	received := chain{name: inbound().chain(port), rules: inbound().count(port, firewallIn)}
+	t.chains = append(t.chains, sent, received)
+	t.dispatch(guardMap, port, sent.name)
+	t.dispatch(filterMap, port, received.name)
+
 	counters.Name = port + countersSuffix
-	for _, d := range directions() {
-		t.addChain(d.chain(port), d.rules(port, nic.Rates.Out))
-		t.dispatch(d.name, port, d.chain(port))
+	for _, d := range []direction{outbound(), inbound()} {
 		counters.Counters = append(counters.Counters, d.counter(port, classLocal), d.counter(port, classOutside))
 	}
 	return t.part(port), counters, nil
@@ -132,7 +141,7 @@ func (l layout) PartOfElement(t nft.Table, set, key string) string {
 	switch set {
 	case hostSet + "4", hostSet + "6":
 		return isolationPart
-	case guardMap, filterMap, directions()[0].name, directions()[1].name:
+	case guardMap, filterMap:
 		return l.PartOf(t, port)
 	}
 	return l.PartOf(t, set)

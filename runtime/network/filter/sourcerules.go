@@ -101,9 +101,8 @@ func answerChain(r runtime.Routes) chain {
 			lookup(straySet+v.suffix, false), drop)
 	}
 	ch.add(notFrom([]byte(naming.OverlayPrefix)), accept)
-	ethernet := through(expr.MetaKeyIIFTYPE, expr.CmpOpEq, binaryutil.NativeEndian.PutUint16(unix.ARPHRD_ETHER))
-	ch.add(ethernet, link(etherSource, takenMAC(), expr.CmpOpNeq), hasStatus(translated), accept)
-	refusal := join(ethernet, link(etherSource, takenMAC(), expr.CmpOpEq))
+	ch.add(fromEthernet(), link(etherSource, takenMAC(), expr.CmpOpNeq), hasStatus(translated), accept)
+	refusal := join(fromEthernet(), link(etherSource, takenMAC(), expr.CmpOpEq))
 	for _, v := range ipVersions() {
 		// ether saddr TAKEN update @taken { FLOW }
 		ch.add(refusal, family(v.family), v.loadFlow(false), record(takenSet+v.suffix))

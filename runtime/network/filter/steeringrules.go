@@ -65,9 +65,9 @@ func steeringRules(r runtime.Routes) table {
 	}
 	const priority = -200 // after the guard and the isolation, which must see the frame as it was sent
 	t := table{sets: macSets(r)}
-	readdressed := join(link(0, naming.RouterMAC(), expr.CmpOpNeq), verdict(expr.VerdictAccept))
+	accept := verdict(expr.VerdictAccept)
 	sent := chain{name: "prerouting", hook: nftables.ChainHookPrerouting, priority: priority}
-	sent.add(readdressed)
+	sent.add(link(0, naming.RouterMAC(), expr.CmpOpNeq), accept)
 	for _, v := range ipVersions() {
 		t.sets[hostSet+v.suffix] = v.gatewaySet(r)
 		t.sets[hostAddressSet+v.suffix] = v.gatewaySet(r).keys()
@@ -79,15 +79,18 @@ func steeringRules(r runtime.Routes) table {
 		steer := v.steer()
 		t.chains = append(t.chains, steer...)
 
-		sent.add(ether(v.etherType), jumpByPort(expr.MetaKeyIIFNAME, senderMap+v.suffix))
-		sent.add(readdressed)
-		for _, e := range v.overlayExits(r) {
-			from := join(ether(v.etherType), inPool(e.Pool, true, expr.CmpOpEq))
+		exits := v.overlayExits(r)
+		if len(exits) > 0 {
+			sent.add(ether(v.etherType), jumpByPort(expr.MetaKeyIIFNAME, senderMap+v.suffix))
+		}
+		for _, e := range exits {
+			// The server's chain may have readdressed the frame.
+			from := join(ether(v.etherType), inPool(e.Pool, true, expr.CmpOpEq), link(0, naming.RouterMAC(), expr.CmpOpEq))
 			if exit, err := net.ParseMAC(e.Exit); err == nil {
 				resolver := runtime.Resolver(e.Pool.Addr().Is4()).AsSlice()
 				beyond := join(inPool(e.Pool, false, expr.CmpOpNeq),
 					payload(networkHeader, v.destination, resolver, expr.CmpOpNeq))
-				sent.add(from, beyond, setMAC(0, exit))
+				sent.add(from, beyond, setMAC(0, exit), goTo(steer[0].name))
 			}
 			sent.add(from, goTo(steer[0].name))
 		}
@@ -113,9 +116,12 @@ func signingChains(r runtime.Routes) []chain {
 		out.add(through(expr.MetaKeyMARK, expr.CmpOpEq, binaryutil.NativeEndian.PutUint32(flows.SignMark)),
 			setMark(0), jump(sign.name))
 	}
-	out.add(goesTo([]byte(naming.VXLANPrefix)), routed, goTo(leaves.name))
-	out.add(routed, tcpFlags(packet.SYN, 0), accept)                       // most frames need no lookup
-	out.add(goesTo([]byte(naming.StandIn(""))), routed, jump(leaves.name)) // it may wake on another host
+	// oifname != "vz*" accept; the frame leaves the host
+	out.add(notTo([]byte(naming.Prefix)), accept)
+	// ether saddr ROUTER tcp flags ! syn oifname != "vzx*" accept; a client of this host needs no entry
+	out.add(routed, tcpFlags(packet.SYN, 0), notTo([]byte(naming.VXLANPrefix)), accept)
+	out.add(routed, goesTo([]byte(naming.VXLANPrefix)), goTo(leaves.name))
+	out.add(routed, goesTo([]byte(naming.StandIn(""))), jump(leaves.name)) // it may wake on another host
 	for _, v := range ipVersions() {
 		out.add(ether(v.etherType), jumpByPort(expr.MetaKeyOIFNAME, receiverMap+v.suffix))
 		for _, e := range v.overlayExits(r) {
@@ -239,10 +245,12 @@ func verdictOf(name string) []expr.Any {
 }
 
 func setMark(mark uint32) []expr.Any {
-	return []expr.Any{
-		&expr.Immediate{Register: 1, Data: binaryutil.NativeEndian.PutUint32(mark)},
-		&expr.Meta{Key: expr.MetaKeyMARK, SourceRegister: true, Register: 1},
-	}
+	return join([]expr.Any{&expr.Immediate{Register: 1, Data: binaryutil.NativeEndian.PutUint32(mark)}}, storeMark())
+}
+
+// storeMark sets the packet's mark to the first register.
+func storeMark() []expr.Any {
+	return []expr.Any{&expr.Meta{Key: expr.MetaKeyMARK, SourceRegister: true, Register: 1}}
 }
 
 // valueOf replaces the key in the first register with its value in a map. It does not match if the map lacks the key.
@@ -263,6 +271,11 @@ func setMAC(offset uint32, mac []byte) []expr.Any {
 
 // loadFlow loads the flowKey of a packet's sender, or of its receiver.
 func (v ipVersion) loadFlow(receiver bool) []expr.Any {
+	return v.loadEnds(receiver, expr.MetaKeyL4PROTO)
+}
+
+// loadEnds is loadFlow with another field in place of the protocol.
+func (v ipVersion) loadEnds(receiver bool, field expr.MetaKey) []expr.Any {
 	const first = unix.NFT_REG32_00
 	words := v.key.Bytes / 4
 	from := v.source
@@ -276,7 +289,7 @@ func (v ipVersion) loadFlow(receiver bool) []expr.Any {
 	return []expr.Any{
 		&expr.Payload{DestRegister: first, Base: expr.PayloadBaseNetworkHeader, Offset: from, Len: v.key.Bytes},
 		&expr.Payload{DestRegister: first + words, Base: expr.PayloadBaseNetworkHeader, Offset: to, Len: v.key.Bytes},
-		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: first + 2*words},
+		&expr.Meta{Key: field, Register: first + 2*words},
 		&expr.Payload{
 			DestRegister: first + 2*words + 1, Base: expr.PayloadBaseTransportHeader, Offset: fromPort, Len: 2,
 		},

@@ -18,24 +18,20 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/network/kernel/nft"
 )
 
-// Two more chains in the guard table count traffic by class and limit the outbound rate. Each dispatches frames to a
-// chain per port. Inbound traffic is limited by a queue on the port, which delays packets; outbound traffic can only be
-// dropped.
+// The first chain of a port in each direction counts its traffic by class, and limits the outbound rate. Inbound traffic
+// is limited by a queue on the port, which delays packets; outbound traffic can only be dropped.
 
 // direction is sent or received traffic, as seen by the container.
 type direction struct {
-	name     string // of chain and map
-	hook     *nftables.ChainHook
-	iface    expr.MetaKey
-	ip4, ip6 uint32 // offsets of the peer's address
+	name string
+	peer func(ipVersion) uint32 // the offset of the peer's address
 }
 
-func directions() []direction {
-	return []direction{
-		{"sent", nftables.ChainHookPrerouting, expr.MetaKeyIIFNAME, 16, 24},
-		{"received", nftables.ChainHookPostrouting, expr.MetaKeyOIFNAME, ip4Source, ip6Source},
-	}
+func outbound() direction {
+	return direction{"sent", func(v ipVersion) uint32 { return v.destination }}
 }
+
+func inbound() direction { return direction{"received", func(v ipVersion) uint32 { return v.source }} }
 
 // Traffic classes. Local traffic is with Host.Near, or is not IP.
 const (
@@ -47,24 +43,15 @@ func (d direction) chain(port string) string { return port + "-" + d.name }
 
 func (d direction) counter(port, class string) string { return d.chain(port) + "-" + class }
 
-// near returns the set of networks that count as local.
-func near(t *nftables.Table, v6 bool) *nftables.Set {
-	if v6 {
-		return &nftables.Set{Table: t, Name: "near6", KeyType: nftables.TypeIP6Addr, Interval: true}
-	}
-	return &nftables.Set{Table: t, Name: "near4", KeyType: nftables.TypeIPAddr, Interval: true}
-}
+// nearSet holds the networks that count as local, with the suffixes 4 and 6.
+const nearSet = "near"
 
-// addTrafficClasses adds the sets and chains that all ports share. A change of the local networks applies to every port
-// immediately.
-func (t *table) addTrafficClasses(local []netip.Prefix) {
-	for _, v6 := range []bool{false, true} {
-		set := near(guardTable(), v6)
+// addLocalNetworks adds nearSet. All ports share it, so a change applies to each of them immediately.
+func (t *table) addLocalNetworks(local []netip.Prefix) {
+	for _, v := range ipVersions() {
+		set := &nftables.Set{Table: guardTable(), Name: nearSet + v.suffix, KeyType: v.key, Interval: true}
 		t.special = append(t.special, set)
-		t.addElements(set.Name, intervals(local, v6)...)
-	}
-	for _, d := range directions() {
-		t.addDispatcher(d.name, chain{name: "all-" + d.name, hook: d.hook, priority: -350}, d.iface)
+		t.addElements(set.Name, intervals(local, v.family == unix.NFPROTO_IPV6)...)
 	}
 }
 
@@ -100,30 +87,39 @@ func intervals(all []netip.Prefix, v6 bool) []nftables.SetElement {
 // arithmetic.
 const maxRate = 16 << 30
 
-// rules count a port's traffic and limit its outbound rate.
-func (d direction) rules(port string, out int64) [][]expr.Any {
-	var ch chain
-	if out > 0 && d.hook == nftables.ChainHookPrerouting {
-		ch.add([]expr.Any{&expr.Limit{
-			Type: expr.LimitTypePktBytes, Rate: uint64(min(out, maxRate)), Unit: expr.LimitTimeSecond, Over: true,
-			Burst: MinBurst,
-		}}, verdict(expr.VerdictDrop))
+// rateLimit drops what exceeds a rate in bytes per second. Zero means no limit.
+func rateLimit(rate int64) [][]expr.Any {
+	if rate <= 0 {
+		return nil
 	}
-	counted := func(class string) []expr.Any {
-		return []expr.Any{
-			&expr.Objref{Type: 1, Name: d.counter(port, class)}, &expr.Verdict{Kind: expr.VerdictReturn},
-		}
+	limit := &expr.Limit{
+		Type: expr.LimitTypePktBytes, Rate: uint64(min(rate, maxRate)), Unit: expr.LimitTimeSecond, Over: true,
+		Burst: MinBurst,
 	}
-	remote := func(v6 bool, offset, size uint32) []expr.Any {
-		return []expr.Any{
-			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: size},
-			&expr.Lookup{SourceRegister: 1, SetName: near(guardTable(), v6).Name, Invert: true},
-		}
+	return [][]expr.Any{join([]expr.Any{limit}, verdict(expr.VerdictDrop))}
+}
+
+// count counts every frame, and ends with the verdict next.
+func (d direction) count(port string, next []expr.Any) (rules [][]expr.Any) {
+	for _, v := range ipVersions() {
+		rules = append(rules, d.countIP(port, v, nil, next)...)
 	}
-	ch.add(frameType(unix.ETH_P_IP), remote(false, d.ip4, 4), counted(classOutside))
-	ch.add(frameType(unix.ETH_P_IPV6), remote(true, d.ip6, 16), counted(classOutside))
-	ch.add(counted(classLocal))
-	return ch.rules
+	return append(rules, join(d.countAs(port, classLocal), next))
+}
+
+// countIP counts the packets of one IP version that match, and ends with the verdict next for those.
+func (d direction) countIP(port string, v ipVersion, match, next []expr.Any) [][]expr.Any {
+	match = join(frameType(v.etherType), match)
+	return [][]expr.Any{
+		// ip daddr @near4 counter name PORT-sent-local NEXT
+		join(match, v.in(d.peer(v), nearSet), d.countAs(port, classLocal), next),
+		// ether type ip counter name PORT-sent-outside NEXT
+		join(match, d.countAs(port, classOutside), next),
+	}
+}
+
+func (d direction) countAs(port, class string) []expr.Any {
+	return []expr.Any{&expr.Objref{Type: unix.NFT_OBJECT_COUNTER, Name: d.counter(port, class)}}
 }
 
 // Forget deletes the counters of a container's ports. It uses one transaction, because the sum of some of them would
@@ -154,8 +150,8 @@ func (r *Rules) addTraffic(port string, tr *runtime.Traffic) error {
 	if counted, err := r.writer.Has(guardID(), port+countersSuffix); !counted {
 		return err
 	}
-	sent := directions()[0]
-	received := directions()[1]
+	sent := outbound()
+	received := inbound()
 	for _, part := range []struct {
 		from           string
 		bytes, packets *int64
@@ -182,7 +178,7 @@ const MinBurst = 128 << 10
 func (r *Rules) OutLimit(port string) (rate int64, err error) {
 	var rules []*nftables.Rule
 	err = r.withConn(func(c *nftables.Conn) (err error) {
-		rules, err = c.GetRules(guardTable(), &nftables.Chain{Name: directions()[0].chain(port)})
+		rules, err = c.GetRules(guardTable(), &nftables.Chain{Name: outbound().chain(port)})
 		return err
 	})
 	if err != nil && !errors.Is(err, syscall.ENOENT) {

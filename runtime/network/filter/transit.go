@@ -4,6 +4,7 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
@@ -45,6 +46,11 @@ func comesFrom(name []byte) []expr.Any { return through(expr.MetaKeyIIFNAME, exp
 func notFrom(name []byte) []expr.Any   { return through(expr.MetaKeyIIFNAME, expr.CmpOpNeq, name) }
 func goesTo(name []byte) []expr.Any    { return through(expr.MetaKeyOIFNAME, expr.CmpOpEq, name) }
 func notTo(name []byte) []expr.Any     { return through(expr.MetaKeyOIFNAME, expr.CmpOpNeq, name) }
+
+// fromEthernet matches the packets that have arrived with MAC addresses.
+func fromEthernet() []expr.Any {
+	return through(expr.MetaKeyIIFTYPE, expr.CmpOpEq, binaryutil.NativeEndian.PutUint16(unix.ARPHRD_ETHER))
+}
 
 // established matches packets of connections that were already accepted.
 func established() []expr.Any { return hasState(expr.CtStateBitESTABLISHED | expr.CtStateBitRELATED) }

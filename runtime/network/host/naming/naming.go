@@ -18,6 +18,7 @@ import (
 
 const (
 	Table         = "vzcluster" // begins the name of each of our nftables tables; other tables are never changed
+	Prefix        = "vz"        // begins the name of each interface that we create
 	Router        = "vzr0"      // the bridge of routed NICs
 	OverlayPrefix = "vzo"       // of the bridge of an overlay; the VNI follows it
 	VLANPrefix    = "vzv"       // of the bridge of a VLAN; its number follows it

@@ -103,7 +103,9 @@ func newFullHost(t *testing.T) *fullHost {
 		Routed: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")},
 	}
 	h.routes.Overlays[22] = nil // it has no NAT
-	h.routes.OverlayPools[22] = []netip.Prefix{netip.MustParsePrefix("10.23.0.0/24"), netip.MustParsePrefix("fd22::/64")}
+	h.routes.OverlayPools[22] = []netip.Prefix{
+		netip.MustParsePrefix("10.23.0.0/24"), netip.MustParsePrefix("fd22::/64"),
+	}
 	h.routes.Self.MAC = "02:00:00:00:00:aa"
 	succeed(t, h.SetRoutes(h.routes))
 	t.Cleanup(func() { succeed(t, h.SetRoutes(runtime.Routes{})) })

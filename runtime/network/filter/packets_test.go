@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -48,10 +49,10 @@ func TestEstablishedConnectionsPassFewRules(t *testing.T) {
 		version, way, hooks, rules int
 		firewall                   *runtime.Firewall
 	}{
-		{name: "IPv4", way: 1, hooks: 99, rules: 999},
-		{name: "IPv6", version: 1, way: 1, hooks: 99, rules: 999},
-		{name: "firewall", way: 1, hooks: 99, rules: 999, firewall: &runtime.Firewall{DenyOut: true}},
-		{name: "through another host", way: 2, hooks: 99, rules: 999},
+		{name: "IPv4", way: 1, hooks: 13, rules: 26},
+		{name: "IPv6", version: 1, way: 1, hooks: 13, rules: 32},
+		{name: "firewall", way: 1, hooks: 13, rules: 28, firewall: &runtime.Firewall{DenyOut: true}},
+		{name: "through another host", way: 2, hooks: 14, rules: 35},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
@@ -68,13 +69,14 @@ func TestEstablishedConnectionsPassFewRules(t *testing.T) {
 
 			const exchanges = 500 // so many that other packets do not count
 			passed := h.countRules()
-			go func() { _, _ = io.Copy(conn.server, conn.server) }()
 			data := make([]byte, 200)
 			for range exchanges {
-				_, err := conn.client.Write(data)
-				must(t, err)
-				_, err = io.ReadFull(conn.client, data)
-				must(t, err)
+				for _, ends := range [][2]net.Conn{{conn.client, conn.server}, {conn.server, conn.client}} {
+					_, err := ends[0].Write(data)
+					must(t, err, ends[1].SetDeadline(time.Now().Add(patience)))
+					_, err = io.ReadFull(ends[1], data)
+					must(t, err)
+				}
 			}
 			hooks, rules := passed()
 			hooks /= exchanges

@@ -40,7 +40,8 @@ func sharedRules(near []netip.Prefix) table {
 }
 
 // portParts returns the accounting, anti-spoofing and firewall rules of a port, and its counters. A frame that the
-// container sends passes the chains PORT-sent, PORT and PORT-out. One that it receives passes PORT-received and PORT-in.
+// container sends passes the chains PORT-sent, PORT and PORT-out. One that it receives passes PORT-received and
+// PORT-in.
 func portParts(port string, nic runtime.NIC) (rules, counters nft.Part, err error) {
 	mac, err := net.ParseMAC(nic.MAC)
 	if err != nil {
@@ -52,7 +53,8 @@ func portParts(port string, nic runtime.NIC) (rules, counters nft.Part, err erro
 
 	sent := chain{name: outbound().chain(port), rules: rateLimit(nic.Rates.Out)}
 	for _, p := range nic.Addresses { // most frames need no other rule of the guard
-		sent.rules = append(sent.rules, outbound().countIP(port, versionOf(p.Addr()), ownSegment(mac, p), firewallOut)...)
+		passed := outbound().countIP(port, versionOf(p.Addr()), ownSegment(mac, p), firewallOut)
+		sent.rules = append(sent.rules, passed...)
 	}
 	sent.rules = append(sent.rules, outbound().count(port, goTo(port))...)
 	received := chain{name: inbound().chain(port), rules: inbound().count(port, firewallIn)}

@@ -84,8 +84,8 @@ func steeringRules(r runtime.Routes) table {
 			sent.add(ether(v.etherType), jumpByPort(expr.MetaKeyIIFNAME, senderMap+v.suffix))
 		}
 		for _, e := range exits {
-			// The server's chain may have readdressed the frame.
-			from := join(ether(v.etherType), inPool(e.Pool, true, expr.CmpOpEq), link(0, naming.RouterMAC(), expr.CmpOpEq))
+			unchanged := link(0, naming.RouterMAC(), expr.CmpOpEq) // the server's chain may have readdressed it
+			from := join(ether(v.etherType), inPool(e.Pool, true, expr.CmpOpEq), unchanged)
 			if exit, err := net.ParseMAC(e.Exit); err == nil {
 				resolver := runtime.Resolver(e.Pool.Addr().Is4()).AsSlice()
 				beyond := join(inPool(e.Pool, false, expr.CmpOpNeq),

@@ -18,8 +18,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/network/kernel/nft"
 )
 
-// The first chain of a port in each direction counts its traffic by class, and limits the outbound rate. Inbound traffic
-// is limited by a queue on the port, which delays packets; outbound traffic can only be dropped.
+// The first chain of a port in each direction counts its traffic by class, and limits the outbound rate. Inbound
+// traffic is limited by a queue on the port, which delays packets; outbound traffic can only be dropped.
 
 // direction is sent or received traffic, as seen by the container.
 type direction struct {

@@ -30,10 +30,10 @@ func (s server) addTurns(t *table) {
 	in := serverFlow{s, true}
 	random := []expr.Any{&expr.Numgen{Register: 1, Type: unix.NFT_NG_RANDOM, Modulus: math.MaxInt32}}
 	write := chain{name: s.name("write-turn")}
-	// meta mark set FLOW map @salt update @salt { FLOW } delete @turns { SALTED } update @turns { SALTED : ether saddr }
+	// meta mark set FLOW map @salt update @salt { FLOW } delete @turns { SALTED } update @turns { SALTED : MAC }
 	write.add(in.loadSalt(), in.keep(saltSet, roundTrip), in.forget(turnSet), in.keep(turnSet, roundTrip), setMark(0),
 		verdict(expr.VerdictReturn))
-	// meta mark set numgen random delete @salt { FLOW } update @salt { FLOW : meta mark } update @turns { SALTED ... }
+	// meta mark set numgen random delete @salt { FLOW } update @salt { FLOW : mark } update @turns { SALTED : MAC }
 	write.add(random, storeMark(), in.forget(saltSet), in.keep(saltSet, roundTrip), in.keep(turnSet, roundTrip))
 	write.add(setMark(0))
 

@@ -29,7 +29,7 @@ const (
 	forDisconnection purpose = iota // only remove what must go
 	forProtection                   // connect nothing, but keep the fences in force
 	forRequest                      // apply a change of the inputs
-	forRepair                       // also restore what the kernel makes by itself, and report what only an administrator can
+	forRepair                       // also restore what the kernel makes, and report what others must repair
 )
 
 // step is a row of steps. It compares one kind of object, or passes a value to a writer that compares by itself.
@@ -61,9 +61,9 @@ func (c *comparison) steps(p purpose) []step {
 		{name: "uplink", from: forRequest, compare: c.uplink, guards: true},
 		{name: "bridge ports and settings of interfaces", from: forRequest, compare: c.links(object.Settings)},
 		{name: "sysctls", from: forRequest, compare: c.entries(object.Sysctls)},
-		{name: "forwarding and addresses", from: forRequest, compare: c.entries(object.ForwardingSysctls, object.Addresses)},
-		{name: "neighbours and routes", from: forRequest, compare: c.entries(
-			object.TunnelEntries, object.BridgeEntries, object.Neighbours, object.Routes, object.Rules, object.Proxies)},
+		{name: "addresses", from: forRequest, compare: c.entries(object.ForwardingSysctls, object.Addresses)},
+		{name: "routing", from: forRequest, compare: c.entries(object.TunnelEntries, object.BridgeEntries,
+			object.Neighbours, object.Routes, object.Rules, object.Proxies)},
 		{name: "WireGuard tunnel", from: forRequest, compare: c.tunnel},
 		{name: "unwanted fences of floating addresses", from: forRequest, write: c.removeGates},
 

@@ -73,7 +73,8 @@ func (p *Part) addResolver(r *runtime.Routes, vni int, pool netip.Prefix) {
 	if slices.ContainsFunc(gatewaysOf(r, vni), pool.Overlaps) {
 		return
 	}
-	p.addOnce(object.Rule{From: address, Priority: resolverTable, Table: resolverTable, Protocol: object.ProtocolKernel})
+	rule := object.Rule{From: address, Priority: resolverTable, Table: resolverTable, Protocol: object.ProtocolKernel}
+	p.addOnce(rule)
 	p.Add(route(pool, naming.Overlay(vni), resolverTable))
 }
 

@@ -61,6 +61,15 @@ func openAt(dir *os.File, path, name string) (*Entry, error) {
 // proc returns a path to the file itself, even if it is a symbolic link. Most system calls refuse O_PATH descriptors.
 func (e *Entry) proc() string { return "/proc/self/fd/" + strconv.Itoa(fd(e.file)) }
 
+// FileSystem returns the type of the file's file system, such as unix.PROC_SUPER_MAGIC, or 0 if that is unknown.
+func (e *Entry) FileSystem() int64 {
+	var st unix.Statfs_t
+	if unix.Fstatfs(fd(e.file), &st) != nil {
+		return 0
+	}
+	return st.Type
+}
+
 func (e *Entry) reopen(flags int) (*os.File, error) { return openFile(nil, e.proc(), e.Name, flags) }
 
 func (e *Entry) readlink() (string, error) {

@@ -16,9 +16,12 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
+	"github.com/vzcluster/vzcluster/runtime/testenv/mounttest"
 )
 
 const base = 100000
+
+func TestMain(m *testing.M) { os.Exit(mounttest.Run(m.Run)) }
 
 // newRoot creates a container's root next to a file that no container may touch.
 func newRoot(t *testing.T) (r *Root, dir string) {
@@ -40,6 +43,35 @@ func must(t *testing.T, errs ...error) {
 	t.Helper()
 	if err := errors.Join(errs...); err != nil {
 		t.Fatal(err)
+	}
+}
+
+func TestPackStaysOutOfKernelFileSystems(t *testing.T) {
+	r, dir := newRoot(t)
+	mount := func(source, name, kind string, flags uintptr) {
+		must(t, unix.Mount(source, filepath.Join(dir, name), kind, flags, ""))
+		t.Cleanup(func() { _ = unix.Unmount(filepath.Join(dir, name), unix.MNT_DETACH) })
+	}
+	for _, kind := range []string{"proc", "sysfs", "devpts", "tmpfs"} {
+		must(t, os.Mkdir(filepath.Join(dir, kind), 0o755))
+		mount(kind, kind, kind, 0)
+	}
+	must(t, os.WriteFile(filepath.Join(dir, "tmpfs/kept"), nil, 0o644))
+	mount("/proc/self/ns/net", "etc/hosts", "", unix.MS_BIND)
+
+	var out bytes.Buffer
+	must(t, r.Pack("/", &out), r.Pack("/proc/meminfo", io.Discard))
+	var names []string
+	archive := tar.NewReader(&out)
+	for h, err := archive.Next(); err == nil; h, err = archive.Next() {
+		names = append(names, h.Name)
+	}
+	slices.Sort(names)
+	if got := strings.Join(names, " "); got != "./ devpts/ etc/ proc/ sysfs/ tmpfs/ tmpfs/kept" {
+		t.Errorf("the archive has %s", got)
+	}
+	if r.Pack("/proc/sys", io.Discard) == nil {
+		t.Error("a directory of /proc was packed")
 	}
 }
 

@@ -25,7 +25,8 @@ func (r *Root) Find(name string) error {
 }
 
 // Pack implements runtime.Inside. Owners and the ids in ACLs are those that the container sees. It keeps holes and
-// omits sockets and devices. It packs a link as a link, unless name ends in a slash.
+// omits sockets and devices. It packs a link as a link, unless name ends in a slash. A mount of a kernel file
+// system, such as /proc, becomes an empty directory. Of such a file system, name can only be a single file.
 func (r *Root) Pack(name string, w io.Writer) error {
 	at := fstree.Clean(name)
 	if strings.HasSuffix(name, "/") {
@@ -37,11 +38,18 @@ func (r *Root) Pack(name string, w io.Writer) error {
 	}
 	defer top.Close()
 	top.Name = path.Base(at)
+	kernel := kernelFiles{}
+	if kernel.has(top) && top.Type() == tar.TypeDir {
+		return fmt.Errorf("%s shows the kernel's state; read its files with 'vzcluster exec'", name)
+	}
 	out := tarfile.NewWriter(w)
 	in := fstree.Reader{Live: true}
 	err = in.Read(context.Background(), top, func(e *fstree.Entry, h *tar.Header) error {
-		if e.IsDevice() {
+		switch {
+		case e.IsDevice():
 			return nil
+		case e != top && kernel.has(e):
+			return packMountPoint(out, h)
 		}
 		if err := r.ids.ToContainer(h); err != nil {
 			return fmt.Errorf("%s: %w", e.Name, err)
@@ -53,6 +61,18 @@ func (r *Root) Pack(name string, w io.Writer) error {
 		return err
 	}
 	return out.Close()
+}
+
+// packMountPoint packs a directory as an empty one that belongs to root, and omits a file.
+func packMountPoint(out *tarfile.Writer, h *tar.Header) error {
+	if h.Typeflag != tar.TypeDir {
+		return fstree.ErrOmit
+	}
+	empty := &tar.Header{Name: h.Name + "/", Typeflag: tar.TypeDir, Mode: 0o755, ModTime: h.ModTime, Format: h.Format}
+	if err := out.WriteHeader(empty); err != nil {
+		return err
+	}
+	return fstree.ErrSkipContents
 }
 
 // Unpack implements runtime.Inside. The directory must exist, unless o.Rename is set: then the archive's top entry gets

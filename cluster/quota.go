@@ -103,11 +103,11 @@ func dimensions() []dimension {
 	count := func(n int64) string { return strconv.FormatInt(n, 10) }
 	return []dimension{
 		{"container", func(q Quota) int64 { return q.Containers }, count, "destroy a container"},
-		{"CPU", func(q Quota) int64 { return q.MilliCPU }, Cores, "choose a lower --cpus"},
-		{"memory", func(q Quota) int64 { return q.RAM }, Bytes, "choose a lower --ram or --swap"},
+		{"CPU", func(q Quota) int64 { return q.MilliCPU }, Cores, "choose a lower CPU limit"},
+		{"memory", func(q Quota) int64 { return q.RAM }, Bytes, "choose less memory or swap"},
 		{
 			"disk", func(q Quota) int64 { return q.Disk }, Bytes,
-			"choose a lower --disk or --size, delete snapshots, volumes or templates, run 'vzcluster trash empty'",
+			"choose a smaller disk or volume, delete snapshots, volumes or templates, run 'vzcluster trash empty'",
 		},
 		{
 			"address", func(q Quota) int64 { return q.Addresses }, count,
@@ -139,7 +139,7 @@ func (p *Project) Admit(before, after Usage) error {
 			"give the container a limit with --cpus")
 	case p.Quota.Disk > 0 && after.NoDiskLimit > before.NoDiskLimit:
 		return unlimited("disk", Bytes(p.Quota.Disk), Bytes(before.Disk),
-			"give a container a limit with --disk, and a volume with --size")
+			"give each container's disk and each volume a size")
 	}
 	return nil
 }

@@ -2,11 +2,14 @@ package cluster
 
 import "time"
 
+// TemplateAdvice says how to get a template. It lists the recipes of package template, which this one cannot import.
+const TemplateAdvice = "see 'vzcluster template ls', add one with 'vzcluster template import NAME " +
+	"FILE|docker://IMAGE', or build one of these with 'vzcluster template build NAME': debian-12, debian-12-cloud, " +
+	"debian-13, debian-13-cloud, ubuntu-22.04, ubuntu-22.04-cloud, ubuntu-24.04, ubuntu-24.04-cloud, busybox"
+
 // ErrNoTemplate returns the error for a template that a new container needs and the cluster lacks.
 func ErrNoTemplate(name string) error {
-	return Refuse(ErrNotFound,
-		"template %q not found; see 'vzcluster template ls', or add it with 'vzcluster template build' or "+
-			"'vzcluster template import NAME FILE|docker://IMAGE'", name)
+	return Refuse(ErrNotFound, "template %q not found; %s", name, TemplateAdvice)
 }
 
 // Template is a root file system for containers, identified by the digest of its archive.

@@ -77,19 +77,32 @@ func (c *Millicores) UnmarshalJSON(b []byte) error {
 	return err
 }
 
-// ParseSize is like ParseBytes, but rejects a bare number below 1 MiB, where the unit was probably forgotten.
-func ParseSize(s string) (int64, error) {
-	n, err := ParseBytes(s)
-	if err != nil {
-		return n, err
-	}
+// ParseSize parses a size on a disk. It is like ParseBytes, but rejects a bare number below 1 MiB, where the unit was
+// probably forgotten, and suggests the unit.
+func ParseSize(s string) (int64, error) { return parseWithUnit(s, 1024) }
 
-	_, err = strconv.ParseInt(s, 10, 64)
-	bare := err == nil
-	if bare && n > 0 && n < 1<<20 {
-		return 0, fmt.Errorf("%s bytes is too small; did you mean %sM?", s, s)
+// ParseMemory is like ParseSize for a size of memory.
+func ParseMemory(s string) (int64, error) { return parseWithUnit(s, 64) }
+
+// ParseDiskRate is like ParseSize for bytes per second.
+func ParseDiskRate(s string) (int64, error) { return parseWithUnit(s, 0) }
+
+// parseWithUnit suggests G for a bare number below gigabytesBelow, and M for a larger one.
+func parseWithUnit(s string, gigabytesBelow float64) (int64, error) {
+	if !lacksUnit(s) {
+		return ParseBytes(s)
 	}
-	return n, nil
+	unit := "M"
+	if number, _ := parseDecimal(s); number < gigabytesBelow {
+		unit = "G"
+	}
+	return 0, fmt.Errorf("%s bytes is too small; did you mean %[1]s%s?", s, unit)
+}
+
+// lacksUnit reports whether s is a bare number that is too small to be meant as bytes.
+func lacksUnit(s string) bool {
+	number, err := parseDecimal(s)
+	return err == nil && number > 0 && number < 1<<20
 }
 
 // ParseCPUs reads cores, such as 2, 0.5 or 500m, into thousandths of a core.
@@ -128,7 +141,10 @@ func ParseRate(s string) (BitRate, error) {
 			return BitRate(math.Round(f * factor)), nil
 		}
 	}
-	n, err := ParseSize(text)
+	if lacksUnit(text) {
+		return 0, fmt.Errorf("invalid rate %q; did you mean %smbit, or %[2]sM for bytes per second?", s, text)
+	}
+	n, err := ParseBytes(text)
 	if err != nil || n > 1<<57 {
 		return 0, fmt.Errorf("invalid rate %q; use for example 100mbit, or 12M for bytes per second", s)
 	}

@@ -306,6 +306,14 @@ func (c Config) Validate() error {
 	if c.Capacity.CPUs < 0 || min(c.Capacity.RAM, c.Capacity.Disk) < 0 || c.Capacity.NetworkMbit < 0 {
 		return errors.New("capacity: values must not be negative")
 	}
+	if _, err := cluster.ParseMemory(fmt.Sprint(c.Capacity.RAM)); err != nil {
+		return fmt.Errorf("capacity.ram: %w", err)
+	}
+	for key, size := range map[string]Size{"capacity.disk": c.Capacity.Disk, "keep.disk": c.Keep.Disk} {
+		if _, err := cluster.ParseSize(fmt.Sprint(size)); err != nil {
+			return fmt.Errorf("%s: %w", key, err)
+		}
+	}
 	n := c.Storage.DeviceNumbers
 	inRange := anondev.MinSize <= n && n <= anondev.MaxSize
 	if n != 0 && !inRange {

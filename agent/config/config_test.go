@@ -82,6 +82,7 @@ func TestBadConfig(t *testing.T) {
 		"address of the host":   {"network: {address: 10.77.0.1}\n", "prefix length"},
 		"near network":          {"network: {near: [10.0.0.0]}\n", "network.near"},
 		"name server":           {"network: {dns: [dns.example]}\n", "network.dns"},
+		"no unit":               {"capacity: {disk: 200}\n", "did you mean 200G"},
 		"negative":              {"capacity: {cpus: -1}\n", "negative"},
 		"bridge missing":        {"network: {bridge: ''}\n", "network.bridge"},
 		"gossip without a port": {"gossip: {bind: 192.0.2.1}\n", "gossip.bind"},

@@ -81,7 +81,7 @@ func ClientNotes(s *state.State, old, c *cluster.Container) []string {
 // hiddenClients says why c does not see the addresses of its clients through every host, or returns "".
 func hiddenClients(s *state.State, c *cluster.Container) string {
 	const effect = "behind its published ports, it sees a host's address instead of the client's address, "
-	const advice = "; let clients connect to its own address, or put it only into an overlay with --nat"
+	const advice = "; let clients connect to its own address, or put it only into an overlay with NAT"
 	if len(c.Ports) == 0 {
 		return ""
 	}

@@ -1,6 +1,7 @@
 package setting
 
 import (
+	"errors"
 	"math"
 	"strings"
 
@@ -41,17 +42,21 @@ func AddToLimit(what string, value **int64, old, delta int64) error {
 	return AddToSize(what, value, old, delta)
 }
 
-// ParseSizeChange parses a size, or a delta such as +5G or -1G. value is nil for a delta.
-func ParseSizeChange(s string) (value *int64, delta int64, err error) {
+// ParseSizeChange parses a size, or a delta such as +5G or -1G, with a function such as cluster.ParseSize. value is nil
+// for a delta.
+func ParseSizeChange(s string, parse func(string) (int64, error)) (value *int64, delta int64, err error) {
 	if !IsDelta(s) {
-		n, err := cluster.ParseSize(s)
+		n, err := parse(s)
 		return &n, 0, err
 	}
-	delta, err = cluster.ParseSize(s[1:])
+	delta, err = parse(s[1:])
+	if err != nil { // without the sign, the suggestion would replace the size
+		return nil, 0, errors.New(strings.Replace(err.Error(), "did you mean ", "did you mean "+s[:1], 1))
+	}
 	if s[0] == '-' {
 		delta = -delta
 	}
-	return nil, delta, err
+	return nil, delta, nil
 }
 
 // IsDelta reports whether a size starts with a sign.

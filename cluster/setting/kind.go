@@ -26,6 +26,7 @@ type Kind struct {
 	parse  func(words []string) (any, error)
 	format func(value any) []string
 	show   func(value any) string                                   // nil: as format
+	bytes  func(text string) (int64, error)                         // parses a delta without its sign
 	add    func(what string, value **int64, old, delta int64) error // nil: it has no deltas
 }
 
@@ -103,8 +104,9 @@ func pairs(verbatim bool) Kind {
 }
 
 // size returns a kind for bytes. add applies a delta, and `show` prints the suffix after the unit.
-func size(add func(string, **int64, int64, int64) error, suffix string) Kind {
-	k := scalar("size", cluster.ParseSize, ExactSize)
+func size(parse func(string) (int64, error), add func(string, **int64, int64, int64) error, suffix string) Kind {
+	k := scalar("size", parse, ExactSize)
+	k.bytes = parse
 	k.add = add
 	k.show = func(v any) string { return cluster.Bytes(v.(int64)) + suffix }
 	return k

@@ -32,7 +32,7 @@ func Get[T any](p Patch, key string) T {
 // Parse sets a setting from its text form, as in a flag or a manifest. A size with a sign becomes a delta.
 func (p Patch) Parse(s *Setting, words ...string) error {
 	if text := strings.Join(words, ","); s.Kind.add != nil && IsDelta(text) {
-		_, delta, err := ParseSizeChange(text)
+		_, delta, err := ParseSizeChange(text, s.Kind.bytes)
 		if delta != 0 {
 			deltas := Deltas{s.Key: delta}
 			maps.Copy(deltas, Get[Deltas](p, DeltaKey))

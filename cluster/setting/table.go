@@ -41,9 +41,10 @@ var table = sync.OnceValue(func() []*Setting {
 	placement := operator("set placement rules")
 	ha := operator("change high availability")
 
-	amount := size(AddToSize, "")
-	sizeLimit := size(AddToLimit, "")
-	diskRate := size(AddToLimit, "/s")
+	amount := size(cluster.ParseMemory, AddToSize, "")
+	ramLimit := size(cluster.ParseMemory, AddToLimit, "")
+	diskLimit := size(cluster.ParseSize, AddToLimit, "")
+	diskRate := size(cluster.ParseDiskRate, AddToLimit, "/s")
 	count := number(checkCount)
 	integer := number[int](nil)
 	boolean := scalar("boolean", parseBool, strconv.FormatBool)
@@ -65,7 +66,7 @@ var table = sync.OnceValue(func() []*Setting {
 			Help: "use the template `NAME` (default: the only one, or " + DefaultTemplate + ")",
 		},
 		{
-			Key: "ram", Kind: sizeLimit, Group: Common, Access: project, Default: "512M", Min: cluster.MinRAM,
+			Key: "ram", Kind: ramLimit, Group: Common, Access: project, Default: "512M", Min: cluster.MinRAM,
 			Zero: "-",
 			Help: "limit memory to `SIZE`, such as 512M or 2G",
 		},
@@ -78,7 +79,7 @@ var table = sync.OnceValue(func() []*Setting {
 			Help: "guarantee `SIZE` of memory even if the host is overcommitted",
 		},
 		{
-			Key: "ram_soft", Kind: sizeLimit, Group: Compute, Access: project,
+			Key: "ram_soft", Kind: ramLimit, Group: Compute, Access: project,
 			Help: "reclaim memory above `SIZE` (0: off)",
 		},
 		{
@@ -110,7 +111,7 @@ var table = sync.OnceValue(func() []*Setting {
 			Help:    "allow at most `N` processes and threads (0: unlimited)",
 		},
 		{
-			Key: "disk", Kind: sizeLimit, Group: Common, Access: project, Default: "2G", Zero: "-",
+			Key: "disk", Kind: diskLimit, Group: Common, Access: project, Default: "2G", Zero: "-",
 			Ceiling: Ceiling{"disk limit", byQuota, true},
 			Help:    "limit the container's private layer to `SIZE` and reserve that space (0: up to 1T, not reserved)",
 		},
@@ -120,7 +121,7 @@ var table = sync.OnceValue(func() []*Setting {
 				"per 8K of --disk)",
 		},
 		{
-			Key: "disk_soft", Kind: sizeLimit, Group: Warnings, Access: project,
+			Key: "disk_soft", Kind: diskLimit, Group: Warnings, Access: project,
 			Help: "record an event when the private layer exceeds `SIZE` (0: off)",
 		},
 		{

@@ -240,7 +240,7 @@ func TestPublishPortsInOverlays(t *testing.T) {
 		c.Container.Network, c.Container.Ports =
 			fmt.Sprint("net", i), []cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}}
 		if _, _, err := s.Apply(c); nat != (err == nil) ||
-			err != nil && !strings.Contains(err.Error(), "an overlay with --nat") {
+			err != nil && !strings.Contains(err.Error(), "an overlay with NAT") {
 			t.Errorf("published into an overlay, nat %t: %v", nat, err)
 		}
 	}

@@ -19,7 +19,7 @@ func (s *State) checkPort(ct *cluster.Container, p cluster.PublishedPort) error 
 	if !slices.ContainsFunc(ct.AllNICs(), reachable) {
 		return cluster.Refuse(cluster.ErrInvalid,
 			"%s has no address to forward a port to; "+
-				"give it one in the default network, a routed network, or an overlay with --nat", ct.Ref())
+				"give it one in the default network, a routed network, or an overlay with NAT", ct.Ref())
 	}
 	own := map[uint16]string{22: "SSH", 53: "DNS"}
 	if p.Proto == "udp" {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -29,6 +30,10 @@ func vzctlEnv(e *command.Env) vzctl.Env {
 	return vzctl.Env{
 		Stdin: e.Stdin, Stdout: e.Stdout, Stderr: e.Stderr, Version: command.Version().Version,
 		Hash: flags.HashPassword,
+		FitAdvice: func(text, help string) string {
+			has := func(flag string) bool { return strings.Contains(help, "--"+flag) }
+			return command.Advisor{Commands: commands(), Has: has}.Fit(text)
+		},
 		Import: func(
 			ctx context.Context, cl *client.Client, source, config string, change func(*api.CreateRequest) error,
 		) (api.Container, error) {

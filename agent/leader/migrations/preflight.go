@@ -80,7 +80,7 @@ func refuseBlocked(c *cluster.Container, v api.PreflightResult, req api.MigrateR
 	more := ""
 	how := "migrated"
 	if n := len(v.Blockers) - 1; n > 0 {
-		more = fmt.Sprintf(" (and %d more, see --check-only)", n)
+		more = fmt.Sprintf(" (and %d more, see 'vzcluster migrate --check-only')", n)
 	}
 	if cluster.IsLiveMode(req.Mode) {
 		how = "migrated live"

@@ -81,7 +81,7 @@ func (ps *Service) noFitHint(why string) string {
 		return "run 'vzcluster doctor' on that host"
 	}
 	if strings.Contains(why, "there is no other host") {
-		return "add a host, or omit --ha"
+		return "add a host, or do without high availability"
 	}
 	if strings.Contains(why, "cpu: needs ") {
 		return "use --cpus 0 to reserve no cores, or overcommit them with 'vzcluster settings set --cpu-percent N'"
@@ -94,7 +94,7 @@ func (ps *Service) noFitHint(why string) string {
 			}
 		}
 		if trash > 0 {
-			return "choose a lower --disk, or run 'vzcluster trash empty' to free " + cluster.Bytes(trash) + " in all"
+			return "choose a smaller disk, or run 'vzcluster trash empty' to free " + cluster.Bytes(trash) + " in all"
 		}
 	}
 	return "run 'vzcluster place --why' for details on each host, or use --wait-for-capacity to wait until a host " +

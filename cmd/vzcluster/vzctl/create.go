@@ -145,8 +145,7 @@ func (t *tool) resolveTemplate(ctx context.Context, name string) (string, error)
 			return candidate, nil
 		}
 	}
-	return "", fail(codeBadTemplate,
-		"Cached OS template %s not found; list the templates with `vzcluster template ls`", name)
+	return "", fail(codeBadTemplate, "Cached OS template %s not found; %s", name, cluster.TemplateAdvice)
 }
 
 // classifyIPError is like classify, but gives errors that mention one of ips their own exit codes.

@@ -37,6 +37,8 @@ type Env struct {
 	WaitBooted func(ctx context.Context, cl *client.Client, ct string, wait time.Duration) error
 	// Console prints a container's boot log and attaches to its console until the user detaches.
 	Console func(ctx context.Context, cl *client.Client, ct string) error
+	// FitAdvice removes the advice from an error's text that needs a flag which is not in the help. It may be nil.
+	FitAdvice func(text, help string) string
 }
 
 func tools() map[string]func(context.Context, *tool, []string) error {
@@ -68,8 +70,13 @@ func Run(ctx context.Context, name string, args []string, env Env) int {
 	if err == nil {
 		return 0
 	}
-	if err.Error() != "" && !t.quiet {
-		t.warn("%v", err)
+	text := err.Error()
+	if env.FitAdvice != nil {
+		help := map[string]string{"vzctl": usage, "vzlist": listUsage, "vzmigrate": migrateSynopsis}[name]
+		text = env.FitAdvice(text, help)
+	}
+	if text != "" {
+		t.warn("%s", text)
 	}
 	return exitCode(err, codeSystem)
 }

@@ -22,6 +22,8 @@ const (
 	migrateLocked   = 20
 )
 
+const migrateSynopsis = "Usage: vzmigrate [--live] [--check-only] [-t] [-v] destination CTID"
+
 // migrateArgs holds the arguments of vzmigrate.
 type migrateArgs struct {
 	live, check, times, verbose bool
@@ -64,7 +66,7 @@ func (t *tool) parseMigrateArgs(args []string) (migrateArgs, error) {
 		return m, fail(migrateUsage, "%v", err)
 	}
 	if len(rest) != 2 {
-		return m, fail(migrateUsage, "Usage: vzmigrate [--live] [--check-only] [-t] [-v] destination CTID")
+		return m, fail(migrateUsage, migrateSynopsis)
 	}
 	m.to = rest[0]
 	m.ct = rest[1]

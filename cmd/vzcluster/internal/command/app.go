@@ -95,9 +95,7 @@ func (e *Env) Run(ctx context.Context, commands []*cli.Command, args []string) i
 	if e.Hint != nil {
 		err = e.Hint(err)
 	}
-	if text := err.Error(); text != "" {
-		e.Progressf("vzcluster: %s", text)
-	}
+	e.PrintError(err)
 	return code
 }
 
@@ -112,5 +110,6 @@ func (e *Env) execute(ctx context.Context, app *cli.App, args []string) error {
 	if err != nil {
 		return err
 	}
+	e.advisor = Advisor{Commands: app.Commands, Has: p.accepts}
 	return app.RunContext(ctx, args)
 }

@@ -29,6 +29,7 @@ type Env struct {
 	Hint           func(error) error // adds advice to an error before it is printed; may be nil
 
 	project func() string // returns the project that the client has selected; nil without a client
+	advisor Advisor       // of the running command
 }
 
 // NewEnv returns an Env with the given streams and the real environment, terminal and clock.

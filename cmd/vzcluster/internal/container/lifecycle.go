@@ -244,7 +244,7 @@ func forEach(
 		case len(names) == 1 || ctx.Err() != nil:
 			return nil, err
 		default:
-			e.Progressf("vzcluster: %s: %v", name, err)
+			e.PrintError(fmt.Errorf("%s: %w", name, err))
 			if failed == nil {
 				failed = command.ExitCode(api.CodeOf(err).Exit())
 			}

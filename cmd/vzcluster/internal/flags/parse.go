@@ -5,8 +5,11 @@
 package flags
 
 import (
+	"strings"
+
 	"github.com/urfave/cli/v2"
 
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 )
@@ -26,7 +29,11 @@ func SizeChange(c *cli.Context, name string) (value *int64, delta int64, err err
 	if !c.IsSet(name) {
 		return nil, 0, nil
 	}
-	if value, delta, err = setting.ParseSizeChange(c.String(name)); err != nil {
+	parse := cluster.ParseSize
+	if strings.HasSuffix(name, "ram") {
+		parse = cluster.ParseMemory
+	}
+	if value, delta, err = setting.ParseSizeChange(c.String(name), parse); err != nil {
 		return nil, 0, command.Usagef(c, "--%s: %v", name, err)
 	}
 	return value, delta, nil

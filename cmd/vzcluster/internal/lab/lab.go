@@ -136,7 +136,7 @@ func up(e *command.Env, c *cli.Context) error {
 		return err
 	}
 	o.CPUs = float64(milli) / 1000
-	if o.RAM, err = flags.Value(c, "host-ram", cluster.ParseSize); err != nil {
+	if o.RAM, err = flags.Value(c, "host-ram", cluster.ParseMemory); err != nil {
 		return err
 	}
 	if o.Disk, err = flags.Value(c, "host-disk", cluster.ParseSize); err != nil {

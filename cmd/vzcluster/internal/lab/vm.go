@@ -32,7 +32,7 @@ func runVMs(e *command.Env, c *cli.Context) error {
 		return command.Usagef(c, "--hosts must be between 1 and %d", vm.MaxHosts)
 	}
 	var err error
-	if o.Memory, err = flags.Value(c, "host-ram", cluster.ParseSize); err != nil {
+	if o.Memory, err = flags.Value(c, "host-ram", cluster.ParseMemory); err != nil {
 		return err
 	}
 	if o.Binary, err = os.Executable(); err != nil {

@@ -76,7 +76,7 @@ func checkReferences(ctx context.Context, cl *client.Client, all []reference) er
 			switch r.kind {
 			case "host":
 			case "template":
-				hint += ", or add it with 'vzcluster template import'"
+				hint = "nothing was changed; " + cluster.TemplateAdvice
 			default:
 				hint += ", or create it with 'vzcluster " + r.kind + " create'"
 			}

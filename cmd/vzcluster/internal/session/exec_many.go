@@ -37,7 +37,7 @@ func execMany(ctx context.Context, e *command.Env, cl *client.Client, names []st
 				codes[i] = api.CodeOf(err).Exit()
 				writing.Lock()
 				defer writing.Unlock()
-				e.Progressf("vzcluster: %s: %v", name, err)
+				e.PrintError(fmt.Errorf("%s: %w", name, err))
 			}
 			return nil
 		})

@@ -95,7 +95,7 @@ func createVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 		return command.Usagef(c, "with DIR, give exactly one of --on HOST and --shared")
 	}
 	if c.IsSet("size") {
-		size, err := flags.Value(c, "size", cluster.ParseBytes)
+		size, err := flags.Value(c, "size", cluster.ParseSize)
 		if err != nil {
 			return err
 		}
@@ -109,7 +109,7 @@ func createVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 }
 
 func resizeVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-	size, delta, err := setting.ParseSizeChange(c.Args().Get(1))
+	size, delta, err := setting.ParseSizeChange(c.Args().Get(1), cluster.ParseSize)
 	if err != nil {
 		return command.Usagef(c, "%v", err)
 	}

@@ -93,6 +93,7 @@ dashboard: $(NODE_MODULES) ## rebuild the dashboard's bundle after a change (nee
 SITE = docs/.vitepress
 docs: $(SITE)/node_modules/.package-lock.json ## build the documentation as a site in out/docs (needs Node.js and npm)
 	DOCS_BASE='$(BASE)' $(SITE)/node_modules/.bin/vitepress build docs
+	DOCS_BASE='$(BASE)' node --test $(SITE)/search.test.js
 	@echo "To read it, run: $(SITE)/node_modules/.bin/vitepress preview docs"
 
 recording: need-containers demo-programs build ## record the README's migration in a lab (needs root)
@@ -169,7 +170,7 @@ test: need-go ## run the unit tests, the adapters and the main end-to-end tests,
 		$(VZTEST) -tier all; \
 	fi
 
-test-rest: need-containers machines dashboard ## run the tests that make test leaves out (needs root)
+test-rest: need-containers machines dashboard docs ## run the tests that make test leaves out (needs root)
 	cd $(WEB) && npm test --silent
 	$(VZTEST) -tier rest -race
 

@@ -4,6 +4,7 @@ import path from "node:path";
 import { checkSite } from "./check.js";
 import { copyLinkedFiles, pagePath, repository, translateLinks } from "./links.js";
 import { sidebar } from "./navigation.js";
+import { indexOptions } from "./search.js";
 
 const base = process.env.DOCS_BASE || "/";
 const directories = fs.readdirSync(repository, { withFileTypes: true }).filter((entry) => entry.isDirectory());
@@ -16,6 +17,16 @@ const findVue = {
   name: "find-vue",
   resolveId(id) {
     return /^vue($|\/)/.test(id) ? this.resolve(id, path.join(repository, "docs/.vitepress/config.js")) : null;
+  },
+};
+
+/** Gives the search dialog our search in place of MiniSearch. */
+const ownSearch = {
+  name: "own-search",
+  enforce: "pre",
+  resolveId(id, importer) {
+    const isForDialog = id === "minisearch" && importer.includes("VPLocalSearchBox");
+    return isForDialog ? path.join(repository, "docs/.vitepress/search.js") : null;
   },
 };
 
@@ -39,11 +50,12 @@ export default {
   },
   vite: {
     build: { chunkSizeWarningLimit: 2000 }, // the search index, which loads at the first search
-    plugins: [findVue],
+    plugins: [findVue, ownSearch],
   },
   themeConfig: {
     nav: [
       { text: "Tutorial", link: "/tutorial" },
+      { text: "Guides", link: "/contents" },
       { text: "Tested software", link: "/software" },
       { text: "Commands", link: "/commands" },
     ],
@@ -53,14 +65,7 @@ export default {
       provider: "local",
       options: {
         detailedView: true,
-        miniSearch: {
-          searchOptions: {
-            combineWith: "AND",
-            // These functions are copied to the browser as text, so they cannot use other names of this file.
-            fuzzy: (term) => (term.length > 5 ? 0.2 : false),
-            boostDocument: (id) => (/\/(#|internals\/|changelog|overview|glossary)/.test(id) ? 0.2 : 1),
-          },
-        },
+        miniSearch: { options: indexOptions },
       },
     },
   },

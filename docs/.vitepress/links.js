@@ -11,6 +11,7 @@ const linkedFiles = new Set();
 /** Returns the path of a page in the site, given its path in the repository. */
 export function pagePath(file) {
   if (file === "README.md") return "overview.md";
+  if (file === "docs/README.md") return "contents.md"; // docs/index.md is the first page
   if (!file.startsWith("docs/")) return file.toLowerCase();
   return file.slice("docs/".length).replace("README.md", "index.md");
 }

@@ -26,7 +26,7 @@ export function sidebar() {
   const listed = [...guides.flatMap((group) => group.items), ...notes].map((entry) => entry.link);
   for (const directory of ["docs", "docs/internals"]) {
     const pages = fs.readdirSync(path.join(repository, directory)).filter((name) => name.endsWith(".md"));
-    for (const name of pages.filter((name) => name !== "README.md")) {
+    for (const name of pages.filter((name) => name !== "README.md" && name !== "index.md")) {
       if (!listed.includes(`/${pagePath(`${directory}/${name}`)}`)) {
         throw new Error(`${directory}/${name} is not in the navigation; add it to ${directory}/README.md`);
       }

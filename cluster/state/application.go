@@ -44,7 +44,7 @@ func (s *State) CheckApplication(c *cluster.Container, old cluster.Application) 
 				"give a command after --, or use 'vzcluster exec'", c.Template)
 	case boots && len(a.Args()) > 1:
 		return cluster.Refuse(cluster.ErrInvalid,
-			"the init system %s cannot get arguments here; omit them, and configure it inside the container", a.Args()[0])
+			"the init system %s cannot get arguments here; configure it inside the container", a.Args()[0])
 	}
 	return nil
 }

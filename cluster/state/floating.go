@@ -97,7 +97,8 @@ func (s *State) checkFloating(n *cluster.Network, a netip.Addr) error {
 	switch f := s.FloatingAt(a); {
 	case !n.NAT:
 		return cluster.Refuse(cluster.ErrInvalid,
-			"network %s has no NAT, so it cannot have a floating address; use 'vzcluster network create --overlay --nat'", n.Name)
+			"network %s has no NAT, so it cannot have a floating address; "+
+				"use 'vzcluster network create --overlay --nat'", n.Name)
 	case !slices.ContainsFunc(pools, func(p *addressPool) bool { return p.prefix.Addr().Is4() == a.Is4() }):
 		return cluster.Refuse(cluster.ErrInvalid,
 			"network %s has no pool in the address family of %s; add one with 'vzcluster network add-pool'", n.Name, a)

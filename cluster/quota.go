@@ -139,7 +139,7 @@ func (p *Project) Admit(before, after Usage) error {
 			"give the container a limit with --cpus")
 	case p.Quota.Disk > 0 && after.NoDiskLimit > before.NoDiskLimit:
 		return unlimited("disk", Bytes(p.Quota.Disk), Bytes(before.Disk),
-			"give each container's disk and each volume a size")
+			"give a container a limit with --disk; give a volume a limit with --size")
 	}
 	return nil
 }

@@ -169,7 +169,7 @@ func (e *Engine) Start(ctx context.Context, spec runtime.Spec) error {
 		return err
 	}
 	e.cts[spec.ID] = &fakeContainer{spec: spec, limits: spec.Limits, exited: make(chan struct{})}
-	return os.WriteFile(e.log(spec.ID), []byte("hello from "+spec.Hostname+"\n"), 0o600)
+	return os.WriteFile(e.log(spec.ID), []byte("<30>hello from "+spec.Hostname+"\n"), 0o600)
 }
 
 // Exit ends the init process of a container, if it runs.

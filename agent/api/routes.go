@@ -623,7 +623,8 @@ func Routes() []RouteInfo {
 
 		{RouteExec, "Run a command over a WebSocket; see Exec", ByMember, ProjectOperator, nil, nil},
 		{
-			RouteLogs, "Get the boot log or the output of the application (?follow=1, ?tail=LINES, ?offset=BYTES)",
+			RouteLogs,
+			"Get the boot log or the output of the application (?follow=1, ?tail=LINES, ?offset=BYTES, ?raw=1)",
 			ByMember, ProjectViewer, nil, MediaText,
 		},
 		{

@@ -408,20 +408,24 @@ func (c *Client) Preflight(ctx context.Context, ct string, r api.MigrateRequest)
 	return call[api.PreflightResult](ctx, c, api.RouteMigrate.With(ct), r)
 }
 
-// Logs copies a container's boot log to w. With follow, it continues until ctx is done or the container stops,
-// also across live migrations.
-func (c *Client) Logs(ctx context.Context, ct string, follow bool, w io.Writer) error {
-	return c.TailLogs(ctx, ct, -1, follow, w)
+// LogOptions selects a part and a form of a boot log.
+type LogOptions struct {
+	Tail   *int // start with that many last lines; nil: with the first line
+	Follow bool // continue until the context is done or the container stops, also across live migrations
+	Raw    bool // keep syslog priorities such as <30>
 }
 
-// TailLogs is like Logs, but starts with the last lines of the log. A negative number means all lines.
-func (c *Client) TailLogs(ctx context.Context, ct string, lines int, follow bool, w io.Writer) error {
+// Logs copies a container's boot log, or the output of its application, to w.
+func (c *Client) Logs(ctx context.Context, ct string, o LogOptions, w io.Writer) error {
 	q := url.Values{}
-	if lines >= 0 {
-		q.Set("tail", strconv.Itoa(lines))
+	if o.Tail != nil {
+		q.Set("tail", strconv.Itoa(*o.Tail))
 	}
-	if follow {
+	if o.Follow {
 		q.Set("follow", "1")
+	}
+	if o.Raw {
+		q.Set("raw", "1")
 	}
 	for {
 		trailer, err := c.copyLog(ctx, api.RouteLogs.With(ct).Query(q), w)
@@ -429,7 +433,8 @@ func (c *Client) TailLogs(ctx context.Context, ct string, lines int, follow bool
 		if err != nil || offset == "" {
 			return err
 		}
-		q = url.Values{"follow": {"1"}, "offset": {offset}}
+		q.Del("tail")
+		q.Set("offset", offset)
 		if err := wait.Sleep(ctx, 100*time.Millisecond); err != nil { // for the agent to learn the new host
 			return err
 		}

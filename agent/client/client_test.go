@@ -111,7 +111,7 @@ func TestEveryRoute(t *testing.T) {
 			_, err := c.Preflight(ctx, "web", api.MigrateRequest{To: "host2"})
 			return err
 		}},
-		{"GET /v1/containers/web/logs?follow=1 ", func() error { return c.Logs(ctx, "web", true, io.Discard) }},
+		{"GET /v1/containers/web/logs ", func() error { return c.Logs(ctx, "web", client.LogOptions{}, io.Discard) }},
 		{"GET /v1/templates ", func() error { _, err := c.Templates(ctx); return err }},
 		{"GET /v1/templates/busybox ", func() error { _, err := c.Template(ctx, "busybox"); return err }},
 		{"PUT /v1/templates/busybox?init=sh TAR", func() error {

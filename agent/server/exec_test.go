@@ -21,7 +21,7 @@ func TestFollowedLogEnds(t *testing.T) {
 	c := hosts[0].Run("web", 64<<20)
 	done := make(chan error, 1)
 	var out bytes.Buffer
-	go func() { done <- hosts[0].Logs(t.Context(), "web", true, &out) }()
+	go func() { done <- hosts[0].Logs(t.Context(), "web", client.LogOptions{Follow: true}, &out) }()
 	l.Host("host1").Engine.Exit(c.ID)
 	select {
 	case err := <-done:
@@ -31,6 +31,21 @@ func TestFollowedLogEnds(t *testing.T) {
 	}
 	if out.String() != "hello from web\n" {
 		t.Errorf("it said %q", out.String())
+	}
+}
+
+func TestApplicationKeepsPriorities(t *testing.T) {
+	t.Parallel()
+	_, hosts := agenttest.NewCluster(t, 1)
+	hosts[0].Run("web", 64<<20)
+	for _, raw := range []bool{true, false} {
+		var out strings.Builder
+		agenttest.Must(t, hosts[0].Logs(t.Context(), "web", client.LogOptions{Raw: raw}, &out))
+		if out.String() != "<30>hello from web\n" {
+			t.Errorf("with raw %t, the log is %q", raw, out.String())
+		}
+		_, err := hosts[0].Set(t.Context(), "web", api.SetRequest{"command": []string{"/bin/server"}})
+		agenttest.Must(t, err)
 	}
 }
 
@@ -63,13 +78,13 @@ func TestExecAndLogs(t *testing.T) {
 			t.Errorf("a terminal through %s said %q", h.Config.Name, out.String())
 		}
 		out.Reset()
-		agenttest.Must(t, h.Logs(t.Context(), "web", false, &out))
+		agenttest.Must(t, h.Logs(t.Context(), "web", client.LogOptions{}, &out))
 		if out.String() != "hello from web\n" {
 			t.Errorf("the log through %s: %q", h.Config.Name, out.String())
 		}
 		for lines, want := range []string{"", "hello from web\n", "hello from web\n"} {
 			out.Reset()
-			agenttest.Must(t, h.TailLogs(t.Context(), "web", lines, false, &out))
+			agenttest.Must(t, h.Logs(t.Context(), "web", client.LogOptions{Tail: &lines}, &out))
 			if out.String() != want {
 				t.Errorf("the last %d lines through %s: %q", lines, h.Config.Name, out.String())
 			}
@@ -83,18 +98,23 @@ func TestExecAndLogs(t *testing.T) {
 	agenttest.WantError(t, err, api.CodeConflict)
 }
 
-// A command survives a restart of the agent that the client is connected to, but exits with the client.
-func TestExecSurvivesAgentRestart(t *testing.T) {
-	t.Parallel()
+// webOnAnotherFollower starts the container web on one follower of a new cluster, and returns the other follower.
+func webOnAnotherFollower(t *testing.T) (*agenttest.Cluster, *agenttest.Host, api.Container) {
 	l, hosts := agenttest.NewCluster(t, 3)
 	hosts[0].WaitForThreeVoters()
-	asked := l.Followers()[0]
 	c, err := hosts[0].Create(t.Context(),
 		api.CreateRequest{
 			Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}},
 			Host: l.Followers()[1].Config.Name, Start: true,
 		})
 	agenttest.Must(t, err)
+	return l, l.Followers()[0], c
+}
+
+// A command survives a restart of the agent that the client is connected to, but exits with the client.
+func TestExecSurvivesAgentRestart(t *testing.T) {
+	t.Parallel()
+	l, asked, c := webOnAnotherFollower(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	done, conn := make(chan error, 1), asked.Client
 	go func() {
@@ -126,15 +146,7 @@ func TestExecSurvivesAgentRestart(t *testing.T) {
 // If an agent exits with undelivered output, the command is terminated and the client gets the reason.
 func TestExecReportsLostOutput(t *testing.T) {
 	t.Parallel()
-	l, hosts := agenttest.NewCluster(t, 3)
-	hosts[0].WaitForThreeVoters()
-	asked := l.Followers()[0]
-	c, err := hosts[0].Create(t.Context(),
-		api.CreateRequest{
-			Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}},
-			Host: l.Followers()[1].Config.Name, Start: true,
-		})
-	agenttest.Must(t, err)
+	l, asked, c := webOnAnotherFollower(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	done, conn := make(chan error, 1), asked.Client

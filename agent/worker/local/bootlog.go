@@ -127,3 +127,53 @@ func copyLog(w io.Writer, f *os.File) error {
 	}
 	return err
 }
+
+// priorityFilter removes syslog priorities such as <30> from the start of lines.
+type priorityFilter struct {
+	w       io.Writer
+	inLine  bool   // the beginning of the current line was handled
+	pending []byte // the beginning of a line that may be a priority
+}
+
+// Write buffers a possible priority prefix until a later call completes it.
+func (l *priorityFilter) Write(p []byte) (int, error) {
+	var out bytes.Buffer
+	for _, b := range p {
+		if !l.inLine {
+			l.pending = append(l.pending, b)
+			switch {
+			case isPriority(l.pending):
+				l.pending = nil
+				l.inLine = true
+				continue
+			case isPriorityPrefix(l.pending):
+				continue
+			}
+			out.Write(l.pending)
+			l.pending = nil
+		} else {
+			out.WriteByte(b)
+		}
+		l.inLine = b != '\n'
+	}
+	if _, err := l.w.Write(out.Bytes()); err != nil {
+		return 0, err
+	}
+	return len(p), nil
+}
+
+func (l *priorityFilter) flush() error {
+	_, err := l.w.Write(l.pending)
+	l.pending = nil
+	return err
+}
+
+func isPriority(b []byte) bool {
+	prefix, closed := bytes.CutSuffix(b, []byte(">"))
+	return closed && len(prefix) > 1 && isPriorityPrefix(prefix)
+}
+
+// isPriorityPrefix reports whether b is "<" and up to three digits.
+func isPriorityPrefix(b []byte) bool {
+	return len(b) <= 4 && string(bytes.TrimRight(b, "0123456789")) == "<"
+}

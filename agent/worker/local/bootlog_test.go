@@ -3,6 +3,7 @@ package local
 import (
 	"errors"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -27,6 +28,20 @@ func TestBootLogContinuesInTheJournal(t *testing.T) {
 			target.seek(source.offset()), target.copyTo(&got))
 		if err != nil || got.String() != want {
 			t.Errorf("the last %s lines and the next are %q, %v", tail, got.String(), err)
+		}
+	}
+}
+
+func TestPrioritiesAreRemovedAcrossWrites(t *testing.T) {
+	const log = "<30>systemd[1]: Hello.\n<6 <7>x\n\n<12>\na <30>b\n<3"
+	for size := range len(log) {
+		var out strings.Builder
+		w := &priorityFilter{w: &out}
+		for chunk := range slices.Chunk([]byte(log), size+1) {
+			_, _ = w.Write(chunk) // a Builder does not fail
+		}
+		if err := w.flush(); err != nil || out.String() != "systemd[1]: Hello.\n<6 <7>x\n\n\na <30>b\n<3" {
+			t.Errorf("in writes of %d bytes: %q, %v", size+1, out.String(), err)
 		}
 	}
 }

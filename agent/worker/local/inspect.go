@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"net/http"
 	"path/filepath"
@@ -18,6 +19,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
@@ -65,9 +67,15 @@ func (ca *ContainerAPI) handleLogs(w http.ResponseWriter, r *http.Request) {
 		rpc.Respond(w, nil, rpc.FilterError(r.Context(), err))
 		return
 	}
+	var text io.Writer = w
+	if !rpc.Flag(r, "raw") && !runsApplication(ca.Store.State(), id) {
+		filter := &priorityFilter{w: w}
+		defer filter.flush()
+		text = filter
+	}
 	for {
 		st, statusErr := ca.Inspector.Status(id) // before the copy, so that the final output is not missed
-		if err := log.copyTo(w); err != nil {
+		if err := log.copyTo(text); err != nil {
 			return
 		}
 		if !follow || statusErr != nil || !st.Running {
@@ -80,6 +88,16 @@ func (ca *ContainerAPI) handleLogs(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
+}
+
+// runsApplication reports whether the log of a container is the output of an application, and not that of an init.
+func runsApplication(s *state.State, id int) bool {
+	c := s.Container(id)
+	if c == nil {
+		return false
+	}
+	t := s.TemplateOf(c, c.Digest)
+	return t != nil && len(c.Application.Over(t.Image).Args()) > 0
 }
 
 func (ca *ContainerAPI) handleProcesses(r *http.Request) (any, error) {

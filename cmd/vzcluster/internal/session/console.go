@@ -45,7 +45,7 @@ func Console(ctx context.Context, e *command.Env, cl *client.Client, ct string) 
 	if err := waitForStart(ctx, e, cl, ct); err != nil {
 		return err
 	}
-	if err := plainLogs(ctx, e, cl, ct, -1, false); err != nil {
+	if err := cl.Logs(ctx, ct, client.LogOptions{}, e.Stdout); err != nil {
 		return err
 	}
 	fmt.Fprintln(e.Stderr, "attached to the console; press Enter for a prompt, Ctrl-] to detach")

@@ -83,12 +83,11 @@ func TestFailedMigrationStopsThePlan(t *testing.T) {
 	}
 }
 
-func TestNewLeaderResumesThePlan(t *testing.T) {
-	t.Parallel()
-	l := &agenttest.Cluster{T: t}
-	var hold atomic.Bool
-	hold.Store(true)
-	held := make(chan struct{}, 10)
+// holdableMigrations creates three voters. While hold is true, a migration signals on held and waits.
+func holdableMigrations(t *testing.T) (l *agenttest.Cluster, hold *atomic.Bool, held chan struct{}) {
+	l = &agenttest.Cluster{T: t}
+	hold = new(atomic.Bool)
+	held = make(chan struct{}, 100)
 	l.OnMigration = func(*cluster.Operation) string {
 		for hold.Load() {
 			select {
@@ -99,9 +98,16 @@ func TestNewLeaderResumesThePlan(t *testing.T) {
 		}
 		return ""
 	}
-	defer hold.Store(false)
 	l.Grow(3)
 	l.Hosts[0].WaitForThreeVoters()
+	return l, hold, held
+}
+
+func TestNewLeaderResumesThePlan(t *testing.T) {
+	t.Parallel()
+	l, hold, held := holdableMigrations(t)
+	defer hold.Store(false)
+	hold.Store(true)
 	leader := l.Leader()
 	f := l.Followers()
 	for i := range 2 {

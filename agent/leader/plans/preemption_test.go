@@ -3,9 +3,7 @@ package plans_test
 import (
 	"fmt"
 	"strings"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -110,22 +108,8 @@ func TestPreempt(t *testing.T) {
 // the preemption, and destroying the container cancels it.
 func TestPreemptionSurvivesLeaderChange(t *testing.T) {
 	t.Parallel()
-	l := &agenttest.Cluster{T: t}
-	var hold atomic.Bool
-	held := make(chan struct{}, 100)
-	l.OnMigration = func(*cluster.Operation) string {
-		for hold.Load() {
-			select {
-			case held <- struct{}{}:
-			default:
-			}
-			time.Sleep(10 * time.Millisecond)
-		}
-		return ""
-	}
+	l, hold, held := holdableMigrations(t)
 	defer hold.Store(false)
-	l.Grow(3)
-	l.Hosts[0].WaitForThreeVoters()
 	leader, f := l.Leader(), l.Followers()
 	ctx := t.Context()
 	_, err := f[0].SetHostState(ctx, leader.Config.Name, cluster.HostCordoned)

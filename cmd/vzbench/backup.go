@@ -11,16 +11,12 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
-)
-
-// Goals of the backup case.
-const (
-	goalFirstBackup = 1.2   // ratio to restic alone
-	goalStored      = 3.0   // percent of the files' size that the second backup adds
-	goalBackupPause = 250.0 // ms
 )
 
 // changeFiles rewrites one file in each hundred below the directory $0.
@@ -29,7 +25,7 @@ const changeFiles = `for f in "$0"/*/*00; do head -c %d /dev/urandom >"$f" || ex
 // backup backs up 20,000 files of 1 GiB to a new repository, alternately from a running container and with restic alone
 // from a directory. It then changes 1 % of the files and repeats both.
 func backup(ctx context.Context, b *bench, runs int) (_ []result, err error) {
-	if err := b.up(ctx); err != nil {
+	if err := b.up(ctx, lab.Options{}); err != nil {
 		return nil, err
 	}
 	dir, err := os.MkdirTemp("/var/tmp", "vzbench-backup-") // the hosts of a lab share this directory
@@ -63,27 +59,24 @@ func backup(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 		stored = append(stored, float64(ours[1].Added)/percent)
 		read = append(read, float64(ours[1].read)/percent)
 		pause = append(pause, ours[0].PauseMS, ours[1].PauseMS)
-		b.logf("backup: %+v; restic alone: %.0f ms", ours, alone)
+		logf("backup: %+v; restic alone: %.0f ms", ours, alone)
 	}
 	return []result{
-		compare("backup-first", first, firstAlone, new(goalFirstBackup)),
-		compare("backup-second", second, secondAlone, nil),
-		absolute("backup-second-stored", "%", stored, goalStored),
-		// This has no goal, because it also counts the file system's structures and restic's own reads.
-		compare("backup-second-read", read, nil, nil).withUnit("%"),
-		absolute("backup-pause", "ms", pause, goalBackupPause),
+		compare("backup-first", first, firstAlone),
+		compare("backup-second", second, secondAlone),
+		absolute("backup-second-stored", "%", stored...),
+		// This also counts the file system's structures and restic's own reads.
+		absolute("backup-second-read", "%", read...),
+		absolute("backup-pause", "ms", pause...),
 	}, nil
 }
 
 // createWithFiles starts a container that has a copy of a directory in /data.
 func (b *bench) createWithFiles(ctx context.Context, dir string) (api.Container, error) {
-	if _, err := b.template(ctx, "busybox"); err != nil {
-		return api.Container{}, err
-	}
-	r := b.request(b.roles.owner, "busybox")
+	r := b.request(b.owner, "busybox")
 	r.Limits.RAM = 2 << 30
 	r.Limits.Disk = 4 << 30
-	c, err := b.createAs(ctx, r)
+	c, err := b.create(ctx, r)
 	if err != nil {
 		return c, err
 	}
@@ -95,7 +88,7 @@ func (b *bench) createWithFiles(ctx context.Context, dir string) (api.Container,
 	if err != nil {
 		return c, err
 	}
-	_, err = b.runIn(ctx, c.ID, archive, "sh", "-c", "mkdir /data && tar -C /data -x && sync")
+	_, err = b.ours.in(c.ID)(ctx, archive, "sh", "-c", "mkdir /data && tar -C /data -x && sync")
 	archive.Close()
 	return c, errors.Join(err, tar.Wait())
 }
@@ -115,7 +108,7 @@ func (b *bench) backUpTwice(ctx context.Context, id int, repository string) (m [
 	if m[0], err = b.backUp(ctx, id); err != nil {
 		return m, err
 	}
-	if _, err := b.runIn(ctx, id, nil, "sh", "-c", fmt.Sprintf(changeFiles, layerFile), "/data"); err != nil {
+	if _, err := b.ours.in(id)(ctx, nil, "sh", "-c", fmt.Sprintf(changeFiles, layerFile), "/data"); err != nil {
 		return m, err
 	}
 	m[1], err = b.backUp(ctx, id)
@@ -123,24 +116,22 @@ func (b *bench) backUpTwice(ctx context.Context, id int, repository string) (m [
 }
 
 func (b *bench) backUp(ctx context.Context, id int) (m measuredBackup, err error) {
-	agent, err := b.lab.AgentPID(b.roles.owner)
-	if err := errors.Join(err, flush()); err != nil {
+	agent, err := b.lab.AgentPID(b.owner)
+	if err != nil {
 		return m, err
 	}
+	unix.Sync()
 	before, err := bytesRead(agent)
 	if err != nil {
 		return m, err
 	}
 	begin := time.Now()
 	op, err := b.client().Backups().Create(ctx, api.BackupRequest{Containers: []string{strconv.Itoa(id)}})
-	for err == nil && !op.Final() {
-		op, err = b.client().Operation(ctx, op.ID, 10*time.Second)
+	if err == nil {
+		op, err = b.finish(ctx, op)
 	}
 	if err != nil {
 		return m, err
-	}
-	if op.Status != cluster.OpDone {
-		return m, fmt.Errorf("the backup of %d is %s: %s", id, op.Status, op.Error)
 	}
 	m = measuredBackup{BackupResult: op.Backup.Result, took: ms(time.Since(begin))}
 	after, err := bytesRead(agent)
@@ -162,9 +153,7 @@ func resticTwice(ctx context.Context, files, dir string) (took [2]float64, err e
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	restic := config.FindProgram("restic")
 	run := func(args ...string) (float64, error) {
-		if err := flush(); err != nil {
-			return 0, err
-		}
+		unix.Sync()
 		cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 		cmd.Env = append(os.Environ(), "RESTIC_REPOSITORY="+dir+"/repository", "RESTIC_CACHE_DIR="+dir+"/cache",
 			"RESTIC_PASSWORD=bench")

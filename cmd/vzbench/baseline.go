@@ -4,29 +4,37 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
-	"time"
+	"strings"
 )
 
-// baseline is a container that is started and migrated with plain runc, inside one lab host.
+// baseline is a container of plain runc, or a set of bare processes, inside one lab host.
 type baseline struct {
 	b    *bench
 	host string
-	step step // the fields that all of its steps share
+	step step // the fields that all of its steps share; its Verb is that of a migration
 }
 
-// newBaseline returns a baseline for a template on a host. It does not create the container.
-func (b *bench) newBaseline(ctx context.Context, host, template string, mounts mountStyle) (*baseline, error) {
-	p, err := b.prepare(ctx, host, template)
+// newBaseline returns a baseline on the owner's host, but does not start it. It takes the unpacked template and the OCI
+// spec from an unmeasured container.
+func (b *bench) newBaseline(ctx context.Context, template string, o step) (*baseline, error) {
+	c, err := b.create(ctx, b.request(b.owner, template))
 	if err != nil {
 		return nil, err
 	}
-	return &baseline{b: b, host: host, step: step{
-		Slot: "A", Tree: p.tree, UID: p.uid, Config: p.config, Mounts: mounts,
-		NIC: nic{Port: "vzbase0", Bridge: "vzbr0", MAC: "02:00:00:00:00:77", Address: baselineAddress + "/16"},
-	}}, nil
+	t, err := b.client().Template(ctx, template)
+	if err != nil {
+		return nil, err
+	}
+	o.Slot = "A"
+	o.Tree = hostData + "/templates/" + strings.TrimPrefix(t.Digest, "sha256:") + "/mnt/rootfs"
+	o.UID = c.UIDBase
+	o.NIC = nic{Port: "vzbase0", Bridge: "vzbr0", MAC: "02:00:00:00:00:77", Address: baselineAddress + "/16"}
+	o.Config, err = b.ours.exec(ctx, b.owner, "cat", fmt.Sprintf("%s/containers/%d/bundle/config.json", hostData, c.ID))
+	return &baseline{b, b.owner, o}, errors.Join(err, b.destroy(ctx, c))
 }
 
 // baselineAddress is in the LAN, but outside the cluster's pool.
@@ -39,22 +47,19 @@ func (f *baseline) do(ctx context.Context, verb string) (stepResult, error) {
 	return f.b.runStep(ctx, f.host, o)
 }
 
-// runStep runs a step on a host, through the copy of this program there.
+// runStep runs a step on a host.
 func (b *bench) runStep(ctx context.Context, host string, o step) (stepResult, error) {
 	in, err := json.Marshal(o)
 	if err != nil {
 		return stepResult{}, fmt.Errorf("failed to encode a step: %w", err)
 	}
-	out, err := b.exec(ctx, host, bytes.NewReader(in), hostSelf, stepArg)
+	out, err := b.ours.run(ctx, bytes.NewReader(in), b.ours.on(host, b.options.self, stepArg)...)
 	if err != nil {
 		return stepResult{}, err
 	}
 	var d stepResult
 	if err := json.Unmarshal(out, &d); err != nil {
 		return stepResult{}, fmt.Errorf("failed to decode the result of %s on %s: %w", o.Verb, host, err)
-	}
-	if d.Error != "" {
-		return d, fmt.Errorf("baseline step %s failed on %s: %s", o.Verb, host, d.Error)
 	}
 	return d, nil
 }
@@ -67,28 +72,23 @@ func (f *baseline) start(ctx context.Context) (stepResult, error) {
 	return f.do(ctx, "start")
 }
 
-// migrate migrates the container to the other slot.
-func (f *baseline) migrate(ctx context.Context) (stepResult, error) {
-	d, err := f.do(ctx, "migrate")
-	if err == nil {
+// migrate checkpoints and restores the container.
+func (f *baseline) migrate(ctx context.Context) error {
+	_, err := f.do(ctx, f.step.Verb)
+	if f.step.Verb == "migrate" {
 		f.step.Slot = otherSlot(f.step.Slot)
 	}
-	return d, err
+	return err
 }
 
 // stop removes the container, in any state.
 func (f *baseline) stop(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 20*time.Second)
-	defer cancel()
 	_, err := f.do(ctx, "stop")
 	return err
 }
 
 // run runs a command in the container and returns its standard output.
 func (f *baseline) run(ctx context.Context, stdin io.Reader, args ...string) ([]byte, error) {
-	var out, errs bytes.Buffer
-	command := append([]string{"runc", "--root", filepath.Join(baselineState, f.step.Slot), "exec", baselineName},
-		args...)
-	code, err := f.b.lab.Exec(ctx, f.host, command, stdin, &out, &errs)
-	return out.Bytes(), commandError(args, code, err, errs.String())
+	runc := f.b.ours.on(f.host, "runc", "--root", filepath.Join(baselineState, f.step.Slot), "exec", baselineName)
+	return f.b.ours.run(ctx, stdin, append(runc, args...)...)
 }

@@ -1,15 +1,13 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -17,58 +15,34 @@ import (
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
-// labName is the name of the lab that vzbench owns.
-const labName = "bench"
-
-// Paths inside a lab host.
-const (
-	hostData = "/var/lib/vzcluster"
-	hostSelf = "/run/vzbench" // this program
-)
+// hostData is the data directory inside a lab host.
+const hostData = "/var/lib/vzcluster"
 
 // bench is the state of one case.
 type bench struct {
-	options    options
-	dir        string // holds the helper programs, which all cases share
-	lab        *lab.Lab
-	clients    map[string]*client.Client
-	roles      roles
-	templates  map[string]preparedTemplate // by host and template
-	compared   []*build                    // the builds whose labs are up
-	nextID     int
-	migrations map[int][]*cluster.MoveResult // by CTID
+	options  options
+	compared []*build // the builds whose labs are up
+	nextID   int
+
+	// up sets the remaining fields.
+	ours    *build
+	lab     *lab.Lab
+	clients map[string]*client.Client
+	leader  string
+	owner   string // runs the measured containers
 }
 
-// roles assigns a role to each host of the lab.
-type roles struct {
-	leader   string // of the cluster
-	owner    string // runs the measured containers
-	endpoint string // receives the API requests
-}
-
-// preparedTemplate is a template on a host, with the OCI spec that the agent generates for it.
-type preparedTemplate struct {
-	tree   string // the unpacked template, inside the host
-	uid    uint32
-	config []byte
-}
-
-func newBench(o options, dir string) *bench {
-	return &bench{
-		options: o, dir: dir, clients: map[string]*client.Client{}, templates: map[string]preparedTemplate{},
-		nextID:     5000,
-		migrations: map[int][]*cluster.MoveResult{},
-	}
+func newBench(o options) *bench {
+	return &bench{options: o, clients: map[string]*client.Client{}, nextID: 5000}
 }
 
 // sized returns the size that a case uses in place of its full size n.
 func (b *bench) sized(n int) int { return max(1, n/max(1, b.options.shrink)) }
 
 // logf prints a progress message to stderr.
-func (b *bench) logf(format string, args ...any) { fmt.Fprintf(os.Stderr, "# "+format+"\n", args...) }
+func logf(format string, args ...any) { fmt.Fprintf(os.Stderr, "# "+format+"\n", args...) }
 
 // close removes the labs with everything that runs in them, even after an interrupt.
 func (b *bench) close() (err error) {
@@ -78,170 +52,123 @@ func (b *bench) close() (err error) {
 	for _, v := range b.compared {
 		err = errors.Join(err, v.down())
 	}
-	if b.lab != nil {
-		err = errors.Join(err, removeLab(labName))
-	}
 	return err
 }
 
-func removeLab(name string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	return lab.Down(ctx, "", name)
-}
-
-// up creates the usual lab of three hosts.
-func (b *bench) up(ctx context.Context) error {
-	return b.upWith(ctx, lab.Options{Hosts: 3})
-}
-
-// upWith creates the lab, and first removes one that a killed run left behind. A single host has every role.
-func (b *bench) upWith(ctx context.Context, o lab.Options) error {
-	if err := removeLab(labName); err != nil {
+// up creates a lab for a case that measures only our build. If there are enough hosts, one leads, another one is the
+// owner, and a third one receives the requests.
+func (b *bench) up(ctx context.Context, o lab.Options) (err error) {
+	b.ours = b.options.builds()[0]
+	_ = b.ours.down() // a killed run may have left the lab behind
+	o.Name = b.ours.labName()
+	o.Binary = b.ours.binary
+	if b.lab, err = lab.Up(ctx, o); err != nil {
 		return err
 	}
-	o.Name = labName
-	o.Binary = b.options.binary
-	l, err := lab.Up(ctx, o)
-	if err != nil {
-		return err
-	}
-	b.lab = l
-	for _, h := range l.Hosts() {
-		if b.clients[h], err = l.Client(h); err != nil {
-			return err
-		}
-		if err := b.install(ctx, h); err != nil {
+	b.compared = append(b.compared, b.ours)
+	for _, h := range b.lab.Hosts() {
+		if b.clients[h], err = b.lab.Client(h); err != nil {
 			return err
 		}
 	}
-	st, err := b.clients[l.Hosts()[0]].Status(ctx)
-	if err != nil {
-		return err
-	}
-	b.roles = roles{st.Leader, st.Leader, st.Leader}
-	if others := slices.DeleteFunc(l.Hosts(), func(h string) bool { return h == st.Leader }); len(others) > 0 {
-		b.roles.owner = others[0]
-		b.roles.endpoint = others[len(others)-1]
-	}
-	b.logf("the lab is up: %s is the leader, %s runs the containers, %s receives the requests", b.roles.leader,
-		b.roles.owner, b.roles.endpoint)
-	return nil
+	st, err := b.client().Status(ctx)
+	b.leader = st.Leader
+	roles := append(slices.DeleteFunc(b.lab.Hosts(), func(h string) bool { return h == b.leader }), b.leader, b.leader)
+	b.owner = roles[0]
+	b.ours.via = roles[1]
+	return err
 }
+
+// largeHosts returns the options of a lab whose hosts offer as much as those of build.up.
+func largeHosts(n int) lab.Options { return lab.Options{Hosts: n, RAM: 16 * gib, Disk: 100 * gib} }
 
 // client returns the client of the host that receives the requests.
-func (b *bench) client() *client.Client { return b.clients[b.roles.endpoint] }
+func (b *bench) client() *client.Client { return b.clients[b.ours.via] }
 
-// install copies this program to a host, where it runs the baseline steps.
-func (b *bench) install(ctx context.Context, host string) error {
-	self, err := os.Executable()
-	if err != nil {
-		return fmt.Errorf("failed to find this program: %w", err)
+// request returns the request for a container with a new CTID.
+func (b *bench) request(host, template string) api.CreateRequest {
+	ram := map[string]int64{"busybox": 64 << 20, "debian-12": 512 << 20}[template]
+	return api.CreateRequest{
+		ID: b.newID(), Spec: cluster.Spec{Template: template, Limits: cluster.Limits{RAM: ram}}, Host: host,
 	}
-	return b.copyProgram(ctx, host, self, hostSelf)
 }
 
-// copyProgram copies a program to a lab machine.
-func (b *bench) copyProgram(ctx context.Context, host, from, to string) error {
-	f, err := os.Open(from)
-	if err != nil {
-		return fmt.Errorf("failed to copy a program to %s: %w", host, err)
+// create creates and starts a container, and waits until it is running.
+func (b *bench) create(ctx context.Context, r api.CreateRequest) (api.Container, error) {
+	if err := b.ours.importTemplate(ctx, r.Template); err != nil {
+		return api.Container{}, err
 	}
-	defer f.Close()
-	_, err = b.exec(ctx, host, f, "sh", "-c", `cat >"$0.new" && chmod 755 "$0.new" && mv "$0.new" "$0"`, to)
-	return err
+	if _, err := b.client().Create(ctx, r); err != nil {
+		return api.Container{}, err
+	}
+	c, err := b.client().Action(ctx, strconv.Itoa(r.ID), "start", api.ActionRequest{Wait: api.Duration(copyTimeout)})
+	if err == nil && c.State != cluster.Running {
+		err = fmt.Errorf("container %d is %s after its start: %s", c.ID, c.State, c.Detail)
+	}
+	return c, err
 }
 
-// exec runs a command on a lab machine and returns its standard output.
-func (b *bench) exec(ctx context.Context, host string, stdin io.Reader, args ...string) ([]byte, error) {
-	var out, errs bytes.Buffer
-	code, err := b.lab.Exec(ctx, host, args, stdin, &out, &errs)
-	if err == nil && code != 0 {
-		err = fmt.Errorf("exit code %d: %s", code, strings.TrimSpace(errs.String()))
+// startSmallest starts an idle BusyBox container, and returns the time in ms. An empty host lets the scheduler choose.
+func (b *bench) startSmallest(ctx context.Context, host string) (float64, error) {
+	r := smallestContainer()
+	r.Host = host
+	r.Start = true
+	begin := time.Now()
+	c, err := b.client().Create(ctx, r)
+	if err == nil && c.State != cluster.Running {
+		err = fmt.Errorf("container %d is %s on %s: %s", c.ID, c.State, c.Host, c.Detail)
 	}
-	if err != nil {
-		return out.Bytes(), fmt.Errorf("%s on %s: %w", filepath.Base(args[0]), host, err)
-	}
-	return out.Bytes(), nil
+	return ms(time.Since(begin)), err
 }
 
-// template returns a template, and builds and uploads it first if necessary.
-func (b *bench) template(ctx context.Context, name string) (api.Template, error) {
-	if t, err := b.client().Template(ctx, name); err == nil {
-		return t, nil
-	}
-	file, err := buildTemplate(ctx, name)
-	if err != nil {
-		return api.Template{}, err
-	}
-	f, err := os.Open(file)
-	if err != nil {
-		return api.Template{}, fmt.Errorf("failed to read template %s: %w", name, err)
-	}
-	defer f.Close()
-	return b.client().PutTemplate(ctx, name, nil, f)
+func smallestContainer() api.CreateRequest {
+	return api.CreateRequest{Spec: cluster.Spec{Template: "busybox", Limits: cluster.Limits{RAM: 16 << 20}}}
 }
 
-// buildTemplate returns the path of a template's archive, and builds it unless it is cached.
-func buildTemplate(ctx context.Context, name string) (string, error) {
-	recipe := name
-	options := template.BuildOptions{Log: os.Stderr}
-	if packages, ok := debianPackages[name]; ok {
-		recipe = "debian-12"
-		options.Include = packages
+// finish waits for the end of an operation, and fails unless it is done.
+func (b *bench) finish(ctx context.Context, op api.Operation) (_ api.Operation, err error) {
+	for err == nil && !op.Final() {
+		op, err = b.client().Operation(ctx, op.ID, 30*time.Second)
 	}
-	return template.Build(ctx, recipe, options)
+	if err == nil && op.Status != cluster.OpDone {
+		err = fmt.Errorf("the %s is %s: %s", op.Kind, op.Status, op.Error)
+	}
+	return op, err
 }
 
-// prepare copies a template to a host by running one unmeasured container there.
-func (b *bench) prepare(ctx context.Context, host, template string) (preparedTemplate, error) {
-	key := host + " " + template
-	if p, ok := b.templates[key]; ok {
-		return p, nil
-	}
-	t, err := b.template(ctx, template)
-	if err != nil {
-		return preparedTemplate{}, err
-	}
-	c, err := b.create(ctx, host, template)
-	if err != nil {
-		return preparedTemplate{}, err
-	}
-	config, err := b.exec(ctx, host, nil, "cat", fmt.Sprintf("%s/containers/%d/bundle/config.json", hostData, c.ID))
-	if err != nil {
-		return preparedTemplate{}, err
-	}
-	hex, _ := strings.CutPrefix(t.Digest, "sha256:")
-	p := preparedTemplate{tree: hostData + "/templates/" + hex + "/mnt/rootfs", uid: c.UIDBase, config: config}
-	b.templates[key] = p
-	return p, b.destroy(ctx, c)
+// debianPackages lists the packages that a template adds to Debian 12. The end-to-end tests use the same lists, so the
+// builds are cached.
+var debianPackages = map[string][]string{
+	"nginx":    {"redis-server", "nginx"},
+	"postgres": {"cron", "nginx", "postgresql", "python3", "redis-server"},
+	"servers":  {"apache2", "libapache2-mod-php", "php-curl", "php-mysql", "postgresql"},
+	"native":   {"fio", "postgresql", "iperf3", "nginx", "wrk", "sqlite3", "redis-server", "git"},
 }
 
-// buildProgram builds a static binary from a subdirectory of this package.
-func (b *bench) buildProgram(ctx context.Context, name string) (string, error) {
-	out := filepath.Join(b.dir, name)
-	if _, err := os.Stat(out); err == nil {
-		return out, nil
-	}
-	goTool, err := exec.LookPath("go")
-	if err != nil {
-		goTool = "/usr/local/go/bin/go" // not in sudo's PATH
-	}
-	cmd := exec.CommandContext(ctx, goTool, "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o", out,
-		"github.com/vzcluster/vzcluster/cmd/vzbench/"+name)
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if text, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("failed to build %s: %w: %s", name, err, text)
-	}
-	return out, nil
-}
+// containerRunner runs a command in a vzcluster or baseline container.
+type containerRunner func(ctx context.Context, stdin io.Reader, args ...string) ([]byte, error)
 
-// vzcluster runs a command against the host that receives the requests.
-func (b *bench) vzcluster(ctx context.Context, args ...string) error {
-	cmd := exec.CommandContext(ctx, b.options.binary, args...)
-	cmd.Env = append(os.Environ(), "VZCLUSTER_HOST="+b.lab.Endpoint(b.roles.endpoint))
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("vzcluster %s: %w: %s", strings.Join(args, " "), err, out)
+// waitForSystemd waits until systemd in a container has finished booting.
+func waitForSystemd(ctx context.Context, run containerRunner) error {
+	state := ""
+	err := waitUntil(ctx, "systemd to finish booting", 100*time.Millisecond, func() (bool, error) {
+		out, err := run(ctx, nil, "systemctl", "is-system-running")
+		state = strings.TrimSpace(string(out))
+		return err == nil && state == "running", ctx.Err()
+	})
+	if err != nil {
+		return fmt.Errorf("%w (its state is %q)", err, state)
 	}
 	return nil
+}
+
+// newID returns a CTID that this run has not used yet.
+func (b *bench) newID() int {
+	b.nextID++
+	return b.nextID
+}
+
+func (b *bench) destroy(ctx context.Context, c api.Container) error {
+	_, err := b.client().Action(ctx, strconv.Itoa(c.ID), "destroy", api.ActionRequest{Force: true, Now: true})
+	return err
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"strings"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // everydayCommands times the usual commands on a Debian container. The first snapshot follows the boot at once.
@@ -28,17 +30,15 @@ func everydayCommands(ctx context.Context, b *bench, pairs int) (results []resul
 			return nil, err
 		}
 		// This container unpacks the template, and keeps it from being collected.
-		if _, err := v.run(ctx, nil, "run", "keeper", "--template", "debian-12", "--wait"); err != nil {
+		if err := v.do(ctx, "run", "keeper", "--template", "debian-12", "--wait"); err != nil {
 			return nil, err
 		}
 	}
 	err = alternate(builds, pairs, func(v *build) error {
-		if err := flush(); err != nil {
-			return err
-		}
+		unix.Sync()
 		for _, s := range steps {
 			begin := time.Now()
-			if _, err := v.run(ctx, nil, strings.Fields(s.command)...); err != nil {
+			if err := v.do(ctx, strings.Fields(s.command)...); err != nil {
 				return err
 			}
 			s.times.add(v, ms(time.Since(begin)))

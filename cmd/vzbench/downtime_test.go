@@ -11,16 +11,13 @@ import (
 	"sync"
 	"testing"
 	"time"
-
-	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // A second sender keeps sending while the subject is down. It must not shorten the measured downtime.
 func TestSecondSenderFillsNoGap(t *testing.T) {
 	const subjectAddress, downtime = "127.0.0.2", 3 * time.Second // longer than any stall of a busy machine
-	b := newBench(options{}, t.TempDir())
-	program, err := b.buildProgram(t.Context(), "stamp")
-	if err != nil {
+	var o options
+	if err := o.installPrograms(t.Context(), t.TempDir()); err != nil {
 		t.Fatal(err)
 	}
 	for second, wantErr := range map[string]bool{"127.0.0.3": false, subjectAddress: true} {
@@ -28,7 +25,7 @@ func TestSecondSenderFillsNoGap(t *testing.T) {
 			t.Parallel()
 			ctx, port := t.Context(), freePort(t)
 			stamps := readRecords(ctx, func(out io.Writer) error {
-				cmd := exec.CommandContext(ctx, program, "receive", strconv.Itoa(port), subjectAddress)
+				cmd := exec.CommandContext(ctx, o.load, "receive", strconv.Itoa(port), subjectAddress)
 				cmd.Stdout = out
 				return fmt.Errorf("the receiver ended: %w", cmd.Run())
 			})
@@ -38,18 +35,17 @@ func TestSecondSenderFillsNoGap(t *testing.T) {
 			if err := stamps.waitFor(ctx, "stamps", 0); err != nil {
 				t.Fatal(err)
 			}
-			m := subject{stamps: stamps, echo: stamps, migrate: func(context.Context) (*cluster.MoveResult, error) {
+			gap, err := observeDowntime(ctx, stamps, func(context.Context) (float64, error) {
 				frozen.Lock()
 				defer frozen.Unlock()
 				time.Sleep(downtime)
-				return &cluster.MoveResult{DowntimeMS: ms(downtime)}, nil
-			}}
-			err := m.measure(ctx, b)
-			if wantErr && (err == nil || !strings.Contains(err.Error(), "another sender") || len(m.gaps) > 0) {
-				t.Errorf("a sender with the subject's address gave %v ms and the error %v", m.gaps, err)
+				return ms(downtime), nil
+			})
+			if wantErr && (err == nil || !strings.Contains(err.Error(), "another sender")) {
+				t.Errorf("a sender with the subject's address gave %v ms and the error %v", gap, err)
 			}
-			if !wantErr && (err != nil || m.gaps[0] < ms(downtime)/2) {
-				t.Errorf("a sender with another address gave %v ms and the error %v", m.gaps, err)
+			if !wantErr && (err != nil || gap < ms(downtime)/2) {
+				t.Errorf("a sender with another address gave %v ms and the error %v", gap, err)
 			}
 		})
 	}

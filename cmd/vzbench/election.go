@@ -9,22 +9,18 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/agent/lab"
 )
-
-// goalLeaderLoss is the goal for the time from the leader's power failure to the next committed change, in seconds.
-const goalLeaderLoss = 2.5
 
 // leaderLoss powers the leader off and measures the time until a surviving host has committed a change. The runs
 // alternate between a change that needs only the leader, and the creation of a container, for which the scheduler may
 // first choose the dead host.
 func leaderLoss(ctx context.Context, b *bench, runs int) ([]result, error) {
-	if err := b.up(ctx); err != nil {
+	if err := b.up(ctx, lab.Options{}); err != nil {
 		return nil, err
 	}
-	for _, h := range b.lab.Hosts() {
-		if _, err := b.prepare(ctx, h, "busybox"); err != nil {
-			return nil, err
-		}
+	if err := b.ours.warm(ctx, "busybox", b.lab.Hosts()...); err != nil {
+		return nil, err
 	}
 	var changes, creations []float64
 	for run := range runs {
@@ -48,11 +44,11 @@ func leaderLoss(ctx context.Context, b *bench, runs int) ([]result, error) {
 			return nil, err
 		}
 		creations = append(creations, took)
-		b.logf("leader-loss: change %.2f s, create %.2f s", last(changes), last(creations))
+		logf("leader-loss: change %.2f s, create %.2f s", last(changes), last(creations))
 	}
 	return []result{
-		absolute("leader-loss", "s", changes, goalLeaderLoss),
-		absolute("leader-loss-create", "s", creations, goalLeaderLoss),
+		absolute("leader-loss", "s", changes...),
+		absolute("leader-loss-create", "s", creations...),
 	}, nil
 }
 
@@ -70,13 +66,10 @@ func (b *bench) loseLeader(ctx context.Context, run int, change func(*client.Cli
 		return 0, err
 	}
 	for err = change(cl); api.CodeOf(err) == api.CodeNoQuorum && time.Since(begin) < waitTimeout; err = change(cl) {
-		b.logf("leader-loss: after %.2f s: %v", time.Since(begin).Seconds(), err)
+		logf("leader-loss: after %.2f s: %v", time.Since(begin).Seconds(), err)
 	}
 	took := time.Since(begin).Seconds()
 	if err := errors.Join(err, b.lab.Start(ctx, leader)); err != nil {
-		return 0, err
-	}
-	if err := b.install(ctx, leader); err != nil { // /run did not survive
 		return 0, err
 	}
 	_, err = b.waitHealthy(ctx)

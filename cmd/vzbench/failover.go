@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,13 +14,6 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Goals of the failover case, in seconds.
-const (
-	goalFailover      = 15.0
-	goalWorstFailover = 20.0
-	goalLostWrites    = 10.0
-)
-
 // loadBlock is the size of a block of `load write`, in bytes.
 const loadBlock = 100_000
 
@@ -29,10 +21,14 @@ const loadBlock = 100_000
 // when nginx serves again, and how many seconds of acknowledged writes are lost. In every fourth run the host is also
 // the leader.
 func failover(ctx context.Context, b *bench, runs int) ([]result, error) {
-	if err := b.up(ctx); err != nil {
+	if err := b.up(ctx, lab.Options{}); err != nil {
 		return nil, err
 	}
-	c, err := b.createService(ctx, "nginx", true)
+	t, err := b.startService(ctx, "nginx", "--ram", "512M", "--ha")
+	if err != nil {
+		return nil, err
+	}
+	c, err := b.waitSynced(ctx, t.id)
 	if err != nil {
 		return nil, err
 	}
@@ -43,7 +39,7 @@ func failover(ctx context.Context, b *bench, runs int) ([]result, error) {
 			return nil, err
 		}
 		if to := ownerFor(run, c, leader, b.lab.Hosts()); to != c.Host {
-			if _, err := b.migrate(ctx, c.ID, to, cluster.ModeLive); err != nil {
+			if err := b.ours.do(ctx, "migrate", strconv.Itoa(c.ID), to); err != nil {
 				return nil, err
 			}
 		}
@@ -55,13 +51,12 @@ func failover(ctx context.Context, b *bench, runs int) ([]result, error) {
 		}
 		down = append(down, d.Seconds())
 		lost = append(lost, l.Seconds())
-		b.logf("failover to %s (the leader was %s): serves after %.1f s, lost %.1f s of writes", c.Host, leader,
+		logf("failover to %s (the leader was %s): serves after %.1f s, lost %.1f s of writes", c.Host, leader,
 			last(down), last(lost))
 	}
-	clear(b.migrations)
 	return []result{
-		absolute("failover", "s", down, goalFailover), quantile("failover-worst", "s", down, 100, goalWorstFailover),
-		quantile("lost-writes-worst", "s", lost, 100, goalLostWrites),
+		absolute("failover", "s", down...), absolute("failover-worst", "s", slices.Max(down)),
+		absolute("lost-writes-worst", "s", slices.Max(lost)),
 	}, nil
 }
 
@@ -77,21 +72,14 @@ func ownerFor(run int, c api.Container, leader string, hosts []string) string {
 	return hosts[slices.IndexFunc(hosts, func(h string) bool { return h != leader })]
 }
 
-// quantile is like absolute, but the goal applies to percentile p.
-func quantile(name, unit string, ours []float64, p, goal float64) result {
-	r := absolute(name, unit, ours, goal)
-	r.Ours = percentile(ours, p)
-	return r.checkGoal()
-}
-
 // failOver powers the owner off and on again, and updates c.
 func (b *bench) failOver(
 	ctx context.Context, c *api.Container, phase time.Duration,
 ) (down, lost time.Duration, err error) {
 	clients, stop := context.WithCancel(ctx)
 	defer stop()
-	pages := b.records(clients, outsideLoad, "get", "http://"+addressOf(*c)+":80/")
-	acks := b.records(clients, outsideLoad, "write", addressOf(*c)+":"+loadPort)
+	pages := b.ours.records(clients, b.ours.loadProgram, "get", "http://"+addressOf(*c)+":80/")
+	acks := b.ours.records(clients, b.ours.loadProgram, "write", addressOf(*c)+":"+loadPort)
 	if err := pages.waitFor(ctx, "a page", 0); err != nil {
 		return 0, 0, err
 	}
@@ -102,7 +90,7 @@ func (b *bench) failOver(
 	if err != nil {
 		return 0, 0, err
 	}
-	b.roles.endpoint = old.HA.Standby
+	b.ours.via = old.HA.Standby
 	time.Sleep(phase)
 	began := time.Now()
 	if err := b.lab.PowerOff(ctx, old.Host); err != nil {
@@ -115,15 +103,12 @@ func (b *bench) failOver(
 	if err := b.lab.Start(ctx, old.Host); err != nil {
 		return 0, 0, err
 	}
-	if err := b.install(ctx, old.Host); err != nil {
-		return 0, 0, err
-	}
 	served := pages.times()
 	first, _ := slices.BinarySearch(served, off+1)
 	if *c, err = b.waitRunningOn(ctx, c.ID, old.HA.Standby); err != nil {
 		return 0, 0, err
 	}
-	size, err := b.runIn(ctx, c.ID, nil, "stat", "-c", "%s", "/data/stream")
+	size, err := b.ours.in(c.ID)(ctx, nil, "stat", "-c", "%s", "/data/stream")
 	if err != nil {
 		return 0, 0, err
 	}
@@ -134,7 +119,7 @@ func (b *bench) failOver(
 	if lost, err = lostWrites(acks.times(), bytes/loadBlock); err != nil {
 		return 0, 0, err
 	}
-	return time.Unix(0, served[first]).Sub(began), lost, b.waitForLoad(ctx, addressOf(*c)+":"+loadPort)
+	return time.Unix(0, served[first]).Sub(began), lost, b.ours.waitForLoad(ctx, addressOf(*c)+":"+loadPort)
 }
 
 // lostWrites returns the time from the acknowledgement of the last block that was kept to the last acknowledgement.
@@ -177,38 +162,12 @@ func (b *bench) waitSynced(ctx context.Context, id int) (api.Container, error) {
 		func(c api.Container) bool { return c.HA.Ready && c.HA.SyncedAt.After(began) })
 }
 
-// createService creates a Debian container in which systemd runs the load program, and prepares the outside machine.
-func (b *bench) createService(ctx context.Context, template string, ha bool) (c api.Container, err error) {
-	program, err := b.buildProgram(ctx, "load")
-	if err != nil {
-		return c, err
+// startService starts a Debian container with the load program on the owner's host. Flags are for `run`.
+func (b *bench) startService(ctx context.Context, template string, flags ...string) (*trial, error) {
+	t := b.newTrial(workload{name: template, template: template}, b.ours)
+	t.host = b.owner
+	if err := t.create(ctx, append(flags, "--cpus", "0", "--disk", "0")...); err != nil {
+		return nil, err
 	}
-	if _, err := b.template(ctx, template); err != nil {
-		return c, err
-	}
-	r := b.request(b.roles.owner, template)
-	if ha {
-		r.RPOMS = cluster.DefaultRPOMS
-	}
-	if c, err = b.createAs(ctx, r); err != nil {
-		return c, err
-	}
-	f, err := os.Open(program)
-	if err != nil {
-		return c, err
-	}
-	defer f.Close()
-	if err := b.copyProgram(ctx, lab.Outside, program, outsideLoad); err != nil {
-		return c, err
-	}
-	if err := waitForSystemd(ctx, b.runner(c.ID)); err != nil {
-		return c, err
-	}
-	const install = `cat >` + loadPath + ` && chmod 755 ` + loadPath + `
-		printf '[Service]\nExecStart=` + loadPath + ` serve ` + loadPort + ` 1\n[Install]\nWantedBy=multi-user.target\n' >/etc/systemd/system/load.service
-		systemctl enable -q --now load; sync`
-	if _, err := b.runIn(ctx, c.ID, f, "sh", "-ec", install); err != nil {
-		return c, err
-	}
-	return c, b.waitForLoad(ctx, addressOf(c)+":"+loadPort)
+	return t, t.startLoad(ctx)
 }

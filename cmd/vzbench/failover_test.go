@@ -13,9 +13,3 @@ func TestLostWrites(t *testing.T) {
 		}
 	}
 }
-
-func TestQuantileJudgesTheTail(t *testing.T) {
-	if r := quantile("worst", "s", []float64{1, 2, 30}, 100, 20); r.Ours != 30 || *r.Met || r.Runs != 3 {
-		t.Errorf("got %+v", r)
-	}
-}

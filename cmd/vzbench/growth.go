@@ -1,18 +1,26 @@
 package main
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+)
 
-// figure is one measurement of a cluster of one size.
+// figure is the samples of one quantity.
 type figure struct {
 	name, unit string
 	samples    []float64
 }
 
-// figures holds the measurements of one size, in the order of the report.
+// figures holds the measurements in the order of the report.
 type figures []figure
 
+// add adds samples to the figure with that name, which may be new.
 func (fs *figures) add(name, unit string, samples ...float64) {
-	*fs = append(*fs, figure{name, unit, samples})
+	if i := slices.IndexFunc(*fs, func(f figure) bool { return f.name == name }); i >= 0 {
+		(*fs)[i].samples = append((*fs)[i].samples, samples...)
+	} else {
+		*fs = append(*fs, figure{name, unit, samples})
+	}
 }
 
 // clusterSize is the size of a cluster in the set scale.
@@ -37,7 +45,7 @@ func growth(small, large clusterSize, measure func(clusterSize) (figures, error)
 	}
 	var rs []result
 	for i, f := range both[1] {
-		rs = append(rs, compare(f.name, f.samples, both[0][i].samples, nil).withUnit(f.unit))
+		rs = append(rs, compare(f.name, f.samples, both[0][i].samples).withUnit(f.unit))
 	}
 	return rs, nil
 }

@@ -13,7 +13,6 @@ import (
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // Sizes of the large-lab case.
@@ -23,7 +22,6 @@ const (
 	fewestHosts   = 4  // three voters and the one that joins
 	labStarts     = 16 // at a time
 	labSamples    = 10
-	labSettle     = 20 * time.Second
 	labWatch      = time.Minute // long enough to include the work that an agent does once a minute
 )
 
@@ -33,7 +31,7 @@ func largeLab(ctx context.Context, b *bench, _ int) ([]result, error) {
 	small := clusterSize{hosts: max(fewestHosts, large.hosts/5)}
 	small.containers = large.containers * small.hosts / large.hosts
 	return growth(small, large, func(size clusterSize) (figures, error) {
-		l := &labRun{bench: newBench(b.options, b.dir), size: size}
+		l := &labRun{bench: newBench(b.options), size: size}
 		err := l.measure(ctx)
 		return l.figures, errors.Join(err, l.close())
 	})
@@ -53,69 +51,37 @@ func (l *labRun) measure(ctx context.Context) error {
 			return err
 		}
 		for _, f := range l.figures[known:] {
-			l.logf("%s: %s: %.2f %s", l.size, f.name, median(f.samples), f.unit)
+			logf("%s: %s: %.2f %s", l.size, f.name, median(f.samples), f.unit)
 		}
 	}
 	return l.checkRunning(ctx)
 }
 
 // form creates the lab. Its last host stays outside of the cluster.
-func (l *labRun) form(ctx context.Context) (err error) {
-	if err := removeLab(labName); err != nil {
+func (l *labRun) form(ctx context.Context) error {
+	if err := l.up(ctx, lab.Options{Hosts: l.size.hosts, Spare: 1, RAM: idleOffered, Disk: idleOffered}); err != nil {
 		return err
 	}
-	begin := time.Now()
-	if l.lab, err = lab.Up(ctx, lab.Options{
-		Name: labName, Binary: l.options.binary, Hosts: l.size.hosts, Spare: 1, RAM: idleOffered, Disk: idleOffered,
-	}); err != nil {
-		return err
-	}
-	l.figures.add("lab up", "s", time.Since(begin).Seconds())
-	for _, h := range l.lab.Hosts() {
-		if l.clients[h], err = l.lab.Client(h); err != nil {
-			return err
-		}
-	}
-	l.roles.endpoint = l.lab.Hosts()[1] // it forwards the requests, unless the leader has changed
-	_, err = l.template(ctx, "busybox")
-	return err
-}
-
-func smallestContainer(start bool) api.CreateRequest {
-	return api.CreateRequest{
-		Spec: cluster.Spec{Template: "busybox", Limits: cluster.Limits{RAM: idleRAM}}, Start: start,
-	}
+	return l.ours.importTemplate(ctx, "busybox")
 }
 
 // fill starts the containers on the hosts that the scheduler chooses. It starts the last ones singly, and times them.
 func (l *labRun) fill(ctx context.Context) error {
-	start := func(ctx context.Context, i int) error {
-		c, err := l.client().Create(ctx, smallestContainer(true))
-		if err == nil && c.State != cluster.Running {
-			err = fmt.Errorf("it is %s on %s: %s", c.State, c.Host, c.Detail)
-		}
-		if err != nil {
-			return fmt.Errorf("failed to start container %d of %d: %w", i+1, l.size.containers, err)
-		}
-		if i%100 == 99 {
-			l.logf("%s: started container %d", l.size, i+1)
-		}
-		return nil
-	}
 	starts, running := errgroup.WithContext(ctx)
 	starts.SetLimit(labStarts)
 	first := max(0, l.size.containers-labSamples)
 	for i := 0; i < first && running.Err() == nil; i++ {
-		starts.Go(func() error { return start(running, i) })
+		starts.Go(func() error {
+			_, err := l.startSmallest(running, "")
+			return err
+		})
 	}
 	err := starts.Wait()
-	var took []float64
 	for i := first; i < l.size.containers && err == nil; i++ {
-		begin := time.Now()
-		err = start(ctx, i)
-		took = append(took, ms(time.Since(begin)))
+		var took float64
+		took, err = l.startSmallest(ctx, "")
+		l.figures.add("run", "ms", took)
 	}
-	l.figures.add("run", "ms", took...)
 	return err
 }
 
@@ -138,7 +104,7 @@ func (l *labRun) checkRunning(ctx context.Context) error {
 		running := slices.DeleteFunc(st.Containers,
 			func(c api.Container) bool { return c.State != cluster.Running || c.Restarted != 0 })
 		now := clusterSize{len(up), len(running)}
-		l.roles.leader = st.Leader
+		l.leader = st.Leader
 		seen = fmt.Sprintf("%s, leader %q, error %v", now, st.Leader, err)
 		return now == l.size && st.Leader != "", nil
 	})
@@ -150,57 +116,38 @@ func (l *labRun) checkRunning(ctx context.Context) error {
 
 // rest measures the agents while nothing is requested.
 func (l *labRun) rest(ctx context.Context) error {
-	if err := wait.Sleep(ctx, labSettle/time.Duration(l.shrunkTime())); err != nil {
+	percent, leader, err := l.idleCPU(ctx, l.ours, labWatch)
+	if err != nil {
 		return err
 	}
-	hosts := l.lab.Hosts()
-	leader := l.roles.leader
-	busy := make([]float64, len(hosts))
-	memory := make([]float64, len(hosts))
-	var all errgroup.Group
-	for i, host := range hosts {
-		all.Go(func() error {
-			pid, err := l.lab.AgentPID(host)
-			if err == nil {
-				busy[i], err = cpuPercent(ctx, pid, labWatch/time.Duration(l.shrunkTime()))
-			}
-			if err == nil {
-				memory[i], err = memoryOf(pid, "VmRSS")
-			}
+	others := slices.DeleteFunc(l.lab.Hosts(), func(h string) bool { return h == leader })
+	for _, host := range append(others, leader) {
+		pid, err := l.lab.AgentPID(host)
+		if err != nil {
 			return err
-		})
+		}
+		memory, err := memoryOf(pid, "VmRSS")
+		if err != nil {
+			return err
+		}
+		role := map[bool]string{true: "leader", false: "other agents"}[host == leader]
+		l.figures.add("idle CPU, "+role, "%", percent[host])
+		l.figures.add("memory, "+role, "MiB", memory)
 	}
-	if err := all.Wait(); err != nil {
-		return err
-	}
-	if err := l.checkRunning(ctx); err != nil {
-		return err
-	}
-	if l.roles.leader != leader {
-		return fmt.Errorf("the leader of the idle cluster changed from %s to %s", leader, l.roles.leader)
-	}
-	at := slices.Index(hosts, leader)
-	l.figures.add("idle CPU, leader", "%", busy[at])
-	l.figures.add("idle CPU, other agents", "%", slices.Delete(busy, at, at+1)...)
-	l.figures.add("memory, leader", "MiB", memory[at])
-	l.figures.add("memory, other agents", "MiB", slices.Delete(memory, at, at+1)...)
-	return nil
+	return l.checkRunning(ctx)
 }
-
-// shrunkTime returns the divisor of the waiting times.
-func (l *labRun) shrunkTime() int { return min(max(1, l.options.shrink), 10) }
 
 // ask times ls, and the placement of a container that does not start.
 func (l *labRun) ask(ctx context.Context) error {
 	var lists, placements []float64
 	for range labSamples {
 		begin := time.Now()
-		if err := l.vzcluster(ctx, "ls"); err != nil {
+		if err := l.ours.do(ctx, "ls"); err != nil {
 			return err
 		}
 		lists = append(lists, ms(time.Since(begin)))
 		begin = time.Now()
-		c, err := l.client().Create(ctx, smallestContainer(false))
+		c, err := l.client().Create(ctx, smallestContainer())
 		placements = append(placements, ms(time.Since(begin)))
 		if err == nil {
 			err = l.destroy(ctx, c)
@@ -220,7 +167,7 @@ func (l *labRun) drain(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	host := hosts[slices.IndexFunc(hosts, func(h api.Host) bool { return h.Name == l.roles.leader })]
+	host := hosts[slices.IndexFunc(hosts, func(h api.Host) bool { return h.Name == l.leader })]
 	total, downtimes, err := l.drainOnce(ctx, host.Name, max(1, host.Containers))
 	if err != nil {
 		return err
@@ -228,10 +175,10 @@ func (l *labRun) drain(ctx context.Context) error {
 	l.figures.add("drained containers", "", float64(len(downtimes)))
 	l.figures.add("drain, per container", "ms", total/float64(len(downtimes)))
 	l.figures.add("drain, downtime", "ms", downtimes...)
-	if err := l.checkRunning(ctx); err != nil || l.roles.leader == host.Name {
+	if err := l.checkRunning(ctx); err != nil || l.leader == host.Name {
 		return err
 	}
-	return fmt.Errorf("the leader changed from %s to %s during the drain", host.Name, l.roles.leader)
+	return fmt.Errorf("the leader changed from %s to %s during the drain", host.Name, l.leader)
 }
 
 // elect times the first change after the leader has lost its power.
@@ -242,4 +189,30 @@ func (l *labRun) elect(ctx context.Context) error {
 	})
 	l.figures.add("leader loss", "s", took)
 	return err
+}
+
+// drainOnce drains a host that has count containers. It returns the total time and the downtimes, in ms.
+func (b *bench) drainOnce(ctx context.Context, host string, count int) (total float64, downtimes []float64, err error) {
+	begin := time.Now()
+	op, err := b.client().Drain(ctx, host, api.PlanRequest{})
+	if err == nil {
+		op, err = b.finish(ctx, op)
+	}
+	if err != nil {
+		return 0, nil, err
+	}
+	total = ms(time.Since(begin))
+	ops, err := b.client().Operations(ctx)
+	if err != nil {
+		return 0, nil, err
+	}
+	for _, o := range ops {
+		if o.Parent == op.ID && o.Result != nil {
+			downtimes = append(downtimes, o.Result.DowntimeMS)
+		}
+	}
+	if len(downtimes) < count {
+		return 0, nil, fmt.Errorf("only %d of %d containers were migrated", len(downtimes), count)
+	}
+	return total, downtimes, nil
 }

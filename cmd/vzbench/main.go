@@ -10,8 +10,8 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"maps"
 	"os"
+	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"slices"
@@ -26,65 +26,49 @@ type benchmark struct {
 	set    string
 	runs   int  // default number of runs, or of pairs of runs
 	traces bool // it reads public traces
-	run    func(ctx context.Context, b *bench, runs int) ([]result, error)
+	run    caseFunc
 }
 
-// The sets of cases.
-const (
-	generalSet   = "general"
-	migrateSet   = "migrate"
-	schedulerSet = "scheduler"
-	runtimeSet   = "runtime"
-	haSet        = "ha"
-	backupSet    = "backup"
-	downtimeSet  = "downtime"
-	storageSet   = "storage"
-	sleepSet     = "sleep"
-	scaleSet     = "scale"
-	serversSet   = "servers"
-	nativeSet    = "native"
-)
+type caseFunc func(ctx context.Context, b *bench, runs int) ([]result, error)
 
-func sets() []string {
-	return []string{
-		generalSet, migrateSet, schedulerSet, runtimeSet, haSet, backupSet, downtimeSet, storageSet, sleepSet,
-		scaleSet, serversSet, nativeSet,
+// sets returns the names of the sets of cases.
+func sets() (all []string) {
+	for _, c := range benchmarks() {
+		all = append(all, c.set)
 	}
+	slices.Sort(all)
+	return slices.Compact(all)
 }
 
 func benchmarks() []benchmark {
 	return append([]benchmark{
-		{name: "create-start", set: generalSet, runs: 10, run: createStart},
-		{name: "systemd-boot", set: generalSet, runs: 5, run: systemdBoot},
-		{name: "downtime-systemd", set: migrateSet, runs: 10, run: downtimeSystemd},
-		{name: "one-process", set: migrateSet, runs: 10, run: oneProcess},
-		{name: "gigabyte", set: migrateSet, runs: 10, run: gigabyte},
-		{name: "post-copy", set: migrateSet, runs: 5, run: postCopy},
-		{name: "connections", set: migrateSet, runs: 10, run: manyConnections},
-		{name: "layer", set: migrateSet, runs: 10, run: layer},
-		{name: "drain", set: migrateSet, runs: 10, run: drain},
-		{name: "placements", set: schedulerSet, runs: 3, run: pinned(placements)},
-		{name: "compact", set: schedulerSet, runs: 3, run: pinned(compact)},
-		{name: "openb", set: schedulerSet, runs: 3, traces: true, run: pinned(openb)},
-		{name: "dlrm", set: schedulerSet, runs: 1, traces: true, run: pinned(dlrm)},
-		{name: "durable", set: schedulerSet, runs: 3, run: durable},
-		{name: "idle", set: runtimeSet, runs: 1, run: idle},
-		{name: "idle-three", set: scaleSet, runs: 5, run: idleThree},
-		{name: "idle-twenty", set: scaleSet, runs: 2, run: idleTwenty},
-		{name: "hundred", set: migrateSet, runs: 100, run: hundredMigrations},
-		{name: "failover", set: haSet, runs: 20, run: failover},
-		{name: "ha-pgbench", set: haSet, runs: 4, run: haPgbench},
-		{name: "ha-idle", set: haSet, runs: 1, run: haIdle},
-		{name: "leader-loss", set: haSet, runs: 20, run: leaderLoss},
-		{name: "backup", set: backupSet, runs: 5, run: backup},
-		{name: "wake", set: sleepSet, runs: 50, run: wake},
-		{name: "wake-random", set: sleepSet, runs: 1000, run: wakeAtRandom},
-		{name: "density", set: sleepSet, runs: 1, run: density},
-		{name: "simulated-cluster", set: scaleSet, runs: 1, run: simulatedCluster},
-		{name: "large-lab", set: scaleSet, runs: 1, run: largeLab},
-		{name: "drain-limited", set: downtimeSet, runs: 10, run: drainCase{"drain-limited", "2G"}.compare},
-		{name: "drain-unlimited", set: downtimeSet, runs: 10, run: drainCase{"drain-unlimited", "0"}.compare},
-	}, slices.Concat(workloadCases(), storageCases(), serverCases(), nativeCases(), throughputCases())...)
+		{name: "systemd-boot", set: "general", runs: 5, run: systemdBoot},
+		{name: "post-copy", set: "migrate", runs: 5, run: postCopy},
+		{name: "connections", set: "migrate", runs: 10, run: manyConnections},
+		{name: "layer", set: "migrate", runs: 10, run: layer},
+		{name: "placements", set: "scheduler", runs: 3, run: onOneCore(placements)},
+		{name: "compact", set: "scheduler", runs: 3, run: onOneCore(compact)},
+		{name: "openb", set: "scheduler", runs: 3, traces: true, run: openb},
+		{name: "dlrm", set: "scheduler", runs: 1, traces: true, run: dlrm},
+		{name: "durable", set: "scheduler", runs: 3, run: durable},
+		{name: "idle", set: "runtime", runs: 1, run: idle},
+		{name: "idle-three", set: "scale", runs: 5, run: idleCluster(3).compare},
+		{name: "idle-twenty", set: "scale", runs: 2, run: idleCluster(20).compare},
+		{name: "simulated-cluster", set: "scale", runs: 1, run: simulatedCluster},
+		{name: "large-lab", set: "scale", runs: 1, run: largeLab},
+		{name: "failover", set: "ha", runs: 20, run: failover},
+		{name: "ha-pgbench", set: "ha", runs: 4, run: haPgbench},
+		{name: "ha-idle", set: "ha", runs: 1, run: haIdle},
+		{name: "leader-loss", set: "ha", runs: 20, run: leaderLoss},
+		{name: "backup", set: "backup", runs: 5, run: backup},
+		{name: "wake", set: "sleep", runs: 50, run: wake},
+		{name: "wake-random", set: "sleep", runs: 1000, run: wakeAtRandom},
+		{name: "density", set: "sleep", runs: 1, run: density},
+		{name: "drain-limited", set: "downtime", runs: 10, run: drainCase{"drain-limited", "2G", 0}.compare},
+		{name: "drain-unlimited", set: "downtime", runs: 10, run: drainCase{"drain-unlimited", "0", 0}.compare},
+		{name: "drain-sending", set: "downtime", runs: 5, run: drainCase{"drain-sending", "0", 16}.compare},
+		{name: "drain-criu", set: "downtime", runs: 5, run: drainRaw},
+	}, slices.Concat(runcCases(), workloadCases(), storageCases(), nativeCases(), throughputCases())...)
 }
 
 type options struct {
@@ -99,6 +83,8 @@ type options struct {
 	baseline     string
 	baselineCRIU string
 	shrink       int
+
+	load, self string // the load program and this one, where all machines of a lab can run them
 }
 
 func main() {
@@ -108,7 +94,7 @@ func main() {
 	var o options
 	flag.IntVar(&o.runs, "n", 0, "number of runs, or pairs of runs, per case (0: the default of the case)")
 	flag.StringVar(&o.cases, "case", "", "run only these comma-separated cases: "+strings.Join(names(), ", "))
-	flag.StringVar(&o.set, "set", generalSet,
+	flag.StringVar(&o.set, "set", "general",
 		"run this set of cases, or all, unless -case is given: "+strings.Join(sets(), ", "))
 	flag.DurationVar(&o.limit, "limit", 15*time.Minute, "time limit for all cases together")
 	flag.StringVar(&o.out, "out", filepath.Join("out", "bench"), "write the results to this directory")
@@ -116,11 +102,11 @@ func main() {
 		"directory with the openb and dlrm traces, as CSV files for vzcluster simulate")
 	flag.StringVar(&o.binary, "binary", filepath.Join("bin", "vzcluster"), "vzcluster binary to measure")
 	flag.StringVar(&o.baseline, "baseline", "",
-		"vzcluster binary that the downtime, storage and scale sets compare with (default: none)")
+		"vzcluster binary that the sets downtime, servers, storage and scale compare with (default: none)")
 	flag.StringVar(&o.baselineCRIU, "baseline-criu", "",
 		"CRIU that the -baseline binary runs with (default: the installed one)")
 	flag.IntVar(&o.shrink, "shrink", 1,
-		"divide the sizes of the cases by this number, to check that they run; no goal applies then")
+		"divide the sizes of the cases by this number, to check that they run")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		flag.Usage()
@@ -201,17 +187,20 @@ func run(o options) (err error) {
 			return err
 		}
 	}
-	dir, err := os.MkdirTemp("", "vzbench-")
+	dir, err := os.MkdirTemp("/var/tmp", "vzbench-") // the machines of a lab share this directory
 	if err != nil {
 		return fmt.Errorf("failed to create a temporary directory: %w", err)
 	}
 	defer os.RemoveAll(dir)
+	if err := o.installPrograms(ctx, dir); err != nil {
+		return err
+	}
 	var failed []error
 	for _, c := range chosen {
 		if ctx.Err() != nil {
 			break
 		}
-		if err := newBench(o, dir).runCase(ctx, c); err != nil {
+		if err := newBench(o).runCase(ctx, c); err != nil {
 			fmt.Fprintf(os.Stderr, "%s failed: %v\n", c.name, err)
 			failed = append(failed, fmt.Errorf("%s: %w", c.name, err))
 		}
@@ -225,12 +214,10 @@ func run(o options) (err error) {
 
 // runCase runs a case, removes its labs, prints its table and saves its results. A case that fails has no results.
 func (b *bench) runCase(ctx context.Context, c benchmark) error {
-	b.logf("%s: %d runs", c.name, c.runs)
+	logf("%s: %d runs", c.name, c.runs)
 	begin := time.Now()
-	for _, name := range []string{c.name, c.name + "-phases"} { // of an earlier run
-		if err := os.RemoveAll(filepath.Join(b.options.out, name+".json")); err != nil {
-			return err
-		}
+	if err := os.RemoveAll(filepath.Join(b.options.out, c.name+".json")); err != nil { // of an earlier run
+		return err
 	}
 	ctx, stop := context.WithCancel(ctx) // ends the clients and receivers of the case
 	rs, err := c.run(ctx, b, c.runs)
@@ -238,28 +225,31 @@ func (b *bench) runCase(ctx context.Context, c benchmark) error {
 	if err := errors.Join(err, b.close()); err != nil {
 		return err
 	}
-	if b.options.shrink > 1 { // the goals are for the full size
-		for i := range rs {
-			rs[i].Goal = nil
-			rs[i].Met = nil
-		}
-	}
-	b.logf("%s took %.1f s", c.name, time.Since(begin).Seconds())
+	logf("%s took %.1f s", c.name, time.Since(begin).Seconds())
 	if err := writeTable(os.Stdout, rs); err != nil {
 		return err
 	}
-	var summaries []phaseSummary
-	for _, id := range slices.Sorted(maps.Keys(b.migrations)) {
-		summaries = append(summaries, summarizePhases(fmt.Sprint("container ", id), b.migrations[id]))
+	fmt.Println()
+	return save(b.options.out, c.name, rs)
+}
+
+// installPrograms builds the load program in dir, and copies this program there.
+func (o *options) installPrograms(ctx context.Context, dir string) error {
+	o.load = filepath.Join(dir, "load")
+	o.self = filepath.Join(dir, "vzbench")
+	goTool, err := exec.LookPath("go")
+	if err != nil {
+		goTool = "/usr/local/go/bin/go" // not in sudo's PATH
 	}
-	if err := writePhases(os.Stdout, summaries); err != nil {
+	cmd := exec.CommandContext(ctx, goTool, "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o", o.load,
+		"github.com/vzcluster/vzcluster/cmd/vzbench/load")
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if text, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("failed to build the load program: %w: %s", err, text)
+	}
+	self, err := os.ReadFile("/proc/self/exe")
+	if err != nil {
 		return err
 	}
-	fmt.Println()
-	if len(summaries) > 0 {
-		if err := save(b.options.out, c.name+"-phases", summaries); err != nil {
-			return err
-		}
-	}
-	return save(b.options.out, c.name, rs)
+	return os.WriteFile(o.self, self, 0o755)
 }

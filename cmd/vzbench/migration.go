@@ -2,178 +2,152 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
 
+	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Sizes and goals of the live migration cases. The goals are ratios.
-const (
-	goalProcess  = 0.20 // downtime of one process over that with plain runc
-	goalEcho     = 1.2  // a TCP client's longest gap over the downtime
-	goalGigabyte = 2.0  // downtime with 1 GiB over that with 16 MiB
-	goalPostCopy = 0.25 // like goalProcess, in post-copy mode
-	goalSequence = 0.5  // downtime with 1 GiB over a sequential dump, copy and restore
-	goalWire     = 1.05 // bytes sent over bytes resident
-	smallMiB     = 16
-	largeMiB     = 1024
-	dirtyLarge   = "10" // thousandths of the memory per second
-	dirtyBusy    = "500"
-	smallPort    = "9003" // for the stamps of the 16 MiB container
-)
+// sshKey is a path on the outside machine.
+const sshKey = "/run/vzbench-key"
 
-// measureAll migrates each subject in turn, runs times.
-func (b *bench) measureAll(ctx context.Context, runs int, all ...*subject) error {
-	for run := range runs {
-		for _, m := range all {
-			if err := m.measure(ctx, b); err != nil {
-				return fmt.Errorf("%s, run %d: %w", m.name, run+1, err)
-			}
-		}
-	}
-	return nil
+// runcCase compares the downtime of a workload with that under plain runc.
+type runcCase struct {
+	workload
+	step step // Verb says how plain runc migrates
 }
 
-// observedLoad creates a vzcluster container with the load program and observes it.
-func (b *bench) observedLoad(ctx context.Context, what string, mib int, port string) (*loadContainer, *subject, error) {
-	l, err := b.createLoad(ctx, mib)
-	if err != nil {
-		return nil, nil, err
+// runcCases returns the cases of the migrate set whose baseline is plain runc.
+func runcCases() (cases []benchmark) {
+	const ssh = `exec ssh -i ` + sshKey + ` -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -q "root@$1" ` +
+		loadPath + ` tick`
+	for _, c := range []runcCase{
+		{
+			workload{name: "one-process", template: "busybox", mib: 16},
+			step{Verb: "restore-in-place", Mounts: plainStyle},
+		},
+		{
+			workload{name: "gigabyte", template: "busybox", mib: 1024},
+			step{Verb: "restore-in-place", Mounts: plainStyle, Copy: true},
+		},
+		{
+			workload{name: "downtime-systemd", template: "debian-12", ram: 512, client: ssh},
+			step{Verb: "migrate", Mounts: systemdStyle},
+		},
+	} {
+		cases = append(cases, benchmark{name: c.name, set: "migrate", runs: 10, run: c.compare})
 	}
-	migrate := func(ctx context.Context) (*cluster.MoveResult, error) { return l.migrate(ctx, b) }
-	m, err := b.observeLoad(ctx, subject{caseName: what, name: "ours", migrate: migrate}, l.address, port)
-	return l, m, err
+	return cases
 }
 
-// oneProcess migrates a process with 16 MiB and one connection to another host. The baseline is a checkpoint and
-// restore in place with plain runc. It also compares a TCP client's longest gap with the downtime.
-func oneProcess(ctx context.Context, b *bench, runs int) ([]result, error) {
-	if err := b.up(ctx); err != nil {
+// compare alternates a migration to another host with a checkpoint and restore by plain runc on one host.
+func (c runcCase) compare(ctx context.Context, b *bench, pairs int) ([]result, error) {
+	if err := b.up(ctx, largeHosts(2)); err != nil {
 		return nil, err
 	}
-	_, ours, err := b.observedLoad(ctx, "one-process", smallMiB, ourPort)
-	if err != nil {
-		return nil, err
-	}
-	base, err := b.observedBaseline(ctx, "one-process", smallMiB, false)
-	if err != nil {
-		return nil, err
-	}
-	if err := b.measureAll(ctx, runs, ours, base); err != nil {
-		return nil, err
-	}
-	return []result{
-		compare("one-process", ours.gaps, base.gaps, new(goalProcess)),
-		compare("tcp-echo-gap", ours.echoes, ours.gaps, new(goalEcho)),
-	}, nil
-}
-
-// gigabyte migrates a process with 1 GiB that dirties 1% of it per second. It compares the downtime with that for 16
-// MiB and with a sequential dump, copy and restore, and reports the bytes sent.
-func gigabyte(ctx context.Context, b *bench, runs int) ([]result, error) {
-	if err := b.up(ctx); err != nil {
-		return nil, err
-	}
-	small, sm, err := b.observedLoad(ctx, "gigabyte, 16 MiB", smallMiB, smallPort)
-	if err != nil {
-		return nil, err
-	}
-	if err := b.measureAll(ctx, runs, sm); err != nil {
-		return nil, err
-	}
-	if err := b.destroy(ctx, small.Container); err != nil {
-		return nil, err
-	}
-	large, ours, err := b.observedLoad(ctx, "gigabyte", b.sized(largeMiB), ourPort)
-	if err != nil {
-		return nil, err
-	}
-	base, err := b.observedBaseline(ctx, "gigabyte", b.sized(largeMiB), true)
-	if err != nil {
-		return nil, err
-	}
-	for _, address := range []string{large.address, baselineAddress} {
-		if err := b.command(ctx, address, "dirty", dirtyLarge); err != nil {
+	if c.client != "" {
+		key, err := b.ours.exec(ctx, lab.Outside, "sh", "-c", `ssh-keygen -qt ed25519 -N "" -f $0; cat $0.pub`, sshKey)
+		if err != nil {
 			return nil, err
 		}
+		c.setup = fmt.Sprintf("umask 077; mkdir -p /root/.ssh; echo '%s' >/root/.ssh/authorized_keys", key)
 	}
-	if err := b.measureAll(ctx, runs, ours, base); err != nil {
+	runc, err := b.newBaseline(ctx, c.template, c.step)
+	if err != nil {
 		return nil, err
 	}
-	return []result{
-		compare("gigabyte-over-16MiB", ours.gaps, sm.gaps, new(goalGigabyte)),
-		compare("gigabyte-over-sequence", ours.gaps, base.gaps, new(goalSequence)),
-		// The later migrations return to a previous host.
-		compare("gigabyte-wire", large.sentMiB()[:1], []float64{float64(b.sized(largeMiB))},
-			new(goalWire)).withUnit("MiB"),
-	}, nil
+	ours := b.newTrial(c.workload, b.ours)
+	base := b.newTrial(c.workload, b.ours)
+	base.runc = runc
+	if err := migrateInTurns(ctx, pairs, ours, base); err != nil {
+		return nil, err
+	}
+	results := []result{compare(c.name, ours.gaps, base.gaps)}
+	if c.step.Copy {
+		sent := float64(ours.moves[0].Bytes) / (1 << 20) // the later migrations return to a previous host
+		wire := compare(c.name+"-wire", []float64{sent}, []float64{float64(ours.mib)})
+		results = append(results, wire.withUnit("MiB"))
+	}
+	return append(results, ours.details()...), nil
 }
 
-// postCopy migrates 16 MiB in post-copy mode. It then migrates 1 GiB alternately in that mode and live, first while 1%
-// of it is written per second, and then half of it. Every host needs `vzcluster setup --post-copy`.
-func postCopy(ctx context.Context, b *bench, runs int) ([]result, error) {
-	if err := b.up(ctx); err != nil {
+// postCopy migrates 1 GiB alternately in post-copy mode and live, first while 1% of it is written per second, and then
+// half of it. Every host needs `vzcluster setup --post-copy`.
+func postCopy(ctx context.Context, b *bench, pairs int) (results []result, err error) {
+	if err := b.up(ctx, largeHosts(2)); err != nil {
 		return nil, err
 	}
-	small, ours, err := b.observedLoad(ctx, "post-copy", smallMiB, smallPort)
-	if err != nil {
+	t := b.newTrial(workload{name: "post-copy", template: "busybox", mib: 1024}, b.ours)
+	if err := t.start(ctx); err != nil {
 		return nil, err
 	}
-	small.mode = cluster.ModePostCopy
-	base, err := b.observedBaseline(ctx, "post-copy", smallMiB, false)
-	if err != nil {
-		return nil, err
-	}
-	if err := b.measureAll(ctx, runs, ours, base); err != nil {
-		return nil, err
-	}
-	if err := b.destroy(ctx, small.Container); err != nil {
-		return nil, err
-	}
-	large, big, err := b.observedLoad(ctx, "post-copy, 1 GiB", b.sized(largeMiB), ourPort)
-	if err != nil {
-		return nil, err
-	}
-	results := []result{compare("post-copy", ours.gaps, base.gaps, new(goalPostCopy))}
-	for _, c := range []struct{ name, dirty string }{{"quiet", dirtyLarge}, {"busy", dirtyBusy}} {
-		if err := b.command(ctx, large.address, "dirty", c.dirty); err != nil {
-			return nil, err
-		}
+	for _, t.dirty = range []int{10, 500} {
 		gaps := map[string][]float64{}
-		for range runs {
-			for _, large.mode = range []string{cluster.ModePostCopy, cluster.ModeLive} {
-				if err := big.measure(ctx, b); err != nil {
-					return nil, err
-				}
-				gaps[large.mode] = append(gaps[large.mode], last(big.gaps))
+		err := alternate([]string{cluster.ModePostCopy, cluster.ModeLive}, pairs, func(mode string) error {
+			t.mode = mode
+			if err := t.measure(ctx); err != nil {
+				return err
 			}
+			gaps[mode] = append(gaps[mode], last(t.gaps))
+			return nil
+		})
+		if err != nil {
+			return nil, err
 		}
-		results = append(results,
-			compare("post-copy-over-live-"+c.name, gaps[cluster.ModePostCopy], gaps[cluster.ModeLive], nil))
+		name := fmt.Sprintf("post-copy-over-live-%d%%", t.dirty/10)
+		results = append(results, compare(name, gaps[cluster.ModePostCopy], gaps[cluster.ModeLive]))
 	}
 	return results, nil
 }
 
-// hundredMigrations migrates a systemd container back and forth. Every migration must succeed, and an open SSH session
-// must survive all of them.
-func hundredMigrations(ctx context.Context, b *bench, runs int) ([]result, error) {
-	if err := b.up(ctx); err != nil {
+// manyConnections migrates a container with 1,000 established connections. The baseline is plain CRIU with a bare
+// process that has as many. The case fails if either loses a connection.
+func manyConnections(ctx context.Context, b *bench, runs int) ([]result, error) {
+	if err := b.up(ctx, largeHosts(2)); err != nil {
 		return nil, err
 	}
-	if _, err := b.prepare(ctx, b.roles.endpoint, "debian-12"); err != nil {
+	ours := b.newTrial(workload{name: "connections", template: "busybox", mib: 16, ram: 128}, b.ours)
+	if err := ours.start(ctx); err != nil {
 		return nil, err
 	}
-	key, err := b.prepareOutside(ctx)
+	raw, err := b.startRaw(ctx, 1, 1)
 	if err != nil {
 		return nil, err
 	}
-	m, err := b.observeOurs(ctx, key)
-	if err != nil {
+	checkOurs, oursErr := b.ours.holdConnections(ctx, ours.address+":"+loadPort)
+	checkBare, err := b.ours.holdConnections(ctx, b.rawAddress(0))
+	if err := errors.Join(oursErr, err); err != nil {
 		return nil, err
 	}
-	m.caseName = "hundred"
-	if err := b.measureAll(ctx, runs, m); err != nil {
+	var baseline []float64
+	for range runs {
+		if err := ours.measure(ctx); err != nil {
+			return nil, err
+		}
+		d, err := raw.do(ctx, "raw")
+		if err != nil {
+			return nil, err
+		}
+		baseline = append(baseline, d.ms())
+	}
+	results := []result{compare("connections", ours.gaps, baseline)}
+	return append(results, ours.details()...), errors.Join(checkOurs(), checkBare())
+}
+
+// holdConnections opens 1,000 connections from the outside machine. The returned function checks that all of them
+// still echo, and closes them.
+func (v *build) holdConnections(ctx context.Context, address string) (check func() error, err error) {
+	cmd := v.command(ctx, v.on(lab.Outside, v.loadProgram, "hold", address, "1000")...)
+	cmd.Stderr = os.Stderr
+	in, inErr := cmd.StdinPipe()
+	out, outErr := cmd.StdoutPipe()
+	if err := errors.Join(inErr, outErr, cmd.Start()); err != nil {
 		return nil, err
 	}
-	return []result{compare("hundred-downtime", m.gaps, nil, nil)}, nil
+	if _, err := out.Read(make([]byte, 1)); err != nil {
+		return nil, fmt.Errorf("failed to open the connections to %s: %w", address, err)
+	}
+	return func() error { return errors.Join(in.Close(), cmd.Wait()) }, nil
 }

@@ -4,11 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/agent/lab"
 )
@@ -18,9 +19,8 @@ type program struct {
 	name string
 	// script prints a rate. It may use the variables of a place and the functions in shellFunctions.
 	script string
-	client bool    // it runs on the outside machine
-	files  bool    // its speed depends on the file system, so it also runs on a volume
-	goal   float64 // least speed as a fraction of the host's; 0: none
+	client bool // it runs on the outside machine
+	files  bool // its speed depends on the file system, so it also runs on a volume
 }
 
 // shellFunctions print operations per second, or for rate the runs of a script per second.
@@ -32,18 +32,18 @@ const shellFunctions = `set -e -o pipefail; export LC_ALL=C; cd /
 	inserts() { rm -f "$1"; { echo 'create table t(x);'; seq -f 'insert into t values(%g);' "$2"; } | sqlite3 "$1"; }
 `
 
-// mainPrograms are those with a goal.
+// mainPrograms are measured most often.
 var mainPrograms = []program{
-	{name: "http-kept", goal: 0.78, client: true, files: true, script: `requests http://10.77.0.11:$HTTP/`},
-	{name: "append-fsync", goal: 0.48, files: true, script: `rm -f $DIR/log
+	{name: "http-kept", client: true, files: true, script: `requests http://10.77.0.11:$HTTP/`},
+	{name: "append-fsync", files: true, script: `rm -f $DIR/log
 		iops --filename=$DIR/log --rw=write --size=1G --fallocate=none --create_on_open=1 --fsync=1`},
-	{name: "sqlite", goal: 0.85, files: true, script: `rate 'inserts $DIR/db 300'`},
-	{name: "meminfo", goal: 0.10, script: `rate "python3 -c \"for i in range(5000): open('/proc/meminfo').read()\""`},
-	{name: "shm-files", goal: 0.85, script: `rate "python3 -c \"import mmap, os
+	{name: "sqlite", files: true, script: `rate 'inserts $DIR/db 300'`},
+	{name: "meminfo", script: `rate "python3 -c \"for i in range(5000): open('/proc/meminfo').read()\""`},
+	{name: "shm-files", script: `rate "python3 -c \"import mmap, os
 for i in range(400):
 	f = os.open('/dev/shm/s', os.O_CREAT | os.O_RDWR); os.posix_fallocate(f, 0, 1 << 20)
 	m = mmap.mmap(f, 0); m.write(bytes(1 << 20)); m.close(); os.close(f); os.unlink('/dev/shm/s')\""`},
-	{name: "shm-sqlite", goal: 0.85, script: `rate 'inserts /dev/shm/db 2000'`},
+	{name: "shm-sqlite", script: `rate 'inserts /dev/shm/db 2000'`},
 }
 
 var otherPrograms = []program{
@@ -90,7 +90,7 @@ type nativeCase struct {
 	name     string
 	programs []program
 	servers  []string // scripts
-	// idmapLayers assembles the root as on a kernel without idmapped overlayfs mounts. No goal applies then.
+	// idmapLayers assembles the root as on a kernel without idmapped overlayfs mounts.
 	idmapLayers bool
 }
 
@@ -100,9 +100,9 @@ func nativeCases() []benchmark {
 	older := nativeCase{name: "native-idmap-layers", programs: mainPrograms[:1], servers: web, idmapLayers: true}
 	other := nativeCase{name: "native-other", programs: otherPrograms, servers: append(web, startOtherServers)}
 	return []benchmark{
-		{name: main.name, set: nativeSet, runs: 15, run: main.compare},
-		{name: older.name, set: nativeSet, runs: 15, run: older.compare},
-		{name: other.name, set: nativeSet, runs: 5, run: other.compare},
+		{name: main.name, set: "native", runs: 15, run: main.compare},
+		{name: older.name, set: "native", runs: 15, run: older.compare},
+		{name: other.name, set: "native", runs: 5, run: other.compare},
 	}
 }
 
@@ -113,7 +113,7 @@ func (c nativeCase) compare(ctx context.Context, b *bench, pairs int) (results [
 		return nil, err
 	}
 	defer os.RemoveAll(chroot)
-	v := &build{name: "ours", binary: b.options.binary}
+	v := b.options.builds()[0]
 	if err := v.up(ctx, 2, "--reserve-disk"); err != nil {
 		return nil, err
 	}
@@ -143,15 +143,11 @@ func (c nativeCase) compare(ctx context.Context, b *bench, pairs int) (results [
 		if err != nil {
 			return nil, err
 		}
-		var goal *float64
-		if p.goal > 0 && !c.idmapLayers {
-			goal = new(math.Floor(1000/p.goal) / 1000)
-		}
 		name := c.name + "-" + p.name
-		b.logf("%s: %.2f of the host's speed", name, median(times[host])/median(times[root]))
-		results = append(results, compare(name, times[root], times[host], goal).withUnit("µs"))
+		logf("%s: %.2f of the host's speed", name, median(times[host])/median(times[root]))
+		results = append(results, compare(name, times[root], times[host]).withUnit("µs"))
 		if p.files {
-			results = append(results, compare(name+"-volume", times[volume], times[host], nil).withUnit("µs"))
+			results = append(results, compare(name+"-volume", times[volume], times[host]).withUnit("µs"))
 		}
 	}
 	return results, nil
@@ -197,7 +193,8 @@ func (c nativeCase) start(ctx context.Context, v *build, chroot string, root, ho
 			}
 		}
 	}
-	return flush()
+	unix.Sync()
+	return nil
 }
 
 // run returns the output of a script.

@@ -19,8 +19,11 @@ import (
 // rawDir holds the PID files and images of the bare processes. It is in memory, which is the best case for CRIU.
 const rawDir = "/dev/shm/vzbench-raw"
 
-// startRaw starts bare processes outside any container. "%d" in an argument is replaced by the process's index.
-func startRaw(_ context.Context, o step) error {
+// rawPort is the port of the first bare process.
+const rawPort = 7100
+
+// startProcesses starts the load program with 16 MiB several times, outside any container.
+func startProcesses(_ context.Context, o step) error {
 	for fd := 3; fd < 256; fd++ { // CRIU refuses inherited descriptors from another mount namespace
 		unix.CloseOnExec(fd)
 	}
@@ -29,11 +32,7 @@ func startRaw(_ context.Context, o step) error {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return err
 		}
-		args := make([]string, len(o.Args))
-		for n, a := range o.Args {
-			args[n] = strings.ReplaceAll(a, "%d", strconv.Itoa(i))
-		}
-		cmd := exec.Command(args[0], args[1:]...) // it outlives this program
+		cmd := exec.Command(o.Program, "serve", strconv.Itoa(rawPort+i), "16") // it outlives this program
 		cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 		if err := cmd.Start(); err != nil {
 			return fmt.Errorf("failed to start a bare process: %w", err)
@@ -96,46 +95,14 @@ func restoreRaw(ctx context.Context, dir, pid string) error {
 	return ctx.Err()
 }
 
-// hostLoad is the path of the load program on a host.
-const hostLoad = "/run/vzbench-load"
-
-// rawBaseline is a set of bare processes on a host.
-type rawBaseline struct {
-	b    *bench
-	host string
-	step step
+// startRaw starts count bare processes on the leader's host. The step "raw" dumps and restores width of them at a time.
+func (b *bench) startRaw(ctx context.Context, count, width int) (*baseline, error) {
+	raw := &baseline{b, b.leader, step{Program: b.ours.loadProgram, Count: count, Width: width}}
+	_, err := raw.do(ctx, "raw-start")
+	for i := 0; i < count && err == nil; i++ {
+		err = b.ours.waitForLoad(ctx, b.rawAddress(i))
+	}
+	return raw, err
 }
 
-// rawBaseline starts count bare processes on a host. width of them are dumped and restored concurrently.
-func (b *bench) rawBaseline(ctx context.Context, host string, args []string, count, width int) (*rawBaseline, error) {
-	r := &rawBaseline{b, host, step{Args: args, Count: count, Width: width}}
-	program, err := b.buildProgram(ctx, "load")
-	if err != nil {
-		return r, err
-	}
-	if err := b.copyProgram(ctx, host, program, hostLoad); err != nil {
-		return r, err
-	}
-	if _, err := r.do(ctx, "raw-start"); err != nil {
-		return r, err
-	}
-	for i := range count {
-		if err := b.waitForLoad(ctx,
-			b.lab.Address(host)+":"+strings.ReplaceAll(args[2], "%d", strconv.Itoa(i))); err != nil {
-			return r, err
-		}
-	}
-	return r, nil
-}
-
-func (r *rawBaseline) do(ctx context.Context, verb string) (stepResult, error) {
-	o := r.step
-	o.Verb = verb
-	return r.b.runStep(ctx, r.host, o)
-}
-
-// dumpRestore dumps and restores all processes, and returns the time in ms.
-func (r *rawBaseline) dumpRestore(ctx context.Context) (float64, error) {
-	d, err := r.do(ctx, "raw")
-	return d.ms(), err
-}
+func (b *bench) rawAddress(i int) string { return fmt.Sprint(b.lab.Address(b.leader), ":", rawPort+i) }

@@ -7,27 +7,23 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"runtime"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/scheduler"
 	"github.com/vzcluster/vzcluster/scheduler/simulate"
 )
 
-// Goals of the scheduler. Rates are reported as the time of one placement.
-const (
-	goalPlace    = 123.0 // us: 8,100 a second
-	goalEven     = 1.25  // time of the last tenth over the first; allows a 20% lower rate for noise
-	goalDurable  = 266.0 // us: 3,750 a second
-	goalSingle   = 100.0 // ms, p99
-	goalOpenb    = 897.0 // hosts
-	goalFewer    = 890.0 // hosts
-	goalReplay   = 1.025 // over the lower bound
-	goalMigrated = 1.01
-	goalCompact  = 1.02
-	goalMoves    = 1.05 // over the number of containers on the freed hosts
-)
+// onOneCore runs a case with GOMAXPROCS 1.
+func onOneCore(run caseFunc) caseFunc {
+	return func(ctx context.Context, b *bench, runs int) ([]result, error) {
+		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+		return run(ctx, b, runs)
+	}
+}
 
 const gib = 1 << 30
 
@@ -66,41 +62,28 @@ func randomItem(r *rand.Rand, i int) scheduler.Item {
 	return it
 }
 
-// fill tries to place n random containers. It returns the mean time of a placement in each tenth of them, in us.
-func fill(hosts []*cluster.Host, n int, seed uint64) (tenths []float64, unplaced int) {
-	r := rand.New(rand.NewPCG(seed, 1))
-	b := scheduler.NewModel(hosts, cluster.Policy{Placement: cluster.Spread}, seed)
-	for range 10 {
-		begin := time.Now()
-		for k := range n / 10 {
-			i := b.Add(randomItem(r, len(tenths)*n/10+k+1))
-			if h := b.Choose(i, nil); h >= 0 {
-				b.Put(i, h)
-			} else {
-				unplaced++
+// placements places 50,000 containers on 5,000 hosts, with each policy.
+func placements(_ context.Context, _ *bench, runs int) (results []result, err error) {
+	const containers = 50_000
+	for _, policy := range []cluster.Placement{cluster.Pack, cluster.Spread} {
+		var each []float64
+		for seed := range uint64(runs) {
+			r := rand.New(rand.NewPCG(seed, 1))
+			model := scheduler.NewModel(zonedHosts(5000), cluster.Policy{Placement: policy}, seed)
+			begin := time.Now()
+			for n := range containers {
+				i := model.Add(randomItem(r, n+1))
+				host := model.Choose(i, nil)
+				if host < 0 {
+					return nil, fmt.Errorf("container %d of %d did not fit", n+1, containers)
+				}
+				model.Put(i, host)
 			}
+			each = append(each, float64(time.Since(begin).Microseconds())/containers)
 		}
-		tenths = append(tenths, float64(time.Since(begin).Microseconds())/float64(n/10))
+		results = append(results, absolute("placement, "+string(policy), "us", each...))
 	}
-	return tenths, unplaced
-}
-
-// placements places 50,000 containers on 5,000 hosts.
-func placements(_ context.Context, b *bench, runs int) ([]result, error) {
-	var each, flat []float64
-	for run := range runs {
-		tenths, unplaced := fill(zonedHosts(5000), 50_000, uint64(run))
-		if unplaced > 0 {
-			return nil, fmt.Errorf("%d of 50,000 containers did not fit", unplaced)
-		}
-		each = append(each, mean(tenths))
-		flat = append(flat, tenths[9]/tenths[0])
-		b.logf("placements: %.1f us each, the last tenth %.2f of the first", each[run], flat[run])
-	}
-	return []result{
-		absolute("placement, 5,000 hosts", "us", each, goalPlace),
-		absolute("last tenth over first", "x", flat, goalEven),
-	}, nil
+	return results, nil
 }
 
 // compact consolidates 1,000 hosts that are 40% full of random containers.
@@ -132,12 +115,12 @@ func compact(_ context.Context, b *bench, runs int) ([]result, error) {
 		moved = append(moved, migrationRatio(all, res))
 		over = append(over, float64(res.HostsUsed)/float64(res.LowerBound))
 		took = append(took, res.Seconds)
-		b.logf("compact: %d hosts, lower bound %d, %d migrations, %.2f s", res.HostsUsed, res.LowerBound, res.Moves,
+		logf("compact: %d hosts, lower bound %d, %d migrations, %.2f s", res.HostsUsed, res.LowerBound, res.Moves,
 			res.Seconds)
 	}
 	return []result{
-		absolute("hosts over the bound", "x", over, goalCompact), absolute("planning time", "s", took, 10),
-		absolute("migrations per container on freed hosts", "x", moved, goalMoves),
+		absolute("hosts over the bound", "x", over...), absolute("planning time", "s", took...),
+		absolute("migrations per container on freed hosts", "x", moved...),
 	}, nil
 }
 
@@ -223,13 +206,13 @@ func openb(_ context.Context, b *bench, runs int) ([]result, error) {
 		fewer = append(fewer,
 			float64(after.HostsUsed))
 		moved = append(moved, over)
-		b.logf("openb, seed %d: %d hosts, %d after %d migrations (lower bound %d)", seed, res.HostsUsed,
+		logf("openb, seed %d: %d hosts, %d after %d migrations (lower bound %d)", seed, res.HostsUsed,
 			after.HostsUsed, after.Moves, res.LowerBound)
 	}
 	return []result{
-		absolute("openb, placed", "hosts", placed, goalOpenb),
-		absolute("openb, consolidated", "hosts", fewer, goalFewer),
-		absolute("migrations per container on freed hosts", "x", moved, goalMoves),
+		absolute("openb, placed", "hosts", placed...),
+		absolute("openb, consolidated", "hosts", fewer...),
+		absolute("migrations per container on freed hosts", "x", moved...),
 	}, nil
 }
 
@@ -249,74 +232,38 @@ func dlrm(_ context.Context, b *bench, runs int) ([]result, error) {
 				return nil, err
 			}
 			*c.to = append(*c.to, float64(rs[0].HostSeconds)/float64(rs[0].LowerBound))
-			b.logf("dlrm, seed %d, %.2f migrations per arrival: %.4f", seed, c.moves, (*c.to)[seed])
+			logf("dlrm, seed %d, %.2f migrations per arrival: %.4f", seed, c.moves, (*c.to)[seed])
 		}
 	}
 	return []result{
-		absolute("dlrm, without migrations", "x", without, goalReplay),
-		absolute("dlrm, a migration per three arrivals", "x", with, goalMigrated),
+		absolute("dlrm, without migrations", "x", without...),
+		absolute("dlrm, a migration per three arrivals", "x", with...),
 	}, nil
 }
 
-// durable commits stopped containers through three voters with fsync, in batches and one at a time.
+// durable commits stopped containers through three voters with fsync, in batches.
 func durable(ctx context.Context, b *bench, runs int) ([]result, error) {
-	if err := b.up(ctx); err != nil {
+	if err := b.up(ctx, lab.Options{}); err != nil {
 		return nil, err
 	}
-	if _, err := b.template(ctx, "busybox"); err != nil {
+	if err := b.ours.importTemplate(ctx, "busybox"); err != nil {
 		return nil, err
 	}
-	ask := func(name string) api.CreateRequest {
-		return api.CreateRequest{Spec: cluster.Spec{
-			Name: name, Template: "busybox", Addresses: []string{"none"},
-			Limits: cluster.Limits{RAM: cluster.MinRAM, CPUUnits: 1024},
-		}}
-	}
-	const batch, batchBytes = 1000, 180 // bytes per container in the raft log
-	var each, single []float64
+	const batch = 1000
+	var each []float64
 	for run := range runs {
 		var r api.CreateManyRequest
 		for i := range batch {
-			r.Containers = append(r.Containers, ask(fmt.Sprintf("batch%d-%d", run, i)))
+			r.Containers = append(r.Containers, api.CreateRequest{Spec: cluster.Spec{
+				Name: fmt.Sprintf("batch%d-%d", run, i), Template: "busybox", Addresses: []string{"none"},
+				Limits: cluster.Limits{RAM: cluster.MinRAM, CPUUnits: 1024},
+			}})
 		}
 		begin := time.Now()
 		if _, err := b.client().CreateMany(ctx, r); err != nil {
 			return nil, err
 		}
 		each = append(each, float64(time.Since(begin).Microseconds())/batch)
-		for i := range 100 {
-			begin := time.Now()
-			if _, err := b.client().Create(ctx, ask(fmt.Sprintf("single%d-%d", run, i))); err != nil {
-				return nil, err
-			}
-			single = append(single, ms(time.Since(begin)))
-		}
-		b.logf("durable: %.0f us each in a batch of %d, %.1f ms for a single one (p99 %.1f)", each[run], batch,
-			median(single), percentile(single, 99))
 	}
-	baseline, err := bareVoters(b.dir, batch*batchBytes, 20)
-	if err != nil {
-		return nil, err
-	}
-	one, err := bareVoters(b.dir, 600, 100)
-	if err != nil {
-		return nil, err
-	}
-	for i := range baseline {
-		baseline[i] *= 1000.0 / batch
-	}
-	b.logf("durable: three bare voters take %.0f us each in a batch of %d, %.1f ms for a single one", median(baseline),
-		batch, median(one))
-	return []result{
-		absolute("durable placement, batches of 1,000", "us", each, goalDurable).withBaseline(baseline),
-		absolute("single placement, p99", "ms", []float64{percentile(single, 99)},
-			goalSingle).withBaseline([]float64{percentile(one, 99)}),
-	}, nil
-}
-
-func mean(xs []float64) (m float64) {
-	for _, x := range xs {
-		m += x / float64(len(xs))
-	}
-	return m
+	return []result{absolute("durable placement, batches of 1,000", "us", each...)}, nil
 }

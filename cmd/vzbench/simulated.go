@@ -16,7 +16,6 @@ import (
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/cluster/billing"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
@@ -205,24 +204,12 @@ func (s *simulation) commands() {
 		}
 		s.migrate(all[i], to)
 	})
-	s.measure("apply: usage report of a host", simulatedCommands, func(i int) {
-		report := state.ReportUsage{Host: s.host(i), Number: int64(s.next())}
-		for _, c := range s.state.On(report.Host) {
-			report.Uses = append(report.Uses,
-				billing.Use{Key: billing.KeyOf(c), Month: billing.MonthOf(s.now.UnixMilli()), CPUTime: 1000})
-		}
-		s.apply(report)
-	})
-	s.measure("apply: change of a host", 10*simulatedCommands, func(i int) {
-		s.apply(state.UpdateHost{Name: s.host(i), Orphans: new(s.next())})
-	})
 	s.measure("apply: destroy and create", simulatedCommands, func(i int) {
 		c := current(i)
 		s.apply(state.SetDesired{ID: c.ID, Desired: cluster.WantDestroyed},
 			state.RemoveContainer{ID: c.ID, Host: c.Host, Generation: c.Generation})
 		s.create(c.Host)
 	})
-	s.measure("apply: create", simulatedCommands, func(i int) { s.create(s.host(i)) })
 }
 
 // agents measures what every agent computes from a new state, without the calls of the kernel.
@@ -243,7 +230,6 @@ func (s *simulation) agents() {
 		spec.Isolation(s.state, cfg)
 		spec.Routes(s.state, cfg)
 	})
-	s.measure("status: limits", 20, func(int) { s.state.Allowances() })
 }
 
 // view returns what the leader passes to the scheduler if all hosts are up and idle.
@@ -268,16 +254,6 @@ func (s *simulation) schedule() {
 			s.report(c, cluster.Running)
 		}
 	}
-	var placer *scheduler.Placer
-	s.measure("leader: first placement", 1, func(int) { placer = scheduler.NewPlacer(s.view()) })
-	need := cluster.Resources{MilliCPU: 200, RAM: gib, Containers: 1}
-	s.measure("leader: placement", simulatedCommands, func(int) {
-		if p := placer.Place(scheduler.Request{Need: need}); p.Host == "" {
-			s.fail("%s", p.Why)
-		} else {
-			placer.Put(p)
-		}
-	})
 	s.measure("leader: plan of a drain", 1, func(int) {
 		if plan := scheduler.Drain(s.view(), s.host(0)); len(plan.Moves) != s.state.CountOn(s.host(0)) {
 			s.fail("the drain is incomplete: %s", plan.Why)

@@ -22,15 +22,12 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
-// Sizes and goals of the sleep cases.
+// Sizes of the sleep cases.
 const (
 	sitesPool    = "10.90.0.0/22" // the LAN has too few addresses
 	siteRAM      = 256 << 20
 	sitesOffered = 7680 << 20
 	sitesAtOnce  = 20
-	goalWake     = 0.4  // ratio to a start
-	goalAtOnce   = 15.0 // ratio to one wake
-	goalAsleep   = 0.1  // ratio to the memory of a container that is awake
 )
 
 // sites is a host with containers that run systemd, sshd and nginx.
@@ -40,19 +37,19 @@ type sites struct {
 }
 
 func (b *bench) newSites(ctx context.Context) (*sites, error) {
-	err := b.upWith(ctx, lab.Options{Hosts: 1, RAM: sitesOffered, Disk: idleOffered})
+	err := b.up(ctx, lab.Options{Hosts: 1, RAM: sitesOffered, Disk: idleOffered})
 	if err == nil {
-		_, err = b.template(ctx, "nginx")
+		err = b.ours.importTemplate(ctx, "nginx")
 	}
 	if err == nil {
-		_, err = b.exec(ctx, lab.Outside, nil, "ip", "route", "add", sitesPool, "via", b.lab.Address(b.roles.owner))
+		_, err = b.ours.exec(ctx, lab.Outside, "ip", "route", "add", sitesPool, "via", b.lab.Address(b.owner))
 	}
 	s := &sites{bench: b}
 	if err == nil {
-		err = s.vzcluster(ctx, "network", "create", "sites", "--routed", "--pool", sitesPool)
+		err = s.ours.do(ctx, "network", "create", "sites", "--routed", "--pool", sitesPool)
 	}
 	if err == nil {
-		err = s.vzcluster(ctx, "settings", "set", "--sleep-percent", "3")
+		err = s.ours.do(ctx, "settings", "set", "--sleep-percent", "3")
 	}
 	return s, err
 }
@@ -61,10 +58,10 @@ func (b *bench) newSites(ctx context.Context) (*sites, error) {
 func (s *sites) add(ctx context.Context, n int) ([]api.Container, error) {
 	for range n {
 		id := strconv.Itoa(s.newID())
-		err := s.vzcluster(ctx, "run", id, "--template", "nginx", "--network", "sites", "--ram",
+		err := s.ours.do(ctx, "run", id, "--template", "nginx", "--network", "sites", "--ram",
 			strconv.Itoa(siteRAM>>20)+"M", "--cpus", "1", "--wait")
 		if err == nil { // as on a server that only has a site
-			_, err = s.runIn(ctx, s.nextID, nil, "systemctl", "disable", "--now", "redis-server")
+			_, err = s.ours.in(s.nextID)(ctx, nil, "systemctl", "disable", "--now", "redis-server")
 		}
 		if err != nil {
 			return nil, err
@@ -97,13 +94,12 @@ type visit struct {
 // get requests the page of a container once.
 func (s *sites) get(c api.Container) (v visit, err error) {
 	pid, err := s.lab.InitPID(lab.Outside)
-	address, _, _ := strings.Cut(c.Addresses[0], "/")
 	var conn net.Conn
 	var begin time.Time
 	if err == nil {
 		err = network.InNamespace(pid, func() (err error) {
 			begin = time.Now()
-			conn, err = net.DialTimeout("tcp", address+":80", time.Minute)
+			conn, err = net.DialTimeout("tcp", addressOf(c)+":80", time.Minute)
 			return err
 		})
 	}
@@ -143,7 +139,7 @@ func wake(ctx context.Context, b *bench, runs int) ([]result, error) {
 		if err := s.sleep(ctx, many...); err != nil {
 			return nil, err
 		}
-		if err := s.vzcluster(ctx, "stop", started.Key()); err != nil {
+		if err := s.ours.do(ctx, "stop", started.Key()); err != nil {
 			return nil, err
 		}
 		v, err := s.get(many[0])
@@ -151,7 +147,7 @@ func wake(ctx context.Context, b *bench, runs int) ([]result, error) {
 			return nil, err
 		}
 		begin := time.Now()
-		err = s.vzcluster(ctx, "start", started.Key())
+		err = s.ours.do(ctx, "start", started.Key())
 		if err == nil {
 			err = waitUntil(ctx, "nginx", 5*time.Millisecond, func() (bool, error) {
 				_, err := s.get(started)
@@ -161,7 +157,7 @@ func wake(ctx context.Context, b *bench, runs int) ([]result, error) {
 		wakes = append(wakes, v.ms)
 		starts = append(starts, ms(time.Since(begin)))
 		retransmitted += v.retransmitted
-		if err := errors.Join(err, waitForSystemd(ctx, b.runner(started.ID))); err != nil {
+		if err := errors.Join(err, waitForSystemd(ctx, b.ours.in(started.ID))); err != nil {
 			return nil, err
 		}
 	}
@@ -184,9 +180,9 @@ func wake(ctx context.Context, b *bench, runs int) ([]result, error) {
 		slowest = append(slowest, percentile(took, 100))
 	}
 	return []result{
-		compare("wake", wakes, starts, new(goalWake)),
-		absolute("wake-retransmissions", "segments", []float64{retransmitted}, 0),
-		compare("wake-twenty", slowest, wakes, new(goalAtOnce)),
+		compare("wake", wakes, starts),
+		absolute("wake-retransmissions", "segments", retransmitted),
+		compare("wake-twenty", slowest, wakes),
 	}, nil
 }
 
@@ -220,17 +216,17 @@ func wakeAtRandom(ctx context.Context, b *bench, runs int) ([]result, error) {
 				retransmitted += v.retransmitted
 				if err != nil {
 					failed++
-					b.logf("a request failed: %v", err)
+					logf("a request failed: %v", err)
 				}
 				mu.Unlock()
 			}
 		})
 	}
 	wg.Wait()
-	b.logf("%d requests came while the container was falling asleep", interrupted)
+	logf("%d requests came while the container was falling asleep", interrupted)
 	return []result{
-		absolute("wake-random-failed", "requests", []float64{failed}, 0),
-		absolute("wake-random-retransmissions", "segments", []float64{retransmitted}, 0),
+		absolute("wake-random-failed", "requests", failed),
+		absolute("wake-random-retransmissions", "segments", retransmitted),
 	}, errors.Join(ctx.Err(), s.checkNotRestarted(ctx))
 }
 
@@ -266,13 +262,13 @@ func density(ctx context.Context, b *bench, _ int) ([]result, error) {
 		awake = append(awake, (usedMemory()-last(used))/float64(len(added)))
 		for _, c := range added {
 			if err == nil {
-				err = s.vzcluster(ctx, "set", c.Key(), "--sleep-after", "1h")
+				err = s.ours.do(ctx, "set", c.Key(), "--sleep-after", "1h")
 			}
 			if err == nil {
 				err = s.sleep(ctx, c)
 			}
 		}
-		b.logf("%d containers sleep, and the machine uses %.0f KiB", len(s.all), usedMemory())
+		logf("%d containers sleep, and the machine uses %.0f KiB", len(s.all), usedMemory())
 		if err != nil {
 			return nil, err
 		}
@@ -287,8 +283,8 @@ func density(ctx context.Context, b *bench, _ int) ([]result, error) {
 		took = append(took, v.ms)
 	}
 	return []result{
-		compare("density-first-byte", took, nil, nil),
-		compare("density-memory-each", []float64{asleep}, awake[1:], new(goalAsleep)).withUnit("KiB"),
+		compare("density-first-byte", took, nil),
+		compare("density-memory-each", []float64{asleep}, awake[1:]).withUnit("KiB"),
 	}, s.checkNotRestarted(ctx)
 }
 

@@ -2,9 +2,12 @@ package main
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"math"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -41,19 +44,13 @@ func longestGap(at []int64, from, to int64) (time.Duration, error) {
 	if at[len(at)-1] < to {
 		return 0, errors.New("nothing was received after the migration")
 	}
-	longest, _ := longestGapAndEnd(at, from, to)
-	return longest, nil
-}
-
-// longestGapAndEnd is like longestGap without its checks, and also returns the time at which the gap ended.
-func longestGapAndEnd(at []int64, from, to int64) (longest time.Duration, end int64) {
+	var longest time.Duration
 	for i := 1; i < len(at); i++ {
-		if gap := time.Duration(at[i] - at[i-1]); at[i] >= from && at[i-1] <= to && gap > longest {
-			longest = gap
-			end = at[i]
+		if at[i] >= from && at[i-1] <= to {
+			longest = max(longest, time.Duration(at[i]-at[i-1]))
 		}
 	}
-	return longest, end
+	return longest, nil
 }
 
 // series is a list of arrival times. It is safe for concurrent use.
@@ -87,6 +84,36 @@ func (s *series) last() (int64, error) {
 	return s.at[len(s.at)-1], s.err
 }
 
+func (s *series) ended() bool {
+	_, err := s.last()
+	return err != nil
+}
+
+// readRecords collects the times of the records that run writes, until ctx is done. run returns why it ended.
+func readRecords(ctx context.Context, run func(out io.Writer) error) *series {
+	s := &series{}
+	r, w, err := os.Pipe()
+	if err != nil {
+		s.end(err)
+		return s
+	}
+	go func() {
+		defer r.Close()
+		var record [16]byte
+		for ctx.Err() == nil {
+			if _, err := io.ReadFull(r, record[:]); err != nil {
+				return
+			}
+			s.add(int64(binary.LittleEndian.Uint64(record[8:])))
+		}
+	}()
+	go func() {
+		defer w.Close()
+		s.end(run(w))
+	}()
+	return s
+}
+
 // waitFor waits for an arrival after the given time.
 func (s *series) waitFor(ctx context.Context, what string, after int64) error {
 	return waitUntil(ctx, what, 5*time.Millisecond, func() (bool, error) {
@@ -100,13 +127,6 @@ func (s *series) times() []int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.at)
-}
-
-// gap calls longestGap on the times received so far.
-func (s *series) gap(from, to int64) (time.Duration, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return longestGap(s.at, from, to)
 }
 
 // waitTimeout limits waits that normally take a few seconds at most.
@@ -143,3 +163,17 @@ func waitWithin(
 func ms(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 
 func last(s []float64) float64 { return s[len(s)-1] }
+
+// alternate calls measure for each side, in pairs whose order alternates.
+func alternate[T any](sides []T, pairs int, measure func(T) error) error {
+	order := slices.Clone(sides)
+	for range pairs {
+		for _, v := range order {
+			if err := measure(v); err != nil {
+				return err
+			}
+		}
+		slices.Reverse(order)
+	}
+	return nil
+}

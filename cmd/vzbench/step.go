@@ -23,7 +23,6 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/rootfs"
 	"github.com/vzcluster/vzcluster/runtime/runc"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
-	"github.com/vzcluster/vzcluster/runtime/template/legacy"
 )
 
 // stepArg is the argument that makes this program run one step, with JSON on stdin and stdout.
@@ -42,31 +41,33 @@ const (
 //go:embed hook.sh
 var hookScript string
 
+//go:embed simplify.sh
+var simplifyScript string
+
 // criuConfig selects the cheapest network lock that every build of CRIU has.
 const criuConfig = "network-lock skip\n"
 
 // step is a request to do something inside a host. The two slots, A and B, stand in for two hosts.
 type step struct {
-	Verb   string     `json:"verb"` // a key of the map in serveStep
-	Slot   string     `json:"slot"` // for migrate, the source
-	Tree   string     `json:"tree,omitempty"`
-	UID    uint32     `json:"uid,omitempty"`
-	Config []byte     `json:"config,omitempty"` // the agent's OCI spec
-	NIC    nic        `json:"nic,omitzero"`
-	Mounts mountStyle `json:"mounts,omitempty"`
-	Copy   bool       `json:"copy,omitempty"`  // restore-in-place: copy the images, as if to another host
-	Width  int        `json:"width,omitempty"` // raw: concurrency
-	Args   []string   `json:"args,omitempty"`  // raw: the command
-	Count  int        `json:"count,omitempty"` // raw: number of processes
-	Log    string     `json:"log,omitempty"`   // watch: the layer
-	Text   string     `json:"text,omitempty"`  // watch: the text to wait for
+	Verb    string     `json:"verb"` // a key of the map in serveStep
+	Slot    string     `json:"slot"` // for migrate, the source
+	Tree    string     `json:"tree,omitempty"`
+	UID     uint32     `json:"uid,omitempty"`
+	Config  []byte     `json:"config,omitempty"` // the agent's OCI spec
+	NIC     nic        `json:"nic,omitzero"`
+	Mounts  mountStyle `json:"mounts,omitempty"`
+	Copy    bool       `json:"copy,omitempty"`    // restore-in-place: copy the images, as if to another host
+	Width   int        `json:"width,omitempty"`   // raw: concurrency
+	Program string     `json:"program,omitempty"` // raw: the load program
+	Count   int        `json:"count,omitempty"`   // raw: number of processes
+	Log     string     `json:"log,omitempty"`     // watch: the layer
+	Text    string     `json:"text,omitempty"`    // watch: the text to wait for
 }
 
 // stepResult is the result of a step. The times are Unix nanoseconds.
 type stepResult struct {
-	Start int64  `json:"start"`
-	End   int64  `json:"end"`
-	Error string `json:"error,omitempty"`
+	Start int64 `json:"start"`
+	End   int64 `json:"end"`
 }
 
 // serveStep reads a step from in, runs it and writes its result to out.
@@ -78,18 +79,17 @@ func serveStep(ctx context.Context, in io.Reader, out io.Writer) error {
 	verbs := map[string]func(context.Context, step) error{
 		"prepare": prepareBaseline, "start": startBaseline, "migrate": migrateBaseline,
 		"restore-in-place": restoreInPlace, "stop": stopBaseline, "watch": watch,
-		"raw-start": startRaw, "raw": dumpRestoreRaw,
+		"raw-start": startProcesses, "raw": dumpRestoreRaw,
 	}
 	do, ok := verbs[o.Verb]
 	if !ok {
 		return fmt.Errorf("unknown step %q", o.Verb)
 	}
 	d := stepResult{Start: time.Now().UnixNano()}
-	err := do(ctx, o)
-	d.End = time.Now().UnixNano()
-	if err != nil {
-		d.Error = err.Error()
+	if err := do(ctx, o); err != nil {
+		return fmt.Errorf("the step %s failed: %w", o.Verb, err)
 	}
+	d.End = time.Now().UnixNano()
 	return json.NewEncoder(out).Encode(d)
 }
 
@@ -153,8 +153,10 @@ func prepareBaseline(ctx context.Context, o step) error {
 		return err
 	}
 	if o.Mounts == systemdStyle {
-		if err := simplifySystemd(root); err != nil {
-			return err
+		simplify := exec.CommandContext(ctx, "sh", "-c", simplifyScript)
+		simplify.Dir = root
+		if out, err := simplify.CombinedOutput(); err != nil {
+			return fmt.Errorf("failed to simplify the configuration of systemd: %w: %s", err, out)
 		}
 	}
 	// Under plain runc, the journal has the boot ID of the host.
@@ -166,37 +168,6 @@ func prepareBaseline(ctx context.Context, o step) error {
 		return err
 	}
 	return groups.Create(baselineID, runtime.Limits{}, o.UID)
-}
-
-// simplifySystemd turns off the sandboxes, mounts and watches that plain runc cannot checkpoint.
-func simplifySystemd(path string) error {
-	root, err := os.OpenRoot(path)
-	if err != nil {
-		return err
-	}
-	defer root.Close()
-	files := legacy.Files()
-	if zone, err := root.ReadFile("usr/share/zoneinfo/Etc/UTC"); err == nil {
-		files = append(files, legacy.File{Name: "etc/localtime", Content: string(zone)})
-	}
-	for _, group := range legacy.Masks() {
-		for _, unit := range group.Units {
-			files = append(files, legacy.File{Name: "etc/systemd/system/" + unit}) // an empty file masks a unit
-		}
-	}
-
-	for _, f := range files {
-		if err := root.MkdirAll(filepath.Dir(f.Name), 0o755); err != nil {
-			return err
-		}
-		if err := root.RemoveAll(f.Name); err != nil { // it may be a link
-			return err
-		}
-		if err := root.WriteFile(f.Name, []byte(f.Content), 0o644); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 func writeBundle(o step, at string) error {
@@ -311,14 +282,9 @@ func migrateBaseline(ctx context.Context, o step) error {
 	if err := errors.Join(fromErr, err); err != nil {
 		return err
 	}
-	flags := []string{
-		"--file-locks", "--tcp-established", "--ext-unix-sk", "--manage-cgroups-mode", "full", "--image-path",
-		baselineImages,
-	}
-	err = plainRunc(ctx, src,
-		append(append([]string{"checkpoint"}, flags...), "--work-path", bundleOf(src), baselineName)...)
-	if err != nil {
-		return criuError(err, filepath.Join(bundleOf(src), "dump.log"))
+	flags := []string{"--file-locks", "--ext-unix-sk", "--manage-cgroups-mode", "full"}
+	if err := runcCRIU(ctx, src, "checkpoint", baselineImages, flags...); err != nil {
+		return err
 	}
 	const copyLayer = `tar -C "$0" --xattrs --xattrs-include='*' --xattrs-exclude=trusted.overlay.origin --numeric-owner -cf - . |
 		tar -C "$1" --xattrs --xattrs-include='*' --numeric-owner -xf -`
@@ -328,46 +294,42 @@ func migrateBaseline(ctx context.Context, o step) error {
 	if _, err := to.Mount(ctx, specOf(o), o.Tree); err != nil {
 		return err
 	}
-	restore := append(append([]string{"restore", "-d"}, flags...), "--bundle", bundleOf(dst), "--work-path",
-		bundleOf(dst), baselineName)
-	if err := plainRunc(ctx, dst, restore...); err != nil {
-		return criuError(err, filepath.Join(bundleOf(dst), "restore.log"))
-	}
-	return nil
+	return runcCRIU(ctx, dst, "restore", baselineImages, flags...)
 }
 
 // restoreInPlace checkpoints the container and restores it in the same slot, with only the options that TCP connections
 // need. With Copy, it copies the images in between, as a migration to another host must.
 func restoreInPlace(ctx context.Context, o step) error {
-	images := filepath.Join(baselineDir, "images")
-	use := images
-	if err := os.RemoveAll(images); err != nil {
+	images := filepath.Join(baselineDir, "images", "dumped")
+	if err := os.MkdirAll(images, 0o755); err != nil { // the container's root user reads them
 		return err
 	}
-	if err := os.RemoveAll(images + ".copy"); err != nil {
+	defer os.RemoveAll(filepath.Dir(images))
+	if err := runcCRIU(ctx, o.Slot, "checkpoint", images); err != nil {
 		return err
-	}
-	if err := os.MkdirAll(images, 0o755); err != nil {
-		return err
-	}
-	at := bundleOf(o.Slot)
-	err := plainRunc(ctx, o.Slot, "checkpoint", "--tcp-established", "--image-path", images, "--work-path", at,
-		baselineName)
-	if err != nil {
-		return criuError(err, filepath.Join(at, "dump.log"))
 	}
 	if o.Copy {
-		use = images + ".copy"
-		if text, err := exec.CommandContext(ctx, "cp", "-a", images, use).CombinedOutput(); err != nil {
+		if text, err := exec.CommandContext(ctx, "cp", "-a", images, images+".copy").CombinedOutput(); err != nil {
 			return fmt.Errorf("failed to copy the images: %w: %s", err, text)
 		}
+		images += ".copy"
 	}
-	err = plainRunc(ctx, o.Slot, "restore", "-d", "--tcp-established", "--image-path", use, "--work-path", at,
-		"--bundle", at, baselineName)
-	if err != nil {
-		return criuError(err, filepath.Join(at, "restore.log"))
+	return runcCRIU(ctx, o.Slot, "restore", images)
+}
+
+// runcCRIU runs `runc checkpoint` or `runc restore` in a slot.
+func runcCRIU(ctx context.Context, slot, verb, images string, flags ...string) error {
+	bundle := bundleOf(slot)
+	args := append([]string{verb, "--tcp-established", "--image-path", images, "--work-path", bundle}, flags...)
+	log := "dump.log"
+	if verb == "restore" {
+		args = append(args, "-d", "--bundle", bundle)
+		log = "restore.log"
 	}
-	return errors.Join(os.RemoveAll(images), os.RemoveAll(images+".copy"))
+	if err := plainRunc(ctx, slot, append(args, baselineName)...); err != nil {
+		return criuError(err, filepath.Join(bundle, log))
+	}
+	return nil
 }
 
 // criuError appends the first error in CRIU's log to err.

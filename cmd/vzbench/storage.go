@@ -3,28 +3,26 @@ package main
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 )
 
-// Sizes and goal of the storage set.
+// Sizes of the storage set.
 const (
 	snapshotMiB    = 2048
-	goalAfterCopy  = 1 / 0.7 // time per transaction after a snapshot, over that before it
-	secondsPerSide = 60      // of pgbench, before and after a snapshot
+	secondsPerSide = 60 // of pgbench, before and after a snapshot
 )
 
 // storageCases returns the cases of the storage set.
 func storageCases() []benchmark {
 	cases := []benchmark{
-		{name: "first-run", set: storageSet, runs: 6, run: firstRun},
-		{name: "commands", set: storageSet, runs: 10, run: everydayCommands},
+		{name: "first-run", set: "storage", runs: 6, run: firstRun},
+		{name: "commands", set: "storage", runs: 10, run: everydayCommands},
 	}
 	for _, d := range []disks{{"reserved", []string{"--reserve-disk"}}, {"thin", nil}} {
-		cases = append(cases, benchmark{name: "xfs-" + d.name, set: storageSet, runs: 4, run: d.copies},
-			benchmark{name: "xfs-pgbench-" + d.name, set: storageSet, runs: 3, run: d.pgbench})
+		cases = append(cases, benchmark{name: "xfs-" + d.name, set: "storage", runs: 4, run: d.copies},
+			benchmark{name: "xfs-pgbench-" + d.name, set: "storage", runs: 3, run: d.pgbench})
 	}
 	return cases
 }
@@ -72,16 +70,6 @@ func (v *build) importAfterRestart(ctx context.Context, template string) error {
 	return nil
 }
 
-// timed runs a vzcluster command while nothing waits to be written, and returns its time in ms.
-func (v *build) timed(ctx context.Context, args ...string) (float64, error) {
-	if err := flush(); err != nil {
-		return 0, err
-	}
-	begin := time.Now()
-	_, err := v.run(ctx, nil, args...)
-	return ms(time.Since(begin)), err
-}
-
 // usedSpace returns the MiB in use on the first host's file system, once they no longer change. XFS frees the blocks of
 // a deleted file in the background.
 func (v *build) usedSpace(ctx context.Context) (used float64, err error) {
@@ -98,20 +86,6 @@ func (v *build) usedSpace(ctx context.Context) (used float64, err error) {
 	return used, err
 }
 
-// alternate calls measure for each side, in pairs whose order alternates.
-func alternate[T any](sides []T, pairs int, measure func(T) error) error {
-	order := slices.Clone(sides)
-	for range pairs {
-		for _, v := range order {
-			if err := measure(v); err != nil {
-				return err
-			}
-		}
-		slices.Reverse(order)
-	}
-	return nil
-}
-
 // copies measures the time and the space of a snapshot, and of a clone, of a running container with 2 GiB on XFS.
 func (d disks) copies(ctx context.Context, b *bench, pairs int) (results []result, err error) {
 	builds, err := b.builds(ctx, 1, d.flags...)
@@ -122,7 +96,7 @@ func (d disks) copies(ctx context.Context, b *bench, pairs int) (results []resul
 		if err := v.startOnXFS(ctx, "busybox"); err != nil {
 			return nil, err
 		}
-		if _, err := v.run(ctx, nil, "exec", "c", "--", "dd", "if=/dev/urandom", "of=/data", "bs=1M", "conv=fsync",
+		if err := v.do(ctx, "exec", "c", "--", "dd", "if=/dev/urandom", "of=/data", "bs=1M", "conv=fsync",
 			fmt.Sprint("count=", b.sized(snapshotMiB))); err != nil {
 			return nil, err
 		}
@@ -149,7 +123,7 @@ func (d disks) copies(ctx context.Context, b *bench, pairs int) (results []resul
 			}
 			times.add(v, took)
 			space.add(v, after-before)
-			b.logf("%s, %s: %.0f ms, %.0f MiB", name, v.name, took, after-before)
+			logf("%s, %s: %.0f ms, %.0f MiB", name, v.name, took, after-before)
 			return v.runAll(ctx, c.remove)
 		})
 		if err != nil {
@@ -162,7 +136,7 @@ func (d disks) copies(ctx context.Context, b *bench, pairs int) (results []resul
 
 // pgbench compares the minute after a snapshot on XFS with the minute before it. It needs no baseline.
 func (d disks) pgbench(ctx context.Context, b *bench, runs int) ([]result, error) {
-	v := &build{name: "ours", binary: b.options.binary}
+	v := b.options.builds()[0]
 	if err := v.up(ctx, 1, d.flags...); err != nil {
 		return nil, err
 	}
@@ -198,13 +172,13 @@ func (d disks) pgbench(ctx context.Context, b *bench, runs int) ([]result, error
 		if err := measure(&after, checkpoint, []string{"snapshot", "create", "c", "s"}); err != nil {
 			return nil, err
 		}
-		b.logf("pgbench: %.0f transactions per second before the snapshot, %.0f after it", 1000/last(before),
+		logf("pgbench: %.0f transactions per second before the snapshot, %.0f after it", 1000/last(before),
 			1000/last(after))
-		if _, err := v.run(ctx, nil, "snapshot", "rm", "c", "s"); err != nil {
+		if err := v.do(ctx, "snapshot", "rm", "c", "s"); err != nil {
 			return nil, err
 		}
 	}
-	return []result{compare("xfs-pgbench-"+d.name+"-transaction", after, before, new(goalAfterCopy))}, nil
+	return []result{compare("xfs-pgbench-"+d.name+"-transaction", after, before)}, nil
 }
 
 // firstRun measures `run --wait` of Debian on a host that lacks the template.
@@ -219,7 +193,7 @@ func firstRun(ctx context.Context, b *bench, pairs int) ([]result, error) {
 			return nil, err
 		}
 		// This container keeps the copy of host1 from being collected.
-		if _, err := v.run(ctx, nil, "create", "keeper", "--template", template, "--host", "host1"); err != nil {
+		if err := v.do(ctx, "create", "keeper", "--template", template, "--host", "host1"); err != nil {
 			return nil, err
 		}
 	}
@@ -233,10 +207,10 @@ func firstRun(ctx context.Context, b *bench, pairs int) ([]result, error) {
 			return err
 		}
 		times.add(v, took)
-		b.logf("first-run, %s: %.0f ms", v.name, took)
+		logf("first-run, %s: %.0f ms", v.name, took)
 		return waitUntil(ctx, "host2 to delete the template", time.Second, func() (bool, error) {
 			_, _ = v.run(ctx, nil, "template", "gc", "--older", "0s") // it keeps a copy during a cleanup
-			left, err := v.run(ctx, nil, v.on("host2", "ls", "-A", hostData+"/templates")...)
+			left, err := v.exec(ctx, "host2", "ls", "-A", hostData+"/templates")
 			return len(left) == 0, err
 		})
 	})

@@ -1,10 +1,11 @@
-// Command load is the workload that the benchmarks migrate, and its clients. As PID 1 of a container it holds memory,
+// Command load is the workload that the benchmarks migrate, and its clients. In a container it holds memory,
 // dirties part of it, sends stamps and serves TCP. Its clients detect downtime and broken connections from outside.
 //
 //	load serve PORT MIB          hold MIB MiB of memory and serve PORT
-//	load echo ADDR:PORT          send a message every 2 ms; print one record per reply, like stamp receive
+//	load receive PORT ADDR       print one record per stamp from ADDR: its number and Unix nanoseconds, little-endian
+//	load tick                    print one record every 5 ms
 //	load ask ADDR:PORT WORDS...  send one command; fail unless the reply is ok
-//	load hold ADDR:PORT N        open N connections; for each line on stdin, print how many still echo
+//	load hold ADDR:PORT N        open N connections; at the end of stdin, fail unless all still echo
 //	load write ADDR:PORT         store 1 MB per second on the server; print one record per acknowledged block
 //	load get URL                 request a page every 50 ms over a new connection; print one record per success
 //	load fill KIND ADDR:PORT MIB     store MIB MiB on a server; KIND is memory (this program), redis or postgres
@@ -44,26 +45,22 @@ const (
 )
 
 func main() {
-	err := errors.New("usage: load serve PORT MIB, load echo ADDR:PORT, load ask ADDR:PORT WORDS..., load hold " +
-		"ADDR:PORT N, load write ADDR:PORT, load get URL, load sessions ADDR:PORT N, or " +
-		"load fill|request KIND ADDR:PORT MIB")
+	err := errors.New("usage: see 'go doc ./cmd/vzbench/load'")
 	switch {
 	case len(os.Args) == 4 && os.Args[1] == "serve":
 		err = serve(os.Args[2], os.Args[3])
-	case len(os.Args) == 3 && os.Args[1] == "echo":
-		err = echo(os.Args[2], os.Stdout)
+	case len(os.Args) == 4 && os.Args[1] == "receive":
+		err = receive(os.Args[2], os.Args[3])
+	case len(os.Args) == 2 && os.Args[1] == "tick":
+		err = tick(os.Stdout)
 	case len(os.Args) == 3 && os.Args[1] == "write":
 		err = writeBlocks(os.Args[2], os.Stdout)
 	case len(os.Args) == 3 && os.Args[1] == "get":
 		err = get(os.Args[2], os.Stdout)
 	case len(os.Args) > 3 && os.Args[1] == "ask":
-		if err = ask(os.Args[2], os.Args[3:]); err == nil {
-			os.Exit(0)
-		}
+		err = ask(os.Args[2], os.Args[3:])
 	case len(os.Args) == 5 && os.Args[1] == "fill":
-		if err = fill(os.Args[2], os.Args[3], os.Args[4]); err == nil {
-			os.Exit(0)
-		}
+		err = fill(os.Args[2], os.Args[3], os.Args[4])
 	case len(os.Args) == 5 && os.Args[1] == "request":
 		err = request(os.Args[2], os.Args[3], os.Args[4], os.Stdout)
 	case len(os.Args) == 4 && os.Args[1] == "sessions":
@@ -71,8 +68,10 @@ func main() {
 	case len(os.Args) == 4 && os.Args[1] == "hold":
 		err = hold(os.Args[2], os.Args[3])
 	}
-	fmt.Fprintln(os.Stderr, "load:", err)
-	os.Exit(1)
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "load:", err)
+		os.Exit(1)
+	}
 }
 
 // server is the process inside the container.
@@ -168,16 +167,6 @@ func (s *server) command(words []string) error {
 	return fmt.Errorf("there is no command %q", strings.Join(words, " "))
 }
 
-// stamp sends numbered datagrams forever, ignoring errors.
-func stamp(conn net.Conn) {
-	var b [8]byte
-	for n := uint64(1); ; n++ {
-		binary.LittleEndian.PutUint64(b[:], n)
-		_, _ = conn.Write(b[:])
-		time.Sleep(period)
-	}
-}
-
 // keepDirty writes to random pages at a steady rate.
 func (s *server) keepDirty() {
 	const step = 20 * time.Millisecond
@@ -230,40 +219,7 @@ func dial(addr string) (net.Conn, error) {
 	return c, err
 }
 
-// echo sends messages without waiting for replies, and writes a record per reply. It returns when the connection
-// closes.
-func echo(addr string, out io.Writer) error {
-	c, err := dial(addr)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	go func() {
-		var b [8]byte
-		for n := uint64(1); ; n++ {
-			binary.LittleEndian.PutUint64(b[:], n)
-			if _, err := c.Write(b[:]); err != nil {
-				return
-			}
-			time.Sleep(period)
-		}
-	}()
-	var b [8]byte
-	for want := uint64(1); ; want++ {
-		if _, err := io.ReadFull(c, b[:]); err != nil {
-			return fmt.Errorf("the echo connection broke: %w", err)
-		}
-		if got := binary.LittleEndian.Uint64(b[:]); got != want {
-			return fmt.Errorf("got reply %d, want %d", got, want)
-		}
-		record := binary.LittleEndian.AppendUint64(b[:], uint64(time.Now().UnixNano()))
-		if _, err := out.Write(record); err != nil {
-			return err
-		}
-	}
-}
-
-// hold keeps connections open. For each line on stdin, it prints how many still echo.
+// hold opens connections and prints a line when all of them echo. At the end of stdin, it checks them again.
 func hold(addr, count string) error {
 	n, err := strconv.Atoi(count)
 	if err != nil {
@@ -275,25 +231,21 @@ func hold(addr, count string) error {
 			return fmt.Errorf("connection %d: %w", i, err)
 		}
 	}
-	in := bufio.NewScanner(os.Stdin)
-	for in.Scan() {
-		alive := 0
-		for i, c := range conns {
-			if echoes(c, byte(i)) {
-				alive++
-			}
-		}
-		fmt.Println(alive)
+	if err := checkEchoes(conns); err != nil {
+		return err
 	}
-	return errors.New("stdin was closed")
+	fmt.Println()
+	_, _ = io.Copy(io.Discard, os.Stdin) // an error also ends it
+	return checkEchoes(conns)
 }
 
-func echoes(c net.Conn, b byte) bool {
-	_ = c.SetDeadline(time.Now().Add(20 * time.Second))
-	if _, err := c.Write([]byte{b}); err != nil {
-		return false
+func checkEchoes(conns []net.Conn) error {
+	for i, c := range conns {
+		_ = c.SetDeadline(time.Now().Add(20 * time.Second))
+		_, _ = c.Write([]byte{1}) // the read reports a failure
+		if _, err := c.Read(make([]byte, 1)); err != nil {
+			return fmt.Errorf("connection %d of %d broke: %w", i+1, len(conns), err)
+		}
 	}
-	var got [1]byte
-	_, err := io.ReadFull(c, got[:])
-	return err == nil && got[0] == b
+	return nil
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"encoding/binary"
 	"testing"
 	"time"
 
@@ -42,22 +41,5 @@ func TestArrivalUsesKernelTimestamp(t *testing.T) {
 	const noise = int64(time.Millisecond)
 	if got := arrival(oob[:n]); got < before-noise || got > after+noise {
 		t.Errorf("received %d ns after it was sent", got-before)
-	}
-}
-
-func TestArrivalOfAMessage(t *testing.T) {
-	data := make([]byte, 16)
-	binary.NativeEndian.PutUint64(data, 3)
-	binary.NativeEndian.PutUint64(data[8:], 7)
-	message := make([]byte, unix.CmsgSpace(16))
-	binary.NativeEndian.PutUint64(message, uint64(unix.CmsgLen(16)))
-	binary.NativeEndian.PutUint32(message[8:], unix.SOL_SOCKET)
-	binary.NativeEndian.PutUint32(message[12:], unix.SO_TIMESTAMPNS)
-	copy(message[16:], data)
-	if got := arrival(message); got != 3_000_000_007 {
-		t.Errorf("%d", got)
-	}
-	if got := arrival(nil); time.Since(time.Unix(0, got)) > time.Minute {
-		t.Errorf("without a time stamp: %d", got)
 	}
 }

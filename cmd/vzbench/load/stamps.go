@@ -1,15 +1,9 @@
-// Command stamp measures downtime. In a container it sends a numbered datagram every 2 ms, and on another machine it
-// records when the kernel received each one. It is a separate, small program because it is checkpointed with the
-// container.
-//
-//	stamp send ADDR:PORT       send until killed
-//	stamp receive PORT ADDR    print one record per datagram from ADDR: its number and Unix nanoseconds, little-endian
 package main
 
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
+	"io"
 	"net"
 	"net/netip"
 	"os"
@@ -18,34 +12,6 @@ import (
 
 	"golang.org/x/sys/unix"
 )
-
-const period = 2 * time.Millisecond
-
-func main() {
-	err := errors.New("usage: stamp send ADDR:PORT, or stamp receive PORT ADDR")
-	switch {
-	case len(os.Args) == 3 && os.Args[1] == "send":
-		err = send(os.Args[2])
-	case len(os.Args) == 4 && os.Args[1] == "receive":
-		err = receive(os.Args[2], os.Args[3])
-	}
-	fmt.Fprintln(os.Stderr, err)
-	os.Exit(1)
-}
-
-// send sends numbered datagrams forever, ignoring errors.
-func send(address string) error {
-	conn, err := net.Dial("udp4", address)
-	if err != nil {
-		return err
-	}
-	var stamp [8]byte
-	for n := uint64(1); ; n++ {
-		binary.LittleEndian.PutUint64(stamp[:], n)
-		_, _ = conn.Write(stamp[:])
-		time.Sleep(period)
-	}
-}
 
 // receive uses the kernel's timestamps, because on a busy machine this process may run long after a datagram arrived.
 func receive(port, address string) error {
@@ -100,4 +66,23 @@ func arrival(control []byte) int64 {
 		}
 	}
 	return time.Now().UnixNano()
+}
+
+// stamp sends numbered datagrams forever, ignoring errors.
+func stamp(conn net.Conn) {
+	var b [8]byte
+	for n := uint64(1); ; n++ {
+		binary.LittleEndian.PutUint64(b[:], n)
+		_, _ = conn.Write(b[:])
+		time.Sleep(period)
+	}
+}
+
+// tick prints records until that fails.
+func tick(out io.Writer) (err error) {
+	for n := uint64(1); err == nil; n++ {
+		time.Sleep(5 * time.Millisecond)
+		err = printRecord(out, n)
+	}
+	return err
 }

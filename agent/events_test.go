@@ -73,7 +73,7 @@ func TestTimeline(t *testing.T) {
 	events := waitForEvents(leader, api.EventQuery{Container: "web"}, cluster.TypeContainerCreated,
 		cluster.TypeContainerStarted, cluster.TypeContainerDestroyed)
 	destroyed := func(e api.Event) bool {
-		return e.Message == "destroy a container: web" && e.Container == web.ID && e.User != "" &&
+		return e.Message == e.User+" asked to destroy container web" && e.Container == web.ID && e.User != "" &&
 			e.Address == "local" && e.Host == other.Config.Name
 	}
 	if len(slices.DeleteFunc(slices.Clone(events), func(e api.Event) bool { return !destroyed(e) })) != 1 {

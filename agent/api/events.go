@@ -21,13 +21,25 @@ type Event struct {
 	Host      string            `json:"host,omitempty"`      // for a request: the host that received it
 	Operation string            `json:"operation,omitempty"`
 	Resource  string            `json:"resource,omitempty"` // limit.hit: the user beancounter
-	Message   string            `json:"message"`
+	Message   string            `json:"message"`            // a sentence, which Detail continues
 	Detail    string            `json:"detail,omitempty"`
 	Count     int64             `json:"count"` // occurrences that the event stands for, the first of them at Time
 	User      string            `json:"user,omitempty"`
 	Address   string            `json:"address,omitempty"`
 	Request   string            `json:"request,omitempty"` // method and path
 	Outcome   string            `json:"outcome,omitempty"` // OutcomeOK, OutcomeAccepted or an error code
+}
+
+// Text returns the message and its detail as one sentence.
+func (e Event) Text() string {
+	first, _, _ := strings.Cut(e.Detail, " ")
+	switch first {
+	case "":
+		return e.Message
+	case "on", "from", "with":
+		return e.Message + " " + e.Detail
+	}
+	return e.Message + ": " + e.Detail
 }
 
 // The outcomes of a request that has not failed.

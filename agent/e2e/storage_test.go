@@ -58,7 +58,7 @@ func TestDiskLimits(t *testing.T) {
 	holds("at first")
 	k.inside("roams", "dd if=/dev/zero of=/big bs=1M count=90 2>/dev/null; sync")
 	k.waitFor("an event says that the disk was full", recoveryTimeout, func() error {
-		if output := k.vz("events", "roams"); !strings.Contains(output, "its disk was full") {
+		if output := k.vz("events", "roams"); !strings.Contains(output, "roams's disk was full") {
 			return fmt.Errorf("the events are %q", output)
 		}
 		return nil

@@ -77,9 +77,9 @@ func TestLoginLinkWorksOnce(t *testing.T) {
 	u.Want(http.StatusOK, api.RouteProjectCreate, `{"name":"acme"}`)
 	agenttest.Eventually(t, "the timeline names the user", func() error {
 		events := decodeAs[api.EventPage](u, api.RouteEvents, "").Events
-		for _, action := range []string{"create a login link", "log in with a login link", "create a project"} {
+		for _, action := range []string{"create a login link", "log in with a login link", "create project acme"} {
 			if !slices.ContainsFunc(events,
-				func(e api.Event) bool { return e.User == me.User && strings.HasPrefix(e.Message, action) }) {
+				func(e api.Event) bool { return e.User == me.User && strings.HasSuffix(e.Message, action) }) {
 				return fmt.Errorf("no event %q in %+v", action, events)
 			}
 		}

@@ -137,13 +137,14 @@ func view(e *cluster.TimelineEvent, caller rpc.Caller) (_ api.Event, visible boo
 	out := api.Event{
 		ID: e.ID, Time: e.Time, Type: e.Type, Project: e.Project, Container: e.Container, Name: e.Name,
 		Operation: e.Operation,
-		Resource:  e.Resource, Message: e.Message, Count: cmp.Or(e.Count, 1), Outcome: e.Outcome,
+		Resource:  e.Resource, Count: cmp.Or(e.Count, 1), Outcome: e.Outcome,
 	}
 	if !caller.Confined || e.Confined {
 		out.User = e.User
 		out.Address = e.Address
 		out.Request = e.Request
 	}
+	out.Message = sentence(e, out.User)
 	if !caller.Confined {
 		out.Host = e.Host
 		out.Detail = e.Detail

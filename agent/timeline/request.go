@@ -4,12 +4,12 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
-	"fmt"
 	"maps"
 	"net/http"
 	"net/url"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -27,7 +27,7 @@ type request struct {
 	started      time.Time
 	method, path string
 	values       map[string]string // of the route's placeholders
-	objects      []string          // those values that name something, in order
+	objects      []object          // those values that name something, in order
 	query        string
 	container    *cluster.Container // that the path named at the start
 
@@ -40,11 +40,17 @@ func newRequest(route api.RouteInfo, r *http.Request, s *state.State) request {
 		route: route, kind: kindOf(route), caller: rpc.CallerOf(r.Context()), started: time.Now(),
 		method: r.Method, path: r.URL.Path, query: r.URL.RawQuery, values: map[string]string{},
 	}
-	for part := range strings.SplitSeq(route.Route.Path(), "/") {
+	parts := strings.Split(route.Route.Path(), "/")
+	for i, part := range parts {
 		if name := strings.Trim(part, "{.}"); strings.HasPrefix(part, "{") {
 			q.values[name] = r.PathValue(name)
-			if name != "action" {
-				q.objects = append(q.objects, q.values[name])
+			switch name {
+			case "action":
+			case "host":
+				q.objects = append(q.objects, object{name, q.values[name]})
+			default: // the collection precedes it, in the path of an orphan also its host
+				collection := strings.Replace(parts[i-1], "{host}", "orphans", 1)
+				q.objects = append(q.objects, object{kindIn(collection), q.values[name]})
 			}
 		}
 	}
@@ -104,12 +110,12 @@ func (q *request) event(s *state.State) (e cluster.TimelineEvent, wanted bool) {
 		return e, false
 	}
 	e = cluster.TimelineEvent{
-		Time: q.started, Type: q.kind, Outcome: api.OutcomeOK, Message: q.action(), Request: q.method + " " + q.path,
+		Time: q.started, Type: q.kind, Outcome: api.OutcomeOK, Request: q.method + " " + q.path,
 		User: q.caller.User, Address: q.caller.Address, Confined: q.caller.Confined,
 	}
 	fields := decodeFields(q.body)
 	reply := decodeFields(q.response)
-	notes := []string{q.parameters(fields)}
+	var failure string
 	switch {
 	case q.failed():
 		e.Type = cluster.TypeRequestRefused
@@ -117,22 +123,25 @@ func (q *request) event(s *state.State) (e cluster.TimelineEvent, wanted bool) {
 			e.Type = cluster.TypeRequestFailed
 		}
 		e.Outcome = cmp.Or(text(reply, "code"), string(api.CodeFailed))
-		e.Message += " (" + e.Outcome + ")"
+		failure = "error: " + strings.ReplaceAll(e.Outcome, "_", " ")
 		// An error about invalid input quotes that input.
 		mayQuoteSecret := e.Outcome == string(api.CodeUsage) || q.secret()
 		if denied || !mayQuoteSecret {
-			notes = append(notes, text(reply, "message"))
+			failure = cmp.Or(text(reply, "message"), failure)
 		}
 		reply = nil
 	case q.status == 0:
 		e.Outcome = api.OutcomeAccepted
 	}
+	q.attribute(&e, s, fields, reply)
+	parameters := q.parameters(fields)
+	e.Message = q.action(e.Name, parameters)
+	notes := []string{q.describe(parameters), failure}
 	e.Detail = strings.Join(slices.DeleteFunc(notes, func(s string) bool { return s == "" }), "; ")
-	if e.Confined && e.Detail != "" { // it has only what the user has sent and received
-		e.Message = e.Message + "; " + e.Detail
+	if e.Confined { // it has only what the user has sent and received
+		e.Message = api.Event{Message: e.Message, Detail: e.Detail}.Text()
 		e.Detail = ""
 	}
-	q.attribute(&e, s, fields, reply)
 	if name := text(reply, "user"); q.route.Route.LogsIn() && name != "" { // the sender has no user until the response
 		e.User = name
 		if u := s.User(name); u != nil && u.Project != "" { // its logins must not displace the administrators' records
@@ -154,30 +163,6 @@ func (q *request) secret() bool {
 		api.RouteSessionCreate, api.RoutePasswordLogin, api.RouteOIDCLogin, api.RouteAccountPassword,
 		api.RouteAccountTOTP, api.RouteUserPassword, api.RouteOIDCSet,
 	}, q.route.Route)
-}
-
-// action says in words what was requested, such as "stop a container: web".
-func (q *request) action() string {
-	action := q.route.Summary
-	if end := strings.IndexAny(action, ";("); end >= 0 {
-		action = strings.TrimSpace(action[:end])
-	}
-	switch {
-	case action == "":
-		return "call " + q.method + " " + q.path
-	case q.route.Route == api.RouteExec:
-		action = "exec in a container"
-	case q.route.Route == api.RouteAction:
-		action = q.values["action"] + " a container"
-	case q.route.Route == api.RoutePlanAction:
-		action = q.values["action"] + " a plan"
-	default:
-		action = strings.ToLower(action[:1]) + action[1:]
-	}
-	if len(q.objects) > 0 {
-		action += ": " + strings.Join(q.objects, " ")
-	}
-	return action
 }
 
 // attribute sets the event's project and container. An attempt belongs to no project that its sender could choose
@@ -224,41 +209,21 @@ func (q *request) attribute(e *cluster.TimelineEvent, s *state.State, fields, re
 		text(fields, "project")))
 }
 
-// parameters lists the parameters of the query and the fields of the body. It gives the values of numbers and flags,
-// and of the few text fields that cannot hold a secret.
-func (q *request) parameters(fields map[string]any) string {
+// parameters returns the parameters of the query and the fields of the body, unless they are not to be recorded.
+func (q *request) parameters(fields map[string]any) map[string]any {
 	if q.kind == "" || q.caller.User == "" {
-		return ""
+		return nil
 	}
 	all := map[string]any{}
 	maps.Copy(all, fields)
 	query, _ := url.ParseQuery(q.query) // it skips what the handler skips
 	for name := range query {
 		all[name] = query.Get(name)
-	}
-	plain := []string{
-		"name", "template", "host", "to", "mode", "state", "role", "project", "user", "network", "path", "ram", "disk",
-		"size", "force", "now", "target",
-	}
-	var list []string
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		value := fmt.Sprint(all[name])
-		_, isText := all[name].(string)
-		_, isNumber := all[name].(json.Number)
-		isPlainText := isText && slices.Contains(plain, name)
-		printable := isNumber || isPlainText
-		secret := q.secret() || strings.EqualFold(name, "password")
-		switch {
-		case all[name] == nil, all[name] == false, value == "", value == "map[]", value == "[]":
-		case all[name] == true:
-			list = append(list, name)
-		case printable && !secret:
-			list = append(list, name+"="+value)
-		default:
-			list = append(list, name+"=...")
+		if strings.Contains(q.route.Summary, "?"+name+"=1") {
+			all[name], _ = strconv.ParseBool(query.Get(name)) // as rpc.Flag
 		}
 	}
-	return strings.Join(list, " ")
+	return all
 }
 
 // decodeFields returns the fields of a JSON object, or nil.

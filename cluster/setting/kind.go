@@ -23,6 +23,7 @@ type Kind struct {
 	List     bool         // its text is a list of words, so its flag is repeatable
 	Verbatim bool         // spaces around a word belong to it
 
+	suffix string // follows the unit in a message
 	parse  func(words []string) (any, error)
 	format func(value any) []string
 	show   func(value any) string                                   // nil: as format
@@ -108,6 +109,7 @@ func size(parse func(string) (int64, error), add func(string, **int64, int64, in
 	k := scalar("size", parse, ExactSize)
 	k.bytes = parse
 	k.add = add
+	k.suffix = suffix
 	k.show = func(v any) string { return cluster.Bytes(v.(int64)) + suffix }
 	return k
 }
@@ -186,6 +188,15 @@ func (k Kind) Decode(raw json.RawMessage) (any, error) {
 		}
 	}
 	return to.Elem().Interface(), err
+}
+
+// Describe returns a JSON value of a request as exact text with its unit, such as "1G" or "10M/s".
+func (k Kind) Describe(raw json.RawMessage) (string, error) {
+	value, err := k.Decode(raw)
+	if err != nil {
+		return "", err
+	}
+	return cmp.Or(strings.Join(k.format(value), ", "), "none") + k.suffix, nil
 }
 
 // prefersText reports whether a JSON value that can be read as words is parsed as the text form. Decoded says whether

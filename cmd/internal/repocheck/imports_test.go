@@ -273,7 +273,7 @@ func rules() []rule {
 		{"agent/notify/mailtest", nil, "test helpers know nothing of what they test"},
 		{"agent/upgrade", shared, "it only reads the state, and reports one fact"},
 		{"agent/diagnostics", shared, "it only reads what other parts know"},
-		{"agent/timeline", shared, "it serves and records events for every other part"},
+		{"agent/timeline", append(shared, "cluster/setting"), "it serves and records events for every other part"},
 		{
 			"agent/certs", append(shared, "cluster/trust", "cluster/raftstore"),
 			"it keeps credentials and knows nothing of containers",
@@ -439,9 +439,9 @@ func confined() map[string][]string {
 		"github.com/google/renameio":    {"runtime/sys/atomicfile"},
 		"github.com/danielgtaylor/huma": {"agent/api/openapi"},
 		"github.com/urfave/cli":         {"cmd/..."},
-		// agent/store uses only raft.StreamLayer; vzbench uses plain raft voters as a baseline.
-		"github.com/hashicorp/raft":        {"cluster/raftstore", "cmd/vzbench", "agent/store"},
-		"github.com/hashicorp/raft-boltdb": {"cluster/raftstore", "cmd/vzbench"},
+		// agent/store uses only raft.StreamLayer.
+		"github.com/hashicorp/raft":        {"cluster/raftstore", "agent/store"},
+		"github.com/hashicorp/raft-boltdb": {"cluster/raftstore"},
 		"github.com/hashicorp/go-hclog":    {"cluster/raftstore"},
 		"github.com/hashicorp/memberlist":  {"cluster/gossip"},
 		"github.com/wneessen/go-mail":      {"agent/notify"},

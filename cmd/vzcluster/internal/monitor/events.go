@@ -106,10 +106,7 @@ func eventsView(events []api.Event) view.View {
 }
 
 func eventText(ev api.Event) string {
-	text := ev.Message
-	if ev.Detail != "" {
-		text += "; " + ev.Detail
-	}
+	text := ev.Text()
 	if ev.Count > 1 {
 		text += fmt.Sprintf(" (%d times)", ev.Count)
 	}

@@ -16,7 +16,7 @@ func TestEvents(t *testing.T) {
 			},
 			{
 				ID: 8, Time: clitest.At(1), Type: "request.change", User: "alice", Address: "192.0.2.7",
-				Message: "drain", Detail: "host=host2", Count: 1,
+				Message: "alice asked to drain host2", Detail: "with force", Count: 1,
 			},
 		}},
 		api.RouteBeancounters: []api.Beancounter{
@@ -25,7 +25,7 @@ func TestEvents(t *testing.T) {
 		},
 	})
 	want := `TIME                  TYPE            PROJECT  CONTAINER  USER               EVENT
-2026-03-01T12:00:01Z  request.change  -        -          alice (192.0.2.7)  drain; host=host2
+2026-03-01T12:00:01Z  request.change  -        -          alice (192.0.2.7)  alice asked to drain host2 with force
 2026-03-01T12:00:05Z  limit.hit       default  web (101)  -                  it hit its limit of 40 processes (3 times)
 `
 	if r := f.Run("events", "web"); r.Stdout != want || r.Code != 0 {

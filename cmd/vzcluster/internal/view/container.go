@@ -243,16 +243,17 @@ func labels(m map[string]string) string {
 
 // history lists the placement decisions, one per line.
 func history(events []cluster.Event) string {
+	words := map[string]string{
+		cluster.EventPlaced: "placed on TO", cluster.EventMoved: "moved from FROM to TO",
+		cluster.EventStayed:     "stayed on FROM instead of moving to TO",
+		cluster.EventLagging:    "its standby on TO lagged behind",
+		cluster.EventCopyLost:   "its standby on TO lost its copy",
+		cluster.EventFailedOver: "failed over from FROM to TO", cluster.EventBlocked: "could not fail over to TO",
+	}
 	var lines []string
 	for _, ev := range events {
-		line := Time(ev.At) + " " + ev.What
-		switch {
-		case ev.From != "" && ev.To != "":
-			line += fmt.Sprintf(" %s -> %s", ev.From, ev.To)
-		case ev.To != "":
-			line += " on " + ev.To
-		}
-		lines = append(lines, line+": "+Dash(ev.Why))
+		what := strings.NewReplacer("FROM", ev.From, "TO", ev.To).Replace(cmp.Or(words[ev.What], ev.What))
+		lines = append(lines, strings.TrimSuffix(Time(ev.At)+" "+what+": "+ev.Why, ": "))
 	}
 	return strings.Join(lines, "\n")
 }

@@ -59,6 +59,19 @@ export function Timeline() {
   );
 }
 
+/** The message of an event, in which the container's name is a link. */
+function Sentence({ event: { message, name, container } }: { event: Event }) {
+  const at = name && container ? message.search(new RegExp(`\\b${name}\\b`)) : -1;
+  if (at < 0) return <>{message}</>;
+  return (
+    <>
+      {message.slice(0, at)}
+      <a href={href("containers", container!)}>{name}</a>
+      {message.slice(at + name!.length)}
+    </>
+  );
+}
+
 function Events({ filter }: { filter: string }) {
   const { cluster } = useAccess();
   const address = (before: number | "end") => `/v1/events?before=${before}&limit=${pageSize}&${filter}`;
@@ -74,12 +87,7 @@ function Events({ filter }: { filter: string }) {
         <small class="only-phone">
           {dateTime(e.time)} · {e.type}
         </small>
-        {e.container && (
-          <>
-            <a href={href("containers", e.container)}>{e.name || e.container}</a>:{" "}
-          </>
-        )}
-        {e.message} {e.operation && cluster && <a href={href("plans", e.operation)}>details</a>}{" "}
+        <Sentence event={e} /> {e.operation && cluster && <a href={href("plans", e.operation)}>details</a>}{" "}
         {e.count > 1 && <Badge>{e.count} times</Badge>}
       </p>
       {e.detail && <div class="muted">{e.detail}</div>}

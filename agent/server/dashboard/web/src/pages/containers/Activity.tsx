@@ -1,6 +1,6 @@
 import { History } from "lucide-preact";
 import { path, useQuery, type Container, type Event, type EventPage } from "../../api";
-import { dateTime, sentence } from "../../format";
+import { dateTime } from "../../format";
 import { Empty, Loaded, Panel, State, Table, Time, type Tone } from "../../kit";
 import { href } from "../../router";
 
@@ -21,10 +21,7 @@ export function RecentActivity() {
   const item = (event: Event) => (
     <li key={event.id} class="activity">
       <span class={`dot ${toneOfEvent(event)}`} />
-      <span class="grow">
-        <strong>{event.name}</strong>
-        {event.name && ":"} {event.message}
-      </span>
+      <span class="grow">{event.message}</span>
       <small>
         <Time value={event.time} />
       </small>
@@ -64,7 +61,7 @@ export function ContainerEvents({ container }: { container: Container }) {
                 wrap: true,
                 cell: (e) => (
                   <>
-                    {sentence(e.message)} {e.count > 1 && `(${e.count} times) `}
+                    {e.message} {e.count > 1 && `(${e.count} times) `}
                     {e.detail && (
                       <p>
                         <small>{e.detail}</small>

@@ -3,15 +3,23 @@
 # sudo's PATH usually lacks /usr/local/go/bin.
 GO ?= $(shell command -v go || ls /usr/local/go/bin/go 2>/dev/null)
 export GO
-# The tests run the go command too.
-export PATH := $(PATH)$(if $(findstring /,$(GO)),:$(dir $(GO)))
+# The tests run the go command too. cron and su leave the sbin directories out of PATH, and systemd sets no HOME.
+export PATH := $(PATH)$(if $(findstring /,$(GO)),:$(dir $(GO))):/usr/sbin:/sbin
+export HOME := $(or $(HOME),$(shell getent passwd "$$(id -u)" | cut -d : -f 6))
 PACKAGING = cmd/vzcluster/packaging
-VERSION ?= $(shell sh $(PACKAGING)/version.sh)
+STEP = sh cmd/vzcluster/setup.sh step
+
+# With these variables, git reads a checkout that another user owns, and leaves its index to that user.
+GIT_ENV = GIT_OPTIONAL_LOCKS=0 GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0=safe.directory GIT_CONFIG_VALUE_0="$$(pwd -P)"
+VERSION ?= $(shell $(GIT_ENV) sh $(PACKAGING)/version.sh)
 
 # The tests build programs too. With the same settings everywhere, each package is compiled only once.
 TEST_TARGETS = test-unit test-race test test-rest test-long test-kernels fixtures
+# Only a debugger reads DWARF, and the compiler needs a tenth less time without it.
+COMPILE = -trimpath -tags=urfave_cli_no_docs -gcflags=all=-dwarf=false
 build demo check $(TEST_TARGETS): export CGO_ENABLED = 0
-build demo check $(TEST_TARGETS): export GOFLAGS += -trimpath
+build demo check $(TEST_TARGETS): export GOFLAGS += $(COMPILE)
+check $(TEST_TARGETS): export GOFLAGS += -buildvcs=false
 
 # The compiler, the linker and the tests are faster if they collect garbage less often. Agents in labs are unaffected.
 build demo check $(TEST_TARGETS): export GOGC ?= 300
@@ -53,31 +61,31 @@ test-long: out/tools/sshd out/tools/tofu
 # The name of libevent differs between Debian 12 and 13.
 out/tools/nsd: | setup
 	@$(TEMPORARY) && $(call UNPACK,nsd) && \
-	sh $(CURDIR)/cmd/vzcluster/setup.sh packages $$(dpkg-deb -f nsd_*.deb Depends | grep -o '\blib[^ ,]*') && \
-	mv usr/sbin/nsd $(CURDIR)/$@
+	sh "$(CURDIR)/cmd/vzcluster/setup.sh" packages $$(dpkg-deb -f nsd_*.deb Depends | grep -o '\blib[^ ,]*') && \
+	mv usr/sbin/nsd "$(CURDIR)/$@"
 
 # From Debian 13 on, promtool has its own package.
 out/tools/promtool: | setup
 	@$(TEMPORARY) && $(call UNPACK,prometheus) && { [ -e usr/bin/promtool ] || { $(call UNPACK,promtool); }; } && \
-	mv usr/bin/prometheus usr/bin/promtool $(CURDIR)/out/tools/
+	mv usr/bin/prometheus usr/bin/promtool "$(CURDIR)/out/tools/"
 
 # From Debian 13 on, sshd runs further programs from usr/lib/openssh.
 out/tools/sshd: | setup
 	@sh cmd/vzcluster/setup.sh packages libwrap0 $$(apt-cache depends openssh-server | grep -o 'libwtmpdb[0-9]*')
 	@$(TEMPORARY) && $(call UNPACK,openssh-server) && \
-	find usr -type f -perm -100 -name 'sshd*' -exec mv -t $(CURDIR)/out/tools {} +
+	find usr -type f -perm -100 -name 'sshd*' -exec mv -t "$(CURDIR)/out/tools" {} +
 
 # Debian has no OpenTofu. It comes from conda-forge if micromamba is installed, and is built from its source otherwise.
 out/tools/tofu: | need-go
 	@$(TEMPORARY) && if command -v micromamba >/dev/null; then \
-		micromamba create -q -y -p "$$dir/env" -c conda-forge opentofu=1.11.5 && cp env/bin/tofu $(CURDIR)/$@; \
+		micromamba create -q -y -p "$$dir/env" -c conda-forge opentofu=1.11.5 && cp env/bin/tofu "$(CURDIR)/$@"; \
 	else \
 		tofu=github.com/opentofu/opentofu@v1.10.10 && $(GO) mod download $$tofu && \
-		CGO_ENABLED=0 $(GO) -C "$$($(GO) env GOMODCACHE)/$$tofu" build -o $(CURDIR)/$@ ./cmd/tofu; \
+		CGO_ENABLED=0 $(GO) -C "$$($(GO) env GOMODCACHE)/$$tofu" build -o "$(CURDIR)/$@" ./cmd/tofu; \
 	fi
 
 out/tools/s3server: $(wildcard runtime/files/restic/testdata/s3server/*) | need-go
-	CGO_ENABLED=0 $(GO) -C runtime/files/restic/testdata/s3server build -trimpath -buildvcs=false -o $(CURDIR)/$@ .
+	CGO_ENABLED=0 $(GO) -C runtime/files/restic/testdata/s3server build -trimpath -buildvcs=false -o "$(CURDIR)/$@" .
 
 unsetup: ## undo what setup changed, and leave its packages to apt-get autoremove (needs root)
 	@sh cmd/vzcluster/setup.sh remove
@@ -105,12 +113,12 @@ recording: need-containers demo-programs build ## record the README's migration 
 	cd $* && npm ci --ignore-scripts
 
 build: need-go ## build the static binary bin/vzcluster
-	CGO_ENABLED=0 $(GO) build -trimpath -tags urfave_cli_no_docs -o bin/vzcluster \
-		-ldflags '-X github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command.version=$(VERSION)' ./cmd/vzcluster
+	@$(GIT_ENV) $(STEP) 'downloading modules and compiling bin/vzcluster' $(GO) build -o bin/vzcluster \
+		-ldflags '-w -X github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command.version=$(VERSION)' ./cmd/vzcluster
 
 PROVIDER = cmd/terraform-provider-vzcluster
 provider: need-go ## build the provider for Terraform and OpenTofu, bin/terraform-provider-vzcluster
-	CGO_ENABLED=0 $(GO) -C $(PROVIDER) build -trimpath -ldflags '-X main.version=$(VERSION)' -o $(CURDIR)/bin/ .
+	CGO_ENABLED=0 $(GO) -C $(PROVIDER) build -trimpath -ldflags '-X main.version=$(VERSION)' -o "$(CURDIR)/bin/" .
 
 # Without root, the build tools must be installed already, and CRIU, runc and restic are built below out.
 package release: export VZCLUSTER_CACHE ?= $(if $(filter 0,$(shell id -u)),/var/cache/vzcluster,$(CURDIR)/out/cache)
@@ -157,11 +165,14 @@ test-race: need-go ## run the unit tests with the race detector (needs a C compi
 
 # cmd/vztest divides the tests into two tiers. Where containers cannot run, few tests of either tier remain, so this
 # target runs them all and installs nothing.
-VZTEST = $(GO) run ./cmd/vztest
+SUBMAKE = $(MAKE) # make -n would run a line that names MAKE
+VZTEST = $(STEP) 'compiling and running the tests' $(GO) run ./cmd/vztest
 test: need-go ## run the unit tests, the adapters and the main end-to-end tests, or else all that this machine can run
 	@if $(OBSTACLE); then \
-		sh cmd/vzcluster/setup.sh install --tests && sh $(PACKAGING)/programs.sh && \
+		$(SUBMAKE) -j 2 test-programs test-compile && \
 		VZCLUSTER_TEST_STRICT=1 $(VZTEST) -tier first $(if $(RACE),-race); \
+	elif [ $$? = 2 ]; then \
+		echo "The tests cannot run here, because $$why." >&2; exit 1; \
 	elif [ "$$VZCLUSTER_TEST_STRICT" = 1 ] || [ "$$CI" = true ]; then \
 		echo "Containers cannot run here, because $$why. This run must skip no test; use another machine." >&2; \
 		exit 1; \
@@ -169,6 +180,13 @@ test: need-go ## run the unit tests, the adapters and the main end-to-end tests,
 		echo "Containers cannot run here, because $$why. The tests that need them are skipped."; \
 		$(VZTEST) -tier all; \
 	fi
+
+# The Go compiler runs while apt installs packages.
+.PHONY: test-programs test-compile
+test-programs:
+	@sh cmd/vzcluster/setup.sh install --tests && sh $(PACKAGING)/programs.sh
+test-compile:
+	@$(STEP) 'downloading modules and compiling all packages' $(GO) build ./...
 
 test-rest: need-containers machines dashboard docs ## run the tests that make test leaves out (needs root)
 	cd $(WEB) && npm test --silent
@@ -227,7 +245,7 @@ catalog: need-containers machines build ## test real programs in a lab; ARGS has
 
 EXAMPLE = --plan consolidate --hosts docs/examples/hosts.csv --containers docs/examples/containers.csv
 need-containers:
-	@$(OBSTACLE) || { exec >&2; echo "Containers cannot run here, because $$why."; \
+	@$(OBSTACLE) || { code=$$?; exec >&2; echo "Containers cannot run here, because $$why."; [ $$code != 2 ] || exit 1; \
 		echo "Use root on a machine or virtual machine with Debian 12 or 13. These commands work here:"; \
 		echo "  make test"; \
 		echo "  make build && bin/vzcluster simulate $(EXAMPLE) --moves bin/moves.csv && cat bin/moves.csv"; \

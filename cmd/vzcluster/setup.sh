@@ -8,6 +8,7 @@
 #     --machines              and the packages for QEMU machines and all tests
 #   setup.sh packages NAME... install only these packages
 #   setup.sh remove           undo all of it
+#   setup.sh step TITLE CMD   run a long command of make, and say what it does and how long it has run
 #
 # It is idempotent, asks nothing, and prints one line for each change.
 #
@@ -17,11 +18,36 @@
 # shellcheck disable=SC2046,SC2086
 set -eu
 umask 022
-export LC_ALL=C
+
+# step TITLE COMMAND...: prints a line at the start, every 20 seconds, and at the end.
+step() {
+	title=$1
+	shift
+	began=$(date +%s)
+	echo "== $title" >&2
+	# The pipe carries nothing. Its end stops tick, however the command ends.
+	{ failure=$({ { ("$@") >&3 3>&- 4>&- || echo $? >&4; } | tick; } 4>&1); } 3>&1
+	echo "== $title: $([ -z "$failure" ] && echo 'done' || echo failed) after $(($(date +%s) - began)) s" >&2
+	return "${failure:-0}"
+}
+
+tick() {
+	until timeout --foreground 20 cat 2>/dev/null || [ $? != 124 ]; do
+		echo "== $title: $(($(date +%s) - began)) s so far" >&2
+	done
+}
+
+if [ "${1-}" = step ]; then
+	"$@"
+	exit
+fi
+
+export LC_ALL=C PATH="$PATH:/usr/sbin:/sbin"
 
 CACHE=${VZCLUSTER_CACHE:-/var/cache/vzcluster}
 MARKER=$CACHE/.vzcluster-cache      # `remove` deletes no directory without it
 INSTALLED=$CACHE/packages.installed # one name on each line
+UPDATED=$CACHE/lists.updated        # its time is that of the last apt-get update
 BEFORE=$CACHE/sysctl.before         # "key value", as it was before the first change
 AT_BOOT=/etc/sysctl.d/10-vzcluster-setup.conf
 
@@ -64,10 +90,15 @@ install_packages() {
 	[ -n "$want" ] || return 0
 	begin " to install" $want
 	say "installing packages:" $want
-	apt-get update >/dev/null 2>&1 9<&- || say "apt-get update failed, continuing with the existing package lists"
 	echo "$want" >>"$INSTALLED"
+	step "running apt-get" apt_install $want 9<&-
+}
+
+apt_install() {
+	find "$UPDATED" -mmin -5 2>/dev/null | grep -q . || { apt-get update >/dev/null 2>&1 && touch "$UPDATED"; } ||
+		say "apt-get update failed, continuing with the existing package lists"
 	log=$(DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends --no-upgrade \
-		-o DPkg::Lock::Timeout=600 --no-remove $want 2>&1 </dev/null 9<&-) ||
+		-o DPkg::Lock::Timeout=600 --no-remove "$@" 2>&1 </dev/null) ||
 		die "apt-get install failed: $(echo "$log" | tail -n 20)"
 }
 

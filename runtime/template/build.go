@@ -105,6 +105,11 @@ func Build(ctx context.Context, name string, o BuildOptions) (string, error) {
 			"building a template needs Linux; build it there, or import an archive with 'vzcluster template import'",
 		)
 	}
+	for _, shared := range []string{filepath.Dir(DefaultCacheDir), DefaultCacheDir} {
+		if o.CacheDir == DefaultCacheDir && os.Mkdir(shared, 0o755) == nil {
+			_ = os.Chmod(shared, 0o755) // regardless of the umask; its owner can always change the mode
+		}
+	}
 	if err := os.MkdirAll(o.CacheDir, 0o755); err != nil {
 		return "", fmt.Errorf("failed to build %s: %w", name, err)
 	}
@@ -193,10 +198,11 @@ func install(ctx context.Context, name, path string, d distribution, packages, e
 		cmd := exec.CommandContext(ctx, "mmdebstrap", args...)
 		cmd.Stdout = w
 		cmd.Stderr = &output
-		cmd.Env = append(os.Environ(), env...)
+		// dpkg need not sync a temporary tree. The variable replaces its defaults, which are the other two options.
+		cmd.Env = slices.Concat(os.Environ(), env, []string{"DPKG_FORCE=unsafe-io,downgrade,security-mac"})
 		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // it cleans up after itself
 		cmd.WaitDelay = 10 * time.Second
-		defer reportProgress(log, 10*time.Second)()
+		defer reportProgress(log, name, 20*time.Second)()
 		if err := cmd.Run(); err != nil {
 			if missing := unknownPackages(output.String()); len(missing) > 0 {
 				return fmt.Errorf("%s has no package %s", d.title, strings.Join(missing, ", "))
@@ -253,8 +259,8 @@ var dpkgFilters = []string{
 	"path-include=/usr/share/doc/*/copyright", "path-include=/usr/share/locale/locale.alias",
 }
 
-// reportProgress prints a progress line at every interval until stop is called.
-func reportProgress(w io.Writer, every time.Duration) (stop func()) {
+// reportProgress prints how long the build of a template has run, at every interval and when stop is called.
+func reportProgress(w io.Writer, name string, every time.Duration) (stop func()) {
 	done := make(chan struct{})
 	exited := make(chan struct{})
 	go func() {
@@ -265,9 +271,10 @@ func reportProgress(w io.Writer, every time.Duration) (stop func()) {
 		for {
 			select {
 			case <-done:
+				fmt.Fprintf(w, "%s: mmdebstrap ended after %.0f s\n", name, time.Since(start).Seconds())
 				return
 			case <-tick.C:
-				fmt.Fprintf(w, "still building, %.0f s\n", time.Since(start).Seconds())
+				fmt.Fprintf(w, "%s: building, %.0f s so far\n", name, time.Since(start).Seconds())
 			}
 		}
 	}()

@@ -379,9 +379,9 @@ func TestUnknownPackages(t *testing.T) {
 
 func TestReportProgress(t *testing.T) {
 	lines, w := io.Pipe()
-	stop := reportProgress(w, time.Millisecond)
+	stop := reportProgress(w, "debian-12", time.Millisecond)
 	line, err := bufio.NewReader(lines).ReadString('\n')
-	if err != nil || line != "still building, 0 s\n" {
+	if err != nil || line != "debian-12: building, 0 s so far\n" {
 		t.Errorf("it says %q, %v", line, err)
 	}
 	lines.Close()

@@ -1,5 +1,6 @@
 #!/bin/sh
 # Checks whether this machine can run and migrate containers. If it cannot, the script prints the reason and fails.
+# The exit code is 2 if the other tests cannot run either.
 # It changes nothing and needs no compiler, so make runs it first. The tests run the same script.
 #
 #   machine.sh           check the privileges and the kernel
@@ -10,6 +11,13 @@ export LC_ALL=C
 refuse() { echo "$*"; exit 1; }
 
 [ "$(uname -s)" = Linux ] || refuse "this system is not Linux"
+
+# The mount of a container's root holds a descriptor for each lower device number; see runtime/disk/anondev.
+if [ "$(ulimit -H -n)" -lt 1024 ] && ! ulimit -n 1024 2>/dev/null; then
+	echo "the hard limit on open files (ulimit -H -n) is $(ulimit -H -n), and must be at least 1024"
+	exit 2
+fi
+
 [ "$(id -u)" = 0 ] || refuse "the user is not root"
 
 effective=0x$(sed -n 's/^CapEff:[[:space:]]*//p' /proc/self/status)

@@ -36,6 +36,9 @@ RESTIC=github.com/restic/restic
 RESTIC_VERSION=v0.19.1
 RESTIC_SUM=h1:LQKkar5/gYxay1OCokAWPBNiLr1lTpt4fhdM4GWqSlY=
 
+# The compiler's options are those of the Makefile, so the builds share their packages.
+GO_OPTIONS='-trimpath -buildvcs=false -gcflags=all=-dwarf=false -ldflags=-w'
+
 RUNC=github.com/opencontainers/runc
 CACHE=${VZCLUSTER_CACHE:-/var/cache/vzcluster}
 GO=${GO:-go}
@@ -45,6 +48,7 @@ extensions=$checkout/runtime/checkpoint/criu/patches
 
 say() { printf 'setup: %s\n' "$*"; }
 die() { say "$*" >&2; exit 1; }
+setup() { sh "$checkout/cmd/vzcluster/setup.sh" "$@"; }
 
 # unpack ARCHIVE: decompresses it to $work/criu.tar, and fails unless that has the pinned checksum.
 unpack() {
@@ -88,23 +92,27 @@ build_criu() {
 		make -C "$source" -j "$(nproc)" criu $CRIU_OPTIONS USERCFLAGS="$CRIU_CFLAGS" \
 		GMONLDOPT='-Wl,--wrap=exit' >"$work/log" 2>&1 ||
 		{ tail -n 20 "$work/log" >&2; die "failed to build CRIU; see above"; }
-	xz "$work/criu.tar"
+	xz -1 "$work/criu.tar"
 	mv "$work/criu.tar.xz" "$CACHE/criu-source.tar.xz"
 	mv "$source/criu/criu" "$work/criu"
 }
 
 # Debian's runc lacks the fixes for the container escapes of 2025. go.sum pins the checksum of this one.
 build_runc() {
-	CGO_ENABLED=1 "$GO" -C "$checkout" build -trimpath -buildvcs=false -tags seccomp -o "$work/runc" $RUNC ||
-		die "failed to build runc; see above"
+	CGO_ENABLED=1 GOFLAGS=$GO_OPTIONS "$GO" -C "$checkout" build -tags seccomp,urfave_cli_no_docs \
+		-o "$work/runc" $RUNC || die "failed to build runc; see above"
 }
 
 build_restic() {
 	module=$("$GO" -C "$work" mod download -json $RESTIC@$RESTIC_VERSION) || die "failed to download restic: $module"
 	echo "$module" | grep -qF "\"Sum\": \"$RESTIC_SUM\"" ||
 		die "the Go module of restic $RESTIC_VERSION has the wrong checksum"
-	CGO_ENABLED=0 "$GO" -C "$(echo "$module" | sed -n 's/^.*"Dir": "\(.*\)",$/\1/p')" build -trimpath -buildvcs=false \
-		-tags disable_grpc_modules -o "$work/restic" ./cmd/restic || die "failed to build restic; see above"
+	source=$work/restic-source
+	cp -R --no-preserve=mode "$(echo "$module" | sed -n 's/^.*"Dir": "\(.*\)",$/\1/p')" "$source"
+	# No backup target uses these services, and their libraries would be most of the build.
+	sed -i -E '/\b(azure|b2|gs|swift)\b/d' "$source/internal/backend/all/all.go"
+	CGO_ENABLED=0 GOFLAGS=$GO_OPTIONS "$GO" -C "$source" build -o "$work/restic" ./cmd/restic ||
+		die "failed to build restic; see above"
 	echo $RESTIC@$RESTIC_VERSION >"$CACHE/restic.module"
 }
 
@@ -113,15 +121,20 @@ ensure() {
 	case " $wanted " in *" $1 "*) ;; *) return 0 ;; esac
 	stamp=$2${3:+ $3}
 	[ ! -x "$CACHE/bin/$1" ] || [ "$(cat "$CACHE/$1.version" 2>/dev/null)" != "$stamp" ] || return 0
-	say "building $1 $2"
-	"build_$1"
+	setup step "building $1 $2" sh "$0" --build "$1" "$work"
 	mv -f "$work/$1" "$CACHE/bin/$1" # a rename does not disturb a running copy
 	echo "$stamp" >"$CACHE/$1.version"
 	say "installed $CACHE/bin/$1"
 }
 
+if [ "${1-}" = --build ]; then # a step runs in another process
+	work=$3
+	"build_$2"
+	exit
+fi
+
 # shellcheck disable=SC2086
-sh "$checkout/cmd/vzcluster/setup.sh" packages $PACKAGES
+setup packages $PACKAGES
 mkdir -p "$CACHE/bin"
 exec 9<"$CACHE"
 flock 9

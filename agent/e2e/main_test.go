@@ -35,6 +35,7 @@ type suite struct {
 var shared suite
 
 func TestMain(m *testing.M) {
+	testenv.Reset()
 	flag.Parse()
 	code := 1
 	if err := errors.Join(liftParallelLimit(), shared.prepare()); err != nil {
@@ -79,7 +80,7 @@ func (w *suite) prepare() error {
 }
 
 func buildProgram(program, source string) error {
-	build := exec.Command("go", "build", "-ldflags=-w", "-o", program, source)
+	build := exec.Command("go", "build", "-buildvcs=false", "-ldflags=-w", "-o", program, source)
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		return fmt.Errorf("build %s: %w: %s", source, err, out)

@@ -122,7 +122,8 @@ func interpreter(text string) []string {
 // killed when the agent exits.
 func runOnHost(ctx context.Context, args, env []string, out io.Writer) (int, error) {
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-	cmd.Env = append(os.Environ(), env...)
+	cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), "HOME=/root"}, env...)
+	cmd.Dir = "/"
 	cmd.Stdout = out
 	cmd.Stderr = out
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}

@@ -146,6 +146,7 @@ func enter(namespaces []*os.File) error {
 	if err := unix.Unshare(unix.CLONE_FS); err != nil {
 		return err
 	}
+	unix.Umask(0o022) // only of this thread
 	for _, f := range namespaces {
 		if err := unix.Setns(int(f.Fd()), 0); err != nil {
 			return fmt.Errorf("failed to enter the machine: %w", err)

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
+	"github.com/vzcluster/vzcluster/runtime/sys/inherited"
 )
 
 // Roles of a lab-init process.
@@ -48,6 +49,9 @@ func Init(args []string) error {
 	}
 	if len(args) > 0 && args[0] == "run" {
 		return runPID1(args[1:])
+	}
+	if err := inherited.Reset(); err != nil {
+		return err
 	}
 	goruntime.LockOSThread()
 	confPipe := os.NewFile(3, "configuration")

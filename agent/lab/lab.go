@@ -97,6 +97,7 @@ type Lab struct {
 }
 
 // Up creates a lab and, if it runs real agents, forms the cluster. On failure it removes everything that it created.
+// It sets the umask of this process to 022, because the users of containers must traverse its directories and cgroups.
 func Up(ctx context.Context, o Options) (_ *Lab, err error) {
 	if err := o.setDefaults(); err != nil {
 		return nil, err
@@ -104,6 +105,7 @@ func Up(ctx context.Context, o Options) (_ *Lab, err error) {
 	if os.Geteuid() != 0 {
 		return nil, errors.New("a lab needs root; run it with sudo")
 	}
+	unix.Umask(0o022)
 	if err := checkNeighborTable(o.Hosts); err != nil {
 		return nil, err
 	}
@@ -314,6 +316,7 @@ func (l *Lab) Kill(ctx context.Context, host string, stayDown bool) error {
 
 // Start powers a machine on after PowerOff, or starts an agent that Kill left down. It waits until the agent responds.
 func (l *Lab) Start(ctx context.Context, host string) error {
+	unix.Umask(0o022) // as in Up
 	unlock, err := l.lock()
 	if err != nil {
 		return err

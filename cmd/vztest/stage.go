@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // runStage runs the tests of a stage with one go test. That command has only one -run pattern for all packages, and
@@ -82,6 +84,7 @@ func writePattern(patterns, dir string, names []string) error {
 
 // startTestBinary replaces this process with the test binary of the package in the working directory.
 func startTestBinary(patterns string, command []string) error {
+	testenv.Reset()
 	file, err := patternFile(patterns, ".")
 	if err != nil {
 		return err

@@ -18,7 +18,7 @@ const endToEndDir = "agent/e2e"
 // mainEndToEnd lists the end-to-end tests of the first tier. They need no template but BusyBox and Debian 12.
 var mainEndToEnd = []string{
 	"TestJoin", "TestFirstRunWithNAT", "TestPlacement", "TestContainerLifecycle", "TestExec", "TestSystemd",
-	"TestContainersOutliveTheAgent", "TestLeaderIsKilled",
+	"TestContainersOutliveTheAgent", "TestLeaderIsKilled", "TestNothingIsInheritedFromTheAgent",
 
 	"TestRedisMigratesWithClientConnected", "TestConnectionAndOpenFilesMigrate", "TestMemoryMigrates",
 	"TestOfflineMigration", "TestMigrateReports", "TestMigrationNeedsCapacity", "TestCrashOnEachSideOfTheCommit",

@@ -161,6 +161,7 @@ func TestFreezeCoversSubCgroups(t *testing.T) {
 }
 
 func TestFrozenProcessesDie(t *testing.T) {
+	testenv.NeedOpenFiles(t, 5*maxAwaited)
 	hierarchies(t, func(t *testing.T, m *Manager) {
 		if err := m.Create(ct, runtime.Limits{}, 0); err != nil {
 			t.Fatal(err)

@@ -296,6 +296,7 @@ func TestHighInodeNumberIsKept(t *testing.T) {
 }
 
 func TestPreflightFindsTakenDeviceOfTmpfs(t *testing.T) {
+	testenv.NeedOpenFiles(t, 2<<10)
 	h, s := newHost(t)
 	must(t, h.Lifecycle.Start(t.Context(), s))
 	h.run("echo x >/dev/shm/log; exec 3</dev/shm/log 4>/run/a.pid; setsid sleep 600 </dev/null >/dev/null 2>&1 &")

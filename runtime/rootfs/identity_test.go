@@ -14,6 +14,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // identities returns st_dev and st_ino of every file in a root and its first directory.
@@ -32,6 +33,7 @@ func identities(t *testing.T, root string) map[string]string {
 
 // A copy of the layer and the volume gives every file the same numbers on another host, or the mount is refused.
 func TestFilesKeepTheirIdentity(t *testing.T) {
+	testenv.NeedOpenFiles(t, 2<<10)
 	a, template := fixture(t)
 	b, _ := fixture(t)
 	s := spec(101)

@@ -13,7 +13,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -68,8 +67,8 @@ func (r *Runc) bundle(id int) string {
 // command returns a runc command that uses the records in the directory state.
 func (r *Runc) command(ctx context.Context, state string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, r.cfg.Binary, append([]string{"--root", state}, args...)...)
-	// Under systemd, runc would pass the agent's notify socket to the container and wait for its notification.
-	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "NOTIFY_SOCKET=") })
+	// With NOTIFY_SOCKET or LISTEN_FDS, runc would pass sockets of the agent to the container.
+	cmd.Env = []string{defaultPath}
 	return cmd
 }
 

@@ -32,6 +32,7 @@ type suite struct {
 var shared suite
 
 func TestMain(m *testing.M) {
+	testenv.Reset()
 	flag.Parse()
 	code := 1
 	if err := shared.prepare(); err != nil {
@@ -67,7 +68,7 @@ func (w *suite) prepare() (err error) {
 	}
 	for _, p := range programs {
 		*p.program = filepath.Join(w.dir, filepath.Base(p.source))
-		build := exec.Command("go", "build", "-o", *p.program, p.source)
+		build := exec.Command("go", "build", "-buildvcs=false", "-o", *p.program, p.source)
 		build.Env = append(os.Environ(), "CGO_ENABLED=0")
 		if out, err := build.CombinedOutput(); err != nil {
 			return fmt.Errorf("build %s: %w: %s", p.source, err, out)

@@ -141,6 +141,7 @@ func rules() []rule {
 		{"runtime/sys/formatversion/...", nil, everywhere},
 		{"runtime/sys/stall", nil, everywhere},
 		{"runtime/sys/wait", nil, everywhere},
+		{"runtime/sys/inherited", nil, onHosts},
 		{"runtime/sys/kernel", nil, onHosts},
 		{"runtime/sys/osthread", nil, onHosts},
 		{"runtime/sys/proc", nil, onHosts},
@@ -387,7 +388,10 @@ func portableLeaves() []string {
 
 // hostLeaves may be imported by the packages that run on a host. They import nothing of ours, and need Linux.
 func hostLeaves() []string {
-	return []string{"runtime/sys/kernel", "runtime/sys/osthread", "runtime/sys/proc", "runtime/sys/socketpair"}
+	return []string{
+		"runtime/sys/inherited", "runtime/sys/kernel", "runtime/sys/osthread", "runtime/sys/proc",
+		"runtime/sys/socketpair",
+	}
 }
 
 // leavesFor returns what a package may import in addition to what its rule lists.

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/files"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/sys/socketpair"
 )
 
@@ -107,6 +108,10 @@ func (c *Criu) start(j job) (*session, error) {
 	}
 	// The container is frozen while CRIU works. Restored processes get their own priority back.
 	_ = unix.Setpriority(unix.PRIO_PROCESS, cmd.Process.Pid, niceValue) // a failure only slows CRIU
+	// Without CAP_SYS_RESOURCE, CRIU does not raise its own soft limit, which must exceed every descriptor it restores.
+	if files, err := proc.FileLimit(cmd.Process.Pid); err == nil {
+		_ = unix.Prlimit(cmd.Process.Pid, unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: files.Max, Max: files.Max}, nil)
+	}
 	s := &session{
 		criu: c, cmd: cmd, entered: j.in != 0, conn: conn, pages: pages, exited: make(chan struct{}),
 	}

@@ -17,6 +17,7 @@ const high = 1500
 
 func newPool(t *testing.T, size int) *Pool {
 	testenv.NeedRoot(t)
+	testenv.NeedOpenFiles(t, 10<<10)
 	p, err := New(size)
 	if err != nil {
 		t.Fatal(err)

@@ -182,7 +182,7 @@ func TestCopyTreeKeepsHolesAndModes(t *testing.T) {
 	f, err := os.OpenFile(filepath.Join(from, "a/b/sparse"), os.O_CREATE|os.O_WRONLY, 0o640)
 	must(t, err)
 	_, err = f.WriteAt([]byte("end"), 5<<30)
-	must(t, errors.Join(err, f.Close(), CopyTree(t.Context(), from, to)))
+	must(t, errors.Join(err, f.Chmod(0o640), f.Close(), CopyTree(t.Context(), from, to)))
 	f, err = os.Open(filepath.Join(to, "a/b/sparse"))
 	must(t, err)
 	defer f.Close()

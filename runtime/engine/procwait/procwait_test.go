@@ -6,7 +6,14 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
+
+func TestMain(m *testing.M) {
+	testenv.Reset()
+	m.Run()
+}
 
 // The exit status is available even if the parent, another process, has already reaped the process.
 func TestReapedStatus(t *testing.T) {

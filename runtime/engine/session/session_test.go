@@ -18,6 +18,11 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
+func TestMain(m *testing.M) {
+	testenv.Reset()
+	m.Run()
+}
+
 // slow is a client that delays every write.
 type slow struct {
 	bytes.Buffer

@@ -36,6 +36,7 @@ func isolate(run func() int, namespaces uintptr, prepare func() error) int {
 		return run()
 	}
 
+	testenv.Reset()
 	flag.Parse()
 	if testing.Short() || testenv.CheckMachine() != nil {
 		return run()

@@ -10,6 +10,8 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/signal"
+	"syscall"
 	"time"
 
 	"golang.org/x/term"
@@ -43,6 +45,14 @@ func NewEnv(stdin io.Reader, stdout, stderr io.Writer) *Env {
 // Progressf prints a line to standard error, with control characters escaped.
 func (e *Env) Progressf(format string, args ...any) {
 	fmt.Fprintln(e.Stderr, api.PrintableLines(fmt.Sprintf(format, args...)))
+}
+
+// UntilHangup returns a context that ends when the terminal closes, unless the command runs under nohup.
+func UntilHangup(ctx context.Context) (context.Context, context.CancelFunc) {
+	if signal.Ignored(syscall.SIGHUP) {
+		return context.WithCancel(ctx)
+	}
+	return signal.NotifyContext(ctx, syscall.SIGHUP)
 }
 
 func isTerminal(stream any) bool {

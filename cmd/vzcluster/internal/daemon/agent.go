@@ -49,6 +49,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/runc"
 	"github.com/vzcluster/vzcluster/runtime/sys/fault"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
+	"github.com/vzcluster/vzcluster/runtime/sys/inherited"
 	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
@@ -75,6 +76,9 @@ func agentCommand() *cli.Command {
 			if c.Bool("print-config") {
 				fmt.Fprint(e.Stdout, config.Example())
 				return nil
+			}
+			if err := inherited.Reset(); err != nil {
+				return err
 			}
 			cfg, err := agentConfig(c)
 			if err != nil {

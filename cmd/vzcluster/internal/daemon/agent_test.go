@@ -20,6 +20,12 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
+// TestMain resets the process now, or the agent command would start the tests again.
+func TestMain(m *testing.M) {
+	testenv.Reset()
+	m.Run()
+}
+
 func TestAgentPrintsItsConfiguration(t *testing.T) {
 	r := newAgent(t, nil).Run("agent", "--print-config")
 	if r.Code != 0 || r.Stderr != "" {

@@ -9,9 +9,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"os/signal"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -66,7 +64,7 @@ failover, and removes the lab. Every step is verified and measured. The demo nee
 }
 
 func runDemo(e *command.Env, c *cli.Context) error {
-	ctx, stop := signal.NotifyContext(c.Context, syscall.SIGHUP) // remove the lab when the terminal closes
+	ctx, stop := command.UntilHangup(c.Context) // remove the lab when the terminal closes
 	defer stop()
 	d := &demo{e: e, fresh: c.Bool("fresh"), keep: c.Bool("keep"), log: newNarrator(e.Stderr, e.IsTerminal(e.Stderr))}
 	if c.Bool("prepare") {

@@ -59,7 +59,7 @@ func Run(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client)
 
 	// A closed terminal or pipe must not prevent the clean-up.
 	signal.Ignore(syscall.SIGPIPE)
-	ctx, stop := signal.NotifyContext(ctx, syscall.SIGHUP)
+	ctx, stop := command.UntilHangup(ctx)
 	defer stop()
 	context.AfterFunc(ctx, func() { signal.Reset(os.Interrupt) }) // a second Ctrl-C ends the command at once
 

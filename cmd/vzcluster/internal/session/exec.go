@@ -164,8 +164,10 @@ func forwardSignals(parent context.Context) (context.Context, <-chan os.Signal, 
 	ctx, cancel := context.WithCancel(context.WithoutCancel(parent))
 	in := make(chan os.Signal, 8)
 	out := make(chan os.Signal, 8)
-	signal.Notify(in, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1,
-		syscall.SIGUSR2)
+	signal.Notify(in, syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2)
+	if !signal.Ignored(syscall.SIGHUP) { // as under nohup
+		signal.Notify(in, syscall.SIGHUP)
+	}
 	go func() {
 		for ends := 0; ends < maxInterrupts; {
 			select {

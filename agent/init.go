@@ -175,8 +175,8 @@ func (a *Agent) finishInit(ctx context.Context, s *store.Store, first state.Init
 	if err == nil && s.State().Policy() == (cluster.Policy{}) { // keep a policy that was set after an interrupted init
 		_, err = s.Commit(ctx, state.SetPolicy{Policy: cluster.NewPolicy()})
 	}
-	if err == nil && first.Host.Level >= cluster.NetworkFaultLevel { // a later raise needs all hosts to be up
-		_, err = s.Commit(ctx, state.RaiseLevel{Level: cluster.NetworkFaultLevel})
+	if err == nil { // an agent of a lower level stops at this entry
+		_, err = s.Commit(ctx, state.RaiseLevel{Level: cluster.OldestLevel})
 	}
 	if err != nil {
 		return fmt.Errorf("failed to commit the cluster's settings: %w", err)

@@ -11,7 +11,7 @@ type Automation struct {
 	// arrived, a failure of either host loses it.
 	PostCopy bool `json:"post_copy,omitempty"`
 	// NoRelief turns off what the cluster does when a host with overcommitted memory runs short of memory or CPU.
-	NoRelief bool `json:"no_relief,omitzero" since:"2"`
+	NoRelief bool `json:"no_relief,omitzero"`
 	// Window restricts when automatic plans start. It does not apply to waking hosts.
 	Window Window `json:"window,omitzero"`
 	// Imbalance is the difference between the fullest and emptiest host that triggers rebalancing, in percentage

@@ -166,10 +166,10 @@ type Status struct {
 	Sleep      SleepStatus `json:"sleep,omitzero"`
 	// Demand is the CPU and memory that it needs according to its measured use. It is zero unless the cluster reserves
 	// by demand.
-	Demand Demand `json:"demand,omitzero" since:"2"`
+	Demand Demand `json:"demand,omitzero"`
 	// ReservedDemand is what it reserves instead of its limits: its demand, within its limits and its guarantee, times
 	// the overcommit ratios.
-	ReservedDemand Demand `json:"reserved_demand,omitzero" since:"2"`
+	ReservedDemand Demand `json:"reserved_demand,omitzero"`
 	// Lost is the migration that caused the last restart, until the start is reported.
 	Lost      string           `json:"lost,omitempty"`
 	Restarted int              `json:"restarted,omitempty"` // number of restarts from disk after a fault or by policy

@@ -2,9 +2,6 @@ package cluster
 
 import "cmp"
 
-// ReliefLevel is the feature level of demands, and of migrations that may exceed the reservations of their target.
-const ReliefLevel Level = 2
-
 // Demand is an amount of CPU and memory that a container needs according to its measured use, including a margin. The
 // zero value means that too little is known.
 type Demand struct {

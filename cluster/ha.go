@@ -63,7 +63,7 @@ type Failover struct {
 	AcceptLoss bool `json:"accept_loss,omitempty"`
 	DiskFailed bool `json:"disk_failed,omitempty"`
 	// NetworkFault means that the leader has forced it for a network fault of the owner. Otherwise a user has.
-	NetworkFault bool `json:"network_fault,omitzero" since:"2"`
+	NetworkFault bool `json:"network_fault,omitzero"`
 	// Blocked says why the standby does not take over. The container then waits for its owner.
 	Blocked string `json:"blocked,omitempty"`
 	// Expired and PoweredOff are used only if the container writes to shared storage. Expired means that the standby

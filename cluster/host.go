@@ -56,7 +56,7 @@ type Host struct {
 
 	Restarting bool `json:"restarting,omitempty"` // its agent is about to restart, so no operation begins on it
 
-	NetworkFault NetworkFault `json:"network_fault,omitzero" since:"2"` // as its agent last reported it
+	NetworkFault NetworkFault `json:"network_fault,omitzero"` // as its agent last reported it
 }
 
 // MaxWatts limits the power draw of a host; higher values are probably typos.

@@ -13,8 +13,10 @@ import (
 type Level int
 
 const (
-	// FirstLevel is the level of release 0.1.
+	// FirstLevel is the level of all that has no mark, and of a host that reports none.
 	FirstLevel Level = 1
+	// OldestLevel is the level of release 0.1. It understands all that has no mark. Lower hosts are refused.
+	OldestLevel Level = 2
 	// CurrentLevel is the level of this build. The first addition after a release raises it by one.
 	CurrentLevel Level = 2
 )
@@ -22,10 +24,11 @@ const (
 // OrFirst returns l, or FirstLevel if l is not set.
 func (l Level) OrFirst() Level { return max(l, FirstLevel) }
 
-// WorksWith reports whether hosts of two levels can be in one cluster: the levels differ by at most one.
+// WorksWith reports whether hosts of two levels can be in one cluster: both have at least OldestLevel, and they differ
+// by at most one.
 func (l Level) WorksWith(other Level) bool {
-	difference := l.OrFirst() - other.OrFirst()
-	return -1 <= difference && difference <= 1
+	lower := min(l, other)
+	return lower >= OldestLevel && max(l, other) <= lower+1
 }
 
 // CheckPeer is the check in the handshake of a protocol. It fails with ErrNewer unless the level of this build works
@@ -53,14 +56,14 @@ func (l Level) CheckRunsAt(own Level) error {
 		"the agent supports level %d; install the version that the other hosts have", l, own)
 }
 
-// Leveled is a type that FirstLevel lacks, or of which it lacks some values. Since must have a value receiver.
+// Leveled is a type that OldestLevel lacks, or of which it lacks some values. Since must have a value receiver.
 type Leveled interface {
 	// Since returns the lowest level that understands the value.
 	Since() Level
 }
 
 // LevelOf returns the lowest level that understands the JSON of v. That is the highest level of the Leveled values in
-// v, and of the fields with a tag such as `since:"2"` that the JSON includes.
+// v, and of the fields with a tag such as `since:"3"` that the JSON includes.
 func LevelOf(v any) Level { return levelOf(reflect.ValueOf(v)) }
 
 func levelOf(v reflect.Value) Level {

@@ -60,6 +60,9 @@ func TestOnlyNeighbouringLevelsWorkTogether(t *testing.T) {
 			t.Errorf("level 3 works with level %d: %v", other, got)
 		}
 	}
+	if err := CheckPeer("a", "b", FirstLevel); err == nil || !strings.HasSuffix(err.Error(), "upgrade b") {
+		t.Errorf("a peer below the oldest level: %v", err)
+	}
 	if err := CheckPeer("a", "b", CurrentLevel+2); !errors.Is(err, ErrNewer) ||
 		!strings.HasSuffix(err.Error(), "upgrade a") {
 		t.Errorf("a distant peer: %v", err)

@@ -2,9 +2,6 @@ package cluster
 
 import "slices"
 
-// NetworkFaultLevel is the feature level from which the state holds the network faults of hosts.
-const NetworkFaultLevel Level = 2
-
 // LeftNetworkFault begins the reason of a migration or failover that a NetworkFault has caused.
 const LeftNetworkFault = "the network of its host had a fault"
 

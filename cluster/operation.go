@@ -63,7 +63,7 @@ type Migration struct {
 	Result        *MoveResult `json:"result,omitempty"`
 	// Relief lets a migration exceed the CPU and memory that the target has not reserved. The leader sets it to relieve
 	// a host that runs short, if the target has that much really free.
-	Relief bool `json:"relief,omitzero" since:"2"`
+	Relief bool `json:"relief,omitzero"`
 	// migration: the memory was lost, and the restart was counted
 	Restarted bool `json:"restarted,omitempty"`
 	// CheckpointFailed is set if a migration was aborted because its dump or restore failed.

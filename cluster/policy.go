@@ -10,7 +10,7 @@ type Policy struct {
 	// SleepPercent is the share of its memory and CPU that a sleeping container reserves; 0 means 100.
 	SleepPercent int64 `json:"sleep_percent,omitempty"`
 	// ReserveByDemand lets a container reserve its measured demand of CPU and memory instead of its limits.
-	ReserveByDemand bool `json:"reserve_by_demand,omitzero" since:"2"`
+	ReserveByDemand bool `json:"reserve_by_demand,omitzero"`
 	// Survive keeps enough spare capacity for all protected containers to fit after any one host fails.
 	Survive bool `json:"survive,omitempty"`
 	// Limits for plans: concurrent migrations per host, and bits per second per host and in total. A migration's rate

@@ -7,7 +7,7 @@ type SleepSettings struct {
 	SleepAfter Millis `json:"sleep_after,omitempty"` // idle time after which it sleeps; 0: never
 	WakeEvery  Millis `json:"wake_every,omitempty"`  // it is awake at each multiple of this time; 0: off
 	// the ports whose packets wake it, each such as "tcp/443" or "udp/5000-5010"; empty: all on which it listens
-	WakeOn []string `json:"wake_on,omitzero" since:"2"`
+	WakeOn []string `json:"wake_on,omitzero"`
 }
 
 // maxWakeOn limits the length of SleepSettings.WakeOn.

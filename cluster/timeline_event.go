@@ -112,14 +112,6 @@ func EventTypes() []EventType {
 	}
 }
 
-// Since returns the feature level that introduced the type.
-func (t EventType) Since() Level {
-	if t == TypeHostShort {
-		return ReliefLevel
-	}
-	return FirstLevel
-}
-
 // Is reports whether t is the named type, or belongs to the named group.
 func (t EventType) Is(name string) bool {
 	group, _, _ := strings.Cut(string(t), ".")

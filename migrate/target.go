@@ -63,7 +63,7 @@ type incoming struct {
 	disks       DiskReceiver                // nil if not open
 	copied      bool                        // the last pass has arrived
 	pages       PageStore                   // nil until memory arrives
-	stage       runtime.Stage               // nil in post-copy, or if CRIU has none
+	stage       runtime.Stage               // nil in post-copy, or after a failure
 	fetcher     PageFetcher                 // post-copy only
 	lazy        LazyMemory                  // post-copy only; set by the restore
 	source      atomic.Pointer[wire.Stream] // the stream for page requests

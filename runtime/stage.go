@@ -3,8 +3,7 @@ package runtime
 // Stager lets a restore take over memory that was written before it began.
 type Stager interface {
 	// Stage returns the stage of the CRIU that Ready has started for a restore. Limit is how many bytes of memory the
-	// container may use, or 0. It returns nil if CRIU lacks the extension. Only a CRIU with the extension reads pages
-	// files that are not in ascending order.
+	// container may use, or 0.
 	Stage(ct Checkpoint, images string, limit int64) (Stage, error)
 }
 

@@ -73,27 +73,6 @@ func TestNetworkFaultIsShownAndAvoided(t *testing.T) {
 	}
 }
 
-func TestNetworkFaultWaitsForTheLastUpgrade(t *testing.T) {
-	t.Parallel()
-	l := &agenttest.Cluster{T: t}
-	old := l.AddHost("host0")
-	install := func(level cluster.Level) {
-		old.Stop()
-		old.Level = level
-		old.Start()
-	}
-	install(cluster.FirstLevel)
-	l.Grow(1)
-	h := l.Hosts[1]
-	h.BreakNetwork()
-	old.WantEvent(cluster.TypeNetworkLost, "vzx7")
-	if s := old.Node().Store.State(); s.Level() != cluster.FirstLevel || s.Host("host1").NetworkFault.Exists() {
-		t.Error("the state has a fault that an older host cannot read")
-	}
-	install(cluster.NetworkFaultLevel)
-	waitForFault(h, true)
-}
-
 func TestNetworkFaultMigratesOnlyToAHealthyHost(t *testing.T) {
 	t.Parallel()
 	hosts := faultCluster(t, 2, nil)

@@ -46,6 +46,9 @@ func (ha *hostAPI) handleEnroll(r *http.Request, req api.EnrollRequest) (any, er
 	if err := s.CheckMayJoin(joining); err != nil {
 		return nil, err
 	}
+	if err := s.Level().CheckRunsAt(req.Level.OrFirst()); err != nil { // the log may have no RaiseLevel
+		return nil, err
+	}
 	if req.DryRun {
 		return api.EnrollReply{Network: api.NewNetwork(s.Network(cluster.DefaultNetwork))}, nil
 	}

@@ -8,9 +8,6 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
-// learnsClients is the level from which a host returns a container's answers to the host that the client has contacted.
-const learnsClients cluster.Level = 2
-
 // linkBehind returns the pool of an address of c if the answers to the clients outside of it pass host without source
 // NAT. A routed container does not qualify, because its answers would bypass the host after a migration.
 func linkBehind(s *state.State, c *cluster.Container, host string, a netip.Addr) netip.Prefix {
@@ -24,7 +21,7 @@ func linkBehind(s *state.State, c *cluster.Container, host string, a netip.Addr)
 	case cluster.NetworkLAN:
 		passes = slices.Contains(h.Addresses, pool.Gateway)
 	case cluster.NetworkOverlay:
-		passes = c.Host == host || len(s.HostsBelow(learnsClients)) == 0
+		passes = true
 	}
 	if !passes {
 		return netip.Prefix{}
@@ -85,9 +82,8 @@ func hiddenClients(s *state.State, c *cluster.Container) string {
 	if len(c.Ports) == 0 {
 		return ""
 	}
-	targets := forwardTargets(s, c)
 	overlaysOnly := !c.DHCP // it may have no address yet
-	for _, a := range targets {
+	for _, a := range forwardTargets(s, c) {
 		n, _ := onlyWayOut(s, c, a)
 		overlaysOnly = overlaysOnly && n != nil && n.Kind == cluster.NetworkOverlay
 	}
@@ -96,8 +92,6 @@ func hiddenClients(s *state.State, c *cluster.Container) string {
 		return effect + "because its answers may leave through an interface that is in no overlay with NAT" + advice
 	case !overlaysOnly:
 		return effect + "because its network is no overlay with NAT" + advice
-	case len(targets) > 0 && len(s.HostsBelow(learnsClients)) > 0:
-		return effect + "except through its own host, until all hosts are upgraded"
 	}
 	return ""
 }

@@ -24,7 +24,9 @@ func (s *Store) raiseLevel(
 	if err := before.CheckHostsHave(level); err != nil {
 		return nil, false, err
 	}
-	if report, _ := hostCommand(before, s.host, c); report != nil && !mayRaiseLevel(c) && level > before.Level() {
+	report, _ := hostCommand(before, s.host, c)
+	_, userAsked := c.(state.PutTemplate)
+	if report != nil && !userAsked && level > before.Level() {
 		return nil, false, cluster.Refuse(cluster.ErrNewer,
 			"the report %T needs feature level %d, which the cluster does not use yet", c, level)
 	}
@@ -38,16 +40,6 @@ func (s *Store) raiseLevel(
 	}
 	_, err = s.node.Apply(ctx, state.RaiseLevel{Level: level})
 	return nil, err == nil, err
-}
-
-// mayRaiseLevel reports whether a host command may be the first of its level. A user asks for PutTemplate. No request
-// of a user has the level of ReportHostNetwork, so an upgraded cluster would otherwise never learn of a fault.
-func mayRaiseLevel(c state.Command) bool {
-	switch c.(type) {
-	case state.PutTemplate, state.ReportHostNetwork:
-		return true
-	}
-	return false
 }
 
 // unconfirmed returns the hosts that should be up and do not answer with at least a level. Their records may be out of

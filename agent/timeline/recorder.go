@@ -82,7 +82,7 @@ func NewRecorder(host string, st Committer, file string, log *slog.Logger) *Reco
 
 // Record adds an event to the timeline. It does not wait for the commit. The event's time defaults to now.
 func (rc *Recorder) Record(e cluster.TimelineEvent) {
-	if level := e.Type.Since(); level > cluster.FirstLevel && level > rc.store.State().Level() {
+	if level := cluster.LevelOf(e.Type); level > cluster.OldestLevel && level > rc.store.State().Level() {
 		return // its commit would be refused, and hold up all later events
 	}
 	now := time.Now()

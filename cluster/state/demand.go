@@ -14,9 +14,6 @@ type SetDemands struct {
 	Demands map[int]cluster.Demand `json:"demands"` // by CTID
 }
 
-// Since returns the feature level of the command.
-func (SetDemands) Since() cluster.Level { return cluster.ReliefLevel }
-
 func (c SetDemands) apply(s *State) (any, error) {
 	ids := slices.Sorted(maps.Keys(c.Demands))
 	for _, id := range ids {

@@ -247,7 +247,7 @@ type BeginFailover struct {
 	AcceptLoss bool      `json:"accept_loss,omitempty"` // only with Forced
 	At         time.Time `json:"at"`
 
-	NetworkFault bool `json:"network_fault,omitzero" since:"2"` // only with Forced
+	NetworkFault bool `json:"network_fault,omitzero"` // only with Forced
 }
 
 func (c BeginFailover) apply(s *State) (any, error) {

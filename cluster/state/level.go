@@ -19,7 +19,7 @@ type RaiseLevel struct {
 func (c RaiseLevel) Since() cluster.Level { return c.Level }
 
 func (c RaiseLevel) apply(s *State) (any, error) {
-	if c.Level <= s.Level() {
+	if c.Level <= s.level.OrFirst() {
 		return nil, nil
 	}
 	if err := s.CheckHostsHave(c.Level); err != nil {
@@ -35,8 +35,9 @@ func (c RaiseLevel) apply(s *State) (any, error) {
 	return nil, nil
 }
 
-// Level returns the highest feature level that the cluster has used. No host of a lower level can run in it.
-func (s *State) Level() cluster.Level { return s.level.OrFirst() }
+// Level returns the highest feature level that the cluster has used. No host of a lower level can run in it. Commands
+// must use the field instead, because their results also depend on the RaiseLevel to cluster.OldestLevel.
+func (s *State) Level() cluster.Level { return max(s.level, cluster.OldestLevel) }
 
 // HostsBelow returns the hosts that last reported a lower level, whether they are up or not, sorted by name.
 func (s *State) HostsBelow(level cluster.Level) []*cluster.Host {
@@ -65,7 +66,7 @@ func (s *State) CheckHostsHave(level cluster.Level) error {
 func (s *State) checkLevelOf(h *cluster.Host) error {
 	level := h.Level.OrFirst()
 	newest := s.NewestLevel()
-	if least := max(s.Level(), newest-1); level < least {
+	if least := max(s.level, newest-1); level < least {
 		return cluster.Refuse(cluster.ErrNewer, "host %q is too old to join: it has feature level %d, and the cluster "+
 			"needs at least level %d; install the version that the other hosts have", h.Name, level, least)
 	}

@@ -21,7 +21,7 @@ import (
 )
 
 // releasedLevel is the level of the last release. Nothing may be added to it, or removed from it.
-const releasedLevel cluster.Level = 1
+const releasedLevel cluster.Level = 2
 
 var update = flag.Bool("update", false, "rewrite the unreleased lines of testdata/levels.txt")
 
@@ -208,11 +208,13 @@ func TestSnapshotOfAHigherLevelIsRefused(t *testing.T) {
 func TestDescribeUpgrade(t *testing.T) {
 	for want, s := range map[string]*State{
 		"": withLevels(t, 2, 2, 2),
-		"0.2 on h2; 0.1 on h1, h3. Upgrade h1, h3 to use the new features": withLevels(t, 1, 2, 1),
+		"0.3 on h2; 0.2 on h1, h3. Upgrade h1, h3 to use the new features": withLevels(t, 2, 3, 2),
 
-		"0.1 on h1, h3; 0.1.1 on h2": must(t, withLevels(t, 1, 1, 1), UpdateHost{Name: "h2", Version: "0.1.1"}),
-		"0.3 on h1; 0.2 on h2; 0.1 on h3. " +
-			"Upgrade h3 now: migration and replication with the newest hosts are refused": withLevels(t, 3, 2, 1),
+		"0.2 on h1, h3; 0.2.1 on h2": must(t, withLevels(t, 2, 2, 2), UpdateHost{Name: "h2", Version: "0.2.1"}),
+		"0.2 on h1, h3; 0.1 on h2. " +
+			"Upgrade h2: the cluster already uses features that need a newer agent": withLevels(t, 2, 1, 2),
+		"0.4 on h1; 0.3 on h2; 0.2 on h3. " +
+			"Upgrade h3 now: migration and replication with the newest hosts are refused": withLevels(t, 4, 3, 2),
 	} {
 		if got := s.DescribeUpgrade(); got != want {
 			t.Errorf("got %q, want %q", got, want)

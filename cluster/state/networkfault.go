@@ -12,9 +12,6 @@ type ReportHostNetwork struct {
 	Fault cluster.NetworkFault `json:"fault,omitzero"`
 }
 
-// Since implements cluster.Leveled.
-func (ReportHostNetwork) Since() cluster.Level { return cluster.NetworkFaultLevel }
-
 func (c ReportHostNetwork) apply(s *State) (any, error) {
 	old, err := s.mustHost(c.Host)
 	if err != nil || old.NetworkFault.Equal(c.Fault) {

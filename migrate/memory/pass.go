@@ -276,7 +276,7 @@ func (p *pass) settle(f *pagesFile) error {
 	return writePagemap(p.dir, p.space.image(), f.number, p.list, p.scattered)
 }
 
-// sort rewrites a pages file with only the listed pages in ascending order, as a CRIU without the extension needs it.
+// sort rewrites a pages file with only the listed pages in ascending order, for a restore without a stage.
 func (p *pass) sort(f *pagesFile) error {
 	end := uint32(0)
 	sorted := true

@@ -89,7 +89,7 @@ func (m *Migration) Restore(ctx context.Context, s runtime.Spec, images string) 
 	return m.restorer.restore(ctx, s, images, restoreOptions{})
 }
 
-// Stage returns the stage of the restore that PrepareRestore has prepared, or nil if CRIU has none.
+// Stage returns the stage of the restore that PrepareRestore has prepared.
 func (m *Migration) Stage(s runtime.Spec, images string) (runtime.Stage, error) {
 	limit := s.Limits.RAM
 	soft := s.Limits.SoftRAM

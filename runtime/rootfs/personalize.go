@@ -28,7 +28,6 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/rootfs/guest"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/sys/hostpath"
-	"github.com/vzcluster/vzcluster/runtime/template/legacy"
 )
 
 // maxRead bounds the bytes read from a file that the container controls.
@@ -50,7 +49,7 @@ func (r *Roots) Personalize(spec runtime.Spec, root string) error {
 	host := probeNestingHost()
 	spec.Devices = host.devices(spec)
 	p := personalizer{dir, spec}
-	for _, step := range []func() error{p.network, p.bootID, p.machineID, p.hostKeys, p.devices} {
+	for _, step := range []func() error{p.checkTemplate, p.network, p.bootID, p.machineID, p.hostKeys, p.devices} {
 		if err := step(); err != nil {
 			return fmt.Errorf("failed to personalize container %d: %w", spec.ID, err)
 		}
@@ -64,9 +63,6 @@ func (r *Roots) Personalize(spec runtime.Spec, root string) error {
 	// A container with a full disk must start, so that its user can delete files.
 	if err := p.writeAll(guest.NetworkFiles(dir.FS(), spec)); err != nil {
 		r.log.Warn("failed to configure the network managers of a container", "container", spec.ID, "error", err)
-	}
-	if err := legacy.Undo(dir, int(spec.UIDBase)); err != nil {
-		r.log.Warn("failed to remove the old settings of a container's template", "container", spec.ID, "error", err)
 	}
 	if err := p.writeAll(guest.UnitFiles(dir.FS(), spec)); err != nil {
 		r.log.Warn("failed to configure systemd in a container", "container", spec.ID, "error", err)
@@ -83,6 +79,17 @@ func (r *Roots) Personalize(spec runtime.Spec, root string) error {
 type personalizer struct {
 	*os.Root
 	spec runtime.Spec
+}
+
+// checkTemplate refuses a root in which an unsupported preparation of the template has turned off systemd's sandboxes.
+// The files of a preparation have the time 0, so one that the container's owner has written does not count.
+func (p personalizer) checkTemplate() error {
+	info, err := p.Lstat("etc/systemd/system/service.d/zz-vzcluster.conf")
+	if err != nil || info.ModTime().Unix() != 0 {
+		return nil
+	}
+	return errors.New("an unsupported earlier build of vzcluster has prepared its template; " +
+		"build or import the template again, save your files with 'vzcluster cp', and run 'vzcluster reinstall'")
 }
 
 // network writes the hostname and resolver files.

@@ -152,13 +152,14 @@ func copyArchive(ctx context.Context, r io.Reader, tmp string, o ImportOptions, 
 		return info, err
 	}
 	info.Size = seen.n
-	info.marked = bytes.Equal(tail.last, versionMark())
-	if o.isNew && !info.marked && needsMark(filepath.Join(tmp, treeDir), o.Init) {
+	if !bytes.Equal(tail.last, versionMark()) && needsMark(filepath.Join(tmp, treeDir), o.Init) {
+		if !o.isNew {
+			return info, errUnmarked
+		}
 		if _, err := io.MultiWriter(sum, packed).Write(versionMark()); err != nil {
 			return info, err
 		}
 		info.Size += markSize
-		info.marked = true
 	}
 	info.Digest = formatDigest(sum)
 	info.recordDropped(dropped)

@@ -26,7 +26,6 @@ type preparer struct {
 	*os.Root
 	info     *Info
 	imported bool // the tree is the root of one container, not a template
-	version1 bool // the archive lacks the versionMark
 }
 
 // prepare adapts a tree for containers, and chooses its init. The result depends only on the archive, so every host
@@ -38,7 +37,7 @@ func prepare(tree string, info *Info, init []string) error {
 		return err
 	}
 	defer root.Close()
-	return preparer{Root: root, info: info, version1: !info.marked}.run(init)
+	return preparer{Root: root, info: info}.run(init)
 }
 
 func (p preparer) run(init []string) error {
@@ -53,11 +52,7 @@ func (p preparer) run(init []string) error {
 	enabled := p.exists("etc/cloud/cloud.cfg") && !p.exists("etc/cloud/cloud-init.disabled")
 	p.info.CloudInit = installed && enabled && p.exists("sbin/init")
 
-	steps := []func() error{p.mountPoints, p.devices, p.identity, p.gettys}
-	if p.info.Systemd && p.version1 {
-		steps = append(steps, p.legacyFiles, p.legacyMasks, p.legacyLocaltime)
-	}
-	for _, step := range steps {
+	for _, step := range []func() error{p.mountPoints, p.devices, p.identity, p.gettys} {
 		if err := step(); err != nil {
 			return fmt.Errorf("failed to prepare the root file system: %w", err)
 		}

@@ -11,12 +11,10 @@ import (
 	"math"
 	"os"
 	"path"
-
-	"github.com/vzcluster/vzcluster/runtime/template/legacy"
 )
 
 // originalsDir is where an imported container keeps the files that were replaced.
-const originalsDir = legacy.OriginalsDir
+const originalsDir = "var/backups/vzcluster-import"
 
 // UnpackRoot unpacks the root file system of one container into an empty directory, whose file system limits its size.
 // It prepares the tree like a template, but keeps the machine ID and the ssh host keys, and saves every file that it

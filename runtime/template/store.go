@@ -57,8 +57,6 @@ type Info struct {
 	Bundle string `json:"bundle,omitempty"` // digest of the finished template on this host; see OpenBundle
 
 	Used time.Time `json:"-"` // time of the import or of the last Touch
-
-	marked bool // the archive ends with the versionMark; known only during an import
 }
 
 // recordDropped adds the notes of a tarfile.Policy to Prepared.

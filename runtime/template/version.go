@@ -3,17 +3,12 @@
 package template
 
 import (
+	"errors"
 	"os"
-	"path"
-	"slices"
-	"strings"
-
-	"github.com/vzcluster/vzcluster/runtime/template/legacy"
 )
 
-// versionMark returns the blocks that Import appends to an archive, after the end that tar reads. They select
-// version 2 of the preparation. The digest covers them, and they reach every host and backup with the archive. An
-// archive without them gets version 1.
+// versionMark returns the blocks that Import appends to an archive, after the end that tar reads. They name the
+// version of the preparation. The digest covers them, and they reach every host and backup with the archive.
 func versionMark() []byte {
 	mark := make([]byte, markSize)
 	// Two blocks of zeros come first, because an archive may end with only one. tar would take the text for a header.
@@ -23,7 +18,11 @@ func versionMark() []byte {
 
 const markSize = 2048
 
-// needsMark reports whether the versions differ for an unpacked tree. They do only if it boots systemd.
+// errUnmarked refuses an archive whose containers expect another tree than prepare makes.
+var errUnmarked = errors.New("an unsupported earlier build of vzcluster has prepared the template; " +
+	"build or import the template again, and create its containers from the new one")
+
+// needsMark reports whether an unpacked tree boots systemd. Only such an archive gets the mark.
 func needsMark(tree string, init []string) bool {
 	root, err := os.OpenRoot(tree)
 	if err != nil {
@@ -35,47 +34,4 @@ func needsMark(tree string, init []string) bool {
 		return p.config() == nil && p.init(init) == nil && p.info.Systemd
 	}
 	return bootsSystemd(init) || bootsSystemd(nil) // Fetch does not know the chosen init
-}
-
-// legacyFiles adds the files of version 1. Its steps record nothing, because a container's boot undoes them.
-func (p preparer) legacyFiles() error {
-	for _, f := range legacy.Files() {
-		if err := p.put(f.Name, f.Content); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// legacyMasks masks the units of version 1.
-func (p preparer) legacyMasks() error {
-	for _, group := range legacy.Masks() {
-		for _, unit := range group.Units {
-			hasUnit := func(dir string) bool { return p.exists(dir + "/systemd/system/" + unit) }
-			if !group.Always && !slices.ContainsFunc([]string{"usr/lib", "lib", "etc"}, hasUnit) {
-				continue
-			}
-			if err := p.link("/dev/null", "etc/systemd/system/"+unit); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-// legacyLocaltime replaces the link /etc/localtime with a copy of its target, or removes it if it dangles.
-func (p preparer) legacyLocaltime() error {
-	target, err := p.Readlink("etc/localtime")
-	if err != nil {
-		return nil // a regular file, or missing
-	}
-	if !path.IsAbs(target) {
-		target = path.Join("/etc", target)
-	}
-	// A zone may be a link to another zone: os.Root follows it as long as it stays inside.
-	zone, err := p.readText(strings.TrimPrefix(path.Clean(target), "/"))
-	if err != nil {
-		return p.clear("etc/localtime")
-	}
-	return p.put("etc/localtime", string(zone))
 }

@@ -2,6 +2,7 @@ package template
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -25,17 +26,11 @@ func describeTree(t *testing.T, tree string) string {
 	return digestOfBytes(all)
 }
 
-// The layers of existing containers need exactly the tree that version 1 has made of an archive.
-func TestArchiveWithoutMarkKeepsItsTree(t *testing.T) {
+func TestArchiveWithoutMarkIsRefused(t *testing.T) {
 	needRoot(t)
-	const want = "sha256:ce2572068a662a283bd71fc914316860d60cd82ea7b95644feb1107e88509371"
-	s := open(t)
-	info, err := s.Fetch(t.Context(), digestOfBytes(debianLike()), bytes.NewReader(debianLike()))
-	must(t, err)
-	tree, err := s.Path(info.Digest)
-	must(t, err)
-	if got := describeTree(t, tree); got != want {
-		t.Errorf("the tree is %s", got)
+	_, err := open(t).Fetch(t.Context(), digestOfBytes(debianLike()), bytes.NewReader(debianLike()))
+	if !errors.Is(err, errUnmarked) {
+		t.Error(err)
 	}
 }
 
@@ -46,7 +41,7 @@ func TestMarkReachesOtherHosts(t *testing.T) {
 	short = short[:len(short)-512] // some programs end an archive with only one block of zeros
 	info, tree := mustImport(t, first, short)
 	if info.Digest == digestOfBytes(short) {
-		t.Fatal("both versions have the same digest")
+		t.Fatal("the digest does not cover the mark")
 	}
 	archive, _, err := first.Archive(info.Digest)
 	must(t, err)

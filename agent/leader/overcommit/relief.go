@@ -146,7 +146,7 @@ func (r *Relief) begin(ctx context.Context, move cluster.Move) error {
 	op.To = move.To
 	op.Mode = cluster.ModeLive
 	op.MaxDowntimeMS = int64(c.Rules.MaxDowntimeMS)
-	op.Relief = s.Level() >= cluster.ReliefLevel
+	op.Relief = true
 	_, err := r.Begin(ctx, c, op)
 	return err
 }

@@ -71,9 +71,6 @@ func Open(dir string, log *slog.Logger) (*Records, error) {
 		var a State
 		raw, err := os.ReadFile(r.path(id))
 		if err == nil && json.Unmarshal(raw, &a) == nil && a.Boot == r.boot {
-			if !a.PortsRecorded { // the NICs are applied once more, so that the network learns them
-				a.Network = ""
-			}
 			r.states[id] = a
 		}
 	}
@@ -101,7 +98,6 @@ func (r *Records) Has(id int) bool {
 // Record saves the state of a container. The file is not synced, because a reboot invalidates it.
 func (r *Records) Record(id int, a State) error {
 	a.Boot = r.boot
-	a.PortsRecorded = true
 	raw, err := json.Marshal(a)
 	if err != nil {
 		return err

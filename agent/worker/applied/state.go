@@ -26,8 +26,6 @@ type State struct {
 	DNS          string         `json:"dns,omitempty"`        // fingerprint of its own resolver settings, if any
 	DNSError     string         `json:"unresolved,omitempty"` // why DNS could not be applied
 
-	// PortsRecorded is false if an earlier version wrote the state, whose network kept no record of the NICs.
-	PortsRecorded bool `json:"ports_recorded,omitempty"`
 
 	Unreported Unreported `json:"unreported,omitzero"`
 	Disks      Disks      `json:"disks,omitzero"`

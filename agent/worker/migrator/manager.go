@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"net"
-	"os"
 	"path/filepath"
 	"strconv"
 	"time"
@@ -105,10 +104,6 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 		Name: cfg.Name, Memory: openPages, MemoryComplete: memory.Complete, Spec: mv.spec, Record: h.receive,
 		Seed: h.Keeper.SeedMigration, NewPageFetcher: mv.newPageFetcher, Cache: cache, Check: mv.admit,
 		FetchSize: func(c *cluster.Container) int64 { return h.Templates.FetchSize(c.Digest) },
-	}
-	// An agent that still had the key keep.memory may have left unencrypted memory of containers there.
-	if err := os.RemoveAll(filepath.Join(cfg.DataDir, "memory")); err != nil {
-		h.Log.Warn("failed to delete the memory that the previous agent cached", "error", err)
 	}
 	mv.migrations = migrate.NewManager(h, source, target)
 	return mv, mv

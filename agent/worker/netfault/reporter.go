@@ -126,7 +126,7 @@ func (r *Reporter) publish(ctx context.Context, reported wait.Bell) {
 	}
 }
 
-// commit fails without a quorum, and while a host is below cluster.NetworkFaultLevel.
+// commit fails without a quorum.
 func (r *Reporter) commit(ctx context.Context, fault cluster.NetworkFault) {
 	ctx, cancel := context.WithTimeout(ctx, r.Timing.Quorum)
 	defer cancel()

@@ -17,7 +17,7 @@ const formatHeader = "Vzcluster-Format"
 
 // checkFormat fails unless a header from a peer states the format of this host.
 func checkFormat(self, peer string, header http.Header) error {
-	version, _ := strconv.Atoi(header.Get(formatHeader)) // an older host states none
+	version, _ := strconv.Atoi(header.Get(formatHeader)) // 0 is refused
 	return compression.CheckPeer(self, peer, version)
 }
 

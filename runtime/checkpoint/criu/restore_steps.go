@@ -29,7 +29,7 @@ const (
 // restoreSteps returns our part of a restore; see runner for the order.
 func restoreSteps() []step[*restore] {
 	return []step[*restore]{
-		{"adapt images", restoreStart, restoreStart, (*restore).adaptImages},
+		{"check CRIU", restoreStart, restoreStart, (*restore).checkBuild},
 		{"bind root", restoreStart, restoreStart, (*restore).bindRoot},
 		{"build tmpfs", restoreStart, restoreStart, (*restore).buildTmpfs},
 		{"create cgroups", restoreStart, restoreStart, (*restore).createCgroups},
@@ -73,16 +73,8 @@ func (r *restore) notified(script string, pid int) error {
 // initPID is valid from setupNamespaces on.
 func (r *restore) initPID() int { return int(r.session.init.Load()) }
 
-// adaptImages converts or refuses the images that need an extension which this CRIU lacks.
-func (r *restore) adaptImages() error {
-	if err := r.session.checkReadable(r.images); err != nil {
-		return err
-	}
-	if r.session.criu.HasExtension(streamsExtension) {
-		return nil
-	}
-	return splitStreams(r.images)
-}
+// checkBuild refuses a CRIU that would misread the images without an error.
+func (r *restore) checkBuild() error { return r.session.criu.checkBuild() }
 
 func (r *restore) bindRoot() (err error) {
 	if r.dir, err = os.Open(r.images); err != nil {

@@ -32,7 +32,6 @@ type session struct {
 	reaped  bool
 	staged  int // runs of staged memory that were offered to the restore
 
-	extended bool // it is known to have stageExtension
 
 	entered bool            // it runs in the container's namespaces
 	pending *pendingRequest // the request in progress, or nil

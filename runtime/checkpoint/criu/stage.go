@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -19,10 +18,8 @@ import (
 
 // The layout of a waiting CRIU's memory; see vz-stage.c in runtime/checkpoint/criu/patches.
 const (
-	stageExtension = "stage"
 	stageEnv       = "VZ_STAGE=1"
 	stageMagic     = "vzstage1"
-
 	controlAddress = 0x4800_0000_0000 // the magic, a descriptor for each shared area, the number of runs, and the runs
 	countAddress   = controlAddress + uint64(len(stageMagic)) + 4*(runtime.StageAreas-1)
 	areaSize       = 1 << 40
@@ -52,14 +49,9 @@ func (c *Criu) Stage(ct runtime.Checkpoint, images string, limit int64) (runtime
 	if s == nil {
 		return nil, errors.New("failed to stage memory: no criu is waiting")
 	}
-	v, err := s.version() // once CRIU answers, it has reserved the areas
-	if err != nil || !slices.Contains(v.extensions, stageExtension) {
+	if _, err := s.version(); err != nil { // once CRIU answers, it has reserved the areas
 		return nil, err
 	}
-	if err := os.WriteFile(filepath.Join(images, scatteredFile), nil, 0o600); err != nil {
-		return nil, fmt.Errorf("failed to stage memory: %w", err)
-	}
-	s.extended = true
 	st := &stage{session: s, ct: ct, images: images, fds: s.stageDescriptors(), shared: map[int]*os.File{}}
 	if st.fds != nil {
 		available := c.availableMemory()
@@ -67,22 +59,6 @@ func (c *Criu) Stage(ct runtime.Checkpoint, images string, limit int64) (runtime
 		st.floor = available / 8
 	}
 	return st, nil
-}
-
-// scatteredFile marks images whose pages files may not be in ascending order.
-const scatteredFile = "scattered"
-
-// checkReadable refuses scattered images if CRIU has been replaced by one without the extension. That CRIU would put
-// pages at wrong addresses without an error.
-func (s *session) checkReadable(images string) error {
-	if s.extended {
-		return nil
-	}
-	if _, err := os.Stat(filepath.Join(images, scatteredFile)); errors.Is(err, os.ErrNotExist) ||
-		s.criu.HasExtension(stageExtension) {
-		return nil
-	}
-	return fmt.Errorf("%s cannot read the received memory; use the CRIU of the vzcluster package", s.criu.Binary)
 }
 
 // stageDescriptors returns CRIU's descriptors of the shared areas, or nil if it has no areas.

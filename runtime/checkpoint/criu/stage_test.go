@@ -2,8 +2,6 @@ package criu
 
 import (
 	"math"
-	"os"
-	"path/filepath"
 	"testing"
 )
 
@@ -13,19 +11,6 @@ func TestStageStopsGrowingWhenTheHostRunsShort(t *testing.T) {
 		if st.countWritten(recheckBytes); st.Size() != want {
 			t.Errorf("with a floor of %d bytes, the size is %d", floor, st.Size())
 		}
-	}
-}
-
-func TestScatteredImagesNeedTheExtension(t *testing.T) {
-	images, s := t.TempDir(), &session{criu: &Criu{Binary: "/nonexistent/criu"}}
-	if err := s.checkReadable(images); err != nil {
-		t.Errorf("ordinary images: %v", err)
-	}
-	if err := os.WriteFile(filepath.Join(images, scatteredFile), nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if s.checkReadable(images) == nil {
-		t.Error("a CRIU without the extension may read scattered images")
 	}
 }
 

@@ -6,7 +6,7 @@ import (
 )
 
 func TestMissingExtensionsAreNamed(t *testing.T) {
-	v := version{extensions: []string{"counters", "devices", "jit", "nodev", "sandbox", "tmpfs"}}
+	v := version{extensions: []string{"counters", "devices", "jit", "nodev", "sandbox", "stage", "streams", "tmpfs"}}
 	if err := v.checkExtensions(); err == nil || !strings.Contains(err.Error(), "mounts, watches") {
 		t.Errorf("got %v", err)
 	}

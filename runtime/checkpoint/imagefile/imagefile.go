@@ -28,7 +28,6 @@ const (
 	IPC       Magic = 0x53115007
 	Memory    Magic = 0x57492820
 	Remap     Magic = 0x59133954
-	TCPStream Magic = 0x51465506
 	UTS       Magic = 0x54473203
 )
 

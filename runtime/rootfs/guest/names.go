@@ -37,11 +37,6 @@ func (r Reader) text(name string) string {
 	return string(content)
 }
 
-// predatesRecords reports whether the container last booted when each start replaced the files.
-func (r Reader) predatesRecords() bool {
-	return strings.Contains(r.text(hostsFile), header) || strings.Contains(r.text(ResolvConf), header)
-}
-
 // replace returns a file with new content, unless it has that content.
 func (r Reader) replace(name, content string) []File {
 	if r.text(name) == content {
@@ -72,8 +67,8 @@ func HostnameFiles(r Reader, hostname, fqdn string, addresses []netip.Addr) (fil
 		names = withShortName(withShortName(nil, current), hostname)
 	}
 	if old, err := r(hostsFile); err == nil || errors.Is(err, fs.ErrNotExist) {
-		hosts := parseShared(string(old), oldHostsLines)
-		if recorded == "" && !r.predatesRecords() {
+		hosts := parseShared(string(old))
+		if recorded == "" {
 			hosts.disableAddressesOf(names)
 		}
 		hosts.setHosts(names, addresses)
@@ -91,24 +86,6 @@ func withShortName(names []string, hostname string) []string {
 		}
 	}
 	return names
-}
-
-// oldHostsLines counts the host's lines after the old header: two for localhost, and one for each address.
-func oldHostsLines(lines []line) int {
-	hostname := ""
-	for i, l := range lines {
-		if l.text == loopback4 || l.text == loopback6 {
-			continue
-		}
-		_, name, _ := strings.Cut(l.text, "\t")
-		if hostname == "" {
-			hostname = name
-		}
-		if name != hostname || !validHostname.MatchString(name) {
-			return i
-		}
-	}
-	return len(lines)
 }
 
 const (
@@ -150,11 +127,8 @@ func (f *sharedFile) setHosts(names []string, addresses []netip.Addr) {
 // ResolverFiles returns the files to write, in this order, for the lines of runtime.Spec.ResolvConf and for its
 // DNSSetting.
 func ResolverFiles(r Reader, lines, setting string) []File {
-	wanted := parseShared(lines, nil).lines
+	wanted := parseShared(lines).lines
 	recorded := r.text(resolverRecord)
-	if recorded == "" && r.predatesRecords() {
-		recorded = "\n"
-	}
 	changed := recorded != setting+"\n"
 	record := r.replace(resolverRecord, setting+"\n")
 
@@ -167,12 +141,7 @@ func ResolverFiles(r Reader, lines, setting string) []File {
 		old = nil
 	}
 
-	f := parseShared(string(old), func(lines []line) (n int) {
-		for n < min(len(lines), len(wanted)) && lines[n].key() == wanted[n].key() {
-			n++
-		}
-		return n
-	})
+	f := parseShared(string(old))
 	if changed || len(old) == 0 {
 		f.claim("search", "domain", "nameserver")
 	}

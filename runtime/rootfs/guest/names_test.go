@@ -66,13 +66,3 @@ func TestResolverKeepsEdits(t *testing.T) {
 		})
 	}
 }
-
-func TestFilesWithoutRecordsKeepEdits(t *testing.T) {
-	d := disk{
-		hostsFile:  header + loopbacks + "10.0.0.1\told\nfd00::1\told\n192.0.2.7\tdb\n",
-		ResolvConf: header + "nameserver ::a\nnameserver ::1\n",
-	}
-	d.boot("web", "10.0.0.2", "nameserver ::b\n", "")
-	d.want(t, hostsFile, "192.0.2.7\tdb\n"+loopbacks+"10.0.0.2\tweb\n")
-	d.want(t, ResolvConf, "nameserver ::b\nnameserver ::1\n")
-}

@@ -38,34 +38,24 @@ func (l line) has(word string) bool { return slices.Contains(l.words(), word) }
 
 func (l line) checksum() string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(l.text))) }
 
-// parseShared splits a file. In one that has header instead of the sharedMark, countOurs says how many of the
-// following lines are the host's.
-func parseShared(text string, countOurs func([]line) int) *sharedFile {
+// parseShared splits a file.
+func parseShared(text string) *sharedFile {
 	f := &sharedFile{}
-	afterHeader := -1
 	for l := range strings.Lines(text) {
-		switch list, isMark := strings.CutPrefix(l, sharedMark); {
-		case isMark:
-			sums := strings.Fields(list)
-			f.removed = sums[:min(len(sums), maxOwnLines)]
-			f.marked = true
-		case l == header:
-			afterHeader = len(f.lines)
-			f.marked = true
-		default:
+		list, isMark := strings.CutPrefix(l, sharedMark)
+		if !isMark {
 			f.lines = append(f.lines, line{text: strings.TrimSuffix(l, "\n")})
+			continue
 		}
+		sums := strings.Fields(list)
+		f.removed = sums[:min(len(sums), maxOwnLines)]
+		f.marked = true
 	}
 
 	for i, l := range f.lines {
 		if at := slices.Index(f.removed, l.checksum()); at >= 0 {
 			f.lines[i].ours = true
 			f.removed = slices.Delete(f.removed, at, at+1)
-		}
-	}
-	if afterHeader >= 0 {
-		for i := range countOurs(f.lines[afterHeader:]) {
-			f.lines[afterHeader+i].ours = true
 		}
 	}
 	return f

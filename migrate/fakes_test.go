@@ -501,3 +501,15 @@ func (a *agent) Finish(_ context.Context, op string, r cluster.MoveResult) error
 
 // newLayer names the image of a private layer, in a directory of its own.
 func newLayer(t *testing.T) string { return filepath.Join(t.TempDir(), runtime.LayerImage) }
+
+// hostOf returns a Host whose roles are all those that a fake has.
+func hostOf(fake any) Host {
+	h := Host{
+		Lifecycle: fake.(Lifecycle), Inspector: fake.(Inspector), Destroyer: fake.(Destroyer), Scanner: fake.(Scanner),
+		Freezer: fake.(Freezer), Checkpointer: fake.(Checkpointer), Restorer: fake.(Restorer),
+		DiskChecker: fake.(DiskChecker),
+	}
+	h.Packets, _ = fake.(PacketBuffer)
+	h.Snapshots, _ = fake.(SnapshotStore)
+	return h
+}

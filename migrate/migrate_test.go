@@ -88,7 +88,7 @@ func spec() runtime.Spec { return runtime.Spec{ID: ctid} }
 
 func (r *run) source(a *agent) *Source {
 	return &Source{
-		Host: a, Coordinator: a, Copy: BlockCopier{a}, Memory: func() Memory { return a }, Disk: LocalDisk{},
+		Host: hostOf(a), Coordinator: a, Copy: BlockCopier{a}, Memory: func() Memory { return a }, Disk: LocalDisk{},
 		Dir: r.dirs["a"], Tmpfs: r.tmpfs, Hook: r.hook, Log: slog.New(slog.DiscardHandler),
 		LastMigration: func(int) *cluster.MoveResult { return r.last }, Progress: &r.progress,
 		Dial: func(context.Context, string) (io.ReadWriteCloser, error) {
@@ -106,7 +106,7 @@ func openPages(images string, charge func(int64) error) (PageStore, error) {
 
 func (r *run) target(a *agent) *Target {
 	return &Target{
-		Name: "b", Host: a, Coordinator: a, Copy: BlockCopier{a}, Memory: openPages, Disk: LocalDisk{},
+		Name: "b", Host: hostOf(a), Coordinator: a, Copy: BlockCopier{a}, Memory: openPages, Disk: LocalDisk{},
 		Dir: r.dirs["b"], Tmpfs: r.tmpfs, Hook: r.hook, Log: slog.New(slog.DiscardHandler),
 		Spec:      func(context.Context, *cluster.Container) (runtime.Spec, error) { return spec(), nil },
 		FetchSize: func(*cluster.Container) int64 { return 180 << 20 },

@@ -1,34 +1,24 @@
 package migrate
 
-import (
-	"fmt"
-
-	"github.com/vzcluster/vzcluster/runtime"
-)
-
-// UsageReader is an optional part of SourceHost and TargetHost. Without it, a migration reports no OOM kills.
-type UsageReader interface {
-	Usage(id int) (runtime.Usage, error)
-}
+import "fmt"
 
 // oomKills returns how many processes of a container the OOM killer has ended on a host; 0 if that is unknown.
-func oomKills(host any, id int) int64 {
-	h, ok := host.(UsageReader)
-	if !ok {
+func oomKills(host Host, id int) int64 {
+	if host.Usage == nil {
 		return 0
 	}
-	u, _ := h.Usage(id) // a stopped container has no counter
+	u, _ := host.Usage(id) // a stopped container has no counter
 	return u.OOMKills
 }
 
 // oomWatch counts the OOM kills on the source since a migration began.
 type oomWatch struct {
-	host          SourceHost
+	host          Host
 	id            int
 	first, latest int64
 }
 
-func watchOOM(host SourceHost, id int) *oomWatch {
+func watchOOM(host Host, id int) *oomWatch {
 	n := oomKills(host, id)
 	return &oomWatch{host: host, id: id, first: n, latest: n}
 }

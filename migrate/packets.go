@@ -5,28 +5,15 @@ import (
 	"errors"
 
 	"github.com/vzcluster/vzcluster/migrate/wire"
-	"github.com/vzcluster/vzcluster/runtime"
 )
-
-// PacketBuffer is an optional part of SourceHost. It buffers the packets that arrive for a container during the
-// downtime.
-type PacketBuffer interface {
-	Hold(s runtime.Spec) (runtime.BufferedPackets, error)
-}
-
-// PacketReplayer is an optional part of TargetHost. It delivers buffered packets to the resumed container.
-type PacketReplayer interface {
-	Replay(s runtime.Spec, packets [][]byte) error
-}
 
 // bufferPackets starts to buffer the packets that open connections. Without a buffer, senders would have to wait for
 // their retransmission timers.
 func (m *outgoing) bufferPackets() {
-	h, ok := m.Host.(PacketBuffer)
-	if !ok {
+	if m.Host.Packets == nil {
 		return
 	}
-	held, err := h.Hold(m.spec)
+	held, err := m.Host.Packets.Hold(m.spec)
 	if err != nil {
 		m.Log.Warn("failed to buffer packets during the downtime", "container", m.spec.ID, "error", err)
 		return
@@ -96,8 +83,8 @@ func (a *incoming) replay() {
 		if err == nil {
 			packets, err = splitPackets(body)
 		}
-		if r, ok := a.Host.(PacketReplayer); ok && err == nil {
-			err = r.Replay(a.spec, packets)
+		if a.Host.Packets != nil && err == nil {
+			err = a.Host.Packets.Replay(a.spec, packets)
 		}
 		if err != nil {
 			a.Log.Warn("failed to replay buffered packets", "container", a.spec.ID, "error", err)

@@ -16,7 +16,8 @@ import (
 
 // killCounter is a host that counts calls to Kill.
 type killCounter struct {
-	TargetHost
+	Lifecycle
+	Restorer
 	kills int
 }
 
@@ -27,7 +28,7 @@ func (e *killCounter) RestoreLazily(context.Context, runtime.Spec, string) ([]ru
 }
 
 // failingHost is a host whose restore fails and leaves a log.
-type failingHost struct{ TargetHost }
+type failingHost struct{ Restorer }
 
 func (failingHost) RestoreLazily(_ context.Context, _ runtime.Spec, images string) ([]runtime.StepTime, error) {
 	return nil, errors.Join(errors.New("criu failed"), os.MkdirAll(images, 0o700),
@@ -57,7 +58,7 @@ func TestLateFailureKillsNothing(t *testing.T) {
 	t.Cleanup(func() { conn.Close(); other.Close() })
 	a := &incoming{
 		s: wire.New(conn), op: &cluster.Operation{}, fetcher: fetcher,
-		Target: &Target{Host: host, Log: slog.New(slog.DiscardHandler)},
+		Target: &Target{Host: Host{Lifecycle: host, Restorer: host}, Log: slog.New(slog.DiscardHandler)},
 	}
 	if err := a.restoreLazily(t.Context()); err != nil {
 		t.Fatal(err)
@@ -75,7 +76,8 @@ func TestLateFailureKillsNothing(t *testing.T) {
 
 func TestFailedPostCopySavesLog(t *testing.T) {
 	conn, _ := connect(t)
-	tg := &Target{Host: failingHost{}, Disk: LocalDisk{}, Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler)}
+	host := Host{Restorer: failingHost{}}
+	tg := &Target{Host: host, Disk: LocalDisk{}, Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler)}
 	a := &incoming{
 		s: wire.New(conn), op: &cluster.Operation{
 			ID: operation, Migration: cluster.Migration{Mode: cluster.ModePostCopy},

@@ -47,7 +47,7 @@ func TestBeforeRunsOnlyAfterPreflight(t *testing.T) {
 		"from outside": func(r *run, _ *Source) {
 			r.blockers = []runtime.Process{{PID: 7, Name: "sleep", Foreign: true}}
 		},
-		"its mounts were changed": func(r *run, src *Source) { src.Host = rootless{r.agents["a"]} },
+		"its mounts were changed": func(r *run, src *Source) { src.Host.Lifecycle = rootless{r.agents["a"]} },
 	} {
 		r := newRun(t, cluster.ModeLive)
 		src, announced := r.source(r.agents["a"]), false
@@ -78,7 +78,7 @@ func (h *busyHost) Scan(int) (runtime.Scan, error) {
 func TestPreflightWaitsForStartingService(t *testing.T) {
 	r := newRun(t, cluster.ModeLive)
 	src := r.source(r.agents["a"])
-	src.Host = &busyHost{agent: r.agents["a"]}
+	src.Host = hostOf(&busyHost{agent: r.agents["a"]})
 	synctest.Test(t, func(t *testing.T) {
 		m := &outgoing{Source: src, op: r.op(), spec: spec(), live: true, progress: src.Progress.begin(operation)}
 		if err := m.preflight(context.Background()); err != nil {

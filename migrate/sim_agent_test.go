@@ -42,13 +42,13 @@ func (h *simHost) start() {
 	h.agent = a
 	disk, log, coordinator := agentDisk{a}, slog.New(slog.DiscardHandler), &ClusterCoordinator{Host: h.name, Cluster: a}
 	source := &Source{
-		Host: simKernel{a, "source: "}, Coordinator: coordinator, Copy: simKernel{a, "source: "}, Disk: disk,
+		Host: hostOf(simKernel{a, "source: "}), Coordinator: coordinator, Copy: simKernel{a, "source: "}, Disk: disk,
 		Dir: simDir,
 		Log: log, Dial: a.dial,
 		Spec: func(*cluster.Container) (runtime.Spec, error) { return spec(), nil },
 	}
 	target := &Target{
-		Name: h.name, Host: simKernel{a, "target: "}, Coordinator: coordinator, Copy: simKernel{a, "target: "},
+		Name: h.name, Host: hostOf(simKernel{a, "target: "}), Coordinator: coordinator, Copy: simKernel{a, "target: "},
 		MemoryComplete: simKernel{a, "target: "}.Complete, Disk: disk, Dir: simDir, Log: log,
 		Spec: func(ctx context.Context, ct *cluster.Container) (runtime.Spec, error) {
 			return spec(), a.Quiesce(ctx, ct.ID)

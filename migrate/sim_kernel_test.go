@@ -148,7 +148,7 @@ func (h *simHost) events() []*event {
 	return out
 }
 
-// simKernel is the simulated runtime. It implements SourceHost, TargetHost and Copier.
+// simKernel is the simulated runtime. It implements the roles of Host, and Copier.
 type simKernel struct {
 	a   *simAgent
 	who string

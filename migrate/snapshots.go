@@ -11,21 +11,12 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// SnapshotStore is an optional part of SourceHost and TargetHost. It keeps a container's snapshots and suspended memory
-// in one directory. Nothing else writes there while a migration holds the container's lock.
-type SnapshotStore interface {
-	// SavedDir returns the path of the directory, which may not exist.
-	SavedDir(id int) string
-	CreateSavedDir(id int) (string, error)
-}
-
 // sendSnapshots sends the container's snapshots and suspended memory, if it has any.
 func (m *outgoing) sendSnapshots(ctx context.Context) error {
-	k, ok := m.Host.(SnapshotStore)
-	if !ok {
+	if m.Host.Snapshots == nil {
 		return nil
 	}
-	dir := k.SavedDir(m.spec.ID)
+	dir := m.Host.Snapshots.SavedDir(m.spec.ID)
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err != nil {
@@ -54,14 +45,13 @@ func (m *outgoing) sendSnapshots(ctx context.Context) error {
 
 // receiveSnapshots receives what sendSnapshots sends.
 func (a *incoming) receiveSnapshots(ctx context.Context) error {
-	k, ok := a.Host.(SnapshotStore)
-	if !ok {
+	if a.Host.Snapshots == nil {
 		return errors.New("this host cannot store snapshots")
 	}
 	if a.copied { // the disks may be mounted
 		return fmt.Errorf("host %s sent unexpected message %d", a.peer, msgSnapshots)
 	}
-	dir, err := k.CreateSavedDir(a.spec.ID)
+	dir, err := a.Host.Snapshots.CreateSavedDir(a.spec.ID)
 	if err != nil {
 		return err
 	}

@@ -23,7 +23,7 @@ import (
 
 // Source runs migrations away from this host.
 type Source struct {
-	Host        SourceHost
+	Host        Host
 	Tmpfs       TmpfsHost // may be nil
 	Coordinator Coordinator
 	Copy        Copier

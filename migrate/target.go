@@ -22,7 +22,7 @@ import (
 // Target runs migrations to this host.
 type Target struct {
 	Name        string // of this host
-	Host        TargetHost
+	Host        Host
 	Tmpfs       TmpfsHost // may be nil
 	Coordinator Coordinator
 	Copy        Copier
@@ -432,10 +432,10 @@ func (a *incoming) start(ctx context.Context) error {
 	if err := a.Host.Start(ctx, a.spec); err != nil {
 		return err
 	}
-	if h, ok := a.Host.(BootWaiter); ok {
+	if a.Host.WaitBooted != nil {
 		ctx, cancel := context.WithTimeout(ctx, bootTimeout)
 		defer cancel()
-		a.boot.Finished = h.WaitBooted(ctx, a.spec)
+		a.boot.Finished = a.Host.WaitBooted(ctx, a.spec)
 	}
 	a.boot.Took = time.Since(began)
 	return nil

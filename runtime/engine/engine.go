@@ -159,10 +159,8 @@ func New(c Config) (e Engine) {
 		preflight: e.Preflight, inspector: e.Inspector,
 	}
 	e.Migration = &Migration{
-		dir: dir, images: c.Images, roots: c.Roots, disks: c.Disks, oci: c.OCI, cgroups: c.Cgroups,
-		network: c.Network, criu: c.Checkpoints, inspector: e.Inspector, lifecycle: e.Lifecycle,
-		directories: e.Directories, snapshots: e.Snapshots, stats: e.Stats, scanner: scanner, resources: resources,
-		checkpointer: e.Checkpointer, restorer: restorer,
+		scanner: scanner, restorer: restorer, dir: dir, images: c.Images, roots: c.Roots, oci: c.OCI,
+		cgroups: c.Cgroups, network: c.Network, criu: c.Checkpoints, resources: resources, checkpointer: e.Checkpointer,
 	}
 	e.Host = &Host{
 		dir: dir, network: c.Network, criu: c.Checkpoints, identities: identities, checkpointer: e.Checkpointer,

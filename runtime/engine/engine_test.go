@@ -265,9 +265,9 @@ func TestCheckpoint(t *testing.T) {
 		must(t, err)
 		must(t, h.Migration.PrepareCheckpoint(s.ID, images))
 		if watching != "" {
-			must(t, h.Migration.BeginCheckpoint(s, root, images, nil, false))
+			must(t, h.Checkpointer.BeginCheckpoint(s, root, images, nil, false))
 			must(t, h.Migration.WaitForCRIU(ctx, images))
-			must(t, h.Migration.BeginCheckpoint(s, root, images, nil, false))
+			must(t, h.Checkpointer.BeginCheckpoint(s, root, images, nil, false))
 			waitForProgress("while the checkpoint has begun")
 		}
 		if watching == "is killed" {

@@ -128,7 +128,7 @@ func TestCheckpointEndsBeforeItsPagesAreServed(t *testing.T) {
 	images := filepath.Join(h.dir, "images")
 	must(t, os.Mkdir(images, 0o755))
 	must(t, h.Migration.PrepareCheckpoint(s.ID, images))
-	must(t, h.Migration.BeginCheckpoint(s, root, images, &runtime.Pages{}, false))
+	must(t, h.Checkpointer.BeginCheckpoint(s, root, images, &runtime.Pages{}, false))
 
 	ended := make(chan error, 1)
 	go func() { ended <- h.Migration.WaitForCRIU(t.Context(), images) }()

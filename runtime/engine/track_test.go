@@ -129,5 +129,5 @@ func compareDumps(t *testing.T, h *host, s runtime.Spec, root string) {
 	if whole, many := dump(memory.NewReader(nil)); omitting != whole || few > many/2 {
 		t.Errorf("the dumps list %d and %d pages, and CRIU sent %d and %d bytes", omitting, whole, few, many)
 	}
-	must(t, h.Migration.Thaw(ctx, s))
+	must(t, h.Checkpointer.Thaw(ctx, s))
 }

@@ -47,7 +47,7 @@ func (s scripted) Thaw(ctx context.Context, spec runtime.Spec) error {
 	if err := s.host.Leases.Await(ctx, spec.ID); err != nil {
 		return err
 	}
-	return s.Containers.Thaw(ctx, spec)
+	return s.Host.Thaw(ctx, spec)
 }
 
 // Resume resumes the target's copy after the commit, unless the container has failed over since.
@@ -55,5 +55,5 @@ func (s scripted) Resume(ctx context.Context, spec runtime.Spec, opened func()) 
 	if err := s.host.Leases.Await(ctx, spec.ID); err != nil {
 		return err
 	}
-	return s.Containers.Resume(ctx, spec, opened)
+	return s.Host.Resume(ctx, spec, opened)
 }

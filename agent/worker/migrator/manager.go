@@ -23,24 +23,12 @@ import (
 
 // Engine lists the parts of the runtime that only migrations use.
 type Engine struct {
-	Containers Containers
+	Containers migrate.Host
+	Tmpfs migrate.TmpfsHost
 	Layers     migrate.LayerStore
 	Disks      migrate.DiskHost
 	Facts      HostFacts
 	Tracer     memory.Tracer // nil disables write tracking
-}
-
-// Containers checkpoints and restores containers. It includes the interfaces that package migrate finds by type
-// assertion, so that a wrapper keeps them.
-type Containers interface {
-	migrate.SourceHost
-	migrate.TargetHost
-	migrate.TmpfsHost
-	migrate.BootWaiter
-	migrate.PacketBuffer
-	migrate.PacketReplayer
-	migrate.UsageReader
-	migrate.SnapshotStore
 }
 
 // HostFacts describes this host and its containers for the preflight.
@@ -85,9 +73,9 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 		limiter: newRateLimiter(h.rateLimit),
 	}
 	source := &migrate.Source{
-		Host: scripted{engine.Containers, h}, Coordinator: metered{coordinator, h},
+		Host: h.withScripts(engine.Containers), Coordinator: metered{coordinator, h},
 		Copy: migrate.BlockCopier{Host: engine.Disks},
-		Disk: disk, Dir: dir, Hook: hook, Log: h.Log, Tmpfs: engine.Containers,
+		Disk: disk, Dir: dir, Hook: hook, Log: h.Log, Tmpfs: engine.Tmpfs,
 		Dial: mv.dial, Spec: h.Spec, Before: h.beforeMigration, KeepsIdentity: h.keepsIdentity, Describe: mv.SourceInfo,
 		Progress: mv.progress, Cache: cache, EndSessions: h.Suspender.EndSessions,
 		Memory: func() migrate.Memory { return memory.NewReader(engine.Tracer) },
@@ -99,8 +87,8 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 		Checked:       func(container int) migrate.Check { return h.recent.take(container, time.Now()) },
 	}
 	target := &migrate.Target{
-		Host: scripted{engine.Containers, h}, Coordinator: coordinator, Copy: migrate.BlockCopier{Host: engine.Disks},
-		Disk: disk, Dir: dir, Hook: hook, Log: h.Log, Tmpfs: engine.Containers,
+		Host: h.withScripts(engine.Containers), Coordinator: coordinator, Copy: migrate.BlockCopier{Host: engine.Disks},
+		Disk: disk, Dir: dir, Hook: hook, Log: h.Log, Tmpfs: engine.Tmpfs,
 		Name: cfg.Name, Memory: openPages, MemoryComplete: memory.Complete, Spec: mv.spec, Record: h.receive,
 		Seed: h.Keeper.SeedMigration, NewPageFetcher: mv.newPageFetcher, Cache: cache, Check: mv.admit,
 		FetchSize: func(c *cluster.Container) int64 { return h.Templates.FetchSize(c.Digest) },
@@ -122,8 +110,17 @@ type pageFetcher struct{ *memory.GuardProcess }
 // scripted wraps the engine so that action scripts also run when a migration stops or boots a container, and so that
 // no copy continues without its lease.
 type scripted struct {
-	Containers
+	migrate.Host
 	host *Host
+}
+
+// withScripts replaces the roles that scripted changes.
+func (mh *Host) withScripts(roles migrate.Host) migrate.Host {
+	s := scripted{roles, mh}
+	roles.Lifecycle = s
+	roles.Freezer = s
+	roles.Restorer = s
+	return roles
 }
 
 // Logs implements Runner.
@@ -215,7 +212,7 @@ func (s scripted) Stop(ctx context.Context, id int, timeout time.Duration) error
 	if c := s.host.Store.State().Container(id); c != nil {
 		return s.host.Scripted.Stop(ctx, c, timeout)
 	}
-	return s.Containers.Stop(ctx, id, timeout)
+	return s.Host.Stop(ctx, id, timeout)
 }
 
 // Start leaves the container stopped and returns nil if its script fails or its data is missing. Otherwise the
@@ -232,7 +229,7 @@ func (s scripted) Start(ctx context.Context, spec runtime.Spec) error {
 		}
 	}
 	if kept, err := s.host.Suspender.Suspension(spec.ID); c == nil || err != nil || kept != "" {
-		return s.Containers.Start(ctx, spec)
+		return s.Host.Start(ctx, spec)
 	}
 	err := s.host.Scripted.Start(ctx, c, spec)
 	if errors.As(err, new(reconcile.ScriptError)) && ctx.Err() == nil {

@@ -38,7 +38,7 @@ func (mv *manager) SourceInfo(id int, live bool) (migrate.SourceInfo, error) {
 		return migrate.SourceInfo{}, err
 	}
 	need, err := mv.engine.Facts.Requirements(spec, s.MigratingVolumes(s.Container(id))...)
-	if saved, unknown := blockcopy.Occupied(mv.engine.Containers.SavedDir(id)); unknown == nil {
+	if saved, unknown := blockcopy.Occupied(mv.engine.Containers.Snapshots.SavedDir(id)); unknown == nil {
 		need.Shared = max(0, need.Saved-saved)
 	}
 	return migrate.SourceInfo{

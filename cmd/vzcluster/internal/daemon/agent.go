@@ -310,7 +310,12 @@ func hostDeps(
 	}
 	deps.Migrator = func(h *migrator.Host) (migrator.Runner, migrator.Preflight) {
 		return migrator.New(h, migrator.Engine{
-			Containers: e.Migration, Layers: e.Directories, Disks: copies, Facts: e.Preflight, Tracer: tracer,
+			Containers: migrate.Host{
+				Lifecycle: e.Lifecycle, Inspector: e.Inspector, Destroyer: e.Directories, Freezer: e.Checkpointer,
+				Scanner: e.Migration, Checkpointer: e.Migration, Restorer: e.Migration, Packets: e.Migration,
+				DiskChecker: c.Disks, Snapshots: e.Snapshots, Usage: e.Stats.Usage, WaitBooted: e.Inspector.WaitBooted,
+			},
+			Tmpfs: e.Migration, Layers: e.Directories, Disks: copies, Facts: e.Preflight, Tracer: tracer,
 		}, hook)
 	}
 	deps.ProcFS = newProcFS(cfg, e.Inspector, log)

@@ -13,7 +13,7 @@
 # It is idempotent, asks nothing, and prints one line for each change.
 #
 #   VZCLUSTER_CACHE     the directory for the notes that `remove` needs, if it is not /var/cache/vzcluster
-#   VZCLUSTER_SYSCTLS   the text of packaging/sysctl.conf, when this script runs outside a checkout
+#   VZCLUSTER_SYSCTLS   the text of runtime/host/units/sysctl.conf, when this script runs outside a checkout
 # Lists of packages are split into words on purpose:
 # shellcheck disable=SC2046,SC2086
 set -eu
@@ -123,7 +123,7 @@ raise_sysctls() {
 }
 
 install() {
-	sysctls=${VZCLUSTER_SYSCTLS:-$(cat "$(dirname "$0")/packaging/sysctl.conf")}
+	sysctls=${VZCLUSTER_SYSCTLS:-$(cat "$(dirname "$0")/../../runtime/host/units/sysctl.conf")}
 	for option; do
 		case $option in
 		--post-copy) sysctls=$(printf '%s\n' "$sysctls" "$POST_COPY") ;;

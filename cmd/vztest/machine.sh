@@ -17,7 +17,7 @@ mkdir -p /src /var/cache/vzcluster
 tar -xmf /opt/lab/checkout.tar -C /src
 cp -r /opt/lab/bin /var/cache/vzcluster/
 /lib/systemd/systemd-modules-load /src/cmd/vzcluster/packaging/modules.conf
-/lib/systemd/systemd-sysctl /src/cmd/vzcluster/packaging/sysctl.conf
+/lib/systemd/systemd-sysctl /src/runtime/host/units/sysctl.conf
 echo 1 >/proc/sys/vm/unprivileged_userfaultfd # for post-copy migration
 echo 2 >/proc/sys/kernel/randomize_va_space   # the lab turns it off for speed
 

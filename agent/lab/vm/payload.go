@@ -11,7 +11,7 @@ import (
 	"github.com/goccy/go-yaml"
 
 	"github.com/vzcluster/vzcluster/agent/config"
-	"github.com/vzcluster/vzcluster/cmd/vzcluster/packaging"
+	"github.com/vzcluster/vzcluster/runtime/host/units"
 )
 
 // start is the script that a machine runs at boot.
@@ -30,8 +30,8 @@ func agentFiles(binary string, hosts int) (copies, texts map[string]string, err 
 		}
 	}
 	texts = map[string]string{
-		"vzcluster.service": packaging.AgentUnit, "vzcluster-shutdown.service": packaging.ShutdownUnit,
-		"sysctl.conf": packaging.Sysctls,
+		"vzcluster.service": units.Agent, "vzcluster-shutdown.service": units.Shutdown,
+		"sysctl.conf": units.Sysctls,
 	}
 	for n := 1; n <= hosts; n++ {
 		m := Machine{Name: hostName(n), Address: hostAddress(n)}

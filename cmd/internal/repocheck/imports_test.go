@@ -117,6 +117,7 @@ func rules() []rule {
 		"agent/api", "agent/config", "agent/rpc", "agent/peer", "agent/store", "cluster", "cluster/state",
 		"cluster/lease", "cluster/billing", "scheduler", "runtime",
 	}
+	belowCmd := []string{"agent/...", "cluster/...", "migrate/...", "runtime/...", "scheduler/..."}
 	client := []string{"agent/api", "agent/client", "cluster", "cluster/setting", "cluster/userdata"}
 	commands := slices.Clip(append(client, cliDir+"/...", "cmd/internal/..."))
 	return []rule{
@@ -237,8 +238,8 @@ func rules() []rule {
 			[]string{"cluster", "cluster/state", "runtime"},
 			"it sees the host and the cluster only through its own interfaces",
 		},
-		{"agent/agenttest", []string{"..."}, "it wires whole agents to fakes"},
-		{"agent/lab/...", []string{"..."}, "the lab wires whole hosts"},
+		{"agent/agenttest", belowCmd, "it wires whole agents to fakes, and knows no program"},
+		{"agent/lab/...", belowCmd, "the lab wires whole hosts, and programs import it"},
 		{"agent/e2e/...", []string{"..."}, "end-to-end tests see everything"},
 		{
 			"agent/config",
@@ -322,7 +323,6 @@ func rules() []rule {
 			[]string{"agent/...", "cluster/...", "runtime"},
 			"the agent gets its host as interfaces, so that tests can give it another",
 		},
-		{"cmd/vzcluster/packaging", nil, "it only embeds files"},
 		{"cmd/vzcluster/vzctl", client, "it translates old commands into requests to an agent"},
 		{cliDir + "/view", []string{"agent/api", "cluster", "cluster/setting"}, "views only format API objects"},
 		{"cmd/internal/...", client, "the command line and the Terraform provider share these packages"},

@@ -46,9 +46,9 @@ add_programs() {
 }
 
 add_system_files() {
-	put "$here/vzcluster.service" lib/systemd/system/vzcluster.service
-	put "$here/vzcluster-shutdown.service" lib/systemd/system/vzcluster-shutdown.service
-	put "$here/sysctl.conf" lib/sysctl.d/10-vzcluster.conf
+	put runtime/host/units/vzcluster.service lib/systemd/system/vzcluster.service
+	put runtime/host/units/vzcluster-shutdown.service lib/systemd/system/vzcluster-shutdown.service
+	put runtime/host/units/sysctl.conf lib/sysctl.d/10-vzcluster.conf
 	put "$here/modules.conf" lib/modules-load.d/vzcluster.conf
 	put "$here/sysusers.conf" lib/sysusers.d/vzcluster.conf
 	put agent/metrics/alerts.yaml share/vzcluster/alerts.yaml

@@ -1,3 +1,4 @@
+// Package packaging holds the scripts that build the packages, and their tests.
 package packaging
 
 import (

@@ -316,7 +316,7 @@ func TestWithoutRoot(t *testing.T) {
 }
 
 func TestLimitsMatchThePackage(t *testing.T) {
-	file, err := os.ReadFile("../../../cmd/vzcluster/packaging/sysctl.conf")
+	file, err := os.ReadFile("../units/sysctl.conf")
 	if err != nil {
 		t.Fatal(err)
 	}

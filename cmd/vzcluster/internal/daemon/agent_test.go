@@ -87,7 +87,7 @@ func TestAgentRefusesNewerData(t *testing.T) {
 			}
 		})
 	}
-	unit, _ := os.ReadFile("../../packaging/vzcluster.service")
+	unit, _ := os.ReadFile("../../../../runtime/host/units/vzcluster.service")
 	if want := fmt.Sprintf("\nRestartPreventExitStatus=%d\n", exitNewerData); !strings.Contains(string(unit), want) {
 		t.Errorf("the unit lacks %q, so systemd would restart the agent forever", want)
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
-	"github.com/vzcluster/vzcluster/cmd/vzcluster/packaging"
+	"github.com/vzcluster/vzcluster/runtime/host/units"
 )
 
 func setupCommand(setupScript string) *cli.Command {
@@ -43,7 +43,7 @@ what the flags add. 'setup remove' undoes the changes.`,
 				args = append(args, "--"+flag)
 			}
 			cmd := exec.CommandContext(c.Context, "sh", args...)
-			cmd.Env = append(cmd.Environ(), "VZCLUSTER_SYSCTLS="+packaging.Sysctls)
+			cmd.Env = append(cmd.Environ(), "VZCLUSTER_SYSCTLS="+units.Sysctls)
 			cmd.Stdin = e.Stdin
 			cmd.Stdout = e.Stdout
 			cmd.Stderr = e.Stderr

@@ -78,6 +78,6 @@ func IsDiskFault(err error) bool {
 	// Opening a file of the host for writing fails with EPERM only if the file is immutable.
 	var path *fs.PathError
 	immutable := errors.As(err, &path) && strings.HasSuffix(path.Path, ".img") && errors.Is(err, syscall.EPERM)
-	failing := errors.Is(err, ErrDisk) || errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EROFS)
+	failing := errors.As(err, new(MountError)) || errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EROFS)
 	return immutable || failing || IsDiskFull(err)
 }

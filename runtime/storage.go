@@ -88,9 +88,14 @@ type DiskFault struct {
 	Stalled  time.Duration // for how long no request has completed; 0: requests complete
 }
 
-// ErrDisk marks an image that the kernel cannot attach or mount. Its message is empty, so that it adds nothing to the
-// cause.
-var ErrDisk = errors.New("")
+// MountError reports an image that the kernel cannot attach or mount.
+type MountError struct{ Err error }
+
+// Error implements error.
+func (e MountError) Error() string { return e.Err.Error() }
+
+// Unwrap returns the cause.
+func (e MountError) Unwrap() error { return e.Err }
 
 // Storage manages disk images: regular files that each contain one file system. Private layers, volumes and snapshots
 // are disk images. A limit of zero bytes means that the image has the largest size and reserves no space on the host.

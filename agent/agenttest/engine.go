@@ -139,7 +139,7 @@ func (e *Engine) Start(ctx context.Context, spec runtime.Spec) error {
 		return e.StartErr
 	}
 	if e.DiskFault.ReadOnly {
-		return fmt.Errorf("%wfailed to mount the layer", runtime.ErrDisk)
+		return runtime.MountError{Err: errors.New("failed to mount the layer")}
 	}
 	if e.Kills > 0 {
 		e.Kills--

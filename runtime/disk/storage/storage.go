@@ -99,7 +99,7 @@ func syncParents(path string) error {
 func (s Images) Mount(image, dir string, minor uint32, limit runtime.Space) error {
 	dev, err := s.attach(image, minor)
 	if err != nil && !errors.Is(err, runtime.ErrDeviceTaken) && !errors.Is(err, loop.ErrInUse) {
-		return fmt.Errorf("%w%w", runtime.ErrDisk, err)
+		return runtime.MountError{Err: err}
 	} else if err != nil {
 		return err
 	}
@@ -128,7 +128,7 @@ func explainMount(image string, err error) error {
 	if free, _ := available(filepath.Dir(image)); free == 0 && !isReserved(image) { // the kernel reports an I/O error
 		err = errors.Join(err, unix.ENOSPC)
 	}
-	return fmt.Errorf("%wfailed to mount %s: %w", runtime.ErrDisk, image, err)
+	return runtime.MountError{Err: fmt.Errorf("failed to mount %s: %w", image, err)}
 }
 
 // Unmount implements runtime.Storage.

@@ -29,7 +29,6 @@ import (
 	"github.com/vzcluster/vzcluster/agent/server/auth"
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/agent/timeline"
-	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	backupdata "github.com/vzcluster/vzcluster/agent/worker/backup"
 	"github.com/vzcluster/vzcluster/agent/worker/dhcp"
@@ -247,7 +246,7 @@ func (a *Agent) wireReconciler(n *node) {
 	n.reconciler = &reconcile.Reconciler{
 		Runtime: rt, Host: a.cfg.Name, Store: n.store, Timing: a.deps.Timing, Log: a.log,
 		Locks: n.locks, Applied: n.applied, Guard: n.guard, Spec: n.spec, Templates: n.templates, Scripts: scripts,
-		Leases: n.renewer, Limits: n.limits, Turns: n.pacer.Starts, Admissions: worker.NewAdmissions(),
+		Leases: n.renewer, Limits: n.limits, Turns: n.pacer.Starts,
 		Migrations: func() ([]string, error) { return migrator.Unfinished(a.cfg) },
 		Go:         func(f func(context.Context) error) { a.spawn("reconciler", f) },
 		Takeover: reconcile.Takeover{
@@ -292,7 +291,7 @@ func (a *Agent) wireSleep(n *node) {
 	n.sleep = &sleep.Keeper{
 		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Log: a.log, Applied: n.applied, Spec: n.spec,
 		Sleeper: rt.Sleeper, MemoryDir: rt.Checkpointer.MemoryDir,
-		Steps: n.reconciler.SleepSteps(), Admissions: n.reconciler.Admissions,
+		Steps:  n.reconciler.SleepSteps(),
 		Record: n.events.Record, Go: func(f func(context.Context) error) { a.spawn("sleep", f) },
 		Blocker: func(ctx context.Context, id int) (string, error) {
 			found, err := n.migrator.Preflight.Check(ctx, id, runtime.CheckpointKeepsIdentity)
@@ -303,6 +302,8 @@ func (a *Agent) wireSleep(n *node) {
 		},
 	}
 	n.sleep.Open()
+	// A neighbour's checkpoint must not end with the start that has asked for it, so it gets the agent's context.
+	n.reconciler.Admit = func(c *cluster.Container) (func(), error) { return n.sleep.AdmitStart(a.ctx, c) }
 }
 
 func (a *Agent) wireRelief(n *node) {
@@ -320,9 +321,8 @@ func (a *Agent) wireMonitor(n *node) {
 	timing := a.deps.Timing
 	rt := a.deps.Runtime
 	measured := wait.NewBell()
-	n.gauge = &monitor.Gauge{
-		Host: host, Store: n.store, Memory: rt.Memory, CPUTime: rt.Stats.CPUTime, Bells: []wait.Bell{measured},
-	}
+	reader := &monitor.Reader{Stats: rt.Stats, Memory: rt.Memory}
+	n.gauge = &monitor.Gauge{Host: host, Store: n.store, Reader: reader, Bells: []wait.Bell{measured}}
 	n.space = &monitor.SpaceGauge{
 		Host: host, Store: n.store, Disks: rt.DiskStats, SavedDir: rt.Snapshots.SavedDir, Bell: measured,
 	}
@@ -348,13 +348,12 @@ func (a *Agent) wireMonitor(n *node) {
 	n.meter.Open()
 	rt.Stats.AroundReset(n.meter.Measure)
 	n.usage = &monitor.UsageTracker{
-		Host: host, Store: n.store, Peers: n.peers, Timing: timing, Log: a.log, Stats: rt.Stats,
+		Host: host, Store: n.store, Peers: n.peers, Timing: timing, Log: a.log, Reader: reader,
 		File: filepath.Join(a.cfg.DataDir, "usage"), Traffic: n.meter.Traffic,
 		Gauge: n.gauge, Space: n.space, Measured: measured,
 	}
 	n.usage.Open()
-	n.sampler = monitor.NewSampler(func() []*cluster.Container { return n.store.State().On(host) }, rt.Stats,
-		rt.DiskStats)
+	n.sampler = monitor.NewSampler(func() []*cluster.Container { return n.store.State().On(host) }, reader, rt.DiskStats)
 }
 
 // bootMark returns a value that changes whenever run_dir is emptied. It tells the boots of a host apart that shares its

@@ -26,7 +26,6 @@ type State struct {
 	DNS          string         `json:"dns,omitempty"`        // fingerprint of its own resolver settings, if any
 	DNSError     string         `json:"unresolved,omitempty"` // why DNS could not be applied
 
-
 	Unreported Unreported `json:"unreported,omitzero"`
 	Disks      Disks      `json:"disks,omitzero"`
 	Backoff    Backoff    `json:"backoff,omitzero"`

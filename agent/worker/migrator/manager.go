@@ -24,7 +24,7 @@ import (
 // Engine lists the parts of the runtime that only migrations use.
 type Engine struct {
 	Containers migrate.Host
-	Tmpfs migrate.TmpfsHost
+	Tmpfs      migrate.TmpfsHost
 	Layers     migrate.LayerStore
 	Disks      migrate.DiskHost
 	Facts      HostFacts

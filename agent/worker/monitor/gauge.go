@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -41,10 +40,9 @@ type Reading struct {
 // Gauge measures the memory of this host's containers. It polls their total, and reads the single containers only if
 // the total changes or is high. Set all exported fields.
 type Gauge struct {
-	Host    string
-	Store   Replica
-	Memory  worker.Memory
-	CPUTime func(id int) (int64, error)
+	Host   string
+	Store  Replica
+	Reader *Reader
 	// Bells ring after each reading.
 	Bells []wait.Bell
 
@@ -114,7 +112,7 @@ func (g *Gauge) RanOut() bool {
 func (g *Gauge) readHost(now time.Time) (runtime.HostMemory, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	total, err := g.Memory.HostMemory()
+	total, err := g.Reader.Memory.HostMemory()
 	if err != nil {
 		return total, err
 	}
@@ -202,7 +200,7 @@ func (g *Gauge) follow(s *state.State) {
 // transit returns the memory of the containers that migrate to this host, and of those that have just left it.
 func (g *Gauge) transit() (bytes int64) {
 	for _, id := range g.foreign {
-		use, _ := g.Memory.Memory(id) // it may have no cgroup yet, or no longer
+		use, _ := g.Reader.Memory.Memory(id) // it may have no cgroup yet, or no longer
 		bytes += use.Used
 	}
 	return bytes
@@ -226,13 +224,15 @@ func (g *Gauge) pass(s *state.State, now time.Time) (all map[int]ContainerMemory
 	histories := map[int]*history{}
 	g.unsettled = false
 	for _, c := range s.On(g.Host) {
-		h := g.histories[c.ID]
-		if h == nil || h.generation != c.Generation || h.epoch != c.Epoch {
-			h = &history{generation: c.Generation, epoch: c.Epoch}
-		}
-		if g.read(c.ID, h, now) != nil {
+		use, err := g.Reader.memory(c, now)
+		if err != nil {
 			continue // it does not run
 		}
+		h := g.histories[c.ID]
+		if h == nil || h.run != use.run {
+			h = &history{run: use.run}
+		}
+		h.add(memorySample{MemoryUse: use.value, at: now, cpu: use.cpu})
 
 		memory := h.memory(c.Limits.RAM)
 		histories[c.ID] = h
@@ -247,23 +247,6 @@ func (g *Gauge) pass(s *state.State, now time.Time) (all map[int]ContainerMemory
 	}
 	g.nextPass = now.Add(min(pause, calmInterval))
 	return all, growth
-}
-
-// read adds a sample to the history of a container. One that has used no CPU time has allocated no memory.
-func (g *Gauge) read(id int, h *history, now time.Time) error {
-	cpu, err := g.CPUTime(id)
-	if err != nil {
-		return err
-	}
-	sample := memorySample{at: now, cpu: cpu, MemoryUse: h.last.MemoryUse}
-	if cpu != h.last.cpu || now.Sub(h.read) >= staleSampleAge {
-		if sample.MemoryUse, err = g.Memory.Memory(id); err != nil {
-			return err
-		}
-		h.read = now
-	}
-	h.add(sample)
-	return nil
 }
 
 func distance(a, b int64) int64 { return max(a-b, b-a) }

@@ -3,6 +3,7 @@ package monitor
 import (
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
@@ -31,10 +32,9 @@ type memorySample struct {
 
 // history holds the recent samples of one run of a container.
 type history struct {
-	generation, epoch uint64
-	read              time.Time // when the memory was last read from the kernel
-	last              memorySample
-	steps             []memorySample // at least stepInterval apart
+	run   applied.Run
+	last  memorySample
+	steps []memorySample // at least stepInterval apart
 }
 
 func (h *history) add(sample memorySample) {

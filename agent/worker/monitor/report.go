@@ -190,7 +190,7 @@ func differs(was, now scheduler.Use) bool {
 func (ut *UsageTracker) pressure(now time.Time) *api.Pressure {
 	was := &ut.reported
 	if elapsed := now.Sub(was.readAt); elapsed >= pressureInterval {
-		stalls := ut.Stats.Pressure()
+		stalls := ut.Reader.Stats.Pressure()
 		was.pressure = api.PressureOver(elapsed, (*api.StallTime)(was.stalls), (*api.StallTime)(stalls))
 		was.stalls = stalls
 		was.readAt = now

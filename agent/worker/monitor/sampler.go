@@ -24,15 +24,14 @@ type Sample struct {
 	Disk  *runtime.LayerSpace // nil if it could not be measured
 	Drops []runtime.Drop
 
-	at                time.Time
-	generation, epoch uint64
+	read counted[runtime.Usage]
 }
 
 // Sampler keeps recent samples of this host's containers for the metrics, which need more values than the UsageTracker
 // reads, and more often. It measures only on demand, in one goroutine that works at most a twentieth of the time.
 type Sampler struct {
 	containers func() []*cluster.Container
-	stats      worker.Stats
+	reader     *Reader
 	disks      worker.DiskStats
 	requests   chan chan struct{} // each is closed after its pass
 
@@ -43,9 +42,9 @@ type Sampler struct {
 }
 
 // NewSampler returns a sampler of the containers that the function lists.
-func NewSampler(containers func() []*cluster.Container, stats worker.Stats, disks worker.DiskStats) *Sampler {
+func NewSampler(containers func() []*cluster.Container, reader *Reader, disks worker.DiskStats) *Sampler {
 	return &Sampler{
-		containers: containers, stats: stats, disks: disks, requests: make(chan chan struct{}, 1),
+		containers: containers, reader: reader, disks: disks, requests: make(chan chan struct{}, 1),
 		samples: map[int]Sample{},
 	}
 }
@@ -79,16 +78,11 @@ func (s *Sampler) Samples() map[int]Sample {
 	defer s.mu.Unlock()
 	current := map[int]Sample{}
 	for _, c := range s.containers() {
-		if sample := s.samples[c.ID]; sample.describes(c) && time.Since(sample.at) < staleSampleAge {
+		if sample := s.samples[c.ID]; sample.read.describes(c) && time.Since(sample.read.at) < staleSampleAge {
 			current[c.ID] = sample
 		}
 	}
 	return current
-}
-
-// describes reports whether the sample is of the present run of c. Another run counts from zero.
-func (s Sample) describes(c *cluster.Container) bool {
-	return s.generation == c.Generation && s.epoch == c.Epoch && !s.at.IsZero()
 }
 
 func (s *Sampler) pass(ctx context.Context) {
@@ -100,7 +94,7 @@ func (s *Sampler) pass(ctx context.Context) {
 	for _, c := range s.containers() {
 		measured[c.ID] = ctx.Err() == nil && s.measure(c)
 	}
-	drops, err := s.stats.Drops()
+	drops, err := s.reader.Stats.Drops()
 	s.next = time.Now().Add(min(samplePause*time.Since(start), idleSampleAge))
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -117,20 +111,17 @@ func (s *Sampler) pass(ctx context.Context) {
 // measure updates the sample of c, and reports whether c runs. It asks the kernel and not the record, which is out of
 // date while there is no leader.
 func (s *Sampler) measure(c *cluster.Container) bool {
-	cpu, err := s.stats.CPUTime(c.ID)
+	usage, err := s.reader.usage(c, time.Now())
 	if err != nil {
 		return false
 	}
 	old := s.samples[c.ID] // only this goroutine writes
-	if old.describes(c) && old.CPUUsec == cpu && time.Since(old.at) < idleSampleAge {
+	if old.read == usage {
 		return true
 	}
-	sample := Sample{at: time.Now(), generation: c.Generation, epoch: c.Epoch}
-	if old.describes(c) {
+	sample := Sample{Usage: usage.value, read: usage}
+	if old.read.describes(c) {
 		sample.Drops = old.Drops // until the end of the pass
-	}
-	if sample.Usage, err = s.stats.Usage(c.ID); err != nil {
-		return false
 	}
 	if c.Operation != "" { // it may be unmounting the layer
 		sample.Disk = old.Disk

@@ -37,7 +37,7 @@ func TestSamplerBoundsTheWaitAndTheWork(t *testing.T) {
 			all = append(all, &cluster.Container{ID: id})
 		}
 		k := &slowKernel{}
-		s := NewSampler(func() []*cluster.Container { return all }, k, k)
+		s := NewSampler(func() []*cluster.Container { return all }, &Reader{Stats: k}, k)
 		go s.Run(t.Context())
 		scrape := func(when string, wantReads int64) map[int]Sample {
 			t.Helper()

@@ -16,7 +16,6 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
-	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
@@ -36,7 +35,7 @@ type UsageTracker struct {
 	Host   string
 	Store  *store.Store
 	Peers  *peer.Client
-	Stats  worker.Stats
+	Reader *Reader
 	Timing config.Timing
 	Log    *slog.Logger
 	File   string // stores the tracks
@@ -105,7 +104,7 @@ func (ut *UsageTracker) Sample(ctx context.Context, now time.Time) {
 		if c.State != cluster.Running {
 			continue
 		}
-		cpu, err := ut.Stats.CPUTime(c.ID)
+		cpu, err := ut.Reader.Stats.CPUTime(c.ID)
 		if err != nil {
 			continue // it just exited
 		}
@@ -118,9 +117,9 @@ func (ut *UsageTracker) Sample(ctx context.Context, now time.Time) {
 		if !due {
 			continue
 		}
-		if u, err := ut.Stats.Usage(c.ID); err == nil {
+		if u, err := ut.Reader.usage(c, time.Now()); err == nil {
 			ut.mu.Lock()
-			t.Record(now, counters(u))
+			t.Record(now, counters(u.value))
 			ut.mu.Unlock()
 		}
 	}
@@ -236,7 +235,7 @@ func (ut *UsageTracker) handleStats(r *http.Request) (any, error) {
 	only := r.URL.Query().Get("ct")
 	out := []api.Stats{}
 	s := ut.Store.State()
-	drops, err := ut.Stats.Drops()
+	drops, err := ut.Reader.Stats.Drops()
 	if err != nil {
 		return nil, err
 	}
@@ -245,7 +244,7 @@ func (ut *UsageTracker) handleStats(r *http.Request) (any, error) {
 		if c.State != cluster.Running || !selected {
 			continue
 		}
-		u, err := ut.Stats.Usage(c.ID)
+		u, err := ut.Reader.Stats.Usage(c.ID)
 		if err != nil {
 			continue // it just exited
 		}
@@ -259,7 +258,7 @@ func (ut *UsageTracker) handleStats(r *http.Request) (any, error) {
 			Traffic: ut.Traffic(c), Dropped: describeDrops(s, c, drops[c.ID]),
 		})
 		if only != "" {
-			out[0].RelaxedUnits = ut.Stats.RelaxedUnits(c.ID)
+			out[0].RelaxedUnits = ut.Reader.Stats.RelaxedUnits(c.ID)
 		}
 	}
 	return out, nil

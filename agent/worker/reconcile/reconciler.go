@@ -51,8 +51,9 @@ type Reconciler struct {
 	Spec      worker.SpecFunc
 	Timing    config.Timing
 	Log       *slog.Logger
-	// Admissions finds the memory for a start.
-	Admissions *worker.Admissions
+	// Admit sets the host's memory aside for a start until done is called, which is also due after an error. It may
+	// put other containers to sleep through SleepSteps.
+	Admit func(*cluster.Container) (done func(), err error)
 	// Migrations lists the operations that have left a journal on this host.
 	Migrations func() ([]string, error)
 	// Go runs a function in a goroutine that the agent waits for when it exits.

@@ -324,7 +324,7 @@ func (rc *Reconciler) start(
 	resuming := l.Memory == runtime.Suspended || l.Running
 	if !l.Running {
 		var admitted func()
-		admitted, err = rc.Admissions.Request(ctx, now)
+		admitted, err = rc.Admit(now)
 		defer admitted()
 	}
 	if err == nil {

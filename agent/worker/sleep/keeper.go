@@ -39,8 +39,6 @@ type Keeper struct {
 	Steps   Steps
 	Spec    worker.SpecFunc
 	Log     *slog.Logger
-	// Admissions has the starts for which the keeper must find memory.
-	Admissions *worker.Admissions
 	// Blocker returns what prevents a checkpoint of a running container, or "".
 	Blocker func(ctx context.Context, id int) (string, error)
 	// MemoryDir is that of worker.Checkpointer.
@@ -78,10 +76,6 @@ func (k *Keeper) with(id int, do func(*entry)) {
 
 // Run watches the containers until ctx ends. It polls only while one of them may sleep.
 func (k *Keeper) Run(ctx context.Context) error {
-	k.Go(func(ctx context.Context) error {
-		k.Admissions.Serve(ctx, k.admitStart)
-		return nil
-	})
 	for id := range k.Applied.Runs() {
 		if k.Applied.Get(id).Asleep != nil {
 			k.Go(func(ctx context.Context) error { return k.reattach(ctx, id) })

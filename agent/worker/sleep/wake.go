@@ -132,22 +132,27 @@ func (k *Keeper) tryToWake(ctx context.Context, id int, call *wakeCall) error {
 		})
 		deadline = later(deadline, w.since.Add(wakeTimeout))
 
-		var err error
-		if s.ActiveMigration(id) != nil || held {
+		blocked := held || s.ActiveMigration(id) != nil
+		hasTurn := false
+		if blocked {
 			k.turns.leave(id)
-			err = worker.ErrBusy
 			deadline = time.Now().Add(wakeTimeout)
-		} else if !k.turns.take(id, w.planned, time.Since(w.since)) {
-			err = worker.ErrBusy
-			deadline = later(deadline, time.Now().Add(time.Second)) // for at least one attempt
-		} else if err = k.admit(s, c); err == nil {
-			if err = k.Steps.Wake(ctx, id, w.cause, w.since); !errors.Is(err, worker.ErrBusy) {
+		} else {
+			hasTurn = k.turns.take(id, w.planned, time.Since(w.since))
+		}
+
+		err := worker.ErrBusy
+		if hasTurn {
+			var final bool
+			final, err = k.attemptWake(ctx, s, c, w)
+			if final {
 				return err
 			}
-		} else if k.sleepNeighbour(ctx, s, !w.planned) {
+		} else {
+			deadline = later(deadline, time.Now().Add(time.Second)) // for at least one attempt
+		}
+		if errors.Is(err, errMemoryFreed) {
 			continue
-		} else if !w.planned && time.Since(w.since) >= neighbourTimeout {
-			k.with(id, func(e *entry) { e.wantedBy = w.cause }) // the leader looks for another host
 		}
 
 		k.turns.pass(id)
@@ -155,6 +160,30 @@ func (k *Keeper) tryToWake(ctx context.Context, id int, call *wakeCall) error {
 			return err
 		}
 	}
+}
+
+// errMemoryFreed reports that a neighbour has fallen asleep, so that the next attempt of a wake need not wait.
+var errMemoryFreed = errors.New("a neighbour has freed memory")
+
+// attemptWake wakes c if this host has the memory, and otherwise tries to free some. Unless final is true, a later
+// attempt may succeed.
+func (k *Keeper) attemptWake(
+	ctx context.Context, s *state.State, c *cluster.Container, w wakeCall,
+) (final bool, err error) {
+	err = k.admit(s, c)
+	if err == nil {
+		err = k.Steps.Wake(ctx, c.ID, w.cause, w.since)
+		return !errors.Is(err, worker.ErrBusy), err
+	}
+
+	freed := k.sleepNeighbour(ctx, s, !w.planned)
+	if freed {
+		return false, errMemoryFreed
+	}
+	if !w.planned && time.Since(w.since) >= neighbourTimeout {
+		k.with(c.ID, func(e *entry) { e.wantedBy = w.cause }) // the leader looks for another host
+	}
+	return false, err
 }
 
 // retryInterval returns the time between the attempts of a wake. Hundreds of planned ones may be waiting.
@@ -165,17 +194,24 @@ func retryInterval(planned bool) time.Duration {
 	return 50 * time.Millisecond
 }
 
-// admitStart sets the host's memory aside for the start of c until done is called, which is also due after an error.
+// AdmitStart sets the host's memory aside for the start of c until done is called, which is also due after an error.
 // Containers that have woken may be using what c has reserved.
-func (k *Keeper) admitStart(ctx context.Context, c *cluster.Container) (done func(), err error) {
+func (k *Keeper) AdmitStart(ctx context.Context, c *cluster.Container) (done func(), err error) {
 	if !overcommits(k.Store.State().Policy()) {
 		return func() {}, nil
 	}
 	k.with(c.ID, func(*entry) {})
-	for err = k.admit(k.Store.State(), c); err != nil && k.sleepNeighbour(ctx, k.Store.State(), true); {
+	done = func() { k.with(c.ID, func(e *entry) { e.admitted = false }) }
+	for {
 		err = k.admit(k.Store.State(), c)
+		if err == nil {
+			return done, nil
+		}
+		freed := k.sleepNeighbour(ctx, k.Store.State(), true)
+		if !freed {
+			return done, err
+		}
 	}
-	return func() { k.with(c.ID, func(e *entry) { e.admitted = false }) }, err
 }
 
 // admit sets the host's memory aside for c, or says why it cannot.
@@ -240,5 +276,8 @@ func (k *Keeper) sleepEarly(ctx context.Context, c *cluster.Container, yielding 
 		e.yielding = e.sessions == 0 && e.busy(time.Now(), c.SleepSettings, earlyIdle) == ""
 		return e.yielding
 	}
-	return k.claim(c.ID, idle) && k.sleep(ctx, c, false) == nil
+	if claimed := k.claim(c.ID, idle); !claimed {
+		return false
+	}
+	return k.sleep(ctx, c, false) == nil
 }

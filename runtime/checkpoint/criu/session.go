@@ -32,7 +32,6 @@ type session struct {
 	reaped  bool
 	staged  int // runs of staged memory that were offered to the restore
 
-
 	entered bool            // it runs in the container's namespaces
 	pending *pendingRequest // the request in progress, or nil
 	waiting atomic.Bool     // we are waiting for its next message

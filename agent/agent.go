@@ -53,18 +53,19 @@ type ProcFS interface {
 // nil if it gets no answer.
 type Resolver func(ctx context.Context, zone func(client netip.Addr) *runtime.Zone)
 
-// Deps are an agent's adapters to its host. Runtime, Connector, Images and Migrator must be set, unless NoRuntime is.
+// Deps are an agent's adapters to its host. Runtime, Connector, TemplateStore and Migrator must be set, unless
+// NoRuntime is.
 type Deps struct {
-	NoRuntime error // why this host cannot run containers; it can then only be a witness
-	Runtime   worker.Runtime
-	Connector Connector
-	WireGuard runtime.WireGuard // nil: the host has none
-	Images    templates.Images
-	Migrator  func(*migrator.Host) (migrator.Runner, migrator.Preflight)
-	Resolver  Resolver                     // nil: no DNS
-	Addresses func() ([]netip.Addr, error) // the host's IP addresses, in order; nil: they are not reported
-	MACs      func() []string              // of the interfaces that have those addresses; may be nil
-	ProcFS    ProcFS                       // nil: containers see the host's /proc values
+	NoRuntime     error // why this host cannot run containers; it can then only be a witness
+	Runtime       worker.Runtime
+	Connector     Connector
+	WireGuard     runtime.WireGuard // nil: the host has none
+	TemplateStore templates.LocalStore
+	Migrator      func(*migrator.Host) (migrator.Runner, migrator.Preflight)
+	Resolver      Resolver                     // nil: no DNS
+	Addresses     func() ([]netip.Addr, error) // the host's IP addresses, in order; nil: they are not reported
+	MACs          func() []string              // of the interfaces that have those addresses; may be nil
+	ProcFS        ProcFS                       // nil: containers see the host's /proc values
 	// Doctor checks the host. The state is nil outside of a cluster.
 	Doctor    func(context.Context, *state.State) []api.Finding
 	RecentLog func(ctx context.Context) string // returns the end of the log; nil: there is none
@@ -112,7 +113,7 @@ func New(cfg config.Config, deps Deps) (*Agent, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	canRun := deps.Runtime.Setup != nil && deps.Connector != nil && deps.Images != nil
+	canRun := deps.Runtime.Setup != nil && deps.Connector != nil && deps.TemplateStore != nil
 	complete := canRun && deps.Migrator != nil
 	if deps.NoRuntime == nil && !complete {
 		return nil, errors.New("an agent needs a runtime, a connector, a template store and a migrator")

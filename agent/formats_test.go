@@ -55,7 +55,7 @@ func TestFixtureHost(t *testing.T) {
 		record, err := disk.Record(cluster.FirstCTID)
 		agenttest.Must(t, err)
 		// The template is only in memory.
-		_, err = h.Images.Import(t.Context(), strings.NewReader("a tiny root"), template.ImportOptions{})
+		_, err = h.TemplateStore.Import(t.Context(), strings.NewReader("a tiny root"), template.ImportOptions{})
 		agenttest.Must(t, err)
 		h.Start()
 

@@ -54,7 +54,7 @@ type node struct {
 	finder   *peer.Finder
 	store    *store.Store
 	health   *health.Monitor
-	certs    *certs.Keeper
+	certs    *certs.Updater
 	recovery *recovery.Watcher
 	events   *timeline.Recorder
 	notifier *notify.QuorumWatcher
@@ -74,8 +74,8 @@ type node struct {
 	reconciler *reconcile.Reconciler
 	boot       *reconcile.LeaderlessBoot
 	routes     *reconcile.RouteSyncer
-	dhcp       *dhcp.Keeper
-	sleep      *sleep.Keeper
+	dhcp       *dhcp.LeaseManager
+	sleep      *sleep.Manager
 	translator *nat.Translator
 	anchors    *nat.Anchors
 	orphans    *orphans.Sweeper
@@ -96,7 +96,7 @@ type node struct {
 	usage      *monitor.UsageTracker
 	gauge      *monitor.Gauge
 	space      *monitor.SpaceGauge
-	relief     *relief.Guard
+	relief     *relief.Reliever
 	meter      *meter.Meter
 	sampler    *monitor.Sampler
 	backups    *backup.Service
@@ -151,7 +151,7 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 	opened = append(opened, n.peers.Gossip)
 	n.finder = peer.NewFinder(n.peers, n.store, 5*a.deps.Timing.Retry)
 	n.health = &health.Monitor{Host: a.cfg.Name, Store: n.store, Peers: n.peers, Timing: a.deps.Timing, Log: a.log}
-	n.certs = &certs.Keeper{
+	n.certs = &certs.Updater{
 		Dir: a.identityDir(), Addresses: []string{a.cfg.Advertise}, GossipKeys: host.Disk.GossipKeys,
 		Store: n.store, Peers: n.peers, Timing: a.deps.Timing, Log: a.log,
 	}

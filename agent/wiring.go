@@ -170,7 +170,7 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 		Removed: n.applied.Remove, OrphansChanged: sweep.Ring,
 	}
 	n.templates = &templates.Cache{
-		Host: host, Store: st, Peers: peers, Log: log, Images: a.deps.Images, Inspector: rt.Inspector,
+		Host: host, Store: st, Peers: peers, Log: log, Local: a.deps.TemplateStore, Inspector: rt.Inspector,
 		Owners: n.guard.Store, Turns: n.pacer.Transfers,
 	}
 	isolator := &reconcile.Isolator{Config: a.cfg, Store: st, Network: rt.Network}
@@ -184,7 +184,7 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 	a.wireSleep(n)
 	a.wireRelief(n)
 	n.routes = &reconcile.RouteSyncer{Isolator: isolator, Log: log}
-	n.dhcp = &dhcp.Keeper{Host: host, Store: st, Client: rt.DHCP, Log: log}
+	n.dhcp = &dhcp.LeaseManager{Host: host, Store: st, Client: rt.DHCP, Log: log}
 	n.translator = &nat.Translator{
 		Host: host, Store: st, Peers: peers, Flows: rt.Flows, Timing: a.deps.Timing, Log: log,
 		Wait: time.Duration(a.cfg.Network.DrainSeconds) * time.Second,
@@ -239,7 +239,7 @@ func (a *Agent) wireReconciler(n *node) {
 		Go: func(f func(context.Context) error) { a.spawn("backup", f) }, Turns: n.pacer.Copies,
 		Repositories: &backupdata.Repositories{
 			Host: a.cfg.Name, Dir: filepath.Join(a.cfg.DataDir, "backups"), Restic: a.cfg.Runtime.Restic,
-			Runtime: rt, Templates: a.deps.Images,
+			Runtime: rt, Templates: a.deps.TemplateStore,
 		},
 	}
 	scripts := &hooks.Scripts{Hooks: a.hooks(), Exec: rt.Execer.Exec, Log: a.log}
@@ -288,7 +288,7 @@ func (a *Agent) wireMigrator(n *node) {
 
 func (a *Agent) wireSleep(n *node) {
 	rt := a.deps.Runtime
-	n.sleep = &sleep.Keeper{
+	n.sleep = &sleep.Manager{
 		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Log: a.log, Applied: n.applied, Spec: n.spec,
 		Sleeper: rt.Sleeper, MemoryDir: rt.Checkpointer.MemoryDir,
 		Steps:  n.reconciler.SleepSteps(),
@@ -308,7 +308,7 @@ func (a *Agent) wireSleep(n *node) {
 
 func (a *Agent) wireRelief(n *node) {
 	rt := a.deps.Runtime
-	n.relief = &relief.Guard{
+	n.relief = &relief.Reliever{
 		Host: a.cfg.Name, State: n.store.State, Reading: n.gauge.Reading, Measured: wait.NewBell(), Log: a.log,
 		Kernel: rt.Pressure, SetOOMLevel: rt.Updater.SetOOMLevel, SleepEarly: n.sleep.SleepEarly,
 		Record: n.events.Record, NoteThrottle: n.limits.NoteThrottle, KillFirst: rt.Updater.KillFirst,

@@ -36,7 +36,7 @@ type DiskReceiver interface {
 
 // DiskHost gives access to the disk images of a host; runtime/engine implements it.
 type DiskHost interface {
-	ReadDisks(s runtime.Spec, volumes []string, withMemory bool) ([]runtime.Disk, error)
+	ReadDisks(s runtime.Spec, volumes []string, withMemory bool) ([]runtime.DiskReader, error)
 	WriteDisks(s runtime.Spec, volumes []string, sizes []int64) ([]runtime.RawImage, error)
 }
 

@@ -10,9 +10,9 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 )
 
-// Disk is the file system that holds journals and checkpoints. Data survives a power loss only after a Sync of its
+// FileSystem is the file system that holds journals and checkpoints. Data survives a power loss only after a Sync of its
 // file, and a new name only after a Sync of its directory.
-type Disk interface {
+type FileSystem interface {
 	// Boot returns the kernel's boot ID, or "" if it is unknown.
 	Boot() string
 	// Open opens a file or directory like os.OpenFile.
@@ -31,15 +31,15 @@ type File interface {
 	SyncAll() error
 }
 
-// LocalDisk implements Disk with this host's file system.
+// LocalDisk implements FileSystem with this host's file system.
 type LocalDisk struct{}
 
-// Boot implements Disk.
+// Boot implements FileSystem.
 func (LocalDisk) Boot() string {
 	return kernel.BootID()
 }
 
-// Open implements Disk.
+// Open implements FileSystem.
 func (LocalDisk) Open(name string, flag int, perm fs.FileMode) (File, error) {
 	f, err := os.OpenFile(name, flag, perm)
 	if err != nil {
@@ -48,13 +48,13 @@ func (LocalDisk) Open(name string, flag int, perm fs.FileMode) (File, error) {
 	return localFile{f}, nil
 }
 
-// Rename implements Disk.
+// Rename implements FileSystem.
 func (LocalDisk) Rename(from, to string) error { return os.Rename(from, to) }
 
-// MkdirAll implements Disk.
+// MkdirAll implements FileSystem.
 func (LocalDisk) MkdirAll(name string, perm fs.FileMode) error { return os.MkdirAll(name, perm) }
 
-// RemoveAll implements Disk.
+// RemoveAll implements FileSystem.
 func (LocalDisk) RemoveAll(name string) error { return os.RemoveAll(name) }
 
 type localFile struct{ *os.File }
@@ -62,7 +62,7 @@ type localFile struct{ *os.File }
 func (f localFile) SyncAll() error { return os.NewSyscallError("syncfs", unix.Syncfs(int(f.Fd()))) }
 
 // readFile reads a whole small file.
-func readFile(d Disk, name string) ([]byte, error) {
+func readFile(d FileSystem, name string) ([]byte, error) {
 	f, err := d.Open(name, os.O_RDONLY, 0)
 	if err != nil {
 		return nil, err

@@ -96,7 +96,7 @@ func (h Hook) at(p Failpoint, operation string) error {
 }
 
 // Disk wraps d so that it calls h after every sync, rename and removal.
-func (h Hook) Disk(d Disk) Disk {
+func (h Hook) Disk(d FileSystem) FileSystem {
 	if h == nil {
 		return d
 	}
@@ -104,7 +104,7 @@ func (h Hook) Disk(d Disk) Disk {
 }
 
 type hookedDisk struct {
-	Disk
+	FileSystem
 	hook Hook
 }
 
@@ -117,7 +117,7 @@ func (h Hook) after(p Failpoint, err error) error {
 }
 
 func (d hookedDisk) Open(name string, flag int, perm fs.FileMode) (File, error) {
-	f, err := d.Disk.Open(name, flag, perm)
+	f, err := d.FileSystem.Open(name, flag, perm)
 	if err != nil {
 		return nil, err
 	}
@@ -125,11 +125,11 @@ func (d hookedDisk) Open(name string, flag int, perm fs.FileMode) (File, error) 
 }
 
 func (d hookedDisk) Rename(from, to string) error {
-	return d.hook.after(FailpointDiskRenamed, d.Disk.Rename(from, to))
+	return d.hook.after(FailpointDiskRenamed, d.FileSystem.Rename(from, to))
 }
 
 func (d hookedDisk) RemoveAll(name string) error {
-	return d.hook.after(FailpointDiskRemoved, d.Disk.RemoveAll(name))
+	return d.hook.after(FailpointDiskRemoved, d.FileSystem.RemoveAll(name))
 }
 
 type hookedFile struct {

@@ -340,7 +340,7 @@ func (a *agent) images(volumes ...string) []string {
 	return names
 }
 
-func (a *agent) ReadDisks(_ runtime.Spec, volumes []string, _ bool) (disks []runtime.Disk, err error) {
+func (a *agent) ReadDisks(_ runtime.Spec, volumes []string, _ bool) (disks []runtime.DiskReader, err error) {
 	for _, name := range a.images(volumes...) {
 		d, err := blockcopy.OpenFile(name)
 		if err != nil {

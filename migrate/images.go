@@ -75,7 +75,7 @@ func (b *budget) charge(bytes int64) error {
 }
 
 // sendImages sends every image of a checkpoint.
-func sendImages(s *wire.Stream, disk Disk, dir string) error {
+func sendImages(s *wire.Stream, disk FileSystem, dir string) error {
 	d, err := disk.Open(dir, os.O_RDONLY, 0)
 	if err != nil {
 		return fmt.Errorf("failed to send the checkpoint: %w", err)
@@ -96,7 +96,7 @@ func sendImages(s *wire.Stream, disk Disk, dir string) error {
 	return nil
 }
 
-func sendImage(s *wire.Stream, disk Disk, file string) error {
+func sendImage(s *wire.Stream, disk FileSystem, file string) error {
 	f, err := disk.Open(file, os.O_RDONLY, 0)
 	if err != nil {
 		return err
@@ -106,7 +106,7 @@ func sendImage(s *wire.Stream, disk Disk, file string) error {
 	if err != nil {
 		return err
 	}
-	head, err := json.Marshal(imageMsg{Name: filepath.Base(file), Size: st.Size()})
+	head, err := json.Marshal(checkpointFileMsg{Name: filepath.Base(file), Size: st.Size()})
 	if err != nil {
 		return err
 	}
@@ -123,8 +123,8 @@ func sendImage(s *wire.Stream, disk Disk, file string) error {
 }
 
 // receiveImage writes one image into dir, which must be new and private. It does not trust the peer's names and sizes.
-func receiveImage(s *wire.Stream, disk Disk, dir string, body []byte, limit *budget) error {
-	var head imageMsg
+func receiveImage(s *wire.Stream, disk FileSystem, dir string, body []byte, limit *budget) error {
+	var head checkpointFileMsg
 	if err := json.Unmarshal(body, &head); err != nil {
 		return fmt.Errorf("failed to receive the checkpoint: %w", err)
 	}

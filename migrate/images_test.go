@@ -19,7 +19,7 @@ func pair() (w, r *wire.Stream) {
 
 // sendOne sends one image under a name and with an announced size of the sender's choice.
 func sendOne(w *wire.Stream, name string, size int64, body string) {
-	head, _ := json.Marshal(imageMsg{Name: name, Size: size})
+	head, _ := json.Marshal(checkpointFileMsg{Name: name, Size: size})
 	_ = w.WriteFrame(msgImage, head)
 	_, _ = w.BulkWriter().Write([]byte(body))
 	_ = w.BulkWriter().Close()

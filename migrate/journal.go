@@ -30,7 +30,7 @@ type journal struct {
 func journalFile(dir, operation string) string { return filepath.Join(dir, operation+".json") }
 
 // save replaces the journal atomically and durably.
-func (j journal) save(disk Disk, dir string) error {
+func (j journal) save(disk FileSystem, dir string) error {
 	file := journalFile(dir, j.Operation)
 	if err := j.write(disk, file+".new"); err != nil {
 		return err
@@ -49,7 +49,7 @@ func (j journal) save(disk Disk, dir string) error {
 }
 
 // write writes and syncs the journal under a temporary name. The caller renames it.
-func (j journal) write(disk Disk, file string) error {
+func (j journal) write(disk FileSystem, file string) error {
 	b, err := json.Marshal(j)
 	if err != nil {
 		return fmt.Errorf("failed to write the journal: %w", err)
@@ -66,7 +66,7 @@ func (j journal) write(disk Disk, file string) error {
 }
 
 // loadJournal reads an operation's journal; ok is false when there is none.
-func loadJournal(disk Disk, dir, operation string) (j journal, ok bool, err error) {
+func loadJournal(disk FileSystem, dir, operation string) (j journal, ok bool, err error) {
 	b, err := readFile(disk, journalFile(dir, operation))
 	if errors.Is(err, fs.ErrNotExist) {
 		return j, false, nil
@@ -81,7 +81,7 @@ func loadJournal(disk Disk, dir, operation string) (j journal, ok bool, err erro
 }
 
 // Unfinished returns the operations that have a target's journal or a source's marker in dir.
-func Unfinished(disk Disk, dir string) (operations []string, err error) {
+func Unfinished(disk FileSystem, dir string) (operations []string, err error) {
 	f, err := disk.Open(dir, os.O_RDONLY, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil

@@ -22,7 +22,7 @@ const (
 )
 
 // saveLog copies a CRIU log out of the checkpoint of a failed migration, before the checkpoint is removed.
-func saveLog(d Disk, dir, operation, name string) error {
+func saveLog(d FileSystem, dir, operation, name string) error {
 	text, err := readLog(d, filepath.Join(dir, operation, name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // CRIU did not run
@@ -39,7 +39,7 @@ func saveLog(d Disk, dir, operation, name string) error {
 }
 
 // readLog reads a log and omits its middle if it is longer than maxLog.
-func readLog(d Disk, path string) ([]byte, error) {
+func readLog(d FileSystem, path string) ([]byte, error) {
 	text, err := readFile(d, path)
 	if left := len(text) - maxLog; left > 0 {
 		half := maxLog / 2

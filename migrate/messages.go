@@ -16,7 +16,7 @@ const (
 	msgPassDone                            // target: the pass or transfer is stored
 	msgPrepare                             // source
 	msgPrepared                            // target
-	msgImage                               // source: imageMsg, then the chunks of the file
+	msgImage                               // source: checkpointFileMsg, then the chunks of the file
 	msgRestore                             // source: all images were sent
 	msgAllow                               // source: the container is still frozen; the target may commit
 	msgResumed                             // target: resumedMsg
@@ -69,7 +69,7 @@ type finishedMsg struct {
 	OOMKills int64 `json:"oom_kills,omitempty"` // in the container since it arrived
 }
 
-type imageMsg struct {
+type checkpointFileMsg struct {
 	Name string `json:"name"`
 	Size int64  `json:"size"`
 }

@@ -21,7 +21,7 @@ func (m *outgoing) syncShared() error {
 }
 
 // syncFS syncs the file system that contains dir.
-func syncFS(disk Disk, dir string) error {
+func syncFS(disk FileSystem, dir string) error {
 	d, err := disk.Open(dir, os.O_RDONLY, 0)
 	if err != nil {
 		return err

@@ -12,15 +12,15 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// syncSpy is a Disk that reports each SyncAll.
+// syncSpy is a FileSystem that reports each SyncAll.
 type syncSpy struct {
-	Disk
+	FileSystem
 	path string
 	saw  func()
 }
 
 func (d syncSpy) Open(name string, flag int, perm fs.FileMode) (File, error) {
-	f, err := d.Disk.Open(name, flag, perm)
+	f, err := d.FileSystem.Open(name, flag, perm)
 	if err != nil || name != d.path {
 		return f, err
 	}

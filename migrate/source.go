@@ -27,7 +27,7 @@ type Source struct {
 	Tmpfs       TmpfsHost // may be nil
 	Coordinator Coordinator
 	Copy        Copier
-	Disk        Disk
+	Disk        FileSystem
 	Dir         string // on Disk; checkpoints are in Dir/<operation>
 	Hook        Hook
 	Log         *slog.Logger

@@ -33,7 +33,7 @@ type Target struct {
 	MemoryComplete func(images string) (bool, error)
 	// NewPageFetcher prepares for post-copy while the container still runs on the source. Nil disables post-copy.
 	NewPageFetcher func(container int) (PageFetcher, error)
-	Disk           Disk
+	Disk           FileSystem
 	Dir            string // on Disk; holds checkpoints and journals
 	Hook           Hook
 	Log            *slog.Logger

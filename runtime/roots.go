@@ -48,7 +48,7 @@ type Layers interface {
 	// CopyLayer starts a copy of the layer and of volumes to new images. All copies get the state of one instant.
 	CopyLayer(spec Spec, to string, withMemory bool, volumes ...VolumeCopy) (LayerCopy, error)
 	// ReadDisks opens the layer, which it creates if needed, and then the named volumes.
-	ReadDisks(spec Spec, volumes []string, withMemory bool) ([]Disk, error)
+	ReadDisks(spec Spec, volumes []string, withMemory bool) ([]DiskReader, error)
 	// WriteDisks opens the same images for writing, with the given sizes in bytes. It keeps what they contain.
 	WriteDisks(spec Spec, volumes []string, sizes []int64) ([]RawImage, error)
 	// NextLayer creates the next layer as a copy of an image, or empty if from is "". It returns the upper directory.

@@ -211,8 +211,8 @@ const (
 	Finished ExitReason = "finished" // its init exited with status 0
 )
 
-// Images stores templates by digest as read-only trees with unshifted uids.
-type Images interface {
+// Templates stores templates by digest as read-only trees with unshifted uids.
+type Templates interface {
 	// Path returns the unpacked tree of a template, or ErrNoTemplate.
 	Path(digest string) (string, error)
 }

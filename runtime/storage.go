@@ -131,13 +131,13 @@ type Storage interface {
 	Usage(image string) (DiskUsage, error)
 	// Read opens an image for copying while it may be in use. The contents of files below the excluded directories,
 	// which are relative to the image's root, are not reported as changes.
-	Read(image string, exclude ...string) (Disk, error)
+	Read(image string, exclude ...string) (DiskReader, error)
 	// Write opens an image for writing blocks, creates it if needed and sets its size in bytes. It waits a few seconds
 	// for an image that is still mounted.
 	Write(image string, size int64, limit Space) (RawImage, error)
 	// Share returns the disk to read for a copy of from to an empty image of this host. If the two can share blocks
 	// without breaking a reservation, that disk fills the copy itself; see Changes.Shared. It owns from.
-	Share(from Disk, to RawImage, use CopyUse) Disk
+	Share(from DiskReader, to RawImage, use CopyUse) DiskReader
 	// Remove deletes an image (idempotent).
 	Remove(image string) error
 }
@@ -148,8 +148,8 @@ type CopyUse struct {
 	Temporary bool  // it is deleted after it has been read
 }
 
-// Disk is a disk image that is read while its file system may be written.
-type Disk interface {
+// DiskReader is a disk image that is read while its file system may be written.
+type DiskReader interface {
 	// ReadAt needs a buffer, an offset and a length that are aligned to 4,096 bytes.
 	io.ReaderAt
 	// Size returns the size of the image in bytes.
@@ -161,20 +161,20 @@ type Disk interface {
 	io.Closer
 }
 
-// ExtentReader is a Disk that reads many small parts faster together than one by one.
+// ExtentReader is a DiskReader that reads many small parts faster together than one by one.
 type ExtentReader interface {
 	// ReadExtents fills a buffer with the extents, one after the other. It needs the same alignment as ReadAt.
 	ReadExtents(to []byte, extents Extents) error
 }
 
-// Unmounter is a Disk that keeps its file system mounted.
+// Unmounter is a DiskReader that keeps its file system mounted.
 type Unmounter interface {
 	// Unmount unmounts the file system and reports true, unless somebody else has it mounted. Changes goes on to report
 	// all writes, but Flush does nothing until a later call has returned false.
 	Unmount() (bool, error)
 }
 
-// Changes describes the writes to a Disk in some period.
+// Changes describes the writes to a DiskReader in some period.
 type Changes struct {
 	Extents Extents
 	// All means that any byte may have changed. Extents then covers the data in use; the rest is zero or unused.

@@ -139,7 +139,8 @@ func (l *Cluster) AddHost(name string) *Host {
 	cfg.HooksDir = cmp.Or(l.HooksDir, cfg.HooksDir)
 	h := &Host{
 		T: t, Cluster: l, Config: cfg, Engine: NewEngine(cfg.ContainersDir()),
-		Images: &Templates{blobs: map[string][]byte{}}, WireGuard: WireGuard{Key: "key of " + name, MTU: 1370},
+		TemplateStore: &Templates{blobs: map[string][]byte{}},
+		WireGuard:     WireGuard{Key: "key of " + name, MTU: 1370},
 	}
 	l.engines.Store(name, h.Engine)
 	l.Hosts = append(l.Hosts, h)

@@ -62,13 +62,13 @@ func OpenImage(image string, size int64) (runtime.RawImage, error) {
 	return runtime.RawImage{File: f}, f.Truncate(size)
 }
 
-func (e *Engine) ReadDisks(spec runtime.Spec, volumes []string, _ bool) (disks []runtime.Disk, err error) {
+func (e *Engine) ReadDisks(spec runtime.Spec, volumes []string, _ bool) (disks []runtime.DiskReader, err error) {
 	for _, image := range e.ImagePaths(spec.ID, volumes) {
 		var f runtime.RawImage
 		if err = os.MkdirAll(filepath.Dir(image), 0o755); err == nil {
 			f, err = OpenImage(image, ImageSize)
 		}
-		var disk runtime.Disk
+		var disk runtime.DiskReader
 		if err = errors.Join(err, f.Close()); err == nil {
 			disk, err = blockcopy.OpenFile(image)
 		}

@@ -28,11 +28,11 @@ import (
 type Host struct {
 	*client.Client // of the agent's socket
 
-	T       *testing.T
-	Cluster *Cluster
-	Agent   *agent.Agent // nil while it is stopped
-	Engine  *Engine
-	Images  *Templates
+	T             *testing.T
+	Cluster       *Cluster
+	Agent         *agent.Agent // nil while it is stopped
+	Engine        *Engine
+	TemplateStore *Templates
 
 	// Config, Level, Connector and WireGuard may be changed while the agent is stopped.
 	Level     cluster.Level // the feature level that the agent claims; zero: that of the build
@@ -58,7 +58,8 @@ func (h *Host) deps() agent.Deps {
 		mover: l.Mover,
 	}
 	deps := agent.Deps{
-		Runtime: h.Engine.Runtime(), Connector: h.Connector, Images: h.Images, Version: "test", Level: h.Level,
+		Runtime: h.Engine.Runtime(), Connector: h.Connector, TemplateStore: h.TemplateStore,
+		Version: "test", Level: h.Level,
 		CPUClass: l.CPUClasses[name], KernelLacks: l.KernelLacks[name], WireGuard: &h.WireGuard,
 		Migrator: func(a *migrator.Host) (migrator.Runner, migrator.Preflight) {
 			f := migrations
@@ -105,7 +106,7 @@ func (h *Host) deps() agent.Deps {
 	if l.NoRuntime[name] {
 		deps.NoRuntime = errors.New("no cgroups")
 		deps.Runtime = worker.Runtime{}
-		deps.Images = nil
+		deps.TemplateStore = nil
 		deps.Migrator = nil
 	}
 	return deps

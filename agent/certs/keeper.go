@@ -21,8 +21,8 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/trust"
 )
 
-// Keeper makes this host's credentials follow the replica and the clock. It needs no leader.
-type Keeper struct {
+// Updater makes this host's credentials follow the replica and the clock. It needs no leader.
+type Updater struct {
 	Dir       string   // of the identity file
 	Addresses []string // that the certificate must name
 	Store     *store.Store
@@ -40,7 +40,7 @@ type Keeper struct {
 }
 
 // Run keeps the credentials current until ctx is done. Saving and reporting never delay the removal of a host.
-func (k *Keeper) Run(ctx context.Context) error {
+func (k *Updater) Run(ctx context.Context) error {
 	var workers sync.WaitGroup
 	defer workers.Wait()
 	save := make(chan struct{}, 1)
@@ -75,7 +75,7 @@ func signal(c chan<- struct{}) {
 }
 
 // update applies a state, unless it is older than the identity.
-func (k *Keeper) update(s *state.State) {
+func (k *Updater) update(s *state.State) {
 	k.seen = s.Settings()
 	creds := k.Peers.Credentials
 	t := s.Trust()
@@ -107,7 +107,7 @@ func (k *Keeper) update(s *state.State) {
 }
 
 // install applies the certificate for users and browsers.
-func (k *Keeper) install(t cluster.Trust) {
+func (k *Updater) install(t cluster.Trust) {
 	if bytes.Equal(k.installed, t.InstalledCert) {
 		return
 	}
@@ -122,7 +122,7 @@ func (k *Keeper) install(t cluster.Trust) {
 }
 
 // keepSaving writes each new identity. After a failure, it tries again at the next signal.
-func (k *Keeper) keepSaving(ctx context.Context, wake <-chan struct{}) {
+func (k *Updater) keepSaving(ctx context.Context, wake <-chan struct{}) {
 	saved := k.Peers.Credentials.Identity()
 	failed := false
 	for ctx.Err() == nil {
@@ -145,7 +145,7 @@ func (k *Keeper) keepSaving(ctx context.Context, wake <-chan struct{}) {
 }
 
 // keepReporting commits the credentials in use if the host's record has others.
-func (k *Keeper) keepReporting(ctx context.Context, wake <-chan struct{}) {
+func (k *Updater) keepReporting(ctx context.Context, wake <-chan struct{}) {
 	if !k.Store.WaitReplayed(ctx) {
 		return
 	}

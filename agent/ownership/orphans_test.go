@@ -36,7 +36,7 @@ func TestJoinKeepsContainersOfAnotherCluster(t *testing.T) {
 	orphan := stays.WantOrphans("web", "web-data")[0]
 	_, err = stays.TemplateGC(ctx, api.CollectRequest{})
 	agenttest.Must(t, err)
-	if !comes.Images.Has(template.Digest) {
+	if !comes.TemplateStore.Has(template.Digest) {
 		t.Fatal("template gc deleted the template of an orphan")
 	}
 
@@ -76,7 +76,7 @@ func TestInitKeepsOldContainers(t *testing.T) {
 	}
 	h.Act("new", "destroy", api.ActionRequest{Now: true})
 	orphans := h.WantOrphans("web", "web-data")
-	if !h.Images.Has(old.Digest) {
+	if !h.TemplateStore.Has(old.Digest) {
 		t.Error("template rm deleted the template of an orphan")
 	}
 	if mark, err := os.ReadFile(filepath.Join(orphans[0].Path, "layer", "mark")); string(mark) != "web" {

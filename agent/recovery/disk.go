@@ -2,7 +2,7 @@
 // a leader. It owns the host's cluster epoch, compares epochs and raft logs with the other hosts, sets damaged logs
 // aside, and implements 'vzcluster recover'.
 //
-// The one rule for callers: call Open before the raft directory is opened, and start no replica if Disk.Fenced is true.
+// The one rule for callers: call Open before the raft directory is opened, and start no replica if RaftDir.Fenced is true.
 package recovery
 
 import (
@@ -41,7 +41,7 @@ func (p Paths) record() string { return filepath.Join(p.Identity, "epoch.json") 
 // staged returns the raft directory that recover has prepared for an epoch.
 func (p Paths) staged(e cluster.Epoch) string { return filepath.Join(p.Replaced(), "next-"+e.ID) }
 
-// record is the durable part of a Disk. A running agent only writes the record and restarts; Open does the rest.
+// record is the durable part of a RaftDir. A running agent only writes the record and restarts; Open does the rest.
 type record struct {
 	Epoch cluster.Epoch  `json:"epoch"`
 	Newer *cluster.Epoch `json:"newer,omitempty"` // an epoch that does not include this host
@@ -56,8 +56,8 @@ type record struct {
 	Rewind  bool `json:"rewind,omitempty"`  // Open must delete the records in Paths.Applied
 }
 
-// Disk is a host's cluster epoch and the condition of its raft directory.
-type Disk struct {
+// RaftDir is a host's cluster epoch and the condition of its raft directory.
+type RaftDir struct {
 	Paths
 	record record
 }
@@ -83,8 +83,8 @@ func (p Paths) save(r record) error {
 
 // Load reads the host's epoch and changes nothing. A host without a valid record is in the first epoch, and learns of a
 // later one from the other hosts.
-func Load(p Paths, log *slog.Logger) (*Disk, error) {
-	d := &Disk{Paths: p}
+func Load(p Paths, log *slog.Logger) (*RaftDir, error) {
+	d := &RaftDir{Paths: p}
 	raw, err := os.ReadFile(p.record())
 	if errors.Is(err, fs.ErrNotExist) {
 		return d, nil
@@ -100,7 +100,7 @@ func Load(p Paths, log *slog.Logger) (*Disk, error) {
 }
 
 // Open calls Load, completes a change of epoch, and sets aside what is damaged in the raft directory.
-func Open(p Paths, log *slog.Logger) (*Disk, error) {
+func Open(p Paths, log *slog.Logger) (*RaftDir, error) {
 	d, err := Load(p, log)
 	if err != nil || d.Fenced() {
 		return d, err
@@ -126,7 +126,7 @@ func Open(p Paths, log *slog.Logger) (*Disk, error) {
 }
 
 // finishChange does what the record asks for. Each step can be repeated after a crash.
-func (d *Disk) finishChange() error {
+func (d *RaftDir) finishChange() error {
 	r := &d.record
 	staged := d.staged(r.Epoch)
 	_, err := os.Stat(staged)
@@ -176,21 +176,21 @@ func rename(from, to string) error {
 }
 
 // Epoch returns the host's cluster epoch.
-func (d *Disk) Epoch() cluster.Epoch { return d.record.Epoch }
+func (d *RaftDir) Epoch() cluster.Epoch { return d.record.Epoch }
 
 // Fenced reports whether the host has met a newer epoch that does not include it.
-func (d *Disk) Fenced() bool { return d.record.Newer != nil }
+func (d *RaftDir) Fenced() bool { return d.record.Newer != nil }
 
 // Lineage changes whenever this host's state may go back on purpose. For a host that has just joined, it is the epoch's
 // ID.
-func (d *Disk) Lineage() string { return d.record.Epoch.ID + d.record.Fork }
+func (d *RaftDir) Lineage() string { return d.record.Epoch.ID + d.record.Fork }
 
 // GossipKeys derives the epoch's gossip keys from the cluster's, so that hosts of other epochs appear to be down.
-func (d *Disk) GossipKeys(id *trust.Identity) (send, other []byte) {
+func (d *RaftDir) GossipKeys(id *trust.Identity) (send, other []byte) {
 	return d.gossipKey(id.GossipKey), d.gossipKey(id.OtherGossipKey)
 }
 
-func (d *Disk) gossipKey(key []byte) []byte {
+func (d *RaftDir) gossipKey(key []byte) []byte {
 	if d.record.Epoch.ID == "" || len(key) == 0 {
 		return key
 	}

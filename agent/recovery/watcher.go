@@ -26,7 +26,7 @@ const firstRoundWait = time.Second
 // Host holds what this package needs on every host.
 type Host struct {
 	Self   peer.Contact
-	Disk   *Disk
+	Disk   *RaftDir
 	Peers  *peer.Client
 	Timing config.Timing
 	Log    *slog.Logger

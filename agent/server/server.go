@@ -64,7 +64,7 @@ type Services struct {
 // Server is the HTTP handler of an agent, for both its socket and its port.
 type Server struct {
 	mux        http.ServeMux
-	guard      auth.Guard
+	guard      auth.Middleware
 	standalone rpc.Handlers
 	refusal    error                     // of the other routes, until Attach
 	member     atomic.Pointer[memberAPI] // nil until the host belongs to a cluster

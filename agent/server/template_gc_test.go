@@ -77,7 +77,7 @@ func TestCollect(t *testing.T) {
 		t.Errorf("young copies: %q", got)
 	}
 	for _, h := range hosts {
-		h.Images.Age(2 * time.Hour)
+		h.TemplateStore.Age(2 * time.Hour)
 	}
 	old.DryRun = true
 	if got := collected(hosts[1], tiny.Digest, old); !strings.Contains(got[0], "used by") ||
@@ -95,12 +95,12 @@ func TestCollect(t *testing.T) {
 	upload.CloseWithError(io.ErrUnexpectedEOF)
 	busy.Wait()
 	agenttest.Must(t, err)
-	if len(res.Failed) != 1 || res.Failed[0].Host != "host3" || !hosts[2].Images.Has(tiny.Digest) ||
-		hosts[1].Images.Has(tiny.Digest) {
+	if len(res.Failed) != 1 || res.Failed[0].Host != "host3" || !hosts[2].TemplateStore.Has(tiny.Digest) ||
+		hosts[1].TemplateStore.Has(tiny.Digest) {
 		t.Errorf("while a template is fetched: %+v", res)
 	}
 	if got := collected(hosts[1], tiny.Digest, old); len(got) != 2 || got[1] != "host3 gone" ||
-		hosts[2].Images.Has(tiny.Digest) || !hosts[0].Images.Has(tiny.Digest) {
+		hosts[2].TemplateStore.Has(tiny.Digest) || !hosts[0].TemplateStore.Has(tiny.Digest) {
 		t.Errorf("all of them: %q", got)
 	}
 	if tiny, err = hosts[0].Template(ctx, "tiny"); err != nil || !slices.Equal(tiny.Hosts, []string{"host1"}) {
@@ -113,7 +113,7 @@ func TestCollect(t *testing.T) {
 			Start: true,
 		})
 	agenttest.Must(t, err) // it was fetched again
-	if !hosts[1].Images.Has(tiny.Digest) {
+	if !hosts[1].TemplateStore.Has(tiny.Digest) {
 		t.Error("a container runs without its template")
 	}
 }
@@ -133,14 +133,14 @@ func TestCollectKeepsTheLastCopy(t *testing.T) {
 	}
 	agenttest.Must(t, h.DeleteTemplate(ctx, "tiny"))
 	agenttest.Eventually(t, "the copy of a removed template", func() error {
-		if h.Images.Has(tiny.Digest) {
+		if h.TemplateStore.Has(tiny.Digest) {
 			return fmt.Errorf("%s is still there", tiny.Digest)
 		}
 		return nil
 	})
-	_, err = h.Images.Import(ctx, strings.NewReader("nobody knows this one"), template.ImportOptions{})
+	_, err = h.TemplateStore.Import(ctx, strings.NewReader("nobody knows this one"), template.ImportOptions{})
 	agenttest.Must(t, err)
-	images, err := h.Images.List()
+	images, err := h.TemplateStore.List()
 	agenttest.Must(t, err)
 	if got := collected(h, images[0].Digest, api.CollectRequest{}); len(got) != 1 || got[0] != "host1 gone" {
 		t.Errorf("of one that is not known: %q", got)
@@ -158,15 +158,15 @@ func TestTemplateIsFetchedFromPeer(t *testing.T) {
 		Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: "host2", Start: true,
 	})
 	agenttest.Must(t, err)
-	if c.State != cluster.Running || !hosts[1].Images.Has(tiny.Digest) {
-		t.Errorf("it is %s (%s), the template is there: %v", c.State, c.Detail, hosts[1].Images.Has(tiny.Digest))
+	if c.State != cluster.Running || !hosts[1].TemplateStore.Has(tiny.Digest) {
+		t.Errorf("it is %s (%s), the template is there: %v", c.State, c.Detail, hosts[1].TemplateStore.Has(tiny.Digest))
 	}
 	_, err = hosts[1].Action(t.Context(), c.Name, "destroy", api.ActionRequest{Now: true})
 	agenttest.Must(t, err)
 	agenttest.Must(t, hosts[1].DeleteTemplate(t.Context(), "tiny"))
 	for _, h := range l.Hosts {
 		agenttest.Eventually(t, "the template is swept from "+h.Config.Name, func() error {
-			if h.Images.Has(tiny.Digest) {
+			if h.TemplateStore.Has(tiny.Digest) {
 				return errors.New("it is still there")
 			}
 			return nil

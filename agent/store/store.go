@@ -95,7 +95,7 @@ func (s *Store) Run(ctx context.Context, key string) error {
 }
 
 // Guard returns the part of the raft node that judges whether its log went back.
-func (s *Store) Guard() *raftstore.Guard { return s.node.Guard() }
+func (s *Store) Guard() *raftstore.VoteGuard { return s.node.Guard() }
 
 // Close stops the raft node.
 func (s *Store) Close() error { return s.node.Close() }

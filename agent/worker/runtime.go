@@ -206,7 +206,7 @@ type Execer interface {
 // Disks gives replication access to the blocks of layers and volumes.
 type Disks interface {
 	// ReadDisks opens the layer and then the named volumes. It creates those that do not exist.
-	ReadDisks(spec runtime.Spec, volumes []string, withMemory bool) ([]runtime.Disk, error)
+	ReadDisks(spec runtime.Spec, volumes []string, withMemory bool) ([]runtime.DiskReader, error)
 	// ImagePaths returns where the images of the layer and the named volumes are, if they exist.
 	ImagePaths(id int, volumes []string) []string
 	// StashPath returns where the cached layer of a container that has left is, if it exists.

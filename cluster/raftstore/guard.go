@@ -23,9 +23,9 @@ const (
 	keyVote     = "LastVoteCand"
 )
 
-// Guard keeps a log that went back from winning an election. Raft assumes that a replica never loses what it has
+// VoteGuard keeps a log that went back from winning an election. Raft assumes that a replica never loses what it has
 // stored, so the guard adds one rule: the replica votes only for candidates, including itself, that its Mark admits.
-type Guard struct {
+type VoteGuard struct {
 	store  *Store
 	raised chan struct{} // wakes persist
 	open   chan struct{} // closed by AllowVotes
@@ -58,8 +58,8 @@ func (s Summary) Behind() bool { return !s.Mark.Admits(s.Last) }
 
 // newGuard reads the mark. If the stored term is lower, it records a vote for nobody in the mark's term, because the
 // replica may have voted in that term.
-func newGuard(s *Store, stable raft.StableStore) (*Guard, error) {
-	g := &Guard{store: s, raised: make(chan struct{}, 1), open: make(chan struct{})}
+func newGuard(s *Store, stable raft.StableStore) (*VoteGuard, error) {
+	g := &VoteGuard{store: s, raised: make(chan struct{}, 1), open: make(chan struct{})}
 	g.mark = readMark(s.cfg.MarkFile).merge(Mark{Committed: s.cfg.Start})
 	g.opened = g.mark.Last
 	if term, _ := stable.GetUint64([]byte(keyTerm)); term >= g.mark.Term { // a missing term is 0
@@ -77,7 +77,7 @@ func newGuard(s *Store, stable raft.StableStore) (*Guard, error) {
 }
 
 // start adds the log to the mark and starts to persist the mark.
-func (g *Guard) start() {
+func (g *VoteGuard) start() {
 	s := g.store
 	if !s.cfg.HoldVotes {
 		g.AllowVotes()
@@ -95,18 +95,18 @@ func (g *Guard) start() {
 }
 
 // Guard returns the replica's guard.
-func (s *Store) Guard() *Guard { return s.guard }
+func (s *Store) Guard() *VoteGuard { return s.guard }
 
 // AllowVotes ends Config.HoldVotes. It is idempotent.
-func (g *Guard) AllowVotes() { g.once.Do(func() { close(g.open) }) }
+func (g *VoteGuard) AllowVotes() { g.once.Do(func() { close(g.open) }) }
 
 // Trusted reports whether votes are allowed, and the log belongs to this cluster epoch and has not gone back. It may
 // still lag behind the logs of other replicas.
-func (g *Guard) Trusted() bool {
+func (g *VoteGuard) Trusted() bool {
 	return g.allowed() && Mark{Last: g.effective().Last, Committed: g.store.cfg.Start}.Admits(g.last())
 }
 
-func (g *Guard) allowed() bool {
+func (g *VoteGuard) allowed() bool {
 	select {
 	case <-g.open:
 		return true
@@ -116,7 +116,7 @@ func (g *Guard) allowed() bool {
 }
 
 // Learn records an entry that another host knows to be committed. A leader that lacks the entry steps down.
-func (g *Guard) Learn(committed cluster.LogPosition) {
+func (g *VoteGuard) Learn(committed cluster.LogPosition) {
 	g.raise(Mark{Committed: committed})
 	if s := g.store; s.IsLeader() && s.raft.LastIndex() < committed.Index {
 		go func() { _ = s.Barrier(context.Background()) }() // markedLog refuses the entry
@@ -124,14 +124,14 @@ func (g *Guard) Learn(committed cluster.LogPosition) {
 }
 
 // Distrust rejects every log that is not newer than last, until the replica is opened again.
-func (g *Guard) Distrust(last cluster.LogPosition) {
+func (g *VoteGuard) Distrust(last cluster.LogPosition) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.hold = cluster.LogPosition{Term: last.Term, Index: last.Index + 1}
 }
 
 // Summary describes the log.
-func (g *Guard) Summary() Summary {
+func (g *VoteGuard) Summary() Summary {
 	sum := Summary{Mark: g.effective(), Applied: g.applied()}
 	sum.Last = g.last() // after the mark, which may rise meanwhile
 	sum.Leader, _ = g.store.Leader()
@@ -145,7 +145,7 @@ func (g *Guard) Summary() Summary {
 
 // Contradicts reports whether this replica has committed another entry at the index of e, and has committed more than
 // the replica that applied e. It returns false for entries that a snapshot covers.
-func (g *Guard) Contradicts(e Entry) bool {
+func (g *VoteGuard) Contradicts(e Entry) bool {
 	applied := g.applied()
 	if e.Index <= g.position("last_snapshot").Index || e.Index > applied.Index {
 		return false
@@ -158,7 +158,7 @@ func (g *Guard) Contradicts(e Entry) bool {
 }
 
 // FinalState returns the state after all entries of the log, committed or not, and the position of the last one.
-func (g *Guard) FinalState() (*state.State, cluster.LogPosition, error) {
+func (g *VoteGuard) FinalState() (*state.State, cluster.LogPosition, error) {
 	last := g.last()
 	final, _, err := g.store.history.latestSnapshot()
 	if err == nil {
@@ -167,7 +167,7 @@ func (g *Guard) FinalState() (*state.State, cluster.LogPosition, error) {
 	return final, last, err
 }
 
-func (g *Guard) raise(to Mark) {
+func (g *VoteGuard) raise(to Mark) {
 	g.mu.Lock()
 	g.mark = g.mark.merge(to)
 	g.mu.Unlock()
@@ -178,7 +178,7 @@ func (g *Guard) raise(to Mark) {
 }
 
 // stored returns the mark that belongs on disk.
-func (g *Guard) stored() Mark {
+func (g *VoteGuard) stored() Mark {
 	at := g.store.fsm.position()
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -187,7 +187,7 @@ func (g *Guard) stored() Mark {
 }
 
 // effective returns the mark that candidates must reach.
-func (g *Guard) effective() Mark {
+func (g *VoteGuard) effective() Mark {
 	mark := g.stored()
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -195,7 +195,7 @@ func (g *Guard) effective() Mark {
 }
 
 // last returns the end of the log. Raft exposes its term only in the statistics.
-func (g *Guard) last() cluster.LogPosition {
+func (g *VoteGuard) last() cluster.LogPosition {
 	log := g.position("last_log")
 	snapshot := g.position("last_snapshot")
 	if snapshot.Index > log.Index {
@@ -204,7 +204,7 @@ func (g *Guard) last() cluster.LogPosition {
 	return log
 }
 
-func (g *Guard) position(stat string) (p cluster.LogPosition) {
+func (g *VoteGuard) position(stat string) (p cluster.LogPosition) {
 	if r := g.store.started.Load(); r != nil {
 		stats := r.Stats()
 		p.Term, _ = strconv.ParseUint(stats[stat+"_term"], 10, 64)
@@ -213,7 +213,7 @@ func (g *Guard) position(stat string) (p cluster.LogPosition) {
 	return p
 }
 
-func (g *Guard) applied() Entry {
+func (g *VoteGuard) applied() Entry {
 	at := g.store.fsm.position()
 	if e := g.entry(at.index); e.Term == at.term {
 		return e
@@ -222,7 +222,7 @@ func (g *Guard) applied() Entry {
 }
 
 // entry returns the zero value if the log has no entry at index.
-func (g *Guard) entry(index uint64) Entry {
+func (g *VoteGuard) entry(index uint64) Entry {
 	var e raft.Log
 	if index == 0 || g.store.history.log.GetLog(index, &e) != nil {
 		return Entry{}
@@ -230,13 +230,13 @@ func (g *Guard) entry(index uint64) Entry {
 	return Entry{cluster.LogPosition{Term: e.Term, Index: e.Index}, e.AppendedAt.UnixNano()}
 }
 
-func (g *Guard) is(state raft.RaftState) bool {
+func (g *VoteGuard) is(state raft.RaftState) bool {
 	r := g.store.started.Load()
 	return r != nil && r.State() == state
 }
 
 // admit waits until votes are allowed, and then checks a candidate's log.
-func (g *Guard) admit(term, index uint64) error {
+func (g *VoteGuard) admit(term, index uint64) error {
 	select {
 	case <-g.open:
 	case <-g.store.stop:
@@ -252,7 +252,7 @@ func (g *Guard) admit(term, index uint64) error {
 // without any message, but not without storing its vote.
 type markedStable struct {
 	raft.StableStore
-	guard *Guard
+	guard *VoteGuard
 }
 
 // SetUint64 implements raft.StableStore.
@@ -273,7 +273,7 @@ func (s markedStable) SetUint64(key []byte, value uint64) error {
 // markedLog raises the mark, and refuses the writes that would replace a committed entry.
 type markedLog struct {
 	raft.LogStore
-	guard *Guard
+	guard *VoteGuard
 }
 
 // StoreLog implements raft.LogStore.
@@ -302,7 +302,7 @@ func (l markedLog) DeleteRange(from, to uint64) error {
 // markedTransport applies the guard's rule to the vote requests in both directions.
 type markedTransport struct {
 	guardedTransport
-	guard    *Guard
+	guard    *VoteGuard
 	requests chan raft.RPC
 }
 

@@ -54,7 +54,7 @@ func readMark(path string) (m Mark) {
 const markSyncDelay = time.Second
 
 // persist overwrites the file with the mark after each change, until the replica is closed.
-func (g *Guard) persist(file *os.File) {
+func (g *VoteGuard) persist(file *os.File) {
 	defer file.Close()
 	var written Mark
 	var sync <-chan time.Time

@@ -55,7 +55,7 @@ type Config struct {
 
 	MarkFile  string              // holds the Mark; it must be outside of Dir. Empty: the mark is not stored
 	Start     cluster.LogPosition // of the cluster epoch; no older log can win an election
-	HoldVotes bool                // the replica neither votes nor campaigns until Guard.AllowVotes
+	HoldVotes bool                // the replica neither votes nor campaigns until VoteGuard.AllowVotes
 
 	HeartbeatTimeout time.Duration // a follower without contact for this long starts an election; 1.2 s
 	ElectionTimeout  time.Duration // a failed election is repeated after one to two times this; 1.2 s
@@ -113,7 +113,7 @@ type Store struct {
 	raft      *raft.Raft
 	fsm       *fsm
 	history   history
-	guard     *Guard
+	guard     *VoteGuard
 	pacer     *pacer
 	leader    chan bool     // closed by relay
 	leads     atomic.Bool   // as last seen by relay; set before the leader's first entry

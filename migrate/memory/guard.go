@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// GuardProcess implements Guard with a separate process. While it lives, missing pages cannot read as zeros. It kills
+// GuardProcess implements LazyGuard with a separate process. While it lives, missing pages cannot read as zeros. It kills
 // the container if its socket closes without a release.
 type GuardProcess struct {
 	mu       sync.Mutex
@@ -70,7 +70,7 @@ func unixConn(fd int) (*net.UnixConn, error) {
 	return c.(*net.UnixConn), nil
 }
 
-// Hold implements Guard. It waits for no reply, because a descriptor in the socket's queue is held too.
+// Hold implements LazyGuard. It waits for no reply, because a descriptor in the socket's queue is held too.
 func (g *GuardProcess) Hold(fd int) error {
 	if _, _, err := g.conn.WriteMsgUnix([]byte{guardHold}, unix.UnixRights(fd), nil); err != nil {
 		return fmt.Errorf("failed to pass a descriptor to the memory guard: %w", err)
@@ -78,7 +78,7 @@ func (g *GuardProcess) Hold(fd int) error {
 	return nil
 }
 
-// Release implements Guard.
+// Release implements LazyGuard.
 func (g *GuardProcess) Release() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -93,7 +93,7 @@ func (g *GuardProcess) Release() error {
 	return errors.Join(err, g.conn.Close())
 }
 
-// Lost implements Guard.
+// Lost implements LazyGuard.
 func (g *GuardProcess) Lost() <-chan struct{} { return g.lost }
 
 // RunGuard is the main loop of the guard process. It returns after a release. If the agent dies first, it calls end,

@@ -46,15 +46,15 @@ type Lazy struct {
 // LazyConfig configures a Lazy.
 type LazyConfig struct {
 	Store   *Store // pages from the rounds
-	Guard   Guard
+	Guard   LazyGuard
 	Request func(request []byte) // sends a request, best effort; pass the reply to Deliver
 	Fail    func(error)          // called once on failure; must kill the processes
 	// Timeout is how long the source may take to answer any open request.
 	Timeout time.Duration
 }
 
-// Guard holds duplicates of the descriptors, and kills the processes if this process dies before Release.
-type Guard interface {
+// LazyGuard holds duplicates of the descriptors, and kills the processes if this process dies before Release.
+type LazyGuard interface {
 	Hold(fd int) error
 	Release() error
 	// Lost is closed when the guard exits.

@@ -18,7 +18,7 @@ import (
 // Config holds the adapters of a host.
 type Config struct {
 	Dir         string // contains one directory per container, named by its CTID
-	Images      runtime.Images
+	Templates   runtime.Templates
 	Roots       runtime.Roots
 	Disks       Disks
 	Stash       LayerStash
@@ -115,9 +115,9 @@ func New(c Config) (e Engine) {
 	e.Stats = &Stats{guests: guests, cgroups: c.Cgroups, network: c.Network}
 	e.Snapshots = &Snapshots{dir: dir, roots: c.Roots}
 	e.RootFS = &RootFS{
-		images: c.Images, roots: c.Roots, disks: c.Disks, oci: c.OCI, openRoot: c.OpenRoot, inspector: e.Inspector,
+		templates: c.Templates, roots: c.Roots, disks: c.Disks, oci: c.OCI, openRoot: c.OpenRoot, inspector: e.Inspector,
 	}
-	identities := &identities{tmpfs: c.Checkpoints, dir: dir, images: c.Images, roots: c.Roots}
+	identities := &identities{tmpfs: c.Checkpoints, dir: dir, templates: c.Templates, roots: c.Roots}
 	scanner := &scanner{oci: c.OCI, cgroups: c.Cgroups, network: c.Network, criu: c.Checkpoints}
 	sessions := session.NewManager(c.OCI, c.Cgroups, scanner.ExecProcesses)
 	sessions.BeforeCommand = func(id, init, command int) {
@@ -151,7 +151,7 @@ func New(c Config) (e Engine) {
 		volumes: c.Volumes, resources: resources, suspender: e.Suspender, sessions: sessions,
 	}
 	e.Preflight = &Preflight{
-		dir: dir, images: c.Images, roots: c.Roots, disks: c.Disks, volumes: c.Volumes, cgroups: c.Cgroups,
+		dir: dir, templates: c.Templates, roots: c.Roots, disks: c.Disks, volumes: c.Volumes, cgroups: c.Cgroups,
 		network: c.Network, criu: c.Checkpoints, scanner: scanner, identities: identities, machine: machine,
 	}
 	e.Sleeper = &Sleeper{
@@ -159,7 +159,7 @@ func New(c Config) (e Engine) {
 		preflight: e.Preflight, inspector: e.Inspector,
 	}
 	e.Migration = &Migration{
-		scanner: scanner, restorer: restorer, dir: dir, images: c.Images, roots: c.Roots, oci: c.OCI,
+		scanner: scanner, restorer: restorer, dir: dir, templates: c.Templates, roots: c.Roots, oci: c.OCI,
 		cgroups: c.Cgroups, network: c.Network, criu: c.Checkpoints, resources: resources, checkpointer: e.Checkpointer,
 	}
 	e.Host = &Host{

@@ -123,7 +123,7 @@ func newEngine(t *testing.T, dir string) (*host, runtime.Spec) {
 	oci := runc.New(runc.Config{Binary: bin + "runc", State: "/run/vzengine", Bundles: containers, Unified: tree.V2()})
 	layers := rootfs.NewLayers(roots, oci.Volatile())
 	cfg := engine.Config{
-		Dir: containers, Images: images, Roots: roots, Disks: layers, Stash: layers, Volumes: roots.Volumes(),
+		Dir: containers, Templates: images, Roots: roots, Disks: layers, Stash: layers, Volumes: roots.Volumes(),
 		Network: nics, Leases: nics.Leases(), Cgroups: cgroups, OCI: oci, Checkpoints: &criu.Criu{Binary: bin + "criu"},
 	}
 	h := &host{Engine: engine.New(cfg), T: t, cfg: cfg, layers: layers, dir: dir}

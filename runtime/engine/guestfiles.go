@@ -73,7 +73,7 @@ func (g guestFiles) Open(name string) (fs.File, error) {
 type guestReader struct {
 	oci    runtime.OCI
 	disks  Disks
-	stalls stall.Guard
+	stalls stall.Tracker
 }
 
 func readGuest[T any](r *guestReader, id int, timeout time.Duration, read func(fs.FS) T) (T, error) {

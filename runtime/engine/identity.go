@@ -13,10 +13,10 @@ import (
 
 // identities stores the device numbers of a container in its checkpoints and keeps them reserved.
 type identities struct {
-	dir    dataDir
-	images runtime.Images
-	roots  runtime.Identities
-	tmpfs  runtime.TmpfsCopier
+	dir       dataDir
+	templates runtime.Templates
+	roots     runtime.Identities
+	tmpfs     runtime.TmpfsCopier
 }
 
 // identityImage is the file of a checkpoint that holds the runtime.Identity which its processes rely on.
@@ -28,7 +28,7 @@ var identityImage = checkpoint.File[runtime.Identity]{
 }
 
 func (i *identities) read(s runtime.Spec) (runtime.Identity, error) {
-	template, err := i.images.Path(s.Template)
+	template, err := i.templates.Path(s.Template)
 	if err != nil {
 		return runtime.Identity{}, err
 	}

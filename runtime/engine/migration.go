@@ -14,7 +14,7 @@ type Migration struct {
 	*restorer
 
 	dir          dataDir
-	images       runtime.Images
+	templates    runtime.Templates
 	roots        runtime.Roots
 	oci          runtime.OCI
 	cgroups      runtime.CgroupStats
@@ -64,7 +64,7 @@ func (m *Migration) PrepareCheckpoint(id int, images string) error {
 // PrepareRestore prepares a restore from this directory while the source still runs. It does not mount the root,
 // because the layer is still being written.
 func (m *Migration) PrepareRestore(ctx context.Context, s runtime.Spec, images string) error {
-	if _, err := m.images.Path(s.Template); err != nil { // mounts the template
+	if _, err := m.templates.Path(s.Template); err != nil { // mounts the template
 		return err
 	}
 	if err := m.roots.Prepare(s); err != nil {

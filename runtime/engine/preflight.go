@@ -21,7 +21,7 @@ import (
 // Preflight collects the facts that decide whether a container can migrate between two hosts.
 type Preflight struct {
 	dir        dataDir
-	images     runtime.Images
+	templates  runtime.Templates
 	roots      runtime.Identities
 	disks      Disks
 	volumes    Volumes
@@ -134,7 +134,7 @@ func (p *Preflight) deviceFiles(id int, visit func(path, device string)) error {
 
 // CheckIdentity returns why this host could not provide an identity now. It checks the template only if that is here.
 func (p *Preflight) CheckIdentity(id int, want runtime.Identity, digest string) error {
-	template, err := p.images.Path(digest)
+	template, err := p.templates.Path(digest)
 	if err != nil && !errors.Is(err, runtime.ErrNoTemplate) {
 		return err
 	}

@@ -12,7 +12,7 @@ import (
 
 // RootFS mounts the root file systems of containers and gives the host access to them.
 type RootFS struct {
-	images    runtime.Images
+	templates runtime.Templates
 	roots     runtime.Roots
 	disks     Disks
 	oci       runtime.OCI
@@ -25,7 +25,7 @@ type RootFS struct {
 
 // mount mounts the container's root and returns its path.
 func (r *RootFS) mount(ctx context.Context, s runtime.Spec) (string, error) {
-	template, err := r.images.Path(s.Template)
+	template, err := r.templates.Path(s.Template)
 	if err != nil {
 		return "", err
 	}
@@ -34,7 +34,7 @@ func (r *RootFS) mount(ctx context.Context, s runtime.Spec) (string, error) {
 
 // mountForBoot is mount for a container that is about to boot.
 func (r *RootFS) mountForBoot(ctx context.Context, s runtime.Spec) (string, error) {
-	template, err := r.images.Path(s.Template)
+	template, err := r.templates.Path(s.Template)
 	if err != nil {
 		return "", err
 	}
@@ -57,7 +57,7 @@ func (r *RootFS) setRootLogin(s runtime.Spec, path string) error {
 // MountOnHost mounts the root of a stopped container for users of the host, and returns the path. Given the name and
 // image of a snapshot, it mounts that snapshot read-only, and the container may be running.
 func (r *RootFS) MountOnHost(s runtime.Spec, snapshot, saved string) (string, error) {
-	template, err := r.images.Path(s.Template)
+	template, err := r.templates.Path(s.Template)
 	if err != nil {
 		return "", err
 	}

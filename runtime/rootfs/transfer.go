@@ -21,7 +21,7 @@ func (l *Layers) excluded(withMemory bool) []string {
 }
 
 // ReadDisks implements runtime.Layers.
-func (l *Layers) ReadDisks(spec runtime.Spec, volumes []string, withMemory bool) ([]runtime.Disk, error) {
+func (l *Layers) ReadDisks(spec runtime.Spec, volumes []string, withMemory bool) ([]runtime.DiskReader, error) {
 	if err := l.roots.createLayer(spec); err != nil {
 		return nil, err
 	}
@@ -29,9 +29,9 @@ func (l *Layers) ReadDisks(spec runtime.Spec, volumes []string, withMemory bool)
 	if err != nil {
 		return nil, fmt.Errorf("failed to read the layer of container %d: %w", spec.ID, err)
 	}
-	disks := []runtime.Disk{layer}
+	disks := []runtime.DiskReader{layer}
 	for _, name := range volumes {
-		var volume runtime.Disk
+		var volume runtime.DiskReader
 		if err = l.volumes.create(name, volumeLimit(spec, name)); err == nil {
 			volume, err = l.storage.Read(l.volumes.image(name))
 		}
@@ -77,7 +77,7 @@ func (l *Layers) copyIdle(ctx context.Context, from, to string, limit runtime.Sp
 	if err != nil {
 		return err
 	}
-	c, err := l.beginCopy([]runtime.Disk{disk}, []string{to}, runtime.CopyUse{Limit: limit})
+	c, err := l.beginCopy([]runtime.DiskReader{disk}, []string{to}, runtime.CopyUse{Limit: limit})
 	if err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func (l *Layers) copyIdle(ctx context.Context, from, to string, limit runtime.Sp
 }
 
 // beginCopy opens one image for each disk. It takes ownership of the disks, even if it fails.
-func (l *Layers) beginCopy(from []runtime.Disk, to []string, use runtime.CopyUse) (blockcopy.Local, error) {
+func (l *Layers) beginCopy(from []runtime.DiskReader, to []string, use runtime.CopyUse) (blockcopy.Local, error) {
 	var sizes []int64
 	var images []runtime.RawImage
 	for i, disk := range from {

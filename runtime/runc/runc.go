@@ -50,7 +50,7 @@ type Runc struct {
 	mu    sync.Mutex          // also held while the covers are mounted
 	cache map[int]cachedState // cache of runc's records
 
-	stalls stall.Guard
+	stalls stall.Tracker
 }
 
 // New returns a Runc. It does not change the host.

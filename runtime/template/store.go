@@ -66,13 +66,13 @@ func (i *Info) recordDropped(notes []string) {
 	}
 }
 
-// Store implements runtime.Images. It is safe for concurrent use; one process at a time may have a directory open.
+// Store implements runtime.Templates. It is safe for concurrent use; one process at a time may have a directory open.
 type Store struct {
 	dir string
 	mu  sync.Mutex // guards mounts and the renames that add or remove a template
 }
 
-var _ runtime.Images = (*Store)(nil)
+var _ runtime.Templates = (*Store)(nil)
 
 // Open opens the store in dir, creating it if necessary, and deletes the leftovers of interrupted imports.
 func Open(dir string) (*Store, error) {

@@ -34,15 +34,15 @@ type Cluster interface {
 // authentication failed. Next writes the response, which may be a refusal. An unknown route has an empty route.Route.
 type Observer func(route api.RouteInfo, w http.ResponseWriter, r *http.Request, next http.HandlerFunc)
 
-// Guard is the middleware. Its zero value admits only the local socket.
-type Guard struct {
+// Middleware authenticates requests. Its zero value admits only the local socket.
+type Middleware struct {
 	member    atomic.Pointer[membership]
 	failures  failureLimiter
 	strangers strangerGate
 	open      openRequests
 }
 
-// membership is what a Guard needs to authenticate remote senders.
+// membership is what a Middleware needs to authenticate remote senders.
 type membership struct {
 	Cluster
 	timeout time.Duration
@@ -52,12 +52,12 @@ type membership struct {
 // Attach makes the guard accept the hosts and API tokens of a cluster. Timeout is how long a request with an API token
 // waits for a leader. Observe, which may be nil, sees each request on every host that the request passes; see
 // Forwarded.
-func (g *Guard) Attach(c Cluster, timeout time.Duration, observe Observer) {
+func (g *Middleware) Attach(c Cluster, timeout time.Duration, observe Observer) {
 	g.member.Store(&membership{c, timeout, observe})
 }
 
 // Wrap returns a handler that calls next only for senders who have the access that route requires.
-func (g *Guard) Wrap(route api.RouteInfo, next http.HandlerFunc) http.HandlerFunc {
+func (g *Middleware) Wrap(route api.RouteInfo, next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		m := g.member.Load().forRoute(route.Route)
 		r, foreign := fromBrowser(r)
@@ -121,7 +121,7 @@ func refuse(w http.ResponseWriter, err error) {
 }
 
 // authenticate finds the sender of r. A sender without any credential is no error, because some routes need none.
-func (g *Guard) authenticate(m *membership, r *http.Request) (s sender, err error) {
+func (g *Middleware) authenticate(m *membership, r *http.Request) (s sender, err error) {
 	s.Address = addressOf(r)
 	// first, so that a token never gets the rights of its connection
 	if _, present := r.Header["Authorization"]; present {

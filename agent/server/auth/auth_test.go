@@ -110,8 +110,8 @@ func (f *fakeCluster) ReadCredential(ctx context.Context, id string) (cluster.Cr
 	return cluster.Credential{}, ctx.Err()
 }
 
-// newGuard returns a function that sends a request with a token through a guard, and a token that lasts one hour.
-func newGuard(
+// newMiddleware returns a function that sends a request with a token through it, and a token that lasts one hour.
+func newMiddleware(
 	t *testing.T, next http.HandlerFunc,
 ) (f *fakeCluster, send func(address, token string) int, token string) {
 	token, record := NewToken("ann", time.Now(), time.Hour)
@@ -125,7 +125,7 @@ func newGuard(
 		}
 	}
 	f.leader.Store(f.replica)
-	var g Guard
+	var g Middleware
 	g.Attach(f, time.Second, nil)
 	return f, func(address, token string) int {
 		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/", nil)
@@ -138,7 +138,7 @@ func newGuard(
 
 func TestLeaderDecidesOnTokens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, send, token := newGuard(t, func(http.ResponseWriter, *http.Request) {})
+		f, send, token := newMiddleware(t, func(http.ResponseWriter, *http.Request) {})
 		with, without := f.replica, state.NewState()
 		for _, tc := range []struct {
 			name            string
@@ -169,8 +169,8 @@ func TestRevocationDuringTheBody(t *testing.T) {
 			http.StatusUnauthorized: state.NewState(), http.StatusServiceUnavailable: nil,
 		} {
 			synctest.Test(t, func(t *testing.T) {
-				f, _, token := newGuard(t, nil)
-				var g Guard
+				f, _, token := newMiddleware(t, nil)
+				var g Middleware
 				g.Attach(f, time.Second, nil)
 				body, sender := io.Pipe()
 				go func() {
@@ -195,7 +195,7 @@ func TestRevocationDuringTheBody(t *testing.T) {
 
 func TestFailedLoginsAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, send, token := newGuard(t, func(http.ResponseWriter, *http.Request) {})
+		f, send, token := newMiddleware(t, func(http.ResponseWriter, *http.Request) {})
 		guess, _ := NewToken("ann", time.Now(), time.Hour)
 		for i := range 2 * failureBurst {
 			want := http.StatusUnauthorized
@@ -224,7 +224,7 @@ func TestStreamsEnd(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var f *fakeCluster
 			var cause error
-			f, send, token := newGuard(t, func(_ http.ResponseWriter, r *http.Request) {
+			f, send, token := newMiddleware(t, func(_ http.ResponseWriter, r *http.Request) {
 				if name == "no leader" {
 					f.leader.Store(nil)
 				}
@@ -250,8 +250,8 @@ func TestEveryStreamIsLimitedOnlyByItsToken(t *testing.T) {
 		}
 		info.Access = api.ProjectViewer
 		synctest.Test(t, func(t *testing.T) {
-			f, _, token := newGuard(t, nil)
-			var g Guard
+			f, _, token := newMiddleware(t, nil)
+			var g Middleware
 			g.Attach(f, time.Second, nil)
 			var body io.Reader
 			var want, got int64

@@ -77,7 +77,7 @@ func SessionID(ctx context.Context) string {
 
 // LimitGuesses wraps the handler of api.RouteSessionCreate. A code that the replica does not know counts as a failed
 // login. It still reaches the leader, because the replica may be behind, unless its address has too many failures.
-func (g *Guard) LimitGuesses(state func() *state.State, next http.HandlerFunc) http.HandlerFunc {
+func (g *Middleware) LimitGuesses(state func() *state.State, next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		body, err := rpc.ReadBody(r)
 		if err != nil {

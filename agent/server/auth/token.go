@@ -56,7 +56,7 @@ func matches(c cluster.Credential, secret string) bool {
 // login checks the request's API token with the leader, and fills in s. The replica alone is not enough, because it may
 // have missed the token's creation or revocation. An address with too many failures can use only tokens that the
 // replica knows, so its guesses cost the leader nothing.
-func (g *Guard) login(m *membership, r *http.Request, s *sender) error {
+func (g *Middleware) login(m *membership, r *http.Request, s *sender) error {
 	const hint = "log in again with 'vzcluster login', or ask an administrator for a new token"
 	fail := func(message string) error {
 		if g.failures.add(s.Address, time.Now()) {

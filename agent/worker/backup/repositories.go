@@ -38,7 +38,7 @@ type Repositories struct {
 	Dir       string
 	Restic    string // path of the program
 	Runtime   worker.Runtime
-	Templates templates.Images
+	Templates templates.LocalStore
 
 	downloads slots // of single files
 	cleanOnce sync.Once

@@ -172,7 +172,7 @@ func (c *Capturer) open(r Request, needed map[fileID]bool) (disks []*disk, _ blo
 			return nil, blockcopy.Local{}, errors.Join(err, blockcopy.NewReceiver(sizes, copies...).Close(),
 				blockcopy.NewSender(sources...).Close())
 		}
-		d.Disk = c.Images.Share(sources[i], image, runtime.CopyUse{Temporary: true})
+		d.DiskReader = c.Images.Share(sources[i], image, runtime.CopyUse{Temporary: true})
 		disks = append(disks, d)
 		sources[i] = d
 		sizes = append(sizes, d.Size())

@@ -274,18 +274,18 @@ func TestRecentFilesAreReadAgain(t *testing.T) {
 
 // writingDisk calls write after each flush.
 type writingDisk struct {
-	runtime.Disk
+	runtime.DiskReader
 	write func()
 }
 
-func (d writingDisk) Flush() error { defer d.write(); return d.Disk.Flush() }
+func (d writingDisk) Flush() error { defer d.write(); return d.DiskReader.Flush() }
 
 type writingDisks struct {
 	worker.Disks
 	write func()
 }
 
-func (w writingDisks) ReadDisks(spec runtime.Spec, volumes []string, withMemory bool) ([]runtime.Disk, error) {
+func (w writingDisks) ReadDisks(spec runtime.Spec, volumes []string, withMemory bool) ([]runtime.DiskReader, error) {
 	disks, err := w.Disks.ReadDisks(spec, volumes, withMemory)
 	if err == nil {
 		disks[0] = writingDisk{disks[0], w.write}

@@ -24,7 +24,7 @@ type fileID struct {
 
 // disk is a disk of a container whose first report of changes leaves out the contents of known files.
 type disk struct {
-	runtime.Disk
+	runtime.DiskReader
 	mountPoint string // relative to the view
 	top        string // the directory of its file system that callers read
 	image      string // the copy
@@ -37,9 +37,9 @@ type disk struct {
 	written runtime.Extents // since the first report
 }
 
-// Changes implements runtime.Disk.
+// Changes implements runtime.DiskReader.
 func (d *disk) Changes() (runtime.Changes, error) {
-	c, err := d.Disk.Changes()
+	c, err := d.DiskReader.Changes()
 	switch {
 	case err != nil, c.Shared: // a copy that shares its blocks is complete
 	case !d.started:

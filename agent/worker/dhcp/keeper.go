@@ -2,7 +2,7 @@
 // address then reaches the container, the source filter and DNS like any other address. The container's host does the
 // work. The other hosts renew a lease if that host has not done so in time.
 //
-// The one rule for callers: run one Keeper on every host that runs containers.
+// The one rule for callers: run one LeaseManager on every host that runs containers.
 package dhcp
 
 import (
@@ -30,8 +30,8 @@ type Store interface {
 	Commit(ctx context.Context, c state.Command) (any, error)
 }
 
-// Keeper keeps the DHCP leases for one host.
-type Keeper struct {
+// LeaseManager keeps the DHCP leases for one host.
+type LeaseManager struct {
 	Host   string
 	Store  Store
 	Client runtime.DHCP
@@ -87,7 +87,7 @@ func (p *progress) finish(now time.Time) {
 }
 
 // Run keeps the leases until ctx is done.
-func (k *Keeper) Run(ctx context.Context) error {
+func (k *LeaseManager) Run(ctx context.Context) error {
 	var requests sync.WaitGroup
 	defer requests.Wait()
 	all := map[string]*progress{}
@@ -186,7 +186,7 @@ func due(j job, host string, turn float64) (time.Time, bool) {
 func abandoned(c *cluster.Container) bool { return c.InTrash() || c.Desired == cluster.WantDestroyed }
 
 // ask makes one request, and records the result.
-func (k *Keeper) ask(ctx context.Context, j job) {
+func (k *LeaseManager) ask(ctx context.Context, j job) {
 	if abandoned(j.container) {
 		k.report(ctx, j, j.lease.Cleared())
 		return
@@ -262,7 +262,7 @@ func granted(l cluster.DHCPLease) (got runtime.DHCPLease) {
 }
 
 // report commits a record. If that fails for lack of a leader, the next request renews the lease at the server again.
-func (k *Keeper) report(ctx context.Context, j job, l cluster.DHCPLease) error {
+func (k *LeaseManager) report(ctx context.Context, j job, l cluster.DHCPLease) error {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
 	_, err := k.Store.Commit(ctx, state.ReportDHCP{ID: j.container.ID, Host: k.Host, Was: j.lease.Expires, Lease: l})
@@ -273,7 +273,7 @@ func (k *Keeper) report(ctx context.Context, j job, l cluster.DHCPLease) error {
 }
 
 // release returns the lease of an interface of this host that no longer uses DHCP.
-func (k *Keeper) release(j job) {
+func (k *LeaseManager) release(j job) {
 	if j.container.Host != k.Host || j.lease.Address == "" {
 		return
 	}

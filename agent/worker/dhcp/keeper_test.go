@@ -134,7 +134,9 @@ func (s *site) Release(runtime.DHCPClient, runtime.DHCPLease) error {
 // start runs the keeper of a host until stop is called or the test ends.
 func (s *site) start(host string) (stop func()) {
 	ctx, stop := context.WithCancel(s.Context())
-	go func() { _ = (&Keeper{Host: host, Store: s, Client: s, Log: slog.New(slog.DiscardHandler)}).Run(ctx) }()
+	go func() {
+		_ = (&LeaseManager{Host: host, Store: s, Client: s, Log: slog.New(slog.DiscardHandler)}).Run(ctx)
+	}()
 	return stop
 }
 

@@ -68,7 +68,7 @@ type Reconciler struct {
 	kills   killSet
 	alarms  sync.Map // CTID -> time.Duration, the uptime of its latest alarm
 
-	stalls stall.Guard
+	stalls stall.Tracker
 }
 
 // Open prepares the reconciler.

@@ -27,8 +27,8 @@ const (
 	eventInterval   = 10 * time.Minute // the least time between two events about the throttle of a container
 )
 
-// Guard acts on each reading of the host's memory. Set all exported fields.
-type Guard struct {
+// Reliever acts on each reading of the host's memory. Set all exported fields.
+type Reliever struct {
 	Host    string
 	State   func() *state.State
 	Reading func() monitor.Reading
@@ -60,7 +60,7 @@ type run struct {
 }
 
 // Run guards the host until ctx is done, and then ends all throttles.
-func (g *Guard) Run(ctx context.Context) error {
+func (g *Reliever) Run(ctx context.Context) error {
 	var freeing sync.WaitGroup
 	defer freeing.Wait()
 	short := wait.NewBell()
@@ -79,7 +79,7 @@ func (g *Guard) Run(ctx context.Context) error {
 }
 
 // observe returns the host as of a reading, and whether relief is on.
-func (g *Guard) observe(s *state.State, r monitor.Reading) (h host, on bool) {
+func (g *Reliever) observe(s *state.State, r monitor.Reading) (h host, on bool) {
 	h.fill = r.Fill
 	h.fill.Used += r.Transit
 	for _, c := range s.On(g.Host) {
@@ -94,7 +94,7 @@ func (g *Guard) observe(s *state.State, r monitor.Reading) (h host, on bool) {
 }
 
 // step acts on the latest reading, and reports whether memory must be freed.
-func (g *Guard) step(now time.Time) (short bool) {
+func (g *Reliever) step(now time.Time) (short bool) {
 	s := g.State()
 	r := g.Reading()
 	g.confine(s, r)
@@ -123,7 +123,7 @@ func (g *Guard) step(now time.Time) (short bool) {
 }
 
 // kill kills one process, in the first container of the order that has one.
-func (g *Guard) kill(s *state.State, h host) {
+func (g *Reliever) kill(s *state.State, h host) {
 	for _, victim := range killOrder(h) {
 		c := s.Container(victim.id)
 		name, err := g.KillFirst(c.ID)
@@ -144,7 +144,7 @@ func (g *Guard) kill(s *state.State, h host) {
 
 // confine limits the containers together to what the host offers. The rest of the machine's memory then stays with the
 // agent and its migrations, and the kernel looks for victims only among the containers.
-func (g *Guard) confine(s *state.State, r monitor.Reading) {
+func (g *Reliever) confine(s *state.State, r monitor.Reading) {
 	var limit int64
 	if h := s.Host(g.Host); h != nil && s.Automation().Relieves(s.Policy()) {
 		limit = max(h.Capacity.RAM-h.Reserve.RAM, 0)
@@ -165,7 +165,7 @@ func (g *Guard) confine(s *state.State, r monitor.Reading) {
 }
 
 // applyLevels sets the OOM levels that differ. In a run that is new to the guard, it also ends an inherited throttle.
-func (g *Guard) applyLevels(s *state.State, h host, levels map[int]int) {
+func (g *Reliever) applyLevels(s *state.State, h host, levels map[int]int) {
 	runs := map[int]run{}
 	for _, running := range h.containers {
 		c := s.Container(running.id)
@@ -189,7 +189,7 @@ func (g *Guard) applyLevels(s *state.State, h host, levels map[int]int) {
 	g.runs = runs
 }
 
-func (g *Guard) applyBrakes(brakes map[int]brake) {
+func (g *Reliever) applyBrakes(brakes map[int]brake) {
 	for id := range g.brakes {
 		g.NoteThrottle(id)
 		if _, stays := brakes[id]; !stays {
@@ -205,14 +205,14 @@ func (g *Guard) applyBrakes(brakes map[int]brake) {
 	g.brakes = brakes
 }
 
-func (g *Guard) throttle(id int, t runtime.Throttle) {
+func (g *Reliever) throttle(id int, t runtime.Throttle) {
 	if err := g.Kernel.Throttle(id, t); err != nil {
 		g.Log.Warn("failed to change the throttle of a container", "container", id, "error", err)
 	}
 }
 
 // announce records an event for each container that is throttled for the first time in a while.
-func (g *Guard) announce(s *state.State, h host, brakes map[int]brake, now time.Time) {
+func (g *Reliever) announce(s *state.State, h host, brakes map[int]brake, now time.Time) {
 	if g.announced == nil {
 		g.announced = map[int]time.Time{}
 	}
@@ -233,7 +233,7 @@ func (g *Guard) announce(s *state.State, h host, brakes map[int]brake, now time.
 }
 
 // free drops caches and puts containers to sleep whenever short rings. Both may wait for the disk.
-func (g *Guard) free(ctx context.Context, short wait.Bell) {
+func (g *Reliever) free(ctx context.Context, short wait.Bell) {
 	reclaimed := map[int]time.Time{}
 	for {
 		select {
@@ -252,7 +252,7 @@ func (g *Guard) free(ctx context.Context, short wait.Bell) {
 }
 
 // reclaim drops the caches of idle containers for up to half a second.
-func (g *Guard) reclaim(h host, reclaimed map[int]time.Time, now time.Time) {
+func (g *Reliever) reclaim(h host, reclaimed map[int]time.Time, now time.Time) {
 	for _, c := range reclaimOrder(h) {
 		if time.Since(now) > time.Second/2 {
 			return

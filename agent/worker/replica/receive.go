@@ -205,10 +205,10 @@ func (in *incoming) makeWay(
 }
 
 // disksOf checks the sizes of the images. Everything else about them comes from the replicated state.
-func disksOf(c *cluster.Container, sizes []int64) ([]standby.Disk, error) {
-	disks := []standby.Disk{{Limit: runtime.Space{Bytes: c.Limits.Disk, Files: c.Limits.Files}}}
+func disksOf(c *cluster.Container, sizes []int64) ([]standby.DiskInfo, error) {
+	disks := []standby.DiskInfo{{Limit: runtime.Space{Bytes: c.Limits.Disk, Files: c.Limits.Files}}}
 	for _, source := range c.ReplicatedVolumes() {
-		d := standby.Disk{Volume: source}
+		d := standby.DiskInfo{Volume: source}
 		for _, m := range c.Mounts {
 			if m.Source == source {
 				d.Limit.Bytes = m.Size

@@ -75,7 +75,7 @@ func TestStandbyFollowsTheOwner(t *testing.T) {
 	r := hosts[0].Replicate("web", time.Second)
 	r.Write("one")
 	r.WantText(r.Copies(), "one")
-	if !r.Standby.Images.Has(r.Record().Digest) {
+	if !r.Standby.TemplateStore.Has(r.Record().Digest) {
 		t.Error("the standby is ready without the template")
 	}
 	if r.Owner.Node().Store.State().MayRemoveCopy(r.Record().Digest, r.Standby.Config.Name) == nil {

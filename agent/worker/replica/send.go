@@ -22,7 +22,7 @@ import (
 type outgoing struct {
 	*link
 	stream
-	disks   []runtime.Disk
+	disks   []runtime.DiskReader
 	replies chan time.Time // when each arrived
 }
 

@@ -7,7 +7,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// entry is what the keeper knows of one container. Keeper.mu guards it.
+// entry is what the keeper knows of one container. Manager.mu guards it.
 type entry struct {
 	watch
 	sessions    int

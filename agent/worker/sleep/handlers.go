@@ -16,7 +16,7 @@ import (
 )
 
 // Handlers returns the handlers of the routes that k serves.
-func (k *Keeper) Handlers() rpc.Handlers {
+func (k *Manager) Handlers() rpc.Handlers {
 	return rpc.Handlers{
 		api.RoutePeerSleep:     rpc.JSON(k.handleSleep),
 		api.RoutePeerWake:      rpc.WithBody(k.handleWake),
@@ -26,7 +26,7 @@ func (k *Keeper) Handlers() rpc.Handlers {
 }
 
 // Waking returns a handler that wakes the container {id} for a cause, and keeps it awake while next serves the request.
-func (k *Keeper) Waking(cause string, next http.HandlerFunc) http.HandlerFunc {
+func (k *Manager) Waking(cause string, next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		id, err := rpc.CTID(r)
 		if err == nil {
@@ -43,7 +43,7 @@ func (k *Keeper) Waking(cause string, next http.HandlerFunc) http.HandlerFunc {
 }
 
 // use wakes a container if it sleeps, and keeps it awake until done is called, which is also due after an error.
-func (k *Keeper) use(ctx context.Context, id int, cause string) (done func(), err error) {
+func (k *Manager) use(ctx context.Context, id int, cause string) (done func(), err error) {
 	var falling bool
 	k.with(id, func(e *entry) {
 		e.sessions++
@@ -82,7 +82,7 @@ func (k *Keeper) use(ctx context.Context, id int, cause string) (done func(), er
 	return done, err
 }
 
-func (k *Keeper) owned(r *http.Request) (*cluster.Container, error) {
+func (k *Manager) owned(r *http.Request) (*cluster.Container, error) {
 	id, err := rpc.CTID(r)
 	if err != nil {
 		return nil, err
@@ -90,7 +90,7 @@ func (k *Keeper) owned(r *http.Request) (*cluster.Container, error) {
 	return k.Store.Owned(r.Context(), id)
 }
 
-func (k *Keeper) handleWake(r *http.Request, req peer.WakeRequest) (any, error) {
+func (k *Manager) handleWake(r *http.Request, req peer.WakeRequest) (any, error) {
 	c, err := k.owned(r)
 	if err != nil {
 		return nil, err
@@ -116,7 +116,7 @@ const (
 	holdTime = 2 * time.Second
 )
 
-func (k *Keeper) handleSleep(r *http.Request) (any, error) {
+func (k *Manager) handleSleep(r *http.Request) (any, error) {
 	c, err := k.owned(r)
 	if err != nil {
 		return nil, err
@@ -164,7 +164,7 @@ func (k *Keeper) handleSleep(r *http.Request) (any, error) {
 
 // handleHold delays the next transition of a container, and waits until the state shows its last one. The mode of a
 // migration depends on that state.
-func (k *Keeper) handleHold(r *http.Request) (any, error) {
+func (k *Manager) handleHold(r *http.Request) (any, error) {
 	c, err := k.owned(r)
 	for settled := false; err == nil && !settled; {
 		k.with(c.ID, func(e *entry) {
@@ -182,7 +182,7 @@ func (k *Keeper) handleHold(r *http.Request) (any, error) {
 }
 
 // handleAwake says why a container does not sleep.
-func (k *Keeper) handleAwake(r *http.Request) (any, error) {
+func (k *Manager) handleAwake(r *http.Request) (any, error) {
 	c, err := k.owned(r)
 	if err != nil {
 		return nil, err

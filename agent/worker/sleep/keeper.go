@@ -1,7 +1,7 @@
 // Package sleep decides when the containers of this host sleep and wake, finds the memory for a wake, and reports both
 // to the cluster. Package reconcile performs the transitions.
 //
-// The one rule for callers: serve a request that needs the processes or files of a container through Keeper.Waking.
+// The one rule for callers: serve a request that needs the processes or files of a container through Manager.Waking.
 package sleep
 
 import (
@@ -29,8 +29,8 @@ type Steps interface {
 	Reattach(ctx context.Context, id int) error
 }
 
-// Keeper puts the idle containers of this host to sleep, and wakes them. Set all exported fields, then call Open.
-type Keeper struct {
+// Manager puts the idle containers of this host to sleep, and wakes them. Set all exported fields, then call Open.
+type Manager struct {
 	Host    string
 	Store   *store.Store
 	Peers   *peer.Client
@@ -57,7 +57,7 @@ type Keeper struct {
 }
 
 // Open prepares the keeper, and has the stand-ins report to it.
-func (k *Keeper) Open() {
+func (k *Manager) Open() {
 	k.entries = map[int]*entry{}
 	k.checkpoints = make(chan struct{}, 2)
 	k.bell = wait.NewBell()
@@ -65,7 +65,7 @@ func (k *Keeper) Open() {
 }
 
 // with calls do with the entry of a container while it holds mu.
-func (k *Keeper) with(id int, do func(*entry)) {
+func (k *Manager) with(id int, do func(*entry)) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.entries[id] == nil {
@@ -75,7 +75,7 @@ func (k *Keeper) with(id int, do func(*entry)) {
 }
 
 // Run watches the containers until ctx ends. It polls only while one of them may sleep.
-func (k *Keeper) Run(ctx context.Context) error {
+func (k *Manager) Run(ctx context.Context) error {
 	for id := range k.Applied.Runs() {
 		if k.Applied.Get(id).Asleep != nil {
 			k.Go(func(ctx context.Context) error { return k.reattach(ctx, id) })
@@ -103,7 +103,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 }
 
 // reattach waits until the stand-in that an earlier agent has left is served again, or the container no longer sleeps.
-func (k *Keeper) reattach(ctx context.Context, id int) error {
+func (k *Manager) reattach(ctx context.Context, id int) error {
 	for retry := (wait.Backoff{First: 100 * time.Millisecond, Max: 2 * time.Second}); k.Applied.Get(id).Asleep != nil; {
 		err := k.Steps.Reattach(ctx, id)
 		if err == nil || wait.Sleep(ctx, retry.Next()) != nil {
@@ -115,7 +115,7 @@ func (k *Keeper) reattach(ctx context.Context, id int) error {
 }
 
 // pass starts what is due, and reports whether anything can become due without a change.
-func (k *Keeper) pass(now time.Time) (poll bool) {
+func (k *Manager) pass(now time.Time) (poll bool) {
 	s := k.Store.State()
 	var sleepers []sleeper
 	for _, c := range s.On(k.Host) {
@@ -151,7 +151,7 @@ func (k *Keeper) pass(now time.Time) (poll bool) {
 }
 
 // sample observes a running container, unless its last sample is younger than age.
-func (k *Keeper) sample(id int, age time.Duration) (err error) {
+func (k *Manager) sample(id int, age time.Duration) (err error) {
 	var due bool
 	last := runtime.NoActivity()
 	k.with(id, func(e *entry) {
@@ -169,7 +169,7 @@ func (k *Keeper) sample(id int, age time.Duration) (err error) {
 	return err
 }
 
-func (k *Keeper) sleepIfIdle(now time.Time, c *cluster.Container) {
+func (k *Manager) sleepIfIdle(now time.Time, c *cluster.Container) {
 	const jitter = 100 * time.Millisecond
 	var interval time.Duration
 	k.with(c.ID, func(e *entry) { interval = e.interval(now, c.SleepSettings) })
@@ -194,7 +194,7 @@ func (k *Keeper) sleepIfIdle(now time.Time, c *cluster.Container) {
 }
 
 // claim marks a container as falling asleep, if it is not in a transition and may allows it.
-func (k *Keeper) claim(id int, may func(*entry) bool) (ok bool) {
+func (k *Manager) claim(id int, may func(*entry) bool) (ok bool) {
 	k.with(id, func(e *entry) {
 		ok = e.mayBeginSleep(time.Now()) && may(e)
 		if ok {
@@ -211,7 +211,7 @@ type activeError string
 func (e activeError) Error() string { return string(e) }
 
 // sleep puts a claimed container to sleep. A user's request, unlike idleness, also stops a container that computes.
-func (k *Keeper) sleep(ctx context.Context, c *cluster.Container, requested bool) error {
+func (k *Manager) sleep(ctx context.Context, c *cluster.Container, requested bool) error {
 	// idle compares with the last sample, and so it is called twice: the freeze would disturb an active container.
 	idle := func(a runtime.Activity) (err error) {
 		k.with(c.ID, func(e *entry) { err = e.confirmIdle(time.Now(), a, requested) })
@@ -239,7 +239,7 @@ func (k *Keeper) sleep(ctx context.Context, c *cluster.Container, requested bool
 	return err
 }
 
-func (k *Keeper) checkpoint(ctx context.Context, id int, requested bool, idle func(runtime.Activity) error) error {
+func (k *Manager) checkpoint(ctx context.Context, id int, requested bool, idle func(runtime.Activity) error) error {
 	if why, err := k.Blocker(ctx, id); err != nil {
 		return errors.Join(worker.ErrBusy, err) // it may have stopped
 	} else if why != "" {
@@ -259,7 +259,7 @@ func (k *Keeper) checkpoint(ctx context.Context, id int, requested bool, idle fu
 }
 
 // report commits whether a container sleeps, if the replica differs. It does not wait, because there may be no leader.
-func (k *Keeper) report(c *cluster.Container) {
+func (k *Manager) report(c *cluster.Container) {
 	a := k.Applied.Get(c.ID).State
 	var r state.ReportSleep
 	var due bool

@@ -32,17 +32,17 @@ type wakeCall struct {
 	done chan struct{}
 	err  error
 
-	// Keeper.mu guards these. They change when a client joins a planned wake.
+	// Manager.mu guards these. They change when a client joins a planned wake.
 	cause   string
 	since   time.Time
 	planned bool // no client waits for it
 }
 
 // Wanted implements runtime.StandInEvents.
-func (k *Keeper) Wanted(id int, cause string) { k.wake(id, cause, false) }
+func (k *Manager) Wanted(id int, cause string) { k.wake(id, cause, false) }
 
 // Undelivered implements runtime.StandInEvents. It passes the frames on if the container has migrated.
-func (k *Keeper) Undelivered(id int, frames [][]byte) {
+func (k *Manager) Undelivered(id int, frames [][]byte) {
 	k.Go(func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, wakeTimeout)
 		defer cancel()
@@ -59,7 +59,7 @@ func (k *Keeper) Undelivered(id int, frames [][]byte) {
 
 // wake starts to wake a container, unless that is in progress. It returns nil shortly after a wake has failed. A
 // planned wake waits for its turn, and does not move the container to another host.
-func (k *Keeper) wake(id int, cause string, planned bool) (call *wakeCall) {
+func (k *Manager) wake(id int, cause string, planned bool) (call *wakeCall) {
 	since := time.Now()
 	first := false
 	k.with(id, func(e *entry) {
@@ -112,7 +112,7 @@ func (k *Keeper) wake(id int, cause string, planned bool) (call *wakeCall) {
 var errGone = errors.New("it was migrated, stopped or destroyed")
 
 // tryToWake wakes a container as soon as this host has the memory, and nothing else works on the container.
-func (k *Keeper) tryToWake(ctx context.Context, id int, call *wakeCall) error {
+func (k *Manager) tryToWake(ctx context.Context, id int, call *wakeCall) error {
 	defer k.turns.leave(id)
 	var deadline time.Time
 	for {
@@ -167,7 +167,7 @@ var errMemoryFreed = errors.New("a neighbour has freed memory")
 
 // attemptWake wakes c if this host has the memory, and otherwise tries to free some. Unless final is true, a later
 // attempt may succeed.
-func (k *Keeper) attemptWake(
+func (k *Manager) attemptWake(
 	ctx context.Context, s *state.State, c *cluster.Container, w wakeCall,
 ) (final bool, err error) {
 	err = k.admit(s, c)
@@ -196,7 +196,7 @@ func retryInterval(planned bool) time.Duration {
 
 // AdmitStart sets the host's memory aside for the start of c until done is called, which is also due after an error.
 // Containers that have woken may be using what c has reserved.
-func (k *Keeper) AdmitStart(ctx context.Context, c *cluster.Container) (done func(), err error) {
+func (k *Manager) AdmitStart(ctx context.Context, c *cluster.Container) (done func(), err error) {
 	if !overcommits(k.Store.State().Policy()) {
 		return func() {}, nil
 	}
@@ -215,7 +215,7 @@ func (k *Keeper) AdmitStart(ctx context.Context, c *cluster.Container) (done fun
 }
 
 // admit sets the host's memory aside for c, or says why it cannot.
-func (k *Keeper) admit(s *state.State, c *cluster.Container) error {
+func (k *Manager) admit(s *state.State, c *cluster.Container) error {
 	available, err := k.Sleeper.FreeMemory()
 	if err != nil {
 		return err
@@ -243,7 +243,7 @@ func (k *Keeper) admit(s *state.State, c *cluster.Container) error {
 
 // sleepNeighbour puts the container to sleep that has been idle for the longest time, among those that may sleep. It
 // reports whether it found one. For a client, it also takes one that waits for a timer.
-func (k *Keeper) sleepNeighbour(ctx context.Context, s *state.State, forClient bool) bool {
+func (k *Manager) sleepNeighbour(ctx context.Context, s *state.State, forClient bool) bool {
 	active := map[int]time.Time{}
 	awake := slices.DeleteFunc(s.On(k.Host), func(c *cluster.Container) bool {
 		if decide(time.Now(), c, k.Applied.Get(c.ID).State).do != doSleepIfIdle {
@@ -265,7 +265,7 @@ func (k *Keeper) sleepNeighbour(ctx context.Context, s *state.State, forClient b
 
 // sleepEarly puts a container to sleep if it has been idle for earlyIdle, and reports whether it has. A yielding one
 // also sleeps while it waits for a timer or in a job.
-func (k *Keeper) sleepEarly(ctx context.Context, c *cluster.Container, yielding bool) bool {
+func (k *Manager) sleepEarly(ctx context.Context, c *cluster.Container, yielding bool) bool {
 	if k.sample(c.ID, earlyIdle) != nil {
 		return false
 	}

@@ -39,7 +39,7 @@ import (
 // Cache manages the local copies of templates. It is safe for concurrent use.
 type Cache struct {
 	Host      string
-	Images    Images
+	Local     LocalStore
 	Inspector worker.Inspector
 	Store     *store.Store
 	Peers     *peer.Client
@@ -62,8 +62,8 @@ func (tc *Cache) Handlers() rpc.Handlers {
 	}
 }
 
-// Images stores this host's templates by digest.
-type Images interface {
+// LocalStore stores this host's templates by digest.
+type LocalStore interface {
 	Has(digest string) bool
 	// Archive returns the compressed archive and its size, -1 when unknown.
 	Archive(digest string) (io.ReadCloser, int64, error)
@@ -129,7 +129,7 @@ func (tc *Cache) importAs(r *http.Request, t *cluster.Template) error {
 	if init := r.URL.Query().Get("init"); init != "" {
 		o.Init = strings.Fields(init)
 	}
-	info, err := tc.Images.Import(r.Context(), r.Body, o)
+	info, err := tc.Local.Import(r.Context(), r.Body, o)
 	switch {
 	case errors.Is(err, template.ErrTooLarge) && o.MaxBytes > 0:
 		return errBeyondQuota(tc.Store.State(), t, o.MaxBytes)
@@ -169,7 +169,7 @@ func (tc *Cache) handleBlob(w http.ResponseWriter, r *http.Request) {
 			rpc.Respond(w, nil, err)
 			return
 		}
-		content, err := tc.Images.OpenBundle(r.PathValue("digest"), bundle)
+		content, err := tc.Local.OpenBundle(r.PathValue("digest"), bundle)
 		if err != nil {
 			rpc.Respond(w, nil, fmt.Errorf("failed to open the template image on host %s: %w", tc.Host, err))
 			return
@@ -180,7 +180,7 @@ func (tc *Cache) handleBlob(w http.ResponseWriter, r *http.Request) {
 		serveCompressed(w, r, content)
 		return
 	}
-	blob, size, err := tc.Images.Archive(r.PathValue("digest"))
+	blob, size, err := tc.Local.Archive(r.PathValue("digest"))
 	if err != nil {
 		rpc.Respond(w, nil, fmt.Errorf("failed to open the template archive on host %s: %w", tc.Host, err))
 		return
@@ -214,10 +214,10 @@ func (tc *Cache) Ensure(ctx context.Context, digest string) error {
 func (tc *Cache) Use(digest string) bool {
 	tc.mu.RLock()
 	defer tc.mu.RUnlock()
-	if !tc.Images.Has(digest) {
+	if !tc.Local.Has(digest) {
 		return false
 	}
-	if err := tc.Images.Touch(digest); err != nil {
+	if err := tc.Local.Touch(digest); err != nil {
 		tc.Log.Warn("failed to record the use of a template", "error", err)
 	}
 	return true
@@ -227,7 +227,7 @@ func (tc *Cache) fetch(ctx context.Context, digest string) error {
 	tc.mu.RLock()
 	defer tc.mu.RUnlock()
 	if archive := cluster.ImportedArchive(digest); archive != nil {
-		_, err := tc.Images.Fetch(ctx, digest, bytes.NewReader(archive))
+		_, err := tc.Local.Fetch(ctx, digest, bytes.NewReader(archive))
 		return err
 	}
 	var last error
@@ -297,9 +297,9 @@ func (tc *Cache) fetchFrom(ctx context.Context, from source, digest string) erro
 	defer in.Close()
 	started := time.Now()
 	if from.bundle != "" {
-		err = tc.Images.FetchBundle(ctx, digest, from.bundle, tc.Turns.Reader(ctx, in))
+		err = tc.Local.FetchBundle(ctx, digest, from.bundle, tc.Turns.Reader(ctx, in))
 	} else {
-		_, err = tc.Images.Fetch(ctx, digest, tc.Turns.Reader(ctx, in))
+		_, err = tc.Local.Fetch(ctx, digest, tc.Turns.Reader(ctx, in))
 	}
 	if err != nil {
 		return err
@@ -311,7 +311,7 @@ func (tc *Cache) fetchFrom(ctx context.Context, from source, digest string) erro
 
 // Unavailable returns why a template is neither on this host nor fetchable, or "" if it is available.
 func (tc *Cache) Unavailable(digest string) string {
-	if tc.Images.Has(digest) || cluster.ImportedArchive(digest) != nil {
+	if tc.Local.Has(digest) || cluster.ImportedArchive(digest) != nil {
 		return ""
 	}
 	t := tc.Store.State().TemplateByDigest(digest)
@@ -328,7 +328,7 @@ func (tc *Cache) Unavailable(digest string) string {
 
 // FetchSize returns the size in bytes of a template that is not on this host yet, and otherwise 0.
 func (tc *Cache) FetchSize(digest string) int64 {
-	if t := tc.Store.State().TemplateByDigest(digest); t != nil && !tc.Images.Has(digest) {
+	if t := tc.Store.State().TemplateByDigest(digest); t != nil && !tc.Local.Has(digest) {
 		return t.Size
 	}
 	return 0

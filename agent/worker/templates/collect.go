@@ -27,7 +27,7 @@ func (tc *Cache) collect(ctx context.Context, older time.Duration, dry bool) ([]
 		return nil, api.Errorf(api.CodeConflict, "try again later", "a template transfer is in progress on %s", tc.Host)
 	}
 	defer tc.mu.Unlock()
-	images, err := tc.Images.List()
+	images, err := tc.Local.List()
 	if err != nil {
 		return nil, err
 	}
@@ -42,7 +42,7 @@ func (tc *Cache) collect(ctx context.Context, older time.Duration, dry bool) ([]
 	out := []api.TemplateCopy{}
 	for _, i := range images {
 		c := api.TemplateCopy{Host: tc.Host, Digest: i.Digest, Bytes: i.Size, Used: i.Used.UTC()}
-		if archive, size, err := tc.Images.Archive(i.Digest); err == nil {
+		if archive, size, err := tc.Local.Archive(i.Digest); err == nil {
 			archive.Close()
 			c.Bytes += max(size, 0)
 		}
@@ -108,7 +108,7 @@ func (tc *Cache) removeCopy(ctx context.Context, digest string) error {
 		return err
 	}
 	tc.Log.Info("deleting an unused template", "digest", digest)
-	return tc.Images.Remove(digest)
+	return tc.Local.Remove(digest)
 }
 
 // Sweep deletes the templates that are in state old but not in state now. Absence from now alone proves nothing,
@@ -129,12 +129,12 @@ func (tc *Cache) Sweep(old, now *state.State) {
 }
 
 func (tc *Cache) deleteRemoved(digest string) {
-	if !tc.Images.Has(digest) {
+	if !tc.Local.Has(digest) {
 		return
 	}
 	if user, err := templateUser(tc.Owners); err != nil || user(digest) != "" {
 		tc.Log.Info("keeping a removed template that a local layer may need", "digest", digest, "error", err)
-	} else if err := tc.Images.Remove(digest); err != nil {
+	} else if err := tc.Local.Remove(digest); err != nil {
 		tc.Log.Warn("failed to delete a removed template", "digest", digest, "error", err)
 	}
 }

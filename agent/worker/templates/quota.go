@@ -60,13 +60,13 @@ func (tc *Cache) admitUpload(ctx context.Context, t *cluster.Template) (done fun
 	}
 	leftovers := 0
 	u.digests = slices.DeleteFunc(u.digests, func(digest string) bool {
-		if tc.Images.Has(digest) && tc.Store.State().TemplateByDigest(digest) == nil {
+		if tc.Local.Has(digest) && tc.Store.State().TemplateByDigest(digest) == nil {
 			tc.discard(ctx, digest)
-			if tc.Images.Has(digest) {
+			if tc.Local.Has(digest) {
 				leftovers++
 			}
 		}
-		return !tc.Images.Has(digest)
+		return !tc.Local.Has(digest)
 	})
 	if leftovers >= maxLeftovers {
 		u.running.Unlock()

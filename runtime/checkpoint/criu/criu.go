@@ -51,7 +51,7 @@ type Criu struct {
 	// By images directory, from the first round of runtime.TmpfsCopier to the dump or the restore.
 	savers, builders sync.Map
 
-	stalls stall.Guard
+	stalls stall.Tracker
 }
 
 // failpoint runs the failpoint of a named step.

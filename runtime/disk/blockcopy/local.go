@@ -67,7 +67,7 @@ type file struct {
 }
 
 // OpenFile opens a regular file as a Disk. Writes to it are not tracked: each pass reads all of its data.
-func OpenFile(name string) (runtime.Disk, error) {
+func OpenFile(name string) (runtime.DiskReader, error) {
 	f, err := os.Open(name)
 	if err != nil {
 		return nil, err

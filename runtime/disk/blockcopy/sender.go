@@ -22,7 +22,7 @@ const (
 // Sender sends a set of disks to one Receiver. After an error it no longer knows what the receiver has and must be
 // closed. It is not safe for concurrent use.
 type Sender struct {
-	disks  []runtime.Disk
+	disks  []runtime.DiskReader
 	known  []table // what the receiver has of each disk
 	base   table   // of the file that is sent, in a tree
 	hasher *hasher

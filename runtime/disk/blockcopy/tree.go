@@ -116,7 +116,7 @@ func (s *Sender) sendEntry(ctx context.Context, w io.Writer, dir string, e entry
 	if err != nil {
 		return err
 	}
-	one := Sender{disks: []runtime.Disk{disk}, known: []table{sent}, base: e.Base.known, hasher: s.hasher}
+	one := Sender{disks: []runtime.DiskReader{disk}, known: []table{sent}, base: e.Base.known, hasher: s.hasher}
 	_, err = one.Send(ctx, w, false)
 	return errors.Join(err, one.Close())
 }

@@ -40,8 +40,8 @@ type Copy struct {
 	failpoint func(step string) error // nil outside tests
 }
 
-// Disk describes one image of a copy.
-type Disk struct {
+// DiskInfo describes one image of a copy.
+type DiskInfo struct {
 	Volume string        `json:"volume,omitempty"` // the volume's source; empty for the layer
 	Size   int64         `json:"size"`             // of the image, in bytes
 	Limit  runtime.Space `json:"limit"`
@@ -49,9 +49,9 @@ type Disk struct {
 
 // state describes a complete copy.
 type state struct {
-	Disks    []Disk `json:"disks"`
-	Final    string `json:"final,omitempty"`
-	Released bool   `json:"released,omitempty"` // images may have been moved away
+	Disks    []DiskInfo `json:"disks"`
+	Final    string     `json:"final,omitempty"`
+	Released bool       `json:"released,omitempty"` // images may have been moved away
 }
 
 // Status describes a copy.
@@ -174,7 +174,7 @@ func (c Copy) Invalidate() error {
 
 // Release finishes the last sync, and returns the disks whose images the caller may now move away, the layer last.
 // After a crash it returns those that are left. It returns nothing for an incomplete copy.
-func (c Copy) Release() ([]Disk, error) {
+func (c Copy) Release() ([]DiskInfo, error) {
 	s, st, err := c.recover()
 	usable := st.Complete || st.Released
 	if err != nil || !usable {
@@ -185,7 +185,7 @@ func (c Copy) Release() ([]Disk, error) {
 		return nil, err
 	}
 	slices.Reverse(s.Disks)
-	return slices.DeleteFunc(s.Disks, func(d Disk) bool {
+	return slices.DeleteFunc(s.Disks, func(d DiskInfo) bool {
 		_, err := os.Stat(c.Image(d.Volume))
 		return errors.Is(err, fs.ErrNotExist)
 	}), nil
@@ -203,12 +203,12 @@ func (c Copy) Remove() error {
 }
 
 // removeExcept deletes all files of an incomplete copy but its label, its format and the images of some disks.
-func (c Copy) removeExcept(disks []Disk) error {
+func (c Copy) removeExcept(disks []DiskInfo) error {
 	entries, err := os.ReadDir(c.Dir)
 	for _, e := range entries {
 		name := c.path(e.Name())
 		if e.Name() != labelFile && e.Name() != formatversion.Standby.File() &&
-			!slices.ContainsFunc(disks, func(d Disk) bool { return c.Image(d.Volume) == name }) {
+			!slices.ContainsFunc(disks, func(d DiskInfo) bool { return c.Image(d.Volume) == name }) {
 			err = errors.Join(err, os.RemoveAll(name))
 		}
 	}

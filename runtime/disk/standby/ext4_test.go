@@ -72,7 +72,7 @@ func readNumber(name string) int64 {
 // One writer numbers its writes and alternates between the disks. Another one creates and deletes files without fsync.
 func TestSyncsUnderLoadShowOneInstant(t *testing.T) {
 	var dirs []string
-	var disks []runtime.Disk
+	var disks []runtime.DiskReader
 	for range volumes {
 		image := filepath.Join(t.TempDir(), "image")
 		dir, _ := mount(t, image)

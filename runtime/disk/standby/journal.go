@@ -16,7 +16,7 @@ import (
 // package blockcopy. The file is created by the first write, because most syncs of an idle container are empty.
 type journal struct {
 	copy  Copy
-	disks []Disk
+	disks []DiskInfo
 	file  *os.File
 }
 

@@ -63,9 +63,9 @@ func connect(
 ) (*blockcopy.Sender, *Writer, error) {
 	from := blockcopy.NewSender(disks...)
 	t.Cleanup(func() { from.Close() })
-	var described []Disk
+	var described []DiskInfo
 	for i, size := range from.Sizes() {
-		described = append(described, Disk{Volume: volumes[i], Size: size})
+		described = append(described, DiskInfo{Volume: volumes[i], Size: size})
 	}
 	w, err := c.Open(t.Context(), described, seed)
 	if err != nil {
@@ -78,7 +78,7 @@ func connect(
 
 // send syncs a version in a new session. It reports how many bytes were sent, and whether the sync was confirmed.
 func send(t *testing.T, c Copy, v version, seed func(string) *os.File) (sent int64, committed bool, err error) {
-	var disks []runtime.Disk
+	var disks []runtime.DiskReader
 	for _, b := range v {
 		name := filepath.Join(t.TempDir(), "image")
 		must(t, os.WriteFile(name, b, 0o600))
@@ -221,7 +221,7 @@ func TestBadStreamChangesNothing(t *testing.T) {
 	for _, stream := range []string{record(0), record(0) + record(0x10), record(0) + "\x09" + record(0)[1:]} {
 		c := newCopy(t, t.TempDir())
 		mustSend(t, c, old)
-		w, err := c.Open(t.Context(), []Disk{{Size: mib}}, noSeed)
+		w, err := c.Open(t.Context(), []DiskInfo{{Size: mib}}, noSeed)
 		must(t, err)
 		if err := w.Receive(t.Context(), io.LimitReader(bytes.NewBufferString(stream), 100)); err == nil {
 			t.Errorf("%q was accepted", stream)

@@ -38,7 +38,7 @@ type images struct {
 }
 
 // openImages creates and grows images. It shrinks none, because the last sync may need the end.
-func (c Copy) openImages(disks []Disk) (*images, error) {
+func (c Copy) openImages(disks []DiskInfo) (*images, error) {
 	var files []runtime.RawImage
 	var sizes []int64
 	for _, d := range disks {
@@ -73,7 +73,7 @@ func (m *images) finish() error {
 // Writer adds syncs to a copy. For each, call Receive, Commit and Apply. After an error it must be closed.
 type Writer struct {
 	copy     Copy
-	disks    []Disk
+	disks    []DiskInfo
 	images   *images
 	thin     []bool // by disk: its space is not reserved
 	complete bool   // otherwise a sync goes directly into the images
@@ -85,10 +85,10 @@ type Writer struct {
 
 // Open returns a Writer for a copy that has a label. The layer is the first disk. A complete copy must have the same
 // volumes. A new image starts as a copy of the file that seed opens for its volume, unless that is nil.
-func (c Copy) Open(ctx context.Context, disks []Disk, seed func(volume string) *os.File) (*Writer, error) {
+func (c Copy) Open(ctx context.Context, disks []DiskInfo, seed func(volume string) *os.File) (*Writer, error) {
 	s, st, err := c.recover()
 	if err == nil && st.Complete &&
-		!slices.EqualFunc(s.Disks, disks, func(a, b Disk) bool { return a.Volume == b.Volume }) {
+		!slices.EqualFunc(s.Disks, disks, func(a, b DiskInfo) bool { return a.Volume == b.Volume }) {
 		err = errors.New("the sync has other volumes than the copy")
 	}
 	if err == nil && !st.Complete {

@@ -15,7 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
 )
 
-// disk implements runtime.Disk. It keeps the image mounted, so that all writes pass through the one traced device.
+// disk implements runtime.DiskReader. It keeps the image mounted, so that all writes pass through the one traced device.
 type disk struct {
 	*os.File          // the image
 	root     *os.File // of its file system; nil after Unmount
@@ -29,7 +29,7 @@ type disk struct {
 }
 
 // Read implements runtime.Storage.
-func (s Images) Read(image string, exclude ...string) (_ runtime.Disk, err error) {
+func (s Images) Read(image string, exclude ...string) (_ runtime.DiskReader, err error) {
 	d := &disk{exclude: exclude}
 	defer func() {
 		if err != nil {

@@ -16,13 +16,13 @@ import (
 const shareUnit = 32 << 10
 
 // Share implements runtime.Storage.
-func (s Images) Share(from runtime.Disk, to runtime.RawImage, use runtime.CopyUse) runtime.Disk {
+func (s Images) Share(from runtime.DiskReader, to runtime.RawImage, use runtime.CopyUse) runtime.DiskReader {
 	named, ok := from.(interface{ Name() string })
 	kind := blockcopy.FileSystem(to.Name())
 	if !ok || kind == "" {
 		return from
 	}
-	d := &sharedDisk{Disk: from, images: s, reserved: isReserved(named.Name()) || s.reserves(use.Limit)}
+	d := &sharedDisk{DiskReader: from, images: s, reserved: isReserved(named.Name()) || s.reserves(use.Limit)}
 	// Only XFS can end the sharing of a file in use. For a temporary copy that would cost more than it has saved.
 	canSeparate := kind == runtime.XFS && !use.Temporary
 	if d.reserved && !canSeparate {
@@ -37,9 +37,9 @@ func (s Images) Share(from runtime.Disk, to runtime.RawImage, use runtime.CopyUs
 	return d
 }
 
-// sharedDisk is a Disk that passes its changes to its copy itself, by sharing their blocks.
+// sharedDisk is a DiskReader that passes its changes to its copy itself, by sharing their blocks.
 type sharedDisk struct {
-	runtime.Disk
+	runtime.DiskReader
 	images   Images
 	from, to *os.File // to has the lock of a separation
 	reserved bool     // one of the two images needs blocks of its own
@@ -71,9 +71,9 @@ func (d *sharedDisk) open(from, to string) (err error) {
 	return blockcopy.Share(d.from, d.to, runtime.Extent{End: shareUnit})
 }
 
-// Changes implements runtime.Disk.
+// Changes implements runtime.DiskReader.
 func (d *sharedDisk) Changes() (runtime.Changes, error) {
-	c, err := d.Disk.Changes()
+	c, err := d.DiskReader.Changes()
 	if err == nil {
 		err = d.share(c)
 	}
@@ -115,7 +115,7 @@ func (d *sharedDisk) share(c runtime.Changes) error {
 
 // Close starts the separation of a copy that needs one.
 func (d *sharedDisk) Close() error {
-	err := errors.Join(d.from.Close(), d.Disk.Close())
+	err := errors.Join(d.from.Close(), d.DiskReader.Close())
 	if !d.reserved {
 		return errors.Join(err, d.to.Close())
 	}

@@ -233,7 +233,7 @@ func TestAnImageHasOneDevice(t *testing.T) {
 
 // copyOf starts a copy of images to files with the suffix ".copy".
 func copyOf(t *testing.T, s Images, exclude []string, images ...string) blockcopy.Local {
-	var disks []runtime.Disk
+	var disks []runtime.DiskReader
 	var copies []runtime.RawImage
 	var sizes []int64
 	for _, image := range images {
@@ -309,7 +309,7 @@ func TestCopyUnderLoadIsExact(t *testing.T) {
 	}
 }
 
-func bytesIn(t *testing.T, d runtime.Disk) (n int64) {
+func bytesIn(t *testing.T, d runtime.DiskReader) (n int64) {
 	must(t, d.Flush())
 	c, err := d.Changes()
 	must(t, err)

@@ -46,7 +46,7 @@ type Manager struct {
 	external func(id int) ([]runtime.Process, error)
 	gates    gates
 
-	stalls stall.Guard
+	stalls stall.Tracker
 }
 
 // NewManager returns a Manager. External must list the processes of a container whose parents are outside of it.

@@ -85,7 +85,7 @@ func (l layers) NextLayer(
 	return upper, l.in.done("roots.next", err)
 }
 
-func (l layers) ReadDisks(s runtime.Spec, volumes []string, withMemory bool) ([]runtime.Disk, error) {
+func (l layers) ReadDisks(s runtime.Spec, volumes []string, withMemory bool) ([]runtime.DiskReader, error) {
 	if err := l.in.At("roots.read"); err != nil {
 		return nil, err
 	}

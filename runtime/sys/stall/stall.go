@@ -18,14 +18,14 @@ var ErrStalled = errors.New("a file system in the container does not respond; ch
 // Timeout is enough to access a few small files on a busy disk.
 const Timeout = 30 * time.Second
 
-// Guard tracks the overdue functions of containers. The zero value is ready for use.
-type Guard struct {
+// Tracker tracks the overdue functions of containers. The zero value is ready for use.
+type Tracker struct {
 	overdue sync.Map // by container: a channel that is closed when the function returns
 }
 
 // Run returns the results of do, or ErrStalled after the timeout. It fails at once while an earlier function of the
 // container is overdue, because each one occupies a thread.
-func Run[T any](g *Guard, container int, timeout time.Duration, do func() (T, error)) (T, error) {
+func Run[T any](g *Tracker, container int, timeout time.Duration, do func() (T, error)) (T, error) {
 	var none, result T
 	if _, stalled := g.overdue.Load(container); stalled {
 		return none, ErrStalled

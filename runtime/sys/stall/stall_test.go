@@ -8,7 +8,7 @@ import (
 
 func TestOverdueFunctionBlocksOnlyItsContainer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var g Guard
+		var g Tracker
 		answer := make(chan int)
 		blocked := func() (int, error) { return <-answer, nil }
 		quick := func() (int, error) { return 7, nil }

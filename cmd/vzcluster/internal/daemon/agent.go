@@ -272,14 +272,14 @@ func hostDeps(
 	})
 	layers := rootfs.NewLayers(roots, oci.Volatile())
 	c := engine.Config{
-		Dir: containers, Images: images, Roots: roots, Disks: layers, Stash: layers, Volumes: roots.Volumes(),
+		Dir: containers, Templates: images, Roots: roots, Disks: layers, Stash: layers, Volumes: roots.Volumes(),
 		Network: nics, Leases: nics.Leases(), StandIns: nics.StandIns(), Cgroups: cgroups, OCI: oci,
 		Checkpoints: &criu.Criu{Binary: cfg.Runtime.CRIU, HostMemory: cgroups.HostMemory},
 		OpenRoot:    func(root string, uids uint32) (runtime.Inside, error) { return access.Open(root, uids) },
 		CPU:         class,
 		KernelLacks: slices.Concat(process.KernelLacks(), network.KernelLacks()),
 	}
-	deps := agent.Deps{Connector: nics, Images: images, CPUClass: class.Name(), WireGuard: nics.WireGuard()}
+	deps := agent.Deps{Connector: nics, TemplateStore: images, CPUClass: class.Name(), WireGuard: nics.WireGuard()}
 	deps.KernelLacks = cluster.NewKernelFeatures(c.KernelLacks)
 	deps.Resolver = resolver(cfg, fillers.sockets, log)
 	deps.NetworkReconciler = nics.Reconciler()
@@ -297,7 +297,7 @@ func hostDeps(
 		hook = func(p migrate.Failpoint, _ string) error { return injector.At(string(p)) }
 		deps.Raft.Failpoint = injector.At
 		tracer.Failpoint = injector.At
-		deps.Images = faultyTemplates{images, injector}
+		deps.TemplateStore = faultyTemplates{images, injector}
 	}
 	e := engine.New(c)
 	deps.Runtime = worker.Runtime{

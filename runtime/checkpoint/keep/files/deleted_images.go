@@ -27,7 +27,7 @@ const (
 )
 
 // editFiles changes the open files of a finished dump so that CRIU's restore touches no name that is in use.
-func (d *deletedDump) editFiles(files, remaps *entryImage) (err error) {
+func (d *deletedDump) editFiles(files, remaps *entryFile) (err error) {
 	ghosts := map[uint64]uint64{} // by the id of the open file
 	for _, remap := range remaps.entries {
 		if remap.Varint(remapType) == remapTypeGhost {

@@ -21,7 +21,7 @@ const (
 // CRIU 4.2 reuses the entry of any descriptor of the same file for /proc/PID/exe, and opens it with that descriptor's
 // flags. The kernel refuses an O_PATH descriptor as an executable, so the restore fails. systemd 255 and later holds
 // such a descriptor of systemd-executor, which runs as (sd-pam) in every user session.
-func separateExecutables(images string, files, remaps *entryImage) error {
+func separateExecutables(images string, files, remaps *entryFile) error {
 	var lastID uint64
 	pathOnly := map[uint64]imagefile.Message{}
 	for _, entry := range files.entries {

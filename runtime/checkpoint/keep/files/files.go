@@ -49,11 +49,11 @@ func (d *Dump) Inspect(ct runtime.Checkpoint, init int, pids []int, layouts proc
 
 // EditImages corrects what CRIU has written about open files. Its images are complete.
 func (d *Dump) EditImages(images string) error {
-	files, err := readEntryImage(filepath.Join(images, imagefile.FilesName), imagefile.Files)
+	files, err := readEntryFile(filepath.Join(images, imagefile.FilesName), imagefile.Files)
 	if err != nil {
 		return err
 	}
-	remaps, err := readEntryImage(filepath.Join(images, remapImage), imagefile.Remap)
+	remaps, err := readEntryFile(filepath.Join(images, remapImage), imagefile.Remap)
 	if err != nil {
 		return err
 	}
@@ -69,16 +69,16 @@ func (d *Dump) EditImages(images string) error {
 	return remaps.write()
 }
 
-// entryImage is an image of CRIU that is written back only if it has changed.
-type entryImage struct {
+// entryFile is an image of CRIU that is written back only if it has changed.
+type entryFile struct {
 	file    string
 	magic   imagefile.Magic
 	entries []imagefile.Message
 	changed bool
 }
 
-// readEntryImage reads an image. One that does not exist has no entries: CRIU writes no empty images.
-func readEntryImage(file string, magic imagefile.Magic) (*entryImage, error) {
+// readEntryFile reads an image. One that does not exist has no entries: CRIU writes no empty images.
+func readEntryFile(file string, magic imagefile.Magic) (*entryFile, error) {
 	b, err := os.ReadFile(file)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -87,20 +87,20 @@ func readEntryImage(file string, magic imagefile.Magic) (*entryImage, error) {
 	if !ok && len(b) > 0 {
 		return nil, imagefile.Invalid(file)
 	}
-	return &entryImage{file: file, magic: magic, entries: entries}, nil
+	return &entryFile{file: file, magic: magic, entries: entries}, nil
 }
 
-func (im *entryImage) set(i int, entry imagefile.Message) {
+func (im *entryFile) set(i int, entry imagefile.Message) {
 	im.entries[i] = entry
 	im.changed = true
 }
 
-func (im *entryImage) add(entry imagefile.Message) {
+func (im *entryFile) add(entry imagefile.Message) {
 	im.entries = append(im.entries, entry)
 	im.changed = true
 }
 
-func (im *entryImage) write() error {
+func (im *entryFile) write() error {
 	if !im.changed {
 		return nil
 	}

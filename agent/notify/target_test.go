@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/notify/mailtest"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 type (
@@ -25,12 +26,7 @@ type (
 	settings = cluster.MailSettings
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 func send(t *testing.T, r request, m message) (bool, error) {
 	t.Helper()

@@ -13,6 +13,8 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // content is the expected memory, by space and page.
@@ -31,12 +33,7 @@ func newStore(t *testing.T, charge func(int64) error) (*Store, string) {
 	return s, dir
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 // round sends the current content as one round.
 func (c content) round(s *Sender) error {

@@ -7,6 +7,8 @@ import (
 	"math"
 	"os"
 	"testing"
+
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 type sample struct{ N int }
@@ -20,12 +22,7 @@ func sampleFile(e Encoding[sample]) File[sample] {
 	}}
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 func checkStored[T any](t *testing.T, f File[T], value T, want string) {
 	t.Helper()

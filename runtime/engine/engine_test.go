@@ -144,12 +144,7 @@ func newEngine(t *testing.T, dir string) (*host, runtime.Spec) {
 
 func errorOf(_ []runtime.StepTime, err error) error { return err }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 // run runs a shell command in the container and returns its output.
 func (h *host) run(line string) string {

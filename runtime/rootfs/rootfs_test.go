@@ -21,12 +21,7 @@ import (
 
 const base = 1_000_000
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 // fixture has roots and a small template, and unmounts everything at the end.
 func fixture(t *testing.T) (*Roots, string) {

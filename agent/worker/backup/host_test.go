@@ -36,12 +36,7 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(mounttest.Run(m.Run)) }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 // host has real disks, overlays, templates and restic, but runs no processes in its containers.
 type host struct {

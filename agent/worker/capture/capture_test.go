@@ -29,12 +29,7 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(mounttest.Run(m.Run)) }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 // container has real disks. Its writers hold running, which a freeze takes from them.
 type container struct {

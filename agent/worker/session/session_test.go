@@ -12,6 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // An input acknowledgement that is sent after the command exits must not displace the exit code.
@@ -79,9 +80,4 @@ type instantExecer struct{ worker.Execer }
 
 func (instantExecer) Exec(context.Context, int, runtime.ExecOptions) (int, error) { return 0, nil }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must

@@ -11,14 +11,10 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 // memoryDisk reports exactly the writes to a byte slice. During runs after each read, as a file system's own writes do.
 type memoryDisk struct {

@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/disk/storage"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion/formattest"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 	"github.com/vzcluster/vzcluster/runtime/testenv/mounttest"
 )
 
@@ -26,12 +27,7 @@ const mib = 1 << 20
 
 var volumes = []string{"", "data.1"}
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 func noSeed(string) *os.File { return nil }
 

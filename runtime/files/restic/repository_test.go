@@ -37,12 +37,7 @@ func TestMain(m *testing.M) {
 	os.Exit(mounttest.Run(m.Run))
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 func repository(url, cache string) Repository {
 	return Repository{Program: config.FindProgram("restic"), CacheDir: cache, URL: url, Password: "a-test-password"}

@@ -14,12 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 func TestSuccessorGetsTheDatagramsOfTheGap(t *testing.T) {
 	testenv.NeedRoot(t)

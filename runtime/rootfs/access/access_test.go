@@ -39,12 +39,7 @@ func newRoot(t *testing.T) (r *Root, dir string) {
 	return r, dir
 }
 
-func must(t *testing.T, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 func TestPackStaysOutOfKernelFileSystems(t *testing.T) {
 	r, dir := newRoot(t)

@@ -19,6 +19,7 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion/formattest"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // storedTypes lists, for each file that reads stored data, the types that it decodes. Package state guards the commands
@@ -72,12 +73,7 @@ var storedTypes = map[string]string{
 var notOurFormats = regexp.MustCompile(`^(agent/(agenttest|e2e|lab)|cmd/vz\w+|runtime/runc)/|` +
 	`^runtime/sys/formatversion/|^cluster/raftstore/format.go$|^runtime/template/(oci|config|spool).go$`)
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 // shapes describes types by their source, because most stored types are not exported.
 type shapes struct {

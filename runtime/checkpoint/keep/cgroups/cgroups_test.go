@@ -13,12 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 // host creates a directory that imitates a cgroup v2 hierarchy with one container.
 func host(t *testing.T) runtime.Checkpoint {

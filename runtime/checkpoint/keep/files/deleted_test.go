@@ -14,14 +14,10 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion/formattest"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 // updatedRoot returns a root with a new library, and a checkpoint with the old one and with a file of a deleted
 // directory.

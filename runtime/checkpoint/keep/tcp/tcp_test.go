@@ -23,12 +23,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 // machine is a network namespace.
 type machine struct {

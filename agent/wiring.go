@@ -353,7 +353,8 @@ func (a *Agent) wireMonitor(n *node) {
 		Gauge: n.gauge, Space: n.space, Measured: measured,
 	}
 	n.usage.Open()
-	n.sampler = monitor.NewSampler(func() []*cluster.Container { return n.store.State().On(host) }, reader, rt.DiskStats)
+	n.sampler = monitor.NewSampler(func() []*cluster.Container { return n.store.State().On(host) }, reader,
+		rt.DiskStats)
 }
 
 // bootMark returns a value that changes whenever run_dir is emptied. It tells the boots of a host apart that shares its

@@ -10,7 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 )
 
-// FileSystem is the file system that holds journals and checkpoints. Data survives a power loss only after a Sync of its
+// FileSystem holds journals and checkpoints. Data survives a power loss only after a Sync of its
 // file, and a new name only after a Sync of its directory.
 type FileSystem interface {
 	// Boot returns the kernel's boot ID, or "" if it is unknown.

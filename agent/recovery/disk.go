@@ -2,7 +2,7 @@
 // a leader. It owns the host's cluster epoch, compares epochs and raft logs with the other hosts, sets damaged logs
 // aside, and implements 'vzcluster recover'.
 //
-// The one rule for callers: call Open before the raft directory is opened, and start no replica if RaftDir.Fenced is true.
+// The one rule for callers: call Open before raft opens its directory, and start no replica if RaftDir.Fenced is true.
 package recovery
 
 import (

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// GuardProcess implements LazyGuard with a separate process. While it lives, missing pages cannot read as zeros. It kills
+// GuardProcess implements LazyGuard with a process. While it lives, missing pages cannot read as zeros. It kills
 // the container if its socket closes without a release.
 type GuardProcess struct {
 	mu       sync.Mutex

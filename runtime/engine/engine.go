@@ -115,7 +115,8 @@ func New(c Config) (e Engine) {
 	e.Stats = &Stats{guests: guests, cgroups: c.Cgroups, network: c.Network}
 	e.Snapshots = &Snapshots{dir: dir, roots: c.Roots}
 	e.RootFS = &RootFS{
-		templates: c.Templates, roots: c.Roots, disks: c.Disks, oci: c.OCI, openRoot: c.OpenRoot, inspector: e.Inspector,
+		templates: c.Templates, roots: c.Roots, disks: c.Disks, oci: c.OCI, openRoot: c.OpenRoot,
+		inspector: e.Inspector,
 	}
 	identities := &identities{tmpfs: c.Checkpoints, dir: dir, templates: c.Templates, roots: c.Roots}
 	scanner := &scanner{oci: c.OCI, cgroups: c.Cgroups, network: c.Network, criu: c.Checkpoints}

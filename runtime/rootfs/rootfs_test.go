@@ -288,6 +288,18 @@ func TestPersonalize(t *testing.T) {
 	}
 }
 
+func TestPersonalizeRefusesAnEarlierPreparation(t *testing.T) {
+	r, template := fixture(t)
+	root := mount(t, r, spec(101), template)
+	file := filepath.Join(root, "etc/systemd/system/service.d/zz-vzcluster.conf")
+	must(t, os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, nil, 0o644))
+	must(t, r.Personalize(spec(101), root)) // the owner has written it
+	must(t, unix.Utimes(file, make([]unix.Timeval, 2)))
+	if err := r.Personalize(spec(101), root); err == nil || !strings.Contains(err.Error(), "earlier build") {
+		t.Error(err)
+	}
+}
+
 func TestPersonalizeFollowsNoLinkOut(t *testing.T) {
 	r, template := fixture(t)
 	outside := t.TempDir()

@@ -19,7 +19,9 @@ type version struct {
 // checkExtensions fails if the build would lose state of a container, or fail on it. Our other extensions only save
 // time or memory.
 func (v version) checkExtensions() error {
-	required := []string{"counters", "devices", "jit", "mounts", "nodev", "sandbox", "stage", "streams", "tmpfs", "watches"}
+	required := []string{
+		"counters", "devices", "jit", "mounts", "nodev", "sandbox", "stage", "streams", "tmpfs", "watches",
+	}
 	missing := slices.DeleteFunc(required, func(name string) bool { return slices.Contains(v.extensions, name) })
 	if len(missing) > 0 {
 		return fmt.Errorf("criu lacks the extensions %s; use the CRIU that comes with vzcluster",

@@ -32,7 +32,7 @@ type Sender struct {
 }
 
 // NewSender returns a Sender that owns the disks. Learn must be called before Send.
-func NewSender(disks ...runtime.Disk) *Sender {
+func NewSender(disks ...runtime.DiskReader) *Sender {
 	s := &Sender{disks: disks}
 	for range disks {
 		s.known = append(s.known, table{})

@@ -55,7 +55,7 @@ func (v version) equal(o version) bool { return slices.EqualFunc(v, o, bytes.Equ
 
 // connect opens a session from some disks to a copy.
 func connect(
-	t *testing.T, c Copy, seed func(string) *os.File, disks ...runtime.Disk,
+	t *testing.T, c Copy, seed func(string) *os.File, disks ...runtime.DiskReader,
 ) (*blockcopy.Sender, *Writer, error) {
 	from := blockcopy.NewSender(disks...)
 	t.Cleanup(func() { from.Close() })

@@ -15,7 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
 )
 
-// disk implements runtime.DiskReader. It keeps the image mounted, so that all writes pass through the one traced device.
+// disk implements runtime.DiskReader. It keeps the image mounted, so that all writes pass through one traced device.
 type disk struct {
 	*os.File          // the image
 	root     *os.File // of its file system; nil after Unmount

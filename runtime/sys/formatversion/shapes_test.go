@@ -57,7 +57,7 @@ var storedTypes = map[string]string{
 	"runtime/checkpoint/keep/descriptors/descriptors.go": "fdState",
 	"runtime/checkpoint/keep/cgroups/cgroups.go":         "subCgroup",
 	"runtime/disk/standby/copy.go":                       "state",
-	"runtime/disk/standby/journal.go":                    "Disk",
+	"runtime/disk/standby/journal.go":                    "DiskInfo",
 	"runtime/engine/identity.go":                         "runtime.Identity",
 	"runtime/engine/openfiles.go":                        "openfiles.Version",
 	"runtime/engine/sleeper.go":                          "runtime.Sleep",

@@ -141,7 +141,7 @@ func TestCheckTarget(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			o := SourceInfo{Host: "a", Live: true, Facts: facts, Need: runtime.Requirements{
+			o := SourceInfo{Level: cluster.CurrentLevel, Host: "a", Live: true, Facts: facts, Need: runtime.Requirements{
 				Capacity: runtime.Capacity{Disk: 1 << 30, RAM: 512 << 20},
 				Devices: []runtime.Device{
 					{Path: "/dev/fuse", Are: []string{"char 10:229 fuse"}},

@@ -141,7 +141,7 @@ func TestCheckTarget(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			o := SourceInfo{Level: cluster.CurrentLevel, Host: "a", Live: true, Facts: facts, Need: runtime.Requirements{
+			o := SourceInfo{Host: "a", Live: true, Facts: facts, Need: runtime.Requirements{
 				Capacity: runtime.Capacity{Disk: 1 << 30, RAM: 512 << 20},
 				Devices: []runtime.Device{
 					{Path: "/dev/fuse", Are: []string{"char 10:229 fuse"}},
@@ -149,6 +149,7 @@ func TestCheckTarget(t *testing.T) {
 				},
 				FileSystems: []string{"proc", "fuse"},
 			}}
+			o.Level = cluster.CurrentLevel
 			p := TargetInfo{Host: "b", Facts: facts, Free: runtime.Capacity{Disk: 8 << 30, RAM: 8 << 30}}
 			tt.change(&o, &p)
 			got := CheckTarget(o, p)

@@ -114,10 +114,12 @@ func (wa *witnessAPI) Handlers() rpc.Handlers {
 	}
 	handlers[api.RoutePeerTemplateGC] = none
 	handlers[api.RouteTemplatePut] = wa.forwardUpload
+	handlers[api.RouteTemplateBuild] = wa.forwardUpload
+	handlers[api.RouteRecipes] = wa.forwardUpload
 	return handlers
 }
 
-// forwardUpload passes the upload of a template to a host that stores templates.
+// forwardUpload passes the upload or the build of a template to a host that stores templates.
 func (wa *witnessAPI) forwardUpload(w http.ResponseWriter, r *http.Request) {
 	for _, h := range wa.Store.State().Hosts() {
 		if h.Witness || !h.State.Awake() || wa.Peers.Down(r.Context(), h.Name) {

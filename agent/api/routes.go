@@ -230,6 +230,8 @@ const (
 	RouteTemplatePut    Route = "PUT /v1/templates/{name}"
 	RouteTemplateDelete Route = "DELETE /v1/templates/{name}"
 	RouteTemplateGC     Route = "POST /v1/templates/gc"
+	RouteTemplateBuild  Route = "POST /v1/templates/{name}/build"
+	RouteRecipes        Route = "GET /v1/template-recipes"
 )
 
 // Projects.
@@ -727,6 +729,12 @@ func Routes() []RouteInfo {
 			ProjectAdmin, MediaTar,
 			Template{},
 		},
+		{
+			RouteTemplateBuild, "Build a template from its recipe; the host needs access to a package mirror", ByMember,
+			ClusterAdmin, nil,
+			Template{},
+		},
+		{RouteRecipes, "List the templates that the host can build", ByMember, ClusterAdmin, nil, []Recipe{}},
 		{RouteTemplateDelete, "Delete a template", ByLeader, ProjectAdmin, nil, nil},
 		{
 			RouteTemplateGC, "Delete unused template copies on all hosts", ByMember, ClusterOperator,

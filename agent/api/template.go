@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 )
 
 // Template describes a root file system that containers are created from.
@@ -31,6 +32,18 @@ func NewTemplate(t *cluster.Template) Template {
 		Systemd: t.Systemd, Prepared: t.Prepared,
 		Hosts: t.Hosts, Created: t.Created, CloudInit: t.CloudInit, Image: t.Image,
 	}
+}
+
+// Recipe describes a template that a host can build.
+type Recipe struct {
+	Name     string `json:"name"`
+	Default  bool   `json:"default,omitempty"`  // the command line builds it on a cluster without templates
+	Progress string `json:"progress,omitempty"` // the latest message of a build that is running on the host
+}
+
+// NewRecipe describes the recipe with a name.
+func NewRecipe(name string) Recipe {
+	return Recipe{Name: name, Default: name == setting.DefaultTemplate}
 }
 
 // FilesReply describes an upload of files into a container.

@@ -44,6 +44,8 @@ type UserRequest struct {
 	Name    string       `json:"name"`
 	Role    cluster.Role `json:"role"`
 	Project string       `json:"project,omitempty"` // empty: the selected project, or else the whole cluster
+
+	Password string `json:"password,omitempty"` // 12 to 256 characters; empty: the user has none
 }
 
 // UserSetRequest changes the fields of a user that are not nil.

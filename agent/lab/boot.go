@@ -30,8 +30,9 @@ const (
 	homeDir      = "/run/lab" // the machine's directory in the lab
 	faultsDir    = "faults"   // below homeDir
 	binDir       = "/run/bin"
-	stayDownFile = "stay"      // init does not start the agent while this file exists
-	pidFile      = "agent.pid" // in the machine's pid namespace
+	realNetFile  = "/run/real-net" // the network namespace of the real machine
+	stayDownFile = "stay"          // init does not start the agent while this file exists
+	pidFile      = "agent.pid"     // in the machine's pid namespace
 )
 
 // searchPath prefers vzcluster's own runc and CRIU to the system's.
@@ -161,6 +162,7 @@ func (l *Lab) boot(ctx context.Context, m *machine) error {
 			}
 		}
 	}
+	conf.Net = fmt.Sprintf("/proc/%d/ns/net", os.Getpid())
 	const namespaces = unix.CLONE_NEWNET | unix.CLONE_NEWNS | unix.CLONE_NEWPID | unix.CLONE_NEWUTS | unix.CLONE_NEWIPC
 	c, err := l.spawn(conf, namespaces, home)
 	if err != nil {

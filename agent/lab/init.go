@@ -34,6 +34,7 @@ type initConfig struct {
 	Labs  string   `json:"labs"` // the directory of all labs, which is hidden inside the machine
 	Agent []string `json:"agent"`
 	RAM   int64    `json:"ram,omitempty"` // limit of all containers of the machine together, in bytes; 0: none
+	Net   string   `json:"net,omitempty"` // a path of the real machine's network namespace
 	// Forward has the destination of each listener that the LAN's process inherits.
 	Forward []string `json:"forward,omitempty"`
 }
@@ -100,6 +101,10 @@ func isolate(c initConfig) error {
 	if err != nil {
 		return err
 	}
+	realNet, err := unix.Open(c.Net, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return fmt.Errorf("failed to open the machine's network namespace: %w", err)
+	}
 	hierarchies, err := cgroupMounts()
 	if err != nil {
 		return err
@@ -122,6 +127,7 @@ func isolate(c initConfig) error {
 		mount{"tmpfs", "/dev/shm", "tmpfs", unix.MS_NOSUID | unix.MS_NODEV, "mode=1777"},
 		bind(fmt.Sprintf("/proc/self/fd/%d", home), homeDir),
 		bind(fmt.Sprintf("/proc/self/fd/%d", self), binDir+"/vzcluster"),
+		bind(fmt.Sprintf("/proc/self/fd/%d", realNet), realNetFile),
 		mount{"tmpfs", c.Labs, "tmpfs", unix.MS_RDONLY, "mode=711"},
 		bind(homeDir+"/data", dataDir),
 		bind(homeDir+"/etc", configDir),
@@ -136,6 +142,9 @@ func isolate(c initConfig) error {
 	if err := os.MkdirAll("/run/lock", 0o1777); err != nil {
 		return err
 	}
+	if err := wrapMmdebstrap(); err != nil {
+		return err
+	}
 	if err := leaveRootCgroup(); err != nil {
 		return err
 	}
@@ -143,6 +152,12 @@ func isolate(c initConfig) error {
 		return err
 	}
 	return unix.Sethostname([]byte(c.Name))
+}
+
+// wrapMmdebstrap makes a host build templates in the real machine's network, because the LAN reaches no mirror.
+func wrapMmdebstrap() error {
+	script := "#!/bin/sh\nPATH=${PATH#" + binDir + ":} exec nsenter --net=" + realNetFile + ` mmdebstrap "$@"` + "\n"
+	return os.WriteFile(binDir+"/mmdebstrap", []byte(script), 0o755)
 }
 
 // limitContainers gives the containers of this machine as much memory as a real host of that size would.

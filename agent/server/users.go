@@ -23,7 +23,6 @@ func (ua *userAPI) handlers() rpc.Handlers {
 			return auth.Identity(r.Context()), nil
 		}),
 		api.RouteUsers:          rpc.JSON(ua.handleUsers),
-		api.RouteUserCreate:     rpc.WithBody(ua.handleCreate),
 		api.RouteUserSet:        rpc.WithBody(ua.handleSet),
 		api.RouteUserDelete:     rpc.JSON(ua.handleDelete),
 		api.RouteAPITokens:      rpc.JSON(ua.handleTokens),
@@ -37,14 +36,6 @@ func (ua *userAPI) handleUsers(r *http.Request) (any, error) {
 	users := slices.DeleteFunc(ua.store.State().Users(),
 		func(u *cluster.User) bool { return selected != "" && u.Project != selected })
 	return api.ConvertAll(users, api.NewUser), nil
-}
-
-func (ua *userAPI) handleCreate(r *http.Request, req api.UserRequest) (any, error) {
-	u := cluster.User{
-		Name: req.Name, Role: req.Role, Project: cmp.Or(req.Project, rpc.CallerOf(r.Context()).Project),
-		Created: time.Now().UTC(),
-	}
-	return toWire(api.NewUser)(store.CommitAs[*cluster.User](r.Context(), ua.store, state.AddUser{User: u}))
 }
 
 func (ua *userAPI) handleSet(r *http.Request, req api.UserSetRequest) (any, error) {

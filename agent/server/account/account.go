@@ -40,6 +40,7 @@ func Handlers(store Store, log *slog.Logger) rpc.Handlers {
 		api.RouteAccountPassword:    rpc.WithBody(p.handleChange),
 		api.RouteAccountTOTPSeed:    rpc.JSON(p.handleSeed),
 		api.RouteAccountTOTP:        rpc.WithBody(p.handleTOTP),
+		api.RouteUserCreate:         rpc.WithBody(p.handleCreateUser),
 		api.RouteUserPassword:       rpc.WithBody(p.handleSet),
 		api.RouteUserPasswordDelete: rpc.JSON(p.handleRemove),
 		api.RouteUserTOTPDelete:     rpc.JSON(p.handleRemoveTOTP),

@@ -1,6 +1,7 @@
 package account
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"time"
@@ -195,11 +196,34 @@ func (p *passwords) handleTOTP(r *http.Request, req api.TOTPRequest) (any, error
 	})
 }
 
-func (p *passwords) handleSet(r *http.Request, req api.PasswordRequest) (any, error) {
-	if err := checkPassword(req.Password); err != nil {
+// newHash checks a password that an administrator has chosen, and returns its hash.
+func (p *passwords) newHash(ctx context.Context, password string) (string, error) {
+	if err := checkPassword(password); err != nil {
+		return "", err
+	}
+	return p.hasher.create(ctx, password)
+}
+
+// handleCreateUser stores the user and the password with one command, so that a refused password creates no user.
+func (p *passwords) handleCreateUser(r *http.Request, req api.UserRequest) (any, error) {
+	u := cluster.User{
+		Name: req.Name, Role: req.Role, Project: cmp.Or(req.Project, rpc.CallerOf(r.Context()).Project),
+		Created: time.Now().UTC(),
+	}
+	if req.Password != "" {
+		var err error
+		if u.Secrets.Password, err = p.newHash(r.Context(), req.Password); err != nil {
+			return nil, err
+		}
+	}
+	if _, err := p.store.Commit(r.Context(), state.AddUser{User: u}); err != nil {
 		return nil, err
 	}
-	hash, err := p.hasher.create(r.Context(), req.Password)
+	return api.NewUser(&u), nil
+}
+
+func (p *passwords) handleSet(r *http.Request, req api.PasswordRequest) (any, error) {
+	hash, err := p.newHash(r.Context(), req.Password)
 	if err != nil {
 		return nil, err
 	}

@@ -1,5 +1,5 @@
-// Package templates keeps the templates of this host: it imports them, fetches them from other hosts, and deletes the
-// unused ones. The archive formats belong to package template.
+// Package templates keeps the templates of this host: it builds and imports them, fetches them from other hosts, and
+// deletes the unused ones. The archive formats belong to package template.
 //
 // The one rule for callers: a template is protected from deletion only if Ensure or Use was called after its container
 // was assigned to this host.
@@ -50,6 +50,7 @@ type Cache struct {
 	mu       sync.RWMutex // read-locked while a template is imported, fetched or sent; locked to delete templates
 	fetching singleflight.Group
 	uploads  sync.Map // of *projectUploads, by project
+	building sync.Map // the latest message of each running build, by recipe
 	removed  sync.Map // the digests that have left the state and that Sweep has yet to delete
 }
 
@@ -57,6 +58,8 @@ type Cache struct {
 func (tc *Cache) Handlers() rpc.Handlers {
 	return rpc.Handlers{
 		api.RouteTemplatePut:    rpc.JSON(tc.handleImport),
+		api.RouteTemplateBuild:  rpc.JSON(tc.handleBuild),
+		api.RouteRecipes:        rpc.JSON(tc.handleRecipes),
 		api.RoutePeerBlob:       tc.handleBlob,
 		api.RoutePeerTemplateGC: rpc.WithBody(tc.handleCollect),
 	}

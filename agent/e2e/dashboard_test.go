@@ -20,6 +20,7 @@ func TestDashboard(t *testing.T) {
 	browse := needBrowser(t)
 	backups := sharedDir(t)
 	k := ownLab(t, "ui", 3, func(o *lab.Options) { o.Faults = true })
+	browse("first.test.js", "VZCLUSTER_HOST="+k.lab.Endpoint("host2"))
 	k.ensureTemplate("busybox")
 	browse("dashboard.test.js", "VZCLUSTER_HOST="+k.lab.Endpoint("host2"), "BACKUP_DIR="+backups,
 		"HOST1_FAULTS="+k.lab.FaultDir("host1"))

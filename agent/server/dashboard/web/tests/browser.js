@@ -16,6 +16,14 @@ const timeoutMs = 60_000;
 export const desktop = { width: 1280, height: 800 };
 export const phone = { width: 360, height: 740 };
 
+/** Each test runs in one of these windows. Its name chooses which, so that it gets the same one when it runs alone. */
+export const windows = [
+  desktop,
+  { width: 1366, height: 768 },
+  { width: 1920, height: 1080 },
+  { width: 1024, height: 768 },
+];
+
 /** Runs the command line against the lab, and returns its output as JSON. */
 export async function vz(...args) {
   const { stdout } = await promisify(execFile)(VZCLUSTER, ["-o", "json", ...args]);
@@ -64,20 +72,26 @@ export const longBrowserTest = (name, body) =>
 
 /**
  * Defines a test with a new browser profile. The test fails if a page throws, logs an error, violates the content
- * security policy or calls another site. `expectErrors(pattern)` excuses the errors that the test provokes.
+ * security policy, calls another site, or has a request or a terminal refused. `expectErrors(pattern)` excuses the
+ * errors that the test provokes.
  */
 export function browserTest(name, body) {
   test(name, { skip: !new RegExp(ONLY).test(name) }, async () => {
-    const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport: desktop, reducedMotion: "reduce" });
+    const viewport = windows[name.length % windows.length];
+    const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport, reducedMotion: "reduce" });
     context.setDefaultTimeout(timeoutMs);
     const errors = [];
-    // A refresh can meet an object that is changing or gone, or an election. The page repeats it.
-    const expected = [
-      /status of (409|50[234]) .*\/v1\//,
-      /status of 404 .*\/v1\/(containers|stats|events|operations)\b/,
-    ];
+    const expected = [];
+    context.on(
+      "response",
+      (r) => r.status() >= 400 && errors.push(`status of ${r.status()} ${r.request().method()} ${r.url()}`),
+    );
+    context.on("page", (page) => page.on("websocket", (socket) => watchTerminal(socket, errors)));
     context.on("weberror", (thrown) => errors.push(thrown.error().stack));
-    context.on("console", (line) => line.type() === "error" && errors.push(`${line.text()} ${line.location().url}`));
+    context.on("console", (line) => {
+      const repeatsResponse = line.text().includes("responded with a status");
+      if (line.type() === "error" && !repeatsResponse) errors.push(`${line.text()} ${line.location().url}`);
+    });
     context.on(
       "request",
       (request) => /^(https:\/\/127(\.\d+){3}:|data:)/.test(request.url()) || errors.push(request.url()),
@@ -100,6 +114,14 @@ export function browserTest(name, body) {
     } finally {
       await context.close();
     }
+  });
+}
+
+/** The agent accepts the WebSocket of a terminal first. It refuses the command in its last message, on channel 5. */
+function watchTerminal(socket, errors) {
+  socket.on("framereceived", ({ payload }) => {
+    const error = payload[0] === 5 && JSON.parse(payload.subarray(1)).error;
+    if (error) errors.push(`terminal refused (${error.code}): ${error.message}`);
   });
 }
 
@@ -131,10 +153,11 @@ export async function screenshots(page, name) {
   await page.emulateMedia({ colorScheme: "dark" });
   await screenshot(page, `dark ${name}`);
   await page.emulateMedia({ colorScheme: "light" });
+  const size = page.viewportSize();
   await page.setViewportSize(phone);
   await settled(page);
   await screenshot(page, `phone ${name}`);
-  await page.setViewportSize(desktop);
+  await page.setViewportSize(size);
 }
 
 export const heading = (page, name) => page.getByRole("heading", { level: 1, name, exact: true });
@@ -234,6 +257,11 @@ export async function accessibilityFaults(page, rules) {
     }, rules);
   // A live page can change while axe reads it, so a fault counts only if it is found twice.
   return (await check()).length > 0 ? check() : [];
+}
+
+/** Adds empty rows to the tables of a dialog: addRows(page, "rule", "rule", "port"). */
+export async function addRows(page, ...nouns) {
+  for (const noun of nouns) await button(page, `Add ${noun}`).click();
 }
 
 /** Fills in the open dialog by its labels, checks its accessibility, submits it, and waits until it closes. */

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import {
   accessibilityFaults,
+  addRows,
   browserTest,
   button,
   choose,
@@ -25,10 +26,12 @@ import {
   submit,
   visit,
   vz,
+  windows,
 } from "./browser.js";
 
 await vz("project", "create", "acme", "--containers", "5");
-await vz("user", "create", "ann", "--role", "operator", "--project", "acme");
+const roles = ["viewer", "operator", "admin"];
+for (const role of roles) await vz("user", "create", `acme-${role}`, "--role", role, "--project", "acme");
 await vz("user", "create", "vic", "--role", "viewer");
 await vz("volume", "create", "data");
 const database = "database-with-a-long-name-that-fits-no-column";
@@ -37,6 +40,9 @@ const [web] = await Promise.all([
   run(database, "--host", "host2"),
   run("shop", "--host", "host3", "--project", "acme"),
 ]);
+
+/** A refresh can meet a container that is changing or gone. The page repeats it. */
+const changing = /status of (404|409|50[234]) GET .*\/v1\/(containers|stats|disk|events|operations)\b/;
 
 const row = (page, name) => page.getByRole("row").filter({ has: link(page, name) });
 const tab = (page, name) => link(page.getByRole("navigation", { name: "Container" }), name);
@@ -95,7 +101,8 @@ browserTest("an API token logs in until it is revoked", async (page, expectError
 const publicKey = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJ2bLQYkPMSd1TnPLEfzD9TNBEH6PK2ni4t2xZq0vBPo me";
 
 browserTest("create, change, clone, reinstall, stop and destroy a container", async (page, expectErrors) => {
-  expectErrors(/status of 400 /);
+  expectErrors(/status of 400 POST .*\/containers\?/);
+  expectErrors(changing);
   await vz("volume", "create", "posts", "--size", "64M");
   await logIn(page);
   await choose(page, "Containers");
@@ -106,10 +113,11 @@ browserTest("create, change, clone, reinstall, stop and destroy a container", as
   await button(page, "Create").click();
   await page.getByRole("dialog").getByRole("alert").getByText("too small for “Disk”").waitFor();
   for (const title of ["More options", "Network", "Volumes and features"]) await expand(page, title);
-  await button(page, "Attach a volume").click();
+  await addRows(page, "port", "port", "volume");
   await submit(page, "Create", {
     ...{ Name: "blog", Memory: "64M", Disk: "256M", "SSH keys": publicKey, "Root password": "open sesame" },
-    ...{ "Published ports": "8081:80\n8082:81", Volume: "posts", Path: "/srv" },
+    ...{ "Host port of port 1": "8081", "Host port of port 2": "8082", "Container port of port 2": "81" },
+    ...{ "Name of volume 1": "posts", "Path of volume 1": "/srv" },
   });
   await heading(page, "blog").waitFor();
   const shows = (fields) =>
@@ -126,10 +134,39 @@ browserTest("create, change, clone, reinstall, stop and destroy a container", as
   assert.equal((await vz("show", "blog")).volume[0].path, "/srv");
 
   await tab(page, "Settings").click();
+  const fact = (name) => page.locator(".facts > div").filter({ has: page.getByText(name, { exact: true }) });
+  for (const [name, value] of Object.entries({ Hostname: "blog", "Visible CPUs": "1", "Placement policy": "spread" })) {
+    await fact(name).getByText(value, { exact: true }).waitFor();
+  }
   await button(page, "Edit Network").click();
-  await submit(page, "Save", { "Published ports": "8082:81\n8083:82", "Outgoing bandwidth": "10mbit" });
-  const port = (host, container) => ({ host, container, proto: "tcp" });
-  await shows({ publish: [port(8082, 81), port(8083, 82)], net_out: 10_000_000, ram: 64 << 20 });
+  await button(page, "Remove port 1").click();
+  await addRows(page, "port", "interface");
+  await submit(page, "Save", {
+    "Host port of port 2": "8083",
+    "Protocol of port 2": "udp",
+    "Outgoing bandwidth": "10mbit",
+  });
+  const publish = [
+    { host: 8082, container: 81, proto: "tcp" },
+    { host: 8083, container: 8083, proto: "udp" },
+  ];
+  await shows({ publish, net_out: 10_000_000, ram: 64 << 20 });
+  assert.equal((await vz("show", "blog")).nic[0].name, "eth1");
+
+  await button(page, "Edit Firewall").click();
+  await addRows(page, "rule", "rule");
+  await page.getByLabel("Ports of rule 1").fill("80-90");
+  await button(page, "Move rule 2 up").click();
+  await submit(page, "Save", {
+    ...{ "Action of rule 1": "deny", "Direction of rule 1": "outgoing", "Other side of rule 1": "192.0.2.1" },
+    "Other incoming traffic": "deny",
+  });
+  const rules = [
+    { action: "deny", out: true, proto: "tcp", peer: "192.0.2.1/32" },
+    { action: "allow", proto: "tcp", first: 80, last: 90 },
+  ];
+  await shows({ firewall: { in: "deny", rules } });
+  await screenshots(page, "settings");
 
   await tab(page, "Snapshots").click();
   await button(page, "Create snapshot").click();
@@ -163,8 +200,49 @@ browserTest("create, change, clone, reinstall, stop and destroy a container", as
   await vz("destroy", "--yes", "--now", "blog");
 });
 
+browserTest("a terminal opens in every window, and follows its size", async (page) => {
+  await logIn(page);
+  const terminal = page.getByRole("region", { name: "Terminal" });
+  const hasItsSize = () =>
+    eventually(async () => {
+      const rows = await page.locator(".xterm-rows > div").count();
+      await page.keyboard.type("clear; echo rows $(stty size)\n");
+      await terminal.getByText(new RegExp(`^rows ${rows} `)).waitFor({ timeout: 2000 });
+    });
+  for (const [index, size] of [...windows, phone].entries()) {
+    await visit(page, "#/account");
+    await page.setViewportSize(size);
+    await visit(page, `#/containers/${web.id}/terminal`);
+    await terminal.getByText("connected", { exact: true }).waitFor();
+    await hasItsSize();
+    await page.setViewportSize({ width: size.width + 150, height: 600 + 20 * index });
+    await hasItsSize();
+  }
+});
+
+browserTest("the list shows what containers use, and sorts by it", async (page) => {
+  await inside("acme/shop", "dd if=/dev/urandom of=/big bs=1M count=20 && cp /big /dev/shm && sync");
+  await logIn(page);
+  await choose(page, "Containers");
+  const names = () => page.getByRole("row").getByRole("link").allInnerTexts();
+  for (const title of ["Memory", "Disk"]) {
+    await button(page, title).click();
+    await eventually(async () => assert.equal((await names())[0], "shop"));
+    assert.match(
+      await page.getByRole("meter", { name: `${title} of shop` }).getAttribute("aria-valuetext"),
+      /^\d\d.* MiB/,
+    );
+  }
+  await page.getByRole("meter", { name: "CPU of shop" }).waitFor();
+  await screenshots(page, "containers");
+  await button(page, "Disk").click();
+  assert.equal((await names()).at(-1), "shop");
+});
+
 browserTest("a terminal wakes its container and survives a migration, which is visible", async (page, expectErrors) => {
-  expectErrors(/WebSocket connection to .* failed/); // the terminal reconnects until the target has the container
+  // The terminal reconnects until the target has the container.
+  expectErrors(/WebSocket connection to .* failed|^terminal refused \((?!usage)/);
+  expectErrors(changing);
   const { id } = await run("shell", "--host", "host1"); // the browser talks to host2, which forwards
   await logIn(page);
   await visit(page, `#/containers/${id}`);
@@ -202,7 +280,8 @@ browserTest("a terminal wakes its container and survives a migration, which is v
   await type("exit 3", "exited with status 3");
 });
 
-browserTest("preview, approve, follow and stop a drain", async (page) => {
+browserTest("preview, approve, follow and stop a drain", async (page, expectErrors) => {
+  expectErrors(changing);
   await Promise.all(["one", "two"].map((name) => run(name, "--host", "host1")));
   const left = async () => (await vz("ls")).filter(({ host }) => host === "host1").length;
   const migrations = page.getByRole("table", { name: "Migrations" });
@@ -268,7 +347,8 @@ browserTest("the pages show use, shortages, and what reserving by demand would s
   await page.unrouteAll({ behavior: "wait" });
 });
 
-browserTest("a failure names its action, and does not outlast the page", async (page) => {
+browserTest("a failure names its action, and does not outlast the page", async (page, expectErrors) => {
+  expectErrors(/status of 409 PUT .*\/state$/);
   await page.route("**/v1/hosts/*/state", (route) => route.fulfill({ status: 409, json: { message: "it is busy" } }));
   await page.clock.install();
   await logIn(page);
@@ -323,57 +403,61 @@ browserTest("a change by the command line arrives through the event stream", asy
   await row(page, "fresh").waitFor({ state: "hidden" });
 });
 
-longBrowserTest("a container is backed up, restored in place, and its backup is deleted", async (page) => {
-  await vz("snapshot", "create", "web", "omitted"); // another test may have made one, which changes the result
-  await logIn(page);
-  await choose(page, "Backups");
-  await button(page, "Add target").click();
-  await page.getByLabel("Name", { exact: true }).fill("nas");
-  await page.getByLabel("URL", { exact: true }).fill(process.env.BACKUP_DIR);
-  await button(page, "Add").click();
-  const added = page.getByRole("dialog", { name: "Added target nas" });
-  await added.getByText("shown only once").waitFor();
-  const password = await added.locator("code").innerText();
-  assert.ok(password.length >= 20, password);
-  await screenshot(page, "backup password");
-  await button(added, "Close").click();
-  await button(page, "Add schedule").click();
-  const later = new Date(Date.now() + 12 * 3_600_000).toISOString().slice(11, 16);
-  await submit(page, "Add", { Name: "nightly", Labels: "backup=yes", "Time in UTC": later });
-  await page.getByRole("row").filter({ hasText: "nightly" }).getByText("7 daily, 4 weekly").waitFor();
+longBrowserTest(
+  "a container is backed up, restored in place, and its backup is deleted",
+  async (page, expectErrors) => {
+    expectErrors(changing);
+    await vz("snapshot", "create", "web", "omitted"); // another test may have made one, which changes the result
+    await logIn(page);
+    await choose(page, "Backups");
+    await button(page, "Add target").click();
+    await page.getByLabel("Name", { exact: true }).fill("nas");
+    await page.getByLabel("URL", { exact: true }).fill(process.env.BACKUP_DIR);
+    await button(page, "Add").click();
+    const added = page.getByRole("dialog", { name: "Added target nas" });
+    await added.getByText("shown only once").waitFor();
+    const password = await added.locator("code").innerText();
+    assert.ok(password.length >= 20, password);
+    await screenshot(page, "backup password");
+    await button(added, "Close").click();
+    await button(page, "Add schedule").click();
+    const later = new Date(Date.now() + 12 * 3_600_000).toISOString().slice(11, 16);
+    await submit(page, "Add", { Name: "nightly", Labels: "backup=yes", "Time in UTC": later });
+    await page.getByRole("row").filter({ hasText: "nightly" }).getByText("7 daily, 4 weekly").waitFor();
 
-  await visit(page, `#/containers/${web.id}/backups`);
-  await button(page, "Back up now").click();
-  await button(page.getByRole("dialog"), "Back up").click({ trial: true });
-  assert.deepEqual(await accessibilityFaults(page), []);
-  await button(page.getByRole("dialog"), "Back up").click();
-  await page.getByRole("dialog").getByText("Backed up web to nas.").waitFor();
-  await page.getByRole("dialog").getByText("its snapshots are not included").waitFor();
-  await button(page, "Close").click();
-  const id = (await vz("show", "web")).backup.id.slice(0, 8);
-  await button(page, `Restore backup ${id}`).waitFor();
-  await screenshot(page, "backups of a container");
+    await visit(page, `#/containers/${web.id}/backups`);
+    await button(page, "Back up now").click();
+    await button(page.getByRole("dialog"), "Back up").click({ trial: true });
+    assert.deepEqual(await accessibilityFaults(page), []);
+    await button(page.getByRole("dialog"), "Back up").click();
+    await page.getByRole("dialog").getByText("Backed up web to nas.").waitFor();
+    await page.getByRole("dialog").getByText("its snapshots are not included").waitFor();
+    await button(page, "Close").click();
+    const id = (await vz("show", "web")).backup.id.slice(0, 8);
+    await button(page, `Restore backup ${id}`).waitFor();
+    await screenshot(page, "backups of a container");
 
-  await button(page, `Restore backup ${id}`).click();
-  assert.ok(await button(page, "Restore").isDisabled(), "a restore could replace web without consent");
-  await page.getByLabel("Replace the existing web").check();
-  assert.deepEqual(await accessibilityFaults(page), []);
-  await screenshot(page, "backup restore");
-  await button(page, "Replace").click();
-  await page.waitForURL((url) => !url.hash.includes(`/${web.id}/`));
-  Object.assign(web, await vz("show", "web"));
-  assert.ok(page.url().endsWith(`#/containers/${web.id}/backups`), page.url());
-  await page.reload(); // closes any dialog with notes
-  await choose(page, "Backups");
-  await screenshot(page, "backups");
+    await button(page, `Restore backup ${id}`).click();
+    assert.ok(await button(page, "Restore").isDisabled(), "a restore could replace web without consent");
+    await page.getByLabel("Replace the existing web").check();
+    assert.deepEqual(await accessibilityFaults(page), []);
+    await screenshot(page, "backup restore");
+    await button(page, "Replace").click();
+    await page.waitForURL((url) => !url.hash.includes(`/${web.id}/`));
+    Object.assign(web, await vz("show", "web"));
+    assert.ok(page.url().endsWith(`#/containers/${web.id}/backups`), page.url());
+    await page.reload(); // closes any dialog with notes
+    await choose(page, "Backups");
+    await screenshot(page, "backups");
 
-  await button(page, "Verify nas").click();
-  await submit(page, "Verify");
-  await notified(page, /Verified 1 backup in nas/);
-  await button(page, `Delete backup ${id}`).click();
-  await submit(page, "Delete backup");
-  await page.getByText("No backups").waitFor();
-});
+    await button(page, "Verify nas").click();
+    await submit(page, "Verify");
+    await notified(page, /Verified 1 backup in nas/);
+    await button(page, `Delete backup ${id}`).click();
+    await submit(page, "Delete backup");
+    await page.getByText("No backups").waitFor();
+  },
+);
 
 browserTest("the usage page shows the records of a month and of one project", async (page) => {
   await logIn(page);
@@ -437,21 +521,50 @@ async function crawl(page, inspect) {
   return [...found.keys()];
 }
 
-browserTest("a project's user sees only that project", async (page) => {
-  await logIn(page, "--user", "ann");
-  await page.getByRole("banner").getByText("operator in acme").waitFor();
-  await link(page, "shop").first().waitFor();
-  const kinds = await crawl(page, async (kind) => {
-    assert.doesNotMatch(await page.locator("body").innerText(), /database-with|tier=front|\bvic\b/, kind);
-    await screenshot(page, `project ${kind}`);
+/** The buttons that change something, or that need a role above viewer. */
+const changes = /^(Create|Edit|Delete|Destroy|Start|Stop|Restart|Resize|Restore|Attach|Upload|Back up|Open a terminal)/;
+
+for (const role of roles) {
+  browserTest(`a project's ${role} sees only that project, and only what the role can use`, async (page) => {
+    await logIn(page, "--user", `acme-${role}`);
+    await page.getByRole("banner").getByText(`${role} in acme`).waitFor();
+    await link(page, "shop").first().waitFor();
+    const kinds = await crawl(page, async (kind) => {
+      const text = await page.locator("body").innerText();
+      assert.doesNotMatch(text, /database-with|tier=front|\bvic\b|not have access|Ask an administrator/, kind);
+      const forbidden = [
+        /^(Migrate|Build|Add|Protect|Verify|Create (project|network))|^Edit (Placement|Migration|rules)/,
+      ];
+      if (role !== "admin") forbidden.push(/^Upload/);
+      if (role === "viewer") forbidden.push(changes);
+      for (const name of forbidden) {
+        assert.deepEqual(
+          await page
+            .getByRole("main")
+            .locator(":not(th) > button")
+            .and(page.getByRole("button", { name }))
+            .allInnerTexts(),
+          [],
+          kind,
+        );
+      }
+      await screenshot(page, `${role} ${kind}`);
+    });
+    assert.equal(kinds.includes("#/containers/ID/terminal"), role !== "viewer");
+    assert.equal(kinds.includes("#/backups"), (await vz("backup", "target", "ls")).length > 0);
+    assert.doesNotMatch(kinds.join(" "), /#\/(hosts|plans|users|ha|notifications)\b/);
+    await visit(page, "#/users");
+    await page.getByText("You do not have access").waitFor();
   });
-  assert.ok(kinds.includes("#/containers/ID/terminal"), kinds.join(" "));
-  assert.deepEqual(
-    kinds.filter((kind) => /^#\/(hosts|plans|users)/.test(kind)),
-    [],
-  );
-  await visit(page, "#/users");
-  await page.getByText("You do not have access").waitFor();
+}
+
+browserTest("a customer is offered no change of a disabled container", async (page) => {
+  const { id } = await vz("create", "acme/abused", "--template", "busybox", "--ram", "64M");
+  await vz("set", "acme/abused", "--disabled");
+  await logIn(page, "--user", "acme-admin");
+  await visit(page, `#/containers/${id}/settings`);
+  await page.getByText("Disabled", { exact: true }).waitFor();
+  assert.deepEqual(await page.getByRole("main").getByRole("button").allInnerTexts(), []);
 });
 
 longBrowserTest("every page is accessible in both themes, and fits a phone", async (page) => {

@@ -1,7 +1,7 @@
 // Sets up a Debian server in the browser. TestHostingMonth in agent/e2e then logs in to it by SSH.
 import assert from "node:assert/strict";
 import { browserTest, button, choose, expand, heading, link, more, notified, screenshots } from "./browser.js";
-import { logInWithPassword, submit, turnOnTOTP, visit, vz } from "./browser.js";
+import { addRows, logInWithPassword, submit, turnOnTOTP, visit, vz } from "./browser.js";
 
 const { PUBLIC_KEY, SECOND_KEY, PASSWORD } = process.env;
 
@@ -15,9 +15,10 @@ browserTest("a customer sets up a server", async (page, expectErrors) => {
   await choose(page, "Containers");
   await button(page, "Create container").click();
   for (const title of ["More options", "Firewall", "Start and sleep"]) await expand(page, title);
+  await addRows(page, "rule");
   await submit(page, "Create", {
     ...{ Name: "server", Template: "debian-12", "SSH keys": PUBLIC_KEY, "Root password": "open sesame" },
-    ...{ "Firewall rules": "allow tcp/22\ndeny else", "Sleep after": "1h" },
+    ...{ "Ports of rule 1": "22", "Other incoming traffic": "deny", "Sleep after": "1h" },
   });
   await heading(page, "server").waitFor();
   await more(page, "Root access");

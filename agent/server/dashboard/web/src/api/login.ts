@@ -1,9 +1,9 @@
 // The ways to log in. Each ends with a session, which all tabs share.
-import { APIError, request } from "./request";
+import { APIError, request, type Data } from "./request";
 import type { LoginLink, LoginMethods, OIDCStart, Session } from "./schema";
 import { deviceKey, setDeviceKey, setToken } from "./token";
 
-const post = <T>(address: string, body: object, bearer: string | null = null) =>
+const post = <T>(address: string, body: Data, bearer: string | null = null) =>
   request<T>("POST", address, { body, bearer });
 
 export const loginMethods = () => request<LoginMethods>("GET", "/v1/sessions/methods", { bearer: null });

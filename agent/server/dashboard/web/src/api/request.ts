@@ -13,8 +13,11 @@ export class APIError extends Error {
   }
 }
 
+/** Plain data. A value of a class or an interface does not fit, which excludes events and the objects of libraries. */
+export type Data = string | number | boolean | null | undefined | readonly Data[] | { readonly [key: string]: Data };
+
 export interface RequestOptions {
-  body?: unknown;
+  body?: Data | Blob;
   headers?: Record<string, string>;
   signal?: AbortSignal;
   /** The bearer token, if it is not the current login's. */
@@ -61,7 +64,7 @@ export async function request<T>(method: string, address: string, options?: Requ
 }
 
 function change(method: string) {
-  return <T = void>(address: string, body?: unknown, headers?: Record<string, string>) =>
+  return <T = void>(address: string, body?: Data | Blob, headers?: Record<string, string>) =>
     request<T>(method, address, { body, headers }).finally(() => changes.set(changes.value + 1));
 }
 

@@ -122,7 +122,7 @@ export function SelectField<T extends string>(props: FieldProps & Bound<T> & { o
   );
 }
 
-export function Checkbox({ label, hint, disabled, value, onChange }: FieldProps & Bound<boolean>) {
+export function Checkbox({ label, hint, disabled, hideLabel, value, onChange }: FieldProps & Bound<boolean>) {
   const id = useId();
   return (
     <div class="checkbox">
@@ -134,7 +134,9 @@ export function Checkbox({ label, hint, disabled, value, onChange }: FieldProps 
         aria-describedby={hint ? `${id}-hint` : undefined}
         onChange={(event) => onChange(event.currentTarget.checked)}
       />
-      <label for={id}>{label}</label>
+      <label for={id} class={hideLabel ? "visually-hidden" : undefined}>
+        {label}
+      </label>
       {hint && <small id={`${id}-hint`}>{hint}</small>}
     </div>
   );

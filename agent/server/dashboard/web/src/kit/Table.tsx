@@ -9,11 +9,13 @@ export interface Column<T> {
   header?: ComponentChildren;
   /** Makes the column sortable by this value. */
   sort?: (row: T) => string | number;
+  /** The first click sorts the largest value to the top. */
+  descending?: boolean;
   /** A CSS width. */
   width?: string;
   align?: "right";
-  /** Hides the column on a phone, or also on a tablet. */
-  hide?: "phone" | "tablet";
+  /** Hides the column on that device and on smaller ones. */
+  hide?: "phone" | "tablet" | "laptop";
   /** Lets long text wrap. It has no effect in a virtual table. */
   wrap?: boolean;
   /** The column holds buttons. Only screen readers get its title. */
@@ -65,7 +67,10 @@ export function Table<T>({ label, rows, rowKey, sortBy, empty, virtual, stacked,
     return (
       <th key={title} scope="col" class={classOf(column)} style={{ width }} aria-sort={current ? direction : undefined}>
         {sort ? (
-          <button type="button" onClick={() => setOrder({ title, descending: current && !order.descending })}>
+          <button
+            type="button"
+            onClick={() => setOrder({ title, descending: current ? !order.descending : !!column.descending })}
+          >
             {title}
             {current && <Arrow aria-hidden />}
           </button>

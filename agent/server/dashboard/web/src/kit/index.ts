@@ -7,6 +7,7 @@ export * from "./Layout";
 export * from "./Lazy";
 export * from "./Limit";
 export * from "./Menu";
+export * from "./Rows";
 export * from "./States";
 export * from "./Table";
 export * from "./Toast";

@@ -18,7 +18,7 @@ import { Stat, State, Table, toast, useForm, useLimit, type Tone } from "../kit"
 import { href } from "../router";
 import { HostLink } from "./hosts/shared";
 
-/** Says in a word whether a container could fail over now. A project's user gets no warning from the API. */
+/** Says in a word whether a container could fail over now. */
 function protectionOf({ ha }: Container): { state: string; tone: Tone } {
   const { failover, standby, copy_lost, ready, lagging, lag_ms, rpo_ms, warning, copied_bytes, total_bytes } = ha!;
   if (failover?.blocked) return { state: "waits for its host", tone: "bad" };
@@ -42,10 +42,10 @@ function Lease({ container: { state, ha } }: { container: Container }) {
 }
 
 export function HighAvailability() {
-  const { cluster, operate } = useAccess();
+  const { operate } = useAccess();
   const query = useQuery<Status>("/v1/status", { every: 2000 }); // the lag changes without an event
   const others = query.data?.containers?.filter((c) => !c.ha?.rpo_ms) ?? [];
-  const protect = cluster && operate && others.length > 0 && (
+  const protect = operate && others.length > 0 && (
     <Button kind="primary" icon={ShieldPlus} onClick={() => openDialog(<ProtectDialog containers={others} />)}>
       Protect a container
     </Button>
@@ -62,7 +62,7 @@ export function HighAvailability() {
 }
 
 function Standbys({ status }: { status: Status }) {
-  const { cluster, operate } = useAccess();
+  const { operate } = useAccess();
   const safe = (c: Container) => protectionOf(c).tone === "good";
   const all = status.containers?.filter((c) => c.ha?.rpo_ms) ?? [];
   const [rows, more] = useLimit([...all.filter((c) => !safe(c)), ...all.filter(safe)], 100);
@@ -87,7 +87,7 @@ function Standbys({ status }: { status: Status }) {
   };
   return (
     <>
-      {cluster && voters.length < 3 && (
+      {voters.length < 3 && (
         <Notice tone="warn">
           The cluster has {count(voters.length, "voter")}, so nothing can fail over if a voter dies.{" "}
           <a href={href("hosts")}>Add hosts or a witness</a> until there are three.
@@ -100,15 +100,13 @@ function Standbys({ status }: { status: Status }) {
         <Stat label="Largest lag" value={lags.length ? duration(Math.max(...lags)) : none}>
           A failover loses the writes of this time
         </Stat>
-        {cluster && (
-          <Stat label="Voters that are up" value={`${up} of ${voters.length}`}>
-            {!status.quorum
-              ? "No quorum"
-              : spare > 0
-                ? `The quorum survives the loss of ${spare}`
-                : "The quorum needs all of them"}
-          </Stat>
-        )}
+        <Stat label="Voters that are up" value={`${up} of ${voters.length}`}>
+          {!status.quorum
+            ? "No quorum"
+            : spare > 0
+              ? `The quorum survives the loss of ${spare}`
+              : "The quorum needs all of them"}
+        </Stat>
       </div>
       <Panel flush>
         <Table
@@ -118,9 +116,7 @@ function Standbys({ status }: { status: Status }) {
           rowKey={(c) => c.id}
           empty={
             <Empty icon={ShieldCheck} title="No container is highly available">
-              {cluster && operate
-                ? "Protect a container to give it a standby."
-                : "An operator of the cluster can turn this on."}
+              {operate ? "Protect a container to give it a standby." : "An operator of the cluster can turn this on."}
             </Empty>
           }
           columns={[
@@ -136,11 +132,11 @@ function Standbys({ status }: { status: Status }) {
               ),
             },
             { title: "State", hide: "tablet", cell: (c) => <State state={c.state} /> },
-            cluster && { title: "Owner", cell: (c) => <HostLink name={c.host} /> },
-            cluster && { title: "Standby", cell: (c) => <HostLink name={c.ha!.standby} /> },
+            { title: "Owner", cell: (c) => <HostLink name={c.host} /> },
+            { title: "Standby", cell: (c) => <HostLink name={c.ha!.standby} /> },
             { title: "Lag and RPO", width: "170px", cell: lag },
             { title: "Lease", cell: (c) => <Lease container={c} /> },
-            cluster && operate && { title: "Actions", actions: true, cell: (c) => <Actions container={c} /> },
+            operate && { title: "Actions", actions: true, cell: (c) => <Actions container={c} /> },
           ]}
         />
         {more}

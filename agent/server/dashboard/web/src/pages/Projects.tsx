@@ -5,6 +5,9 @@ import { Button, Checkbox, Empty, FormDialog, Loaded, Meter, openDialog, Page, P
 import { Badge, confirm, Facts, TextArea, toast, useForm } from "../kit";
 import { DeleteButton } from "./resources/shared";
 import { parseSize } from "./resources/size";
+import { sizes } from "./settings/Fields";
+import { useSettings } from "./settings/Settings";
+import { FirewallTable } from "./settings/Tables";
 
 const quotas = [
   { key: "containers", label: "Containers", format: String },
@@ -100,14 +103,21 @@ function ProjectPanel({ project }: { project: Project }) {
           Networks: grants(project)
             .map((g) => g.network + (g.addresses ? ` (${g.used} of ${g.addresses} addresses)` : ""))
             .join(", "),
-          Firewall: project.firewall?.join(", "),
-          Defaults: pairs(project.defaults).join(", "),
-          Maxima: pairs(project.maxima).join(", "),
+          Firewall: project.firewall?.join(", ") || "allows all traffic",
+          Defaults: <Defaults key={JSON.stringify([project.defaults, project.maxima])} project={project} />,
+          Maxima: pairs(project.maxima).join(", ") || "none",
         }}
       />
       {notes.length > 0 && <small>{notes.join(" ")}</small>}
     </Panel>
   );
+}
+
+/** The limits that a new container gets: the usual sizes, and every limit for which the project has a rule. */
+function Defaults({ project: { name, defaults, maxima } }: { project: Project }) {
+  const ruled = [...sizes, ...Object.keys({ ...defaults, ...maxima })];
+  const limits = (useSettings(name).data ?? []).filter((s) => ruled.includes(s.key) && s.default);
+  return <>{limits.map((s) => `${s.flag}=${s.default}`).join(", ")}</>;
 }
 
 function SuspendButton({ project: { name, suspension } }: { project: Project }) {
@@ -196,11 +206,8 @@ function RulesDialog({ project }: { project: Project }) {
   };
   return (
     <FormDialog title={`Rules of ${project.name}`} action="Save" onSubmit={submit}>
-      <TextArea
-        label="Firewall"
-        hint="One rule per line, such as deny out tcp/25. The project's users cannot get around them."
-        {...bind("firewall")}
-      />
+      <p class="muted">The project's users cannot get around these rules.</p>
+      <FirewallTable {...bind("firewall")} />
       <TextArea label="Defaults" hint="One limit of new containers per line, such as ram=1G." {...bind("defaults")} />
       <TextArea
         label="Maxima"

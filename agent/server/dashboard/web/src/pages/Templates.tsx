@@ -1,13 +1,13 @@
-import { Layers, Upload } from "lucide-preact";
+import { Hammer, Layers, Upload } from "lucide-preact";
 import { useState } from "preact/hooks";
-import { api, path, useAccess, useQuery, useStatus, type Template } from "../api";
-import { bytes, count } from "../format";
+import { api, path, useAccess, useQuery, useStatus, type Recipe, type Template } from "../api";
+import { bytes, count, sentence } from "../format";
 import { Button, Empty, Field, FormDialog, Loaded, Notice, openDialog, Page, Panel, Table } from "../kit";
-import { TextField, Time, toast, useForm } from "../kit";
+import { SelectField, TextField, Time, toast, useForm } from "../kit";
 import { addressOf, DeleteButton, keyOf, nameColumn, projectColumn, ProjectField, UsedBy } from "./resources/shared";
 
 export function Templates() {
-  const { cluster, operate, role, project } = useAccess();
+  const { admin, cluster, operate, role, project } = useAccess();
   const query = useQuery<Template[]>("/v1/templates");
   const containers = useStatus().data?.containers ?? [];
   const manage = cluster ? operate : role === "admin";
@@ -16,12 +16,21 @@ export function Templates() {
       (c) => c.digest === t.digest && c.template === t.name && [c.project, "default"].includes(t.project),
     );
   const upload = manage && (
-    <Button kind="primary" icon={Upload} onClick={() => openDialog(<UploadDialog />)}>
+    <Button kind={admin ? undefined : "primary"} icon={Upload} onClick={() => openDialog(<UploadDialog />)}>
       Upload template
     </Button>
   );
   return (
-    <Page title="Templates" description="The root file systems from which containers are created." actions={upload}>
+    <Page
+      title="Templates"
+      description="The root file systems from which containers are created."
+      actions={
+        <>
+          {upload}
+          <BuildButton />
+        </>
+      }
+    >
       <Loaded query={query}>
         {(templates) => (
           <Panel flush>
@@ -32,13 +41,11 @@ export function Templates() {
               sortBy="Name"
               empty={
                 <Empty icon={Layers} title="No templates">
-                  {manage ? (
-                    <>
-                      Upload an archive, or run <code>vzcluster template build debian-12</code>.
-                    </>
-                  ) : (
-                    "An administrator can add one."
-                  )}
+                  {admin
+                    ? "Build one, or upload an archive."
+                    : manage
+                      ? "Upload an archive."
+                      : "An administrator can add one."}
                 </Empty>
               }
               columns={[
@@ -71,6 +78,52 @@ export function Templates() {
         )}
       </Loaded>
     </Page>
+  );
+}
+
+export function BuildButton() {
+  if (!useAccess().admin) return null;
+  return (
+    <Button kind="primary" icon={Hammer} onClick={() => openDialog(<BuildDialog />)}>
+      Build template
+    </Button>
+  );
+}
+
+function BuildDialog() {
+  const recipes = useQuery<Recipe[]>("/v1/template-recipes", { every: 1000 });
+  const templates = useQuery<Template[]>("/v1/templates?project=default").data ?? [];
+  const [chosen, choose] = useState<string>();
+  const missing = (recipes.data ?? []).filter(({ name }) => name === chosen || !templates.some((t) => t.name === name));
+  const recipe = missing.find((r) => (chosen ? r.name === chosen : r.default)) ?? missing.at(0);
+  const name = recipe?.name ?? "";
+  const submit = async () => {
+    choose(name);
+    await api.post(path`/v1/templates/${name}/build`);
+    toast(`Built template ${name}.`);
+  };
+  return (
+    <FormDialog
+      title="Build a template"
+      task={`Build template ${name}`}
+      action="Build"
+      disabled={!recipe}
+      onSubmit={submit}
+    >
+      <Loaded query={recipes}>
+        {() => (
+          <SelectField
+            label="Distribution"
+            hint="A name with -cloud also has cloud-init."
+            options={missing.map((r) => r.name)}
+            value={name}
+            onChange={choose}
+          />
+        )}
+      </Loaded>
+      <p>The host downloads the distribution's packages, which takes a few minutes. Keep this browser tab open.</p>
+      {recipe?.progress && <Notice>{sentence(recipe.progress)}</Notice>}
+    </FormDialog>
   );
 }
 

@@ -4,6 +4,7 @@ import { dateTime } from "../format";
 import { Badge, Button, confirm, CopyText, Dialog, Empty, FormDialog, Loaded, Notice, openDialog, Page } from "../kit";
 import { Panel, SelectField, Table, TextField, Time, toast, useForm } from "../kit";
 import { loginOf, PasswordButton } from "./account/admin";
+import { LoginField, passwordHint } from "./account/LoginField";
 import { DeleteButton } from "./resources/shared";
 
 export function Users() {
@@ -153,11 +154,18 @@ const roles: Record<string, [string, string]> = {
 function UserDialog({ user }: { user?: User }) {
   const me = useAccess();
   const projects = useQuery<Project[]>("/v1/projects").data ?? [];
-  const [form, bind] = useForm({ name: user?.name ?? "", role: user?.role ?? "viewer", project: user?.project ?? "" });
-  const { name, role, project } = form;
+  const [form, bind] = useForm({
+    name: user?.name ?? "",
+    role: user?.role ?? "viewer",
+    project: user?.project ?? "",
+    password: "",
+  });
+  const { name, role, project, password } = form;
   const submit = async () => {
     await (user ? api.patch(path`/v1/users/${name}`, { role, project }) : api.post("/v1/users", form));
-    toast(user ? `Changed user ${name}.` : `Created user ${name}. The user needs a password or a token to log in.`);
+    toast(
+      user ? `Changed user ${name}.` : `Created user ${name}.${password ? "" : " The user needs a token to log in."}`,
+    );
   };
   return (
     <FormDialog
@@ -167,6 +175,15 @@ function UserDialog({ user }: { user?: User }) {
       onSubmit={submit}
     >
       {!user && <TextField label="Name" required {...bind("name")} />}
+      {!user && (
+        <LoginField
+          label="Password"
+          hint={`${passwordHint} Leave it empty for a program that uses an API token.`}
+          purpose="new-password"
+          required={false}
+          {...bind("password")}
+        />
+      )}
       <SelectField
         label="Project"
         options={[{ value: "", label: "All projects and the hosts" }, ...projects.map((p) => p.name)]}

@@ -107,13 +107,18 @@ function Boundary({ children }: { children: ComponentChildren }) {
 
 /** Says on every page when its data may be out of date. */
 function Banner() {
+  const { cluster } = useAccess();
   const state = useStore(connection);
   const { data: status, error, overdue } = useStatus();
   if (error ? error.code === "no_quorum" : status?.quorum === false) {
     return (
       <Notice tone="bad">
-        <strong>This host has no quorum.</strong> This page shows the last known state, and changes are not possible.
-        Run <code>vzcluster status</code> on a host to see why.
+        <strong>This host has no quorum.</strong> This page shows the last known state, and changes are not possible.{" "}
+        {cluster && (
+          <>
+            Run <code>vzcluster status</code> on a host to see why.
+          </>
+        )}
       </Notice>
     );
   }

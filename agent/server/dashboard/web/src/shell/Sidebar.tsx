@@ -5,6 +5,7 @@ import { request } from "../api/request";
 import { connection } from "../api/stream";
 import { clearToken } from "../api/token";
 import { Button, Segmented, State } from "../kit";
+import { useHasBackups } from "../pages/backups/List";
 import { href, useRoute } from "../router";
 import { useStore } from "../store";
 import { Logo } from "./Logo";
@@ -37,7 +38,8 @@ export function Sidebar() {
   const version = data?.version;
   const [open, setOpen] = useState(false); // on a phone
   useEffect(() => setOpen(false), [route]);
-  const allowed = sections.filter(({ needs }) => !needs || access[needs]);
+  const hasBackups = useHasBackups();
+  const allowed = sections.filter(({ path, needs }) => (needs ? access[needs] : path !== "backups" || hasBackups));
   const Toggle = open ? X : Menu;
   return (
     <header class={open ? "sidebar open" : "sidebar"}>

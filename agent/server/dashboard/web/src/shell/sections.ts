@@ -35,7 +35,14 @@ export const sections: Section[] = [
   { path: "timeline", title: "Timeline", icon: icons.History, page: Timeline },
   { path: "hosts", title: "Hosts", icon: icons.Server, page: Hosts, group: "Cluster", needs: "cluster" },
   { path: "plans", title: "Plans", icon: icons.Shuffle, page: Plans, group: "Cluster", needs: "cluster" },
-  { path: "ha", title: "High availability", icon: icons.ShieldCheck, page: HighAvailability, group: "Cluster" },
+  {
+    path: "ha",
+    title: "High availability",
+    icon: icons.ShieldCheck,
+    page: HighAvailability,
+    group: "Cluster",
+    needs: "cluster",
+  },
   {
     path: "notifications",
     title: "Notifications",

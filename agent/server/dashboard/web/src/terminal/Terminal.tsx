@@ -76,15 +76,11 @@ function Shell({ container, visible, onNew }: Props & { onNew: () => void }) {
     xterm.loadAddon(fit);
     xterm.open(target);
     fit.fit();
-    const session = new Session(
-      container.id,
-      { rows: xterm.rows, cols: xterm.cols },
-      { onOutput: outputTo(xterm), onState: setState },
-    );
+    const session = new Session(container.id, xterm.rows, xterm.cols, { onOutput: outputTo(xterm), onState: setState });
     xterm.attachCustomKeyEventHandler((event) => takesKey(xterm, event));
     xterm.onData((text) => session.write(encoder.encode(text)));
     xterm.onBinary((text) => session.write(Uint8Array.from(text, (character) => character.charCodeAt(0))));
-    xterm.onResize((size) => session.resize(size));
+    xterm.onResize(({ rows, cols }) => session.resize(rows, cols));
     target.addEventListener("copy", () => setTimeout(() => xterm.clearSelection())); // the next Ctrl+C interrupts
     const observer = new ResizeObserver(() => target.clientWidth > 0 && fit.fit());
     observer.observe(target);

@@ -30,6 +30,8 @@ export interface SessionListener {
 /**
  * A shell in a container. After a migration or a broken connection, it attaches again and tells the agent how much
  * output it has received and how much input was acknowledged, so that no byte is lost or repeated.
+ *
+ * It takes a size as two numbers. An object of xterm.js has more fields than its type, and the agent refuses those.
  */
 export class Session {
   private readonly id = crypto.randomUUID().replaceAll("-", "");
@@ -47,7 +49,8 @@ export class Session {
 
   constructor(
     private container: number,
-    private size: { rows: number; cols: number },
+    private rows: number,
+    private cols: number,
     private listener: SessionListener,
   ) {
     listener.onState({ name: "connecting" });
@@ -63,9 +66,10 @@ export class Session {
     this.flush();
   }
 
-  resize(size: { rows: number; cols: number }) {
-    this.size = size;
-    this.send(channel.resize, encoder.encode(JSON.stringify(size)));
+  resize(rows: number, cols: number) {
+    this.rows = rows;
+    this.cols = cols;
+    this.send(channel.resize, encoder.encode(JSON.stringify({ rows, cols })));
   }
 
   /** Disconnects. The agent then hangs up the shell. */
@@ -93,10 +97,19 @@ export class Session {
     socket.binaryType = "arraybuffer";
     socket.onopen = () => {
       openedAt = performance.now();
-      const command = { args: shell, env: ["TERM=xterm-256color"], tty: true, ...this.size };
-      const position = { session: this.id, attach: this.attach, got: this.received, given: this.acknowledged };
-      socket.send(JSON.stringify({ ...command, ...position }));
-      if (this.attach) this.resize(this.size);
+      const exec = {
+        args: shell,
+        env: ["TERM=xterm-256color"],
+        tty: true,
+        rows: this.rows,
+        cols: this.cols,
+        session: this.id,
+        attach: this.attach,
+        got: this.received,
+        given: this.acknowledged,
+      };
+      socket.send(JSON.stringify(exec));
+      if (this.attach) this.resize(this.rows, this.cols);
       this.sent = 0;
       this.flush();
       this.listener.onState({ name: "connected" });

@@ -7,13 +7,15 @@ interface LoginFieldProps {
   /** Tells password managers what to fill in or to save. */
   purpose: "username" | "current-password" | "new-password" | "one-time-code";
   focus?: boolean;
+  /** The default is true. */
+  required?: boolean;
   value: string;
   onChange: (value: string) => void;
 }
 
 export const passwordHint = "At least 12 characters.";
 
-/** A required field for a user name, a password or a TOTP code. */
+/** A field for a user name, a password or a TOTP code. */
 export function LoginField({ purpose, focus, value, onChange, ...field }: LoginFieldProps) {
   const input = useRef<HTMLInputElement>(null);
   useEffect(() => void (focus && input.current!.focus()), [focus]);

@@ -13,6 +13,13 @@ const qualified = ({ project, name }: { project?: string; name?: string }) =>
 const subjectOf = (b: Backup) => (b.kind === "cluster" ? "Cluster state" : qualified(b));
 const shortID = (b: Backup) => b.id.slice(0, 8);
 
+/** Reports whether to offer backups. The users of a project cannot add a target, so they need one that exists. */
+export function useHasBackups() {
+  const { cluster } = useAccess();
+  const targets = useQuery<BackupTarget[]>(cluster ? null : "/v1/backup-targets").data;
+  return cluster || !!targets?.length;
+}
+
 export function NoTarget() {
   const { admin } = useAccess();
   return (

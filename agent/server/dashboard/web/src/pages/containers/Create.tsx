@@ -17,6 +17,7 @@ import {
 } from "../settings/Fields";
 import { requestOf, sectionsOf, valuesOf, type Values } from "../settings/model";
 import { report, useSettings } from "../settings/Settings";
+import { BuildButton } from "../Templates";
 
 export function CreateButton() {
   if (!useAccess().operate) return null;
@@ -98,7 +99,17 @@ function CreateDialog() {
       {error && <ErrorNotice error={error} />}
       {query.data && !template && (
         <Notice tone="warn">
-          A container needs a template. <a href={href("templates")}>Add a template</a> first.
+          <div class="row spread">
+            <span>
+              A container needs a template.{" "}
+              {access.cluster || access.role === "admin" ? (
+                <a href={href("templates")}>Upload one.</a>
+              ) : (
+                "Ask an administrator to add one."
+              )}
+            </span>
+            <BuildButton />
+          </div>
         </Notice>
       )}
       <SettingFields {...fields} settings={sizes.flatMap((key) => settings.filter((s) => s.key === key))} />

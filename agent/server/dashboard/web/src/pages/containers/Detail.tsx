@@ -2,11 +2,12 @@ import { ArrowLeftRight, Copy, Eraser, KeyRound, Moon, Pause, Play, Power, Rotat
 import { SlidersHorizontal, Sun, Trash2 } from "lucide-preact";
 import { useEffect, useRef } from "preact/hooks";
 import { path, reword, useAccess, useQuery, useStatus, type Container } from "../../api";
+import { AccessContext } from "../../api/access";
 import { sentence } from "../../format";
 import { Button, Empty, lazy, Loaded, Menu, Notice, openDialog, Page, Panel, State, Tabs, Time } from "../../kit";
 import { toast, toneOf } from "../../kit";
 import { href, navigate } from "../../router";
-import { ContainerBackups } from "../backups/List";
+import { ContainerBackups, useHasBackups } from "../backups/List";
 import { Settings } from "../settings/Settings";
 import { DestroyDialog, resize, restart, restoreFromTrash, sleepOrWake, start, StopDialog, suspend } from "./actions";
 import { ContainerEvents } from "./Activity";
@@ -15,7 +16,7 @@ import { CloneDialog, ReinstallDialog, RootAccessDialog } from "./copies";
 import { MigrateDialog } from "./Migrate";
 import { RunningMigration } from "./Migration";
 import { Snapshots } from "./Snapshots";
-import { canStart, canStop } from "./state";
+import { canStart, canStop, rightsOn } from "./state";
 import { Summary } from "./Summary";
 
 const Terminal = lazy(() => import("../../terminal/Terminal").then((module) => module.Terminal));
@@ -31,10 +32,12 @@ const tabs = [
 ];
 
 export function Detail({ id, tab }: { id: string; tab: string }) {
-  const { operate } = useAccess();
+  const access = useAccess();
   const query = useQuery<Container>(path`/v1/containers/${id}`, { every: 5000 });
   const container = query.data;
-  const allowed = tabs.filter(({ id }) => operate || id !== "terminal");
+  const { operate, enter } = container ? rightsOn(container, access) : { operate: false, enter: false };
+  const offered: Record<string, boolean> = { terminal: enter, backups: useHasBackups() };
+  const allowed = tabs.filter(({ id }) => offered[id] ?? true);
   const current = allowed.find(({ id }) => id === tab) ?? tabs[0];
   // The terminal stays mounted once it was opened, so that its shell continues while the user looks at another tab.
   const terminalOpened = useRef(false);
@@ -47,11 +50,11 @@ export function Detail({ id, tab }: { id: string; tab: string }) {
       parent={{ title: "Containers", href: href("containers") }}
       badge={container && <State state={container.state} />}
       description={container?.description}
-      actions={container && operate && <Actions container={container} />}
+      actions={container && operate && <Actions container={container} enter={enter} />}
     >
       <Loaded query={query}>
         {(container) => (
-          <>
+          <AccessContext.Provider value={{ ...access, operate }}>
             {container.detail && <Notice tone={toneOf(container.state)}>{sentence(reword(container.detail))}</Notice>}
             <CurrentMigration container={container} />
             <Tabs label="Container" tabs={links} />
@@ -61,7 +64,7 @@ export function Detail({ id, tab }: { id: string; tab: string }) {
                 <Terminal container={container} visible={current.id === "terminal"} />
               </div>
             )}
-          </>
+          </AccessContext.Provider>
         )}
       </Loaded>
     </Page>
@@ -103,7 +106,7 @@ function CurrentMigration({ container }: { container: Container }) {
   );
 }
 
-function Actions({ container }: { container: Container }) {
+function Actions({ container, enter }: { container: Container; enter: boolean }) {
   const { cluster } = useAccess();
   const { state, host } = container;
   const up = state === "running" || state === "sleeping";
@@ -153,24 +156,28 @@ function Actions({ container }: { container: Container }) {
       <Menu
         title="More"
         items={[
-          {
-            title: "Root access",
-            icon: KeyRound,
-            disabled: !host,
-            onClick: () => openDialog(<RootAccessDialog container={container} />),
-          },
-          {
-            title: "Clone",
-            icon: Copy,
-            disabled: !host,
-            onClick: () => openDialog(<CloneDialog container={container} />),
-          },
-          {
-            title: "Reinstall",
-            icon: Eraser,
-            disabled: !host,
-            onClick: () => openDialog(<ReinstallDialog container={container} />),
-          },
+          ...(enter
+            ? [
+                {
+                  title: "Root access",
+                  icon: KeyRound,
+                  disabled: !host,
+                  onClick: () => openDialog(<RootAccessDialog container={container} />),
+                },
+                {
+                  title: "Clone",
+                  icon: Copy,
+                  disabled: !host,
+                  onClick: () => openDialog(<CloneDialog container={container} />),
+                },
+                {
+                  title: "Reinstall",
+                  icon: Eraser,
+                  disabled: !host,
+                  onClick: () => openDialog(<ReinstallDialog container={container} />),
+                },
+              ]
+            : []),
           { title: "Suspend", icon: Pause, disabled: !up, onClick: () => suspend(container) },
         ]}
       />

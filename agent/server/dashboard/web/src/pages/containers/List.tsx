@@ -1,12 +1,13 @@
 import { Box, Play, SearchX, ShieldCheck, Power, SquareTerminal, Trash2 } from "lucide-preact";
 import { useMemo, useState } from "preact/hooks";
 import { useAccess, useStatus, type Container } from "../../api";
-import { bytes, count, none } from "../../format";
+import { bytes, count, none, percent } from "../../format";
 import {
   Button,
   Empty,
   Labels,
   Loaded,
+  Meter,
   openDialog,
   Page,
   Panel,
@@ -20,7 +21,8 @@ import { href, navigate, useParam } from "../../router";
 import { start, StopDialog, TrashDialog } from "./actions";
 import { BulkActions } from "./Bulk";
 import { CreateButton } from "./Create";
-import { addressesOf, canStart, canStop, isUp, portsOf } from "./state";
+import { addressesOf, canStart, canStop, isUp, portsOf, rightsOn } from "./state";
+import { useCurrentUse, type Use } from "./Usage";
 
 export function List() {
   const { operate } = useAccess();
@@ -53,7 +55,12 @@ export function List() {
 export function NoContainers() {
   return (
     <Empty icon={Box} title="No containers yet">
-      A container is a complete Linux system. Create one here, or run <code>vzcluster run web</code>.
+      A container is a complete Linux system.{" "}
+      {useAccess().operate && (
+        <>
+          Create one here, or run <code>vzcluster run web</code>.
+        </>
+      )}
     </Empty>
   );
 }
@@ -131,9 +138,11 @@ function RowActions({ container }: { container: Container }) {
   const { id, name } = container;
   const style = { kind: "quiet", small: true } as const;
   const stop = () => openDialog(<StopDialog container={container} />);
+  const { operate, enter } = rightsOn(container, useAccess());
+  if (!operate) return null;
   return (
     <div class="row">
-      {isUp(container) && (
+      {enter && isUp(container) && (
         <Button
           {...style}
           icon={SquareTerminal}
@@ -178,6 +187,16 @@ function selectColumn(rows: Container[], { ids, setIDs }: Selection): Column<Con
   };
 }
 
+/** A value, and a bar for the share of its limit. */
+function UseCell(props: { label: string; value?: number; limit?: number; format: (n: number) => string }) {
+  const { label, value, limit = 0, format } = props;
+  return (
+    <div title={limit ? `The limit is ${format(limit)}` : "No limit"}>
+      {value === undefined ? none : <Meter compact {...{ label, value }} max={limit} text={format(value)} />}
+    </div>
+  );
+}
+
 /** With `brief`, the table has only the columns that fit next to another panel. */
 export function ContainerTable({
   rows,
@@ -192,6 +211,21 @@ export function ContainerTable({
 }) {
   const { cluster, operate } = useAccess();
   const address = (c: Container) => addressesOf(c)[0] ?? none;
+  const useOf = useCurrentUse();
+  const use = (
+    title: string,
+    key: keyof Use,
+    limitOf: (c: Container) => number | undefined,
+    format: (n: number) => string,
+  ): Column<Container> => ({
+    title,
+    width: key === "cpu" ? "64px" : "90px",
+    align: "right",
+    hide: "phone",
+    descending: true,
+    sort: (c) => useOf(c)[key] ?? -1,
+    cell: (c) => <UseCell label={`${title} of ${c.name}`} value={useOf(c)[key]} limit={limitOf(c)} format={format} />,
+  });
   const columns: (Column<Container> | false)[] = [
     operate && !!selection && selectColumn(rows, selection),
     { title: "Name", cell: (c) => <Name container={c} />, sort: (c) => c.name },
@@ -199,7 +233,7 @@ export function ContainerTable({
     !brief && {
       title: "ID",
       width: "58px",
-      hide: "phone",
+      hide: "tablet",
       cell: (c) => <span class="muted">{c.id}</span>,
       sort: (c) => c.id,
     },
@@ -214,27 +248,19 @@ export function ContainerTable({
     {
       title: "Address",
       width: "120px",
-      hide: "phone",
+      hide: "tablet",
       cell: (c) => <span title={addressesOf(c).join("\n")}>{address(c)}</span>,
       sort: address,
     },
-    {
-      title: "CPUs",
-      width: "62px",
-      align: "right",
-      hide: "tablet",
-      cell: (c) => c.cpus || none,
-      sort: (c) => c.cpus ?? 0,
-    },
-    {
-      title: "Memory",
-      width: "86px",
-      align: "right",
-      hide: "phone",
-      cell: (c) => bytes(c.ram || null),
-      sort: (c) => c.ram ?? 0,
-    },
-    !brief && { title: "Template", width: "9%", hide: "tablet", cell: (c) => c.template, sort: (c) => c.template },
+    use(
+      "CPU",
+      "cpu",
+      (c) => 1000 * (c.cpus ?? 0),
+      (milli) => percent(milli / 1000),
+    ),
+    use("Memory", "ram", (c) => c.ram, bytes),
+    use("Disk", "disk", (c) => c.disk, bytes),
+    !brief && { title: "Template", width: "9%", hide: "laptop", cell: (c) => c.template, sort: (c) => c.template },
     !brief && { title: "Labels", width: "10%", hide: "tablet", cell: (c) => <Labels labels={c.labels} /> },
     operate && { title: "Actions", width: "80px", actions: true, cell: (c) => <RowActions container={c} /> },
   ];

@@ -16,7 +16,7 @@ import {
   useForm,
 } from "../../kit";
 import { MountsNotice } from "./Mounts";
-import { isRunning } from "./state";
+import { isRunning, rightsOn } from "./state";
 
 /** A snapshot can take longer than a request may wait, so each request returns an operation. */
 const respondAsync = { Prefer: "respond-async" };
@@ -99,7 +99,7 @@ function remove(container: Container, { name }: Snapshot) {
 }
 
 export function Snapshots({ container }: { container: Container }) {
-  const { operate } = useAccess();
+  const { operate, enter } = rightsOn(container, useAccess());
   const create = operate && (
     <Button small icon={Camera} onClick={() => openDialog(<SnapshotDialog container={container} />)}>
       Create snapshot
@@ -127,9 +127,11 @@ export function Snapshots({ container }: { container: Container }) {
             actions: true,
             cell: (s) => (
               <>
-                <Button small label={`Restore ${s.name}`} onClick={() => restore(container, s)}>
-                  Restore
-                </Button>
+                {enter && (
+                  <Button small label={`Restore ${s.name}`} onClick={() => restore(container, s)}>
+                    Restore
+                  </Button>
+                )}
                 <Button small label={`Delete ${s.name}`} onClick={() => remove(container, s)}>
                   Delete
                 </Button>

@@ -49,7 +49,7 @@ function Details({ container: c }: Props) {
           Project: c.project,
           Host: cluster && c.host && <a href={href("hosts", c.host)}>{c.host}</a>,
           Template: c.template,
-          Hostname: c.hostname,
+          Hostname: c.hostname || c.name,
           Network: c.network,
           Addresses: lines([...(c.addresses ?? []), ...(c.nic ?? []).flatMap((nic) => nic.addresses ?? [])]),
           "Network fault": c.network_fault && (
@@ -102,7 +102,7 @@ function Sleep({ container: { sleep, sleep_after, wake_every, wake_on, awake } }
         items={{
           Sleeps: sleep_after ? `after ${shortDuration(sleep_after)} without activity` : "only on request",
           "Wakes every": wake_every && shortDuration(wake_every),
-          "Wakes on": wake_on?.join(", "),
+          "Wakes on": wake_on?.join(", ") ?? "all listening ports",
           "Fell asleep": sleep?.since && <Time value={sleep.since} />,
           "Awake because": awake,
           "Waits for memory": sleep?.wanted_by && `to wake for ${sleep.wanted_by}`,

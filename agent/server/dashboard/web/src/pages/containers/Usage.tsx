@@ -1,6 +1,7 @@
 import { ChartLine } from "lucide-preact";
-import { useEffect, useRef, useState } from "preact/hooks";
-import { path, useQuery, type Container, type Host, type Stats, type UsageHistory, type UsagePoint } from "../../api";
+import { useEffect, useMemo, useRef, useState } from "preact/hooks";
+import { path, useQuery, useStatus } from "../../api";
+import type { Container, Disk, Host, Stats, UsageHistory, UsagePoint } from "../../api";
 import { bytes, cores, count, rate } from "../../format";
 import { Empty, ErrorState, lazy, Loading, Panel, Segmented } from "../../kit";
 import { isRunning } from "./state";
@@ -79,6 +80,26 @@ function useLivePoints(address: string | null, zeroIfEmpty: boolean) {
     if (point.seconds < 30) setPoints((old) => [...old.filter(({ end }) => end < point.end).slice(-120), point]);
   }, [query.data]);
   return { ...query, points };
+}
+
+/** What a container uses now: millicores and bytes. A value is absent while it is not measured. */
+export type Use = Partial<Record<"cpu" | "ram" | "disk", number>>;
+
+/** Returns a function that tells the use of each container that the user may see. */
+export function useCurrentUse(): (container: Container) => Use {
+  const stats = useQuery<Stats[]>("/v1/stats", { every: 5000, timerOnly: true });
+  const disks = useQuery<Disk[]>("/v1/disk", { every: 60_000, timerOnly: true });
+  const withDisk = useStatus().data?.containers?.filter((c) => c.has_layer).length;
+  useEffect(disks.refresh, [withDisk]);
+  const previous = useRef(new Map<number, Stats>());
+  const running = useMemo(() => {
+    const before = previous.current;
+    previous.current = new Map(stats.data?.map((sample) => [sample.id, sample]));
+    const cpu = (now: Stats) => between(before.get(now.id) ?? now, now)?.milli_cpu ?? now.usual_cpu;
+    return new Map(stats.data?.map((sample) => [sample.id, { cpu: cpu(sample), ram: sample.ram }]));
+  }, [stats.data]);
+  const layers = useMemo(() => new Map(disks.data?.map(({ id, layer }) => [id, layer])), [disks.data]);
+  return (container) => ({ ...(isRunning(container) && running.get(container.id)), disk: layers.get(container.id) });
 }
 
 /** Puts a null between points that are not adjacent, so that the line has a gap while nothing was measured. */

@@ -1,4 +1,5 @@
 import type { Container } from "../../api";
+import type { Access } from "../../api/access";
 
 /** Reports whether the container has processes. */
 export const isRunning = ({ state, desired }: Container) =>
@@ -10,6 +11,17 @@ export const isUp = (container: Container) => isRunning(container) || container.
 export const canStart = ({ state }: Container) => ["stopped", "failed", "suspended"].includes(state);
 
 export const canStop = ({ state, desired }: Container) => desired === "running" && state !== "migrating";
+
+/**
+ * Returns whether the user may change a container, and whether they may reach or copy its files. The users of a project
+ * cannot change a disabled one. Only an administrator can enter one with a directory or a device of its host.
+ */
+export function rightsOn({ disabled, bind, volume, feature }: Container, access: Access) {
+  const operate = access.operate && (access.cluster || !disabled);
+  const names = [...(volume ?? []).map((mount) => mount.source), ...(feature ?? [])];
+  const reachesHost = !!bind?.length || names.some((name) => name?.startsWith("/"));
+  return { operate, enter: operate && (access.admin || !reachesHost) };
+}
 
 /** Returns the addresses without their prefix lengths. */
 export const addressesOf = (container: Container) => (container.addresses ?? []).map((cidr) => cidr.split("/")[0]);

@@ -65,7 +65,9 @@ export function problemsOf(status: Status): Problem[] {
     findings.flatMap((finding) => (finding ? [{ tone: finding[0], subject, text: finding[1], link }] : []));
   const problems = [
     ...about("The cluster", undefined, [!status.quorum && ["bad", because("has no quorum", status.problem)]]),
-    ...about("The cluster", href("hosts"), [!!status.upgrade && ["warn", `is partly upgraded: ${status.upgrade}`]]),
+    ...about("The cluster", status.project ? undefined : href("hosts"), [
+      !!status.upgrade && ["warn", `is partly upgraded: ${status.upgrade}`],
+    ]),
     ...(status.near_limits ?? []).flatMap((text) =>
       about("The cluster", undefined, [["warn", `is close to a limit: ${text}`]]),
     ),

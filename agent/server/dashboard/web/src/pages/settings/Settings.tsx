@@ -1,9 +1,20 @@
 import { Pencil } from "lucide-preact";
-import { api, path, reword, titleOf, useQuery, type Container, type Setting, type SettingText } from "../../api";
+import { api, path, reword, titleOf, useAccess, useQuery } from "../../api";
+import type {
+  Container,
+  Network,
+  Project,
+  Setting,
+  Settings as ClusterSettings,
+  SettingText,
+  Template,
+} from "../../api";
 import { sentence } from "../../format";
 import { Button, Facts, FormDialog, Loaded, openDialog, Panel, toast, useForm } from "../../kit";
+import { defaultOf } from "./defaults";
 import { SettingFields, useMayChange } from "./Fields";
-import { fitsLines, requestOf, sectionsOf, valuesOf } from "./model";
+import { fitsLines, linesOf, requestOf, sectionsOf, valuesOf } from "./model";
+import { policies } from "./Tables";
 import "./settings.css";
 
 const tableOf = (project: string) => path`/v1/container-settings?project=${project}`;
@@ -18,20 +29,49 @@ export const report = (done: string, { notes }: Container) =>
 
 const textsOf = ({ id }: Container) => path`/v1/containers/${id}/settings`;
 
-/** The tab that shows all settings of a container. */
+const lines = (text: string, isDefault = false) => <span class={isDefault ? "lines muted" : "lines"}>{text}</span>;
+
+/** The rules of a firewall, and what happens to the traffic that none of them matches. */
+function firewallFacts(value: string, project?: Project) {
+  const all = linesOf(value);
+  const rules = all.filter((line) => !Object.values(policies).includes(line)).join("\n");
+  const policy = (denial: string) => (all.includes(denial) ? lines("deny") : lines("allow", true));
+  return [
+    ["Rules of the project", project?.firewall && lines(project.firewall.join("\n"))],
+    [titleOf("firewall"), lines(rules || "none", !rules)],
+    ...Object.entries(policies).map(([title, denial]) => [title, policy(denial)]),
+  ];
+}
+
+/** The tab that shows all settings of a container. A default is gray. */
 export function Settings({ container }: { container: Container }) {
+  const { cluster } = useAccess();
   const table = useSettings(container.project);
   const texts = useQuery<SettingText[]>(textsOf(container));
   const mayChange = useMayChange();
+  const project = useQuery<Project[]>("/v1/projects").data?.find(({ name }) => name === container.project);
+  const templates = useQuery<Template[]>(path`/v1/templates?project=${container.project}`).data;
+  const template = templates?.find(({ digest }) => digest === container.digest);
+  const network = useQuery<Network[]>("/v1/networks").data?.find(
+    (n) => n.name === "default" && n.project === "default",
+  );
+  const clusterSettings = useQuery<ClusterSettings>(cluster ? "/v1/settings" : null).data;
+  const policy = clusterSettings && (clusterSettings.policy?.placement || "spread");
   const panels = (table: Setting[], texts: SettingText[]) => {
     const values = valuesOf(table, texts);
-    if (!container.ha?.rpo_ms) values.rpo = "";
+    const factsOf = (setting: Setting) => {
+      const { key, kind, scope } = setting;
+      if (key === "firewall") return firewallFacts(values[key], project);
+      if (values[key]) return [[titleOf(key), lines(kind === "boolean" ? "yes" : values[key])]];
+      const concernsUser = cluster || scope === "project" || key === "feature";
+      return concernsUser
+        ? [[titleOf(key), lines(defaultOf(setting, { container, template, network, policy }), true)]]
+        : [];
+    };
     return sectionsOf(table).map(({ title, settings }) => {
       const keys = settings.filter((s) => mayChange(s) && s.effect !== "creation").map((s) => s.key);
-      const facts = settings
-        .filter(({ key }) => values[key])
-        .map(({ key, kind }) => [titleOf(key), <span class="lines">{kind === "boolean" ? "yes" : values[key]}</span>]);
-      if (facts.length + keys.length === 0) return null;
+      const facts = settings.flatMap(factsOf);
+      if (facts.length === 0) return null;
       const edit = () => editSettings({ container, keys, title: `${title} of ${container.name}`, action: "Save" });
       const button = keys.length > 0 && (
         <Button small icon={Pencil} label={`Edit ${title}`} onClick={edit}>
@@ -40,7 +80,7 @@ export function Settings({ container }: { container: Container }) {
       );
       return (
         <Panel key={title} title={title} actions={button}>
-          {facts.length > 0 ? <Facts items={Object.fromEntries(facts)} /> : <p class="muted">The defaults apply.</p>}
+          <Facts items={Object.fromEntries(facts)} />
         </Panel>
       );
     });

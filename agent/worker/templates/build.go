@@ -28,7 +28,8 @@ func (tc *Cache) handleBuild(r *http.Request) (any, error) {
 		return nil, api.Errorf(api.CodeUsage, "", "%v", err)
 	}
 	if _, running := tc.building.LoadOrStore(name, "starting the build"); running {
-		return nil, api.Errorf(api.CodeConflict, "wait until it has finished", "%s is already building %s", tc.Host, name)
+		return nil, api.Errorf(api.CodeConflict, "wait until it has finished",
+			"%s is already building %s", tc.Host, name)
 	}
 	defer tc.building.Delete(name)
 

@@ -241,7 +241,7 @@ browserTest("the list shows what containers use, and sorts by it", async (page) 
 
 browserTest("a terminal wakes its container and survives a migration, which is visible", async (page, expectErrors) => {
   // The terminal reconnects until the target has the container.
-  expectErrors(/WebSocket connection to .* failed|^terminal refused \((?!usage)/);
+  expectErrors(/WebSocket connection to .* failed|^terminal refused (?!.*invalid request)/);
   expectErrors(changing);
   const { id } = await run("shell", "--host", "host1"); // the browser talks to host2, which forwards
   await logIn(page);

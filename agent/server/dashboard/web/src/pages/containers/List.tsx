@@ -221,7 +221,7 @@ export function ContainerTable({
     title,
     width: key === "cpu" ? "64px" : "90px",
     align: "right",
-    hide: "phone",
+    hide: brief && key === "disk" ? "laptop" : "phone",
     descending: true,
     sort: (c) => useOf(c)[key] ?? -1,
     cell: (c) => <UseCell label={`${title} of ${c.name}`} value={useOf(c)[key]} limit={limitOf(c)} format={format} />,

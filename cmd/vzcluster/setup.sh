@@ -19,14 +19,15 @@
 set -eu
 umask 022
 
-# step TITLE COMMAND...: prints a line at the start, every 20 seconds, and at the end.
+# step TITLE COMMAND...: prints a line at the start, every 20 seconds, and at the end. The command reads /dev/null,
+# because protoc fails in CRIU's build if the standard input is closed.
 step() {
 	title=$1
 	shift
 	began=$(date +%s)
 	echo "== $title" >&2
 	# The pipe carries nothing. Its end stops tick, however the command ends.
-	{ failure=$({ { ("$@") >&3 3>&- 4>&- || echo $? >&4; } | tick; } 4>&1); } 3>&1
+	{ failure=$({ { ("$@") </dev/null >&3 3>&- 4>&- || echo $? >&4; } | tick; } 4>&1); } 3>&1
 	echo "== $title: $([ -z "$failure" ] && echo 'done' || echo failed) after $(($(date +%s) - began)) s" >&2
 	return "${failure:-0}"
 }

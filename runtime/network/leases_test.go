@@ -327,6 +327,7 @@ func pipe(t *testing.T, network string, a, b testContainer) (from net.Conn, to n
 
 // Every datagram carries the time before it was sent, so the result does not depend on the machine's load.
 func TestLeaseExpiresByItselfAndRenewalsDropNothing(t *testing.T) {
+	testenv.NeedOpenFiles(t, 2048) // each lease has a BPF program
 	n := newNetwork(t, Config{})
 	a, b := newContainer(t, 1), newContainer(t, 2)
 	plug(t, n, 101, a, false)

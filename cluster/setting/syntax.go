@@ -167,10 +167,18 @@ func ParseFirewall(rules []string) (*cluster.Firewall, error) {
 		}
 		r.Action = words[0]
 		r.Out = out
-		r.Peer = strings.Join(words[2:], "")
+		r.Peer = PeerPrefix(strings.Join(words[2:], ""))
 		f.Rules = append(f.Rules, r)
 	}
 	return f, f.Check()
+}
+
+// PeerPrefix returns a single address in CIDR notation, and any other text unchanged.
+func PeerPrefix(text string) string {
+	if a, err := netip.ParseAddr(text); err == nil && a.Zone() == "" {
+		return netip.PrefixFrom(a, a.BitLen()).String()
+	}
+	return text
 }
 
 // FormatFirewall returns the rules, in the syntax of ParseFirewall, that describe f.

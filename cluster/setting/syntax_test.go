@@ -29,3 +29,10 @@ func TestParseLabels(t *testing.T) {
 		}
 	}
 }
+
+func TestPeerMayBeAnAddress(t *testing.T) {
+	f, err := ParseFirewall([]string{"allow icmp 10.8.0.130", "deny out all fd00::1"})
+	if err != nil || f.Rules[0].Peer != "10.8.0.130/32" || f.Rules[1].Peer != "fd00::1/128" {
+		t.Errorf("got %v, %v", f, err)
+	}
+}

@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
@@ -104,11 +105,11 @@ func addRule(action string) command.Action {
 		}
 		r.Action = action
 		r.Out = c.Bool("out")
-		r.Peer = c.String("peer")
+		r.Peer = setting.PeerPrefix(c.String("peer"))
 		if r.Peer != "" {
 			if _, err := netip.ParsePrefix(r.Peer); err != nil {
 				return command.Usagef(c,
-					"--peer: invalid network %q; use CIDR notation, for example 10.77.0.0/16", r.Peer)
+					"--peer: invalid network %q; use an address, or a subnet such as 10.77.0.0/16", r.Peer)
 			}
 		}
 		return changeFirewall(ctx, e, c, cl, func(f *cluster.Firewall) error {

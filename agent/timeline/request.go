@@ -124,8 +124,11 @@ func (q *request) event(s *state.State) (e cluster.TimelineEvent, wanted bool) {
 		}
 		e.Outcome = cmp.Or(text(reply, "code"), string(api.CodeFailed))
 		failure = "error: " + strings.ReplaceAll(e.Outcome, "_", " ")
-		// An error about invalid input quotes that input.
-		mayQuoteSecret := e.Outcome == string(api.CodeUsage) || q.secret()
+		invalid := e.Outcome == string(api.CodeUsage)
+		if invalid {
+			failure = "the input was invalid"
+		}
+		mayQuoteSecret := invalid || q.secret() // an error about invalid input quotes that input
 		if denied || !mayQuoteSecret {
 			failure = cmp.Or(text(reply, "message"), failure)
 		}

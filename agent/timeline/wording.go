@@ -187,6 +187,7 @@ func label(key string) string {
 		"ram": "memory", "cpus": "CPUs", "milli_cpu": "CPUs", "to": "target host", "publish": "published port",
 		"ip": "address", "nic": "interface", "env": "environment variables", "ha": "high availability",
 		"ttl": "lifetime", "now": "immediate deletion", "delta": "size change",
+		"rename": "a new name", "root": "root as the owner",
 	}
 	withoutUnit := strings.TrimSuffix(strings.TrimSuffix(key, "_ms"), "_percent")
 	return cmp.Or(words[key], strings.ReplaceAll(withoutUnit, "_", " "))

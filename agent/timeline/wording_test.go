@@ -43,6 +43,7 @@ func TestRequestsAreSentences(t *testing.T) {
 		{api.RouteSet, `{"delta": {"ram": -1048576}, "publish": ["80:80"]}`, "memory by -1M and publish port 80:80"},
 		{api.RouteSet, `{"read-rate": "1M", "rpo": "5s"}`, "set read rate to 1M/s and set rpo to 5s"},
 		{api.RouteSet, `{"env": {"A": "SECRET"}, "command": [1]}`, "change command and change environment variables"},
+		{api.RouteSet, `{"nic": [{"name": "eth1", "network": "inner"}]}`, "interface eth1,network=inner,ip=auto"},
 		{api.RouteVolumeCreate, `{"name": "data", "size": 1610612736}`, "create volume data with size 1536M"},
 		{api.RouteSnapshotSwitch, `{"discard_memory": true}`, "snapshot 101 of container web with discard memory"},
 		{api.RouteMigrate, `{"to": "h", "max_downtime_ms": 1500}`, "web with max downtime 1.5s and target host h"},

@@ -196,6 +196,13 @@ func (k Kind) Describe(raw json.RawMessage) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	if nics, ok := value.([]cluster.NIC); ok {
+		for i, n := range nics {
+			if len(n.AddressRequest()) == 0 { // a stored NIC would have none
+				nics[i].Addresses = []string{"auto"}
+			}
+		}
+	}
 	return cmp.Or(strings.Join(k.format(value), ", "), "none") + k.suffix, nil
 }
 

@@ -55,7 +55,7 @@ func TestPackStaysOutOfKernelFileSystems(t *testing.T) {
 	mount("/proc/self/ns/net", "etc/hosts", "", unix.MS_BIND)
 
 	var out bytes.Buffer
-	must(t, r.Pack("/", &out), r.Pack("/proc/meminfo", io.Discard))
+	must(t, r.Pack("/", &out))
 	var names []string
 	archive := tar.NewReader(&out)
 	for h, err := archive.Next(); err == nil; h, err = archive.Next() {
@@ -65,8 +65,10 @@ func TestPackStaysOutOfKernelFileSystems(t *testing.T) {
 	if got := strings.Join(names, " "); got != "./ devpts/ etc/ proc/ sysfs/ tmpfs/ tmpfs/kept" {
 		t.Errorf("the archive has %s", got)
 	}
-	if r.Pack("/proc/sys", io.Discard) == nil {
-		t.Error("a directory of /proc was packed")
+	for _, name := range []string{"/proc/sys", "/proc/meminfo"} {
+		if r.Pack(name, io.Discard) == nil {
+			t.Errorf("%s was packed", name)
+		}
 	}
 }
 

@@ -6,8 +6,11 @@ import (
 	"fmt"
 	"io"
 	"path"
+	"slices"
 	"strings"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/files/fstree"
@@ -26,7 +29,7 @@ func (r *Root) Find(name string) error {
 
 // Pack implements runtime.Inside. Owners and the ids in ACLs are those that the container sees. It keeps holes and
 // omits sockets and devices. It packs a link as a link, unless name ends in a slash. A mount of a kernel file
-// system, such as /proc, becomes an empty directory. Of such a file system, name can only be a single file.
+// system, such as /proc, becomes an empty directory. Name must not be on such a file system.
 func (r *Root) Pack(name string, w io.Writer) error {
 	at := fstree.Clean(name)
 	if strings.HasSuffix(name, "/") {
@@ -39,8 +42,11 @@ func (r *Root) Pack(name string, w io.Writer) error {
 	defer top.Close()
 	top.Name = path.Base(at)
 	kernel := kernelFiles{}
-	if kernel.has(top) && top.Type() == tar.TypeDir {
-		return fmt.Errorf("%s shows the kernel's state; read its files with 'vzcluster exec'", name)
+	// A single file on FUSE may also be one of the user's.
+	inProcOrSys := slices.Contains([]string{"proc", "sys"}, strings.Split(strings.TrimPrefix(at, "/"), "/")[0])
+	isUsers := top.FileSystem() == unix.FUSE_SUPER_MAGIC && !inProcOrSys
+	if kernel.has(top) && !isUsers {
+		return fmt.Errorf("%s shows the kernel's state, and has no true size; read it with 'vzcluster exec'", name)
 	}
 	out := tarfile.NewWriter(w)
 	in := fstree.Reader{Live: true}

@@ -208,6 +208,8 @@ browserTest("a terminal opens in every window, and follows its size", async (pag
       const rows = await page.locator(".xterm-rows > div").count();
       await page.keyboard.type("clear; echo rows $(stty size)\n");
       await terminal.getByText(new RegExp(`^rows ${rows} `)).waitFor({ timeout: 2000 });
+      const { y, height } = await terminal.boundingBox();
+      assert.ok(y + height <= page.viewportSize().height, "the terminal ends below the window");
     });
   for (const [index, size] of [...windows, phone].entries()) {
     await visit(page, "#/account");

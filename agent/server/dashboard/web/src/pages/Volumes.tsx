@@ -101,6 +101,12 @@ export function Volumes() {
   );
 }
 
+function SizeField(field: { value: string; onChange: (value: string) => void }) {
+  const { cluster } = useAccess(); // the users of a project must give a size
+  const hint = "Such as 512M or 20G." + (cluster ? " Leave it empty for no limit." : "");
+  return <TextField label="Size" hint={hint} required={!cluster} {...field} />;
+}
+
 function CreateDialog() {
   const access = useAccess();
   const hosts = useStatus().data?.hosts?.filter((h) => !h.witness) ?? [];
@@ -122,7 +128,7 @@ function CreateDialog() {
       <ProjectField {...bind("project")} />
       {access.admin && <SelectField label="Type" options={types} {...bind("type")} />}
       {form.type === "managed" ? (
-        <TextField label="Size" hint="Such as 512M or 20G. Leave it empty for no limit." {...bind("size")} />
+        <SizeField {...bind("size")} />
       ) : (
         <>
           <TextField label="Directory" required placeholder="/srv/data" {...bind("source")} />
@@ -165,7 +171,7 @@ function ResizeDialog({ volume }: { volume: Volume }) {
   };
   return (
     <FormDialog title={`Resize ${volume.name}`} action="Resize" onSubmit={submit}>
-      <TextField label="Size" hint="Such as 512M or 20G. Leave it empty for no limit." {...bind("size")} />
+      <SizeField {...bind("size")} />
     </FormDialog>
   );
 }

@@ -90,6 +90,14 @@ function Shell({ container, visible, onNew }: Props & { onNew: () => void }) {
       xterm.dispose();
     };
   }, []);
+  useEffect(() => {
+    // The headers above the terminal wrap in a narrow window.
+    const target = element.current!;
+    const measure = () => target.style.setProperty("--top", `${target.getBoundingClientRect().top + scrollY}px`);
+    measure();
+    addEventListener("resize", measure);
+    return () => removeEventListener("resize", measure);
+  }, [visible]);
   useEffect(() => void (visible && terminal.current!.focus()), [visible]);
   useEffect(() => void (terminal.current!.options.screenReaderMode = screenReader), [screenReader]);
 

@@ -48,8 +48,9 @@ func hello(r agenttest.Replicated, from *agenttest.Host, c *cluster.Container, w
 	res, err := from.Node().Peers.Do(r.T.Context(), r.Standby.Config.Name, api.RoutePeerStandby.With(r.ID), header, nil)
 	agenttest.Must(r.T, err)
 	defer res.Body.Close()
-	fmt.Fprintf(res.Body.(io.Writer), `{"created":%d,"generation":%d,"serial":%d,"layout":%q,"format":%d}`+"\n",
-		c.Created.UnixNano(), c.Generation, c.HA.Serial, c.DiskLayout(), compression.Version)
+	const message = `{"created":%d,"generation":%d,"serial":%d,"layout":%q,"format":%d,"level":%d}` + "\n"
+	fmt.Fprintf(res.Body.(io.Writer), message,
+		c.Created.UnixNano(), c.Generation, c.HA.Serial, c.DiskLayout(), compression.Version, cluster.CurrentLevel)
 	for replies := bufio.NewReader(res.Body); ; {
 		line, err := replies.ReadString('\n')
 		agenttest.Must(r.T, err)

@@ -12,7 +12,6 @@ import (
 	goruntime "runtime"
 	"slices"
 	"strings"
-	"syscall"
 
 	"golang.org/x/sys/unix"
 
@@ -49,10 +48,10 @@ func Init(args []string) error {
 		args = args[1:]
 	}
 	if len(args) > 0 && args[0] == "run" {
+		if err := inherited.Reset(); err != nil {
+			return err
+		}
 		return runPID1(args[1:])
-	}
-	if err := inherited.Reset(); err != nil {
-		return err
 	}
 	goruntime.LockOSThread()
 	confPipe := os.NewFile(3, "configuration")
@@ -86,8 +85,8 @@ func execRole(conf []byte, ready io.Closer) error {
 	if err := isolate(c); err != nil {
 		return err
 	}
-	return syscall.Exec(binDir+"/vzcluster", append([]string{"vzcluster", "lab-init", "--", "run"}, c.Agent...),
-		os.Environ())
+	// No other exec may come earlier or later. During one, the lab can fail to find the namespaces of this process.
+	return inherited.Exec(binDir+"/vzcluster", append([]string{"vzcluster", "lab-init", "--", "run"}, c.Agent...))
 }
 
 // isolate gives a process in new namespaces its own /proc, /sys, /run, /tmp, cgroup root and data directory. It hides

@@ -35,7 +35,11 @@ func Reset() error {
 	pid := strconv.Itoa(os.Getpid())
 	isService := os.Getenv("SYSTEMD_EXEC_PID") == pid
 	if !isService && os.Getenv(pidVariable) != pid {
-		return fmt.Errorf("failed to start this program again with default settings: %w", restart(pid))
+		program, err := os.Executable()
+		if err == nil {
+			err = Exec(program, os.Args)
+		}
+		return fmt.Errorf("failed to start this program again with default settings: %w", err)
 	}
 
 	for _, s := range []os.Signal{unix.SIGHUP, unix.SIGINT} {
@@ -47,12 +51,10 @@ func Reset() error {
 	return nil
 }
 
-// restart returns only on failure. It ignores the changes that the kernel refuses for lack of a capability.
-func restart(pid string) error {
-	program, err := os.Executable()
-	if err != nil {
-		return err
-	}
+// Exec replaces this process with a program that has default settings. That program must call Reset, which then does
+// not start it again. Exec returns only on failure, and ignores the changes that the kernel refuses for lack of a
+// capability.
+func Exec(program string, args []string) error {
 	resetLimits()
 	resetIgnoredSignals()
 	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("0"), 0)
@@ -72,10 +74,10 @@ func restart(pid string) error {
 	if err := os.Setenv("PATH", strings.Join(path, ":")); err != nil {
 		return err
 	}
-	if err := os.Setenv(pidVariable, pid); err != nil {
+	if err := os.Setenv(pidVariable, strconv.Itoa(os.Getpid())); err != nil {
 		return err
 	}
-	return syscall.Exec(program, os.Args, os.Environ())
+	return syscall.Exec(program, args, os.Environ())
 }
 
 // resetIgnoredSignals gives the signals that Go leaves alone their default action. os/signal cannot do that.

@@ -3,12 +3,25 @@
 #
 #   extend.sh SOURCE
 #
-#   vz-*.c                     is compiled into CRIU
-#   vz-*.h                     can be included from any of its files
 #   NN-NAME[-PURPOSE].patch    changes its files for one purpose. The header gives the reason.
+#   vz-*.c                     is compiled into CRIU
+#   vz-*.h                     declares the functions of such a file
 #
-# The patches are applied in the order of their numbers, and their context must match exactly. Each hunk has two lines of
-# context, or as many as make its place in the file unique. So a patch either fits another release of CRIU or fails.
+# The patches are applied in the order of their numbers, and their context must match exactly. So a patch either fits
+# another release of CRIU or fails.
+#
+# To add a patch, take a free number:
+#
+#   01-49    a plain fix, which helps any user of CRIU. It uses no vz-* file and no vz_ name, and applies alone.
+#   50-99    an extension, which works together with the agent.
+#
+# Run this script on a copy of the source, change that in CRIU's own style, and save the output of "diff -up" with the
+# prefixes a/ and b/. Remove the code that the change replaces. Never change a line that another patch has added; edit
+# that patch instead. The header has a subject, the reason, the licence, and these fields:
+#
+#   Test: ./PACKAGE TestNAME    the test that fails without the patch
+#   Files: vz-FILE...           the vz-* files that belong to it, if any
+#   Needs: NAME-PURPOSE...      the earlier patches whose code it uses, if any
 #
 # CRIU then reports each NAME in the name field of its version. Give an extension a new name when an agent could not
 # use its earlier form.

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 OR GPL-2.0-only */
 /*
- * CRIU is linked with --wrap=exit. Its forks then skip the destructors of the libraries, which cause most page faults of
- * a short-lived fork.
+ * CRIU is linked with --wrap=exit. Its forks then skip the destructors of the libraries, which cause most page faults
+ * of a short-lived fork.
  */
 #include <unistd.h>
 

@@ -24,9 +24,16 @@ static size_t used;
 int vz_omit_flush(int server)
 {
 	static bool failed; /* the server has only a part of the buffer, so nothing may follow */
+	size_t sent = 0;
 
-	for (ssize_t sent = 0, n; !failed && sent < used; sent += n)
-		failed = (n = write(server, buffer + sent, used - sent)) < 0;
+	while (!failed && sent < used) {
+		ssize_t n = write(server, buffer + sent, used - sent);
+
+		if (n < 0)
+			failed = true;
+		else
+			sent += n;
+	}
 	used = 0;
 	return failed ? -1 : 0;
 }

@@ -53,9 +53,11 @@ static int enter(struct ns_id *ns, int *previous)
 int vz_sandbox_start_loopback(void)
 {
 	struct ifreq request = { .ifr_name = "lo", .ifr_flags = IFF_UP };
-	int sk = socket(AF_INET, SOCK_DGRAM, 0);
-	int ret = sk < 0 ? -1 : ioctl(sk, SIOCSIFFLAGS, &request);
+	int sk, ret = -1;
 
+	sk = socket(AF_INET, SOCK_DGRAM, 0);
+	if (sk >= 0)
+		ret = ioctl(sk, SIOCSIFFLAGS, &request);
 	if (ret)
 		pr_perror("Can't set the loopback interface up");
 	close_safe(&sk);
@@ -140,12 +142,14 @@ static struct ns_id *shown_namespace(struct mount_info *mi, struct ns_desc *kind
 	struct pstree_item *item;
 	struct mount_info *other;
 
-	for (other = mntinfo; other; other = other->next)
+	for (other = mntinfo; other; other = other->next) {
 		if (other->s_dev == mi->s_dev && other->nsid && other->nsid->type == NS_ROOT)
 			return NULL;
-	for_each_pstree_item(item)
+	}
+	for_each_pstree_item(item) {
 		if (item->ids && item->ids->mnt_ns_id == mi->nsid->id && own_namespace(item, kind))
 			return own_namespace(item, kind);
+	}
 	return NULL;
 }
 
@@ -161,35 +165,4 @@ int vz_sandbox_mount(struct mount_info *mi, const char *source, const char *type
 		return -1;
 	ret = do_simple_mount(mi, source, type, flags);
 	return restore_ns(previous, kind) ? -1 : ret;
-}
-
-/* Returns the real root of a cgroup mount, which cgroup_parse has replaced with "/", or NULL for any other mount. */
-static char *cgroup_root(struct mount_info *mi)
-{
-	bool is_cgroup = mi->fstype->code == FSTYPE__CGROUP || mi->fstype->code == FSTYPE__CGROUP2;
-
-	return is_cgroup ? mi->private : NULL;
-}
-
-void vz_sandbox_find_cgroup_binds(void)
-{
-	struct mount_info *mi, *other;
-
-	for (mi = mntinfo; mi; mi = mi->next) {
-		char *root = cgroup_root(mi), *widest = root;
-
-		if (!root)
-			continue;
-		for (other = mntinfo; other; other = other->next)
-			if (other->s_dev == mi->s_dev && cgroup_root(other) && issubpath(widest, cgroup_root(other)))
-				widest = cgroup_root(other);
-		if (!strcmp(root, widest))
-			continue;
-
-		if (strcmp(widest, "/"))
-			memmove(root, root + strlen(widest), strlen(root) - strlen(widest) + 1);
-		xfree(mi->root);
-		mi->root = root;
-		mi->private = widest;
-	}
 }

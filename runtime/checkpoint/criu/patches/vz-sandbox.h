@@ -29,7 +29,4 @@ int vz_sandbox_start_loopback(void);
 /* Mounts sysfs or mqueue from within the network or IPC namespace that it has shown. */
 int vz_sandbox_mount(struct mount_info *mi, const char *source, const char *type, unsigned long flags);
 
-/* Makes the mounts of parts of a cgroup hierarchy binds of the mount that contains them. A dump calls it. */
-void vz_sandbox_find_cgroup_binds(void);
-
 #endif

@@ -2,9 +2,9 @@
 /*
  * Keeps more of the pages shared that forked processes have shared.
  *
- * CRIU pairs only mappings with equal bounds. Once a parent has grown its heap, each child would get a full copy. Here a
- * child's anonymous mapping is also paired with the parent's mapping in which it starts. CRIU then compares the pages as
- * usual. runtime/checkpoint/scan/sharing.go predicts the result.
+ * CRIU pairs only mappings with equal bounds. Once a parent has grown its heap, each child would get a full copy. Here
+ * a child's anonymous mapping is also paired with the parent's mapping in which it starts. CRIU then compares the pages
+ * as usual. runtime/checkpoint/scan/sharing.go predicts the result.
  *
  * A child can only share what its parent has at the fork. If two consecutive children agree on a page that the parent
  * has changed, the parent therefore takes their content for the forks, and reads its own again afterwards.
@@ -23,6 +23,7 @@
 #include "rst_info.h"
 #include "vma.h"
 #include "xmalloc.h"
+#include "vz-share.h"
 
 /* Paired mappings cannot use staged memory, so a pairing must be able to save this fraction of each mapping. */
 #define WORTHWHILE 16
@@ -40,10 +41,12 @@ static unsigned long inheritable(struct vma_area *vma, struct vma_area *parent)
 {
 	unsigned long bytes = min(vma->e->end, parent->e->end) - vma->e->start;
 	/* The mapping keeps the parent's flags. The restorer changes its rights only if it is not writable. */
-	bool fits = is_plain(vma) && is_plain(parent) && vma->e->flags == parent->e->flags && parent->e->prot == READ_WRITE &&
-		    (vma->e->prot == READ_WRITE || !(vma->e->prot & ~PROT_READ));
+	bool same_kind = is_plain(vma) && is_plain(parent) && vma->e->flags == parent->e->flags;
+	bool gets_its_rights = vma->e->prot == READ_WRITE || !(vma->e->prot & ~PROT_READ);
 
-	return fits && bytes >= vma_area_len(vma) / WORTHWHILE ? bytes : 0;
+	if (!same_kind || parent->e->prot != READ_WRITE || !gets_its_rights)
+		return 0;
+	return bytes >= vma_area_len(vma) / WORTHWHILE ? bytes : 0;
 }
 
 /* Reports whether the parent's mapping has its own flags and rights during the restore. An inherited one may not. */
@@ -78,7 +81,8 @@ static void walk(struct pstree_item *child, unsigned long *sums, bool pair)
 			*sums += inheritable(vma, parent);
 		} else if (*sums >= vma_area_len(parent) / WORTHWHILE) {
 			vma->pvma = parent;
-			parent->pvma = parent->pvma ?: VMA_COW_ROOT;
+			if (!parent->pvma)
+				parent->pvma = VMA_COW_ROOT;
 		}
 	}
 }
@@ -90,16 +94,22 @@ void vz_share_overlaps(void)
 	if (opts.lazy_pages)
 		return;
 	for_each_pstree_item(item) {
-		unsigned long *sums = rsti(item)->vmas.nr ? xzalloc(rsti(item)->vmas.nr * sizeof(*sums)) : NULL;
+		unsigned long *sums;
 
-		for (int pair = 0; sums && pair < 2; pair++)
-			list_for_each_entry(child, &item->children, sibling)
-				walk(child, sums, pair);
+		if (!rsti(item)->vmas.nr)
+			continue;
+		sums = xzalloc(rsti(item)->vmas.nr * sizeof(*sums));
+		if (!sums)
+			continue;
+		list_for_each_entry(child, &item->children, sibling)
+			walk(child, sums, false);
+		list_for_each_entry(child, &item->children, sibling)
+			walk(child, sums, true);
 		xfree(sums);
 	}
 }
 
-/* Moves the parent's pages into a mapping, like mremap. The mapping gets a parent whose page bitmap has its own bounds. */
+/* The mapping gets a parent whose page bitmap has its own bounds. */
 void *vz_share_remap(struct vma_area *vma, void *from, unsigned long size, void *to)
 {
 	struct vma_area *parent = vma->pvma, *part;
@@ -110,11 +120,15 @@ void *vz_share_remap(struct vma_area *vma, void *from, unsigned long size, void 
 	offset = vma->e->start - parent->e->start;
 	bytes = inheritable(vma, parent);
 	part = xzalloc(sizeof(*part));
-	if (!part || !(part->page_bitmap = xzalloc(BITS_TO_LONGS(size / PAGE_SIZE) * sizeof(long))))
+	if (!part)
 		return MAP_FAILED;
-	for (unsigned long i = 0; i < bytes / PAGE_SIZE; i++)
+	part->page_bitmap = xzalloc(BITS_TO_LONGS(size / PAGE_SIZE) * sizeof(long));
+	if (!part->page_bitmap)
+		return MAP_FAILED;
+	for (unsigned long i = 0; i < bytes / PAGE_SIZE; i++) {
 		if (test_bit(offset / PAGE_SIZE + i, parent->page_bitmap))
 			set_bit(i, part->page_bitmap);
+	}
 	vma->pvma = part;
 	return mremap(from + offset, bytes, size, MREMAP_FIXED | MREMAP_MAYMOVE, to);
 }
@@ -129,7 +143,7 @@ static struct loan {
 	struct vma_area *vma;
 	unsigned long *pages;
 	struct loan *next;
-} *loans;
+} * loans;
 
 static struct loan *loan_of(struct vma_area *vma)
 {
@@ -148,7 +162,9 @@ static int lend(struct vma_area *own, unsigned long page, const void *content)
 		l = xmalloc(sizeof(*l));
 		if (!l)
 			return -1;
-		*l = (struct loan){ own, xzalloc(BITS_TO_LONGS(vma_area_len(own) / PAGE_SIZE) * sizeof(long)), loans };
+		l->vma = own;
+		l->next = loans;
+		l->pages = xzalloc(BITS_TO_LONGS(vma_area_len(own) / PAGE_SIZE) * sizeof(long));
 		if (!l->pages)
 			return -1;
 		loans = l;
@@ -192,13 +208,20 @@ static int find_agreed(struct pstree_item *child, struct page_read *first, struc
 
 		for (; at < end; at = max(at + (sample ? SAMPLE_STEP : PAGE_SIZE), first->cvaddr)) {
 			unsigned long offset = at - vma->pvma->e->start;
+			void *own = (void *)vma->pvma->premmaped_addr + offset;
 			int found = read_page(first, at, a);
 
 			if (!found && first->cvaddr <= at) /* it has no further pages */
 				break;
-			read += found > 0;
-			if (found > 0)
-				found = memcmp(a, (void *)vma->pvma->premmaped_addr + offset, PAGE_SIZE) ? read_page(second, at, b) : 0;
+			if (found < 0)
+				return -1;
+			if (!found)
+				continue;
+			read++;
+			if (!memcmp(a, own, PAGE_SIZE))
+				continue;
+
+			found = read_page(second, at, b);
 			if (found < 0)
 				return -1;
 			if (!found || memcmp(a, b, PAGE_SIZE))
@@ -218,13 +241,13 @@ static bool has_paired_memory(struct pstree_item *child)
 
 	if (!rsti(child)->vmas.nr)
 		return false;
-	list_for_each_entry(vma, &rsti(child)->vmas.h, list)
+	list_for_each_entry(vma, &rsti(child)->vmas.h, list) {
 		if (lendable_end(vma))
 			bytes += lendable_end(vma) - vma->e->start;
+	}
 	return bytes >= LEAST_PAIRED;
 }
 
-/* Runs in the parent, before it forks a child. */
 int vz_share_lend(struct pstree_item *child)
 {
 	struct pstree_item *next = child;
@@ -251,7 +274,6 @@ int vz_share_lend(struct pstree_item *child)
 	return ret < 0 ? -1 : 0;
 }
 
-/* Runs after the last fork, and gives the lent pages their own content again. */
 int vz_share_take_back(struct pstree_item *self)
 {
 	struct page_read pr;
@@ -262,10 +284,14 @@ int vz_share_take_back(struct pstree_item *self)
 	if (open_page_read(vpid(self), &pr, PR_TASK) <= 0)
 		return -1;
 	list_for_each_entry(vma, &rsti(self)->vmas.h, list) {
-		struct loan *l = loan_of(vma); /* a child inherits its parent's loans, but they name none of its mappings */
+		/* A child inherits its parent's loans, but they name none of its mappings. */
+		struct loan *l = loan_of(vma);
 		unsigned long size = vma_area_len(vma) / PAGE_SIZE;
+		unsigned long i;
 
-		for (unsigned long i = 0; l && (i = find_next_bit(l->pages, size, i)) < size; i++) {
+		if (!l)
+			continue;
+		for (i = find_next_bit(l->pages, size, 0); i < size; i = find_next_bit(l->pages, size, i + 1)) {
 			void *page = (void *)vma->premmaped_addr + i * PAGE_SIZE;
 			int found = read_page(&pr, vma->e->start + i * PAGE_SIZE, page);
 

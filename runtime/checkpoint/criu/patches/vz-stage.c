@@ -17,7 +17,7 @@
 #include <unistd.h>
 
 #include "types.h"
-#define __packed __attribute__((packed)) /* the next header expects it */
+#include "common/compiler.h"
 #include "linux/userfaultfd.h"
 #include "fdstore.h"
 #include "image.h"
@@ -44,7 +44,7 @@ static struct control {
 	int32_t fds[SEGMENTS];
 	uint64_t count;
 	struct vz_run runs[];
-} *control;
+} * control;
 
 static bool enabled;
 
@@ -56,7 +56,7 @@ static size_t nr_runs;
 static struct holding {
 	struct pstree_item *item;
 	unsigned long start, end;
-} *holdings;
+} * holdings;
 static size_t nr_holdings;
 
 /* Indexed by area. All processes of the restore share this table. */
@@ -64,7 +64,7 @@ static struct segment {
 	uint64_t shmid;
 	int stored; /* the ID in the fdstore */
 	bool offered, taken;
-} *segments;
+} * segments;
 
 /* The area of the memfd that this process has just taken, or 0. */
 static int taken_area;
@@ -98,8 +98,9 @@ __attribute__((constructor)) static void reserve_areas(void)
 
 	enabled = getenv("VZ_STAGE") != NULL;
 	unsetenv("VZ_STAGE");
-	if (!enabled || sysconf(_SC_PAGESIZE) != 4096 || !can_move() || !reserve(VZ_AREA(0), VZ_AREA_SIZE, private, -1) ||
-	    !reserve(VZ_CONTROL, CONTROL_SIZE, private, -1))
+	if (!enabled || sysconf(_SC_PAGESIZE) != 4096 || !can_move())
+		return;
+	if (!reserve(VZ_AREA(0), VZ_AREA_SIZE, private, -1) || !reserve(VZ_CONTROL, CONTROL_SIZE, private, -1))
 		return;
 	madvise((void *)VZ_AREA(0), VZ_AREA_SIZE, MADV_HUGEPAGE); /* small pages are only slower */
 	control = (void *)VZ_CONTROL;
@@ -125,7 +126,8 @@ static int by_address(const void *left, const void *right)
 {
 	const struct vz_run *a = left, *b = right;
 
-	return order(a->area, b->area) ?: order(a->owner, b->owner) ?: order(a->address, b->address);
+	return order(a->area, b->area) ?: order(a->owner, b->owner) ?:
+								      order(a->address, b->address);
 }
 
 static int by_start(const void *a, const void *b)
@@ -141,8 +143,11 @@ static struct vz_run *find(uint64_t area, uint64_t owner, uint64_t address)
 	while (low < high) {
 		size_t middle = (low + high) / 2;
 		struct vz_run *r = &runs[middle];
+		uint64_t last = r->address + r->length - 1;
+		int position = order(r->area, area) ?: order(r->owner, owner) ?:
+										order(last, address);
 
-		if ((order(r->area, area) ?: order(r->owner, owner) ?: order(r->address + r->length - 1, address)) < 0)
+		if (position < 0)
 			low = middle + 1;
 		else
 			high = middle;
@@ -166,6 +171,17 @@ bool vz_stage_covers(int pid, unsigned long address, unsigned long *length)
 	return covers(0, pid, address, length);
 }
 
+/* These return the bounds of the huge pages that contain a run of private memory. */
+static unsigned long huge_start(struct vz_run *r)
+{
+	return VZ_AREA(0) + round_down(r->source, VZ_HUGE);
+}
+
+static unsigned long huge_end(struct vz_run *r)
+{
+	return VZ_AREA(0) + round_up(r->source + r->length, VZ_HUGE);
+}
+
 /* Lists the huge pages that the runs need, and frees the rest of the private area. */
 static int hold(void)
 {
@@ -182,8 +198,9 @@ static int hold(void)
 		if (!pid || pid->state == TASK_THREAD)
 			continue;
 		holdings[n].item = pid->item;
-		holdings[n].start = VZ_AREA(0) + r->source / VZ_HUGE * VZ_HUGE;
-		holdings[n++].end = VZ_AREA(0) + (r->source + r->length + VZ_HUGE - 1) / VZ_HUGE * VZ_HUGE;
+		holdings[n].start = huge_start(r);
+		holdings[n].end = huge_end(r);
+		n++;
 	}
 	qsort(holdings, n, sizeof(*holdings), by_start);
 	nr_holdings = 0;
@@ -191,7 +208,8 @@ static int hold(void)
 		if (h->start > end && munmap((void *)end, h->start - end))
 			goto failed;
 		if (nr_holdings && h->start <= end && holdings[nr_holdings - 1].item == h->item) {
-			end = holdings[nr_holdings - 1].end = max(end, h->end);
+			end = max(end, h->end);
+			holdings[nr_holdings - 1].end = end;
 		} else if (h->start >= end) {
 			end = h->end;
 			holdings[nr_holdings++] = *h;
@@ -226,7 +244,9 @@ int vz_stage_begin(void)
 	for (struct vz_run *r = runs; r < runs + nr_runs; r++) {
 		if (r->area == 0 || segments[r->area].offered)
 			continue;
-		segments[r->area] = (struct segment){ r->owner, fdstore_add(control->fds[r->area - 1]), true, false };
+		segments[r->area].shmid = r->owner;
+		segments[r->area].offered = true;
+		segments[r->area].stored = fdstore_add(control->fds[r->area - 1]);
 		if (segments[r->area].stored < 0)
 			return -1;
 	}
@@ -254,10 +274,37 @@ static bool overlaps_area(struct pstree_item *item)
 {
 	struct vma_area *vma;
 
-	list_for_each_entry(vma, &rsti(item)->vmas.h, list)
+	list_for_each_entry(vma, &rsti(item)->vmas.h, list) {
 		if (vma->e->start < VZ_AREA(1) && vma->e->end > VZ_AREA(0))
 			return true;
+	}
 	return false;
+}
+
+/* Stores the parts of a process's runs that lie in one mapping, and returns their number. */
+static size_t cut_runs(int pid, struct vma_area *vma, struct vz_run *parts)
+{
+	uint64_t at = vma->e->start, end = vma->e->end;
+	size_t n = 0;
+
+	while (at < end) {
+		struct vz_run *r = find(0, pid, at);
+		uint64_t from;
+
+		if (!r || r->address >= end)
+			break;
+		from = max(at, r->address);
+		at = min(end, r->address + r->length);
+		parts[n++] = (struct vz_run){
+			.owner = r->owner,
+			.address = from,
+			.source = r->source + (from - r->address),
+			.length = at - from,
+			.vma_start = vma->e->start,
+			.vma_end = end,
+		};
+	}
+	return n;
 }
 
 /*
@@ -284,24 +331,16 @@ int vz_stage_select(void)
 		if (!rsti(item)->vmas.nr || !find(0, vpid(item), 0) || overlaps_area(item))
 			continue;
 		list_for_each_entry(vma, &rsti(item)->vmas.h, list) {
-			uint64_t at = vma->e->start;
-			struct vz_run *r;
-
-			if (!accepts_pages(vma) || at < end)
+			if (!accepts_pages(vma) || vma->e->start < end)
 				continue;
 			end = vma->e->end;
-			while (at < end && (r = find(0, vpid(item), at)) && r->address < end) {
-				uint64_t from = max(at, r->address);
-
-				at = min(end, r->address + r->length);
-				selected[n++] = (struct vz_run){ 0, r->owner, from, r->source + (from - r->address),
-								 at - from, vma->e->start, end };
-			}
+			n += cut_runs(vpid(item), vma, selected + n);
 		}
 	}
-	for (struct vz_run *r = runs; r < runs + nr_runs; r++)
+	for (struct vz_run *r = runs; r < runs + nr_runs; r++) {
 		if (r->area)
 			selected[n++] = *r;
+	}
 	xfree(runs);
 	runs = selected;
 	nr_runs = n;
@@ -335,9 +374,10 @@ int vz_stage_before_fork(struct pstree_item *child)
 /* Only a page that one process maps can be moved without a copy. All forks end before any restorer starts. */
 void vz_stage_after_fork(struct pstree_item *child)
 {
-	for (struct holding *h = holdings; h < holdings + nr_holdings; h++)
+	for (struct holding *h = holdings; h < holdings + nr_holdings; h++) {
 		if (in_subtree(h->item, child))
 			munmap((void *)h->start, h->end - h->start); /* after a failure, the restorer unmaps it */
+	}
 }
 
 int vz_stage_forked(struct pstree_item *self)
@@ -350,13 +390,14 @@ int vz_stage_prepare(int pid, struct vz_stage_args *args)
 	*args = (struct vz_stage_args){ .runs = (void *)rst_mem_align_cpos(RM_PRIVATE), .populate = enabled };
 	for (struct vz_run *r = find(0, pid, 0); r; r = find(0, pid, r->address + r->length)) {
 		struct vz_run *copy = rst_mem_alloc(sizeof(*copy), RM_PRIVATE);
-		unsigned long start = VZ_AREA(0) + r->source / VZ_HUGE * VZ_HUGE;
+		unsigned long start = huge_start(r);
 
 		if (!copy)
 			return -1;
 		*copy = *r;
-		args->start = args->count++ ? min(args->start, start) : start;
-		args->end = max(args->end, VZ_AREA(0) + (r->source + r->length + VZ_HUGE - 1) / VZ_HUGE * VZ_HUGE);
+		args->start = args->count ? min(args->start, start) : start;
+		args->count++;
+		args->end = max(args->end, huge_end(r));
 	}
 	return 0;
 }
@@ -364,16 +405,19 @@ int vz_stage_prepare(int pid, struct vz_stage_args *args)
 /* Returns the area with staged shared memory that no process has taken, or 0. */
 static int offered(unsigned long shmid)
 {
-	for (int area = 1; segments && area <= SEGMENTS; area++)
+	for (int area = 1; segments && area <= SEGMENTS; area++) {
 		if (segments[area].offered && !segments[area].taken && segments[area].shmid == shmid)
 			return area;
+	}
 	return 0;
 }
 
 /* Replaces memfd_create. The name and flags of a memfd cannot change, so a staged one fits only anonymous memory. */
 int vz_stage_memfd(unsigned long shmid, unsigned long size, const char *name, unsigned int flags)
 {
-	taken_area = size && !strcmp(name, ANONYMOUS_NAME) && !flags ? offered(shmid) : 0;
+	bool is_anonymous = size && !strcmp(name, ANONYMOUS_NAME) && !flags;
+
+	taken_area = is_anonymous ? offered(shmid) : 0;
 	if (!taken_area)
 		return memfd_create(name, flags);
 	segments[taken_area].taken = true;
@@ -401,14 +445,17 @@ int vz_stage_release(unsigned long shmid)
 /* Reads those pages of a pagemap entry that the shared memory at base does not have yet. */
 int vz_stage_read(struct page_read *pr, unsigned long shmid, unsigned long offset, unsigned long pages, void *base)
 {
-	for (unsigned long end = offset + pages * PAGE_SIZE, length; offset < end; offset += length) {
+	unsigned long end = offset + pages * PAGE_SIZE;
+	unsigned long length;
+
+	for (; offset < end; offset += length) {
 		length = end - offset;
 		if (taken_area && covers(taken_area, shmid, offset, &length)) {
 			pr->skip_pages(pr, length);
 			continue;
 		}
 		if (enabled && length > PAGE_SIZE)
-			madvise(base + offset, length, VZ_MADV_POPULATE_WRITE); /* see vz_stage_populate */
+			madvise(base + offset, length, VZ_MADV_POPULATE_WRITE); /* see populate_iovs */
 		if (pr->read_pages(pr, offset, length / PAGE_SIZE, base + offset, 0) < 0)
 			return -1;
 	}

@@ -35,6 +35,14 @@ struct vz_stage_args {
 #define VZ_UFFDIO_MOVE	       0xc028aa05
 #define VZ_MADV_POPULATE_WRITE 23
 
+struct vz_uffdio_move {
+	uint64_t dst;
+	uint64_t src;
+	uint64_t len;
+	uint64_t mode;
+	int64_t moved;
+};
+
 struct pstree_item;
 struct page_read;
 

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 OR GPL-2.0-only */
 /*
  * "criu vz-tmpfs UID" creates a user namespace that UID owns, and fills file systems in it. Builder and script in
- * runtime/checkpoint/keep/tmpfs are the other side. The input is a sequence of passes, each after its length. The output
- * is the list of mounts, once the namespace exists, once the process is confined, and after each pass.
+ * runtime/checkpoint/keep/tmpfs are the other side. The input is a sequence of passes, each after its length. The
+ * output is the list of mounts, once the namespace exists, once the process is confined, and after each pass.
  *
  * The passes may be hostile. Their paths need no checks, because this process has an empty root directory and only the
  * rights of the container's root user.
@@ -27,11 +27,28 @@
 
 #include "vz-tmpfs.h"
 
-enum {
-	END, MOUNT, UNMOUNT, SELECT, CONFIGURE, CREATE, RENAME, LINK, REMOVE, TRUNCATE, WRITE, ALLOCATE, ATTRIBUTES, XATTR,
-	ADVANCE
+enum operation {
+	END,
+	MOUNT,
+	UNMOUNT,
+	SELECT,
+	CONFIGURE,
+	CREATE,
+	RENAME,
+	LINK,
+	REMOVE,
+	TRUNCATE,
+	WRITE,
+	ALLOCATE,
+	ATTRIBUTES,
+	XATTR,
+	ADVANCE,
 };
-enum { MAX_NUMBERS = 7, MAX_DATA = 128 << 10, MAX_KEPT_INODE = 1 << 23, ANSWERS_FD = 3 };
+
+#define MAX_NUMBERS    7
+#define MAX_DATA       (128 << 10)
+#define MAX_KEPT_INODE (1 << 23)
+#define ANSWERS_FD     3
 
 /* The current record. Path and data are followed by a zero byte. */
 static struct {
@@ -100,11 +117,12 @@ static struct mounted *find(uint32_t device)
 	return &mounts[i];
 }
 
-/* configure applies the options in the record, which zero bytes separate. */
+/* Applies the options in the record, which zero bytes separate. */
 static void configure(int context)
 {
 	for (char *option = data; option < data + head.data; option += strlen(option) + 1) {
-		char *value = strdup(option), *key = strsep(&value, "=");
+		char *value = strdup(option);
+		char *key = strsep(&value, "=");
 
 		require(key);
 		check(fsconfig(context, value ? FSCONFIG_SET_STRING : FSCONFIG_SET_FLAG, key, value, 0), key);
@@ -112,7 +130,7 @@ static void configure(int context)
 	}
 }
 
-/* claim lets the agent, which holds the device number, create the superblock. It returns whether to retry a miss. */
+/* Lets the agent, which holds the device number, create the superblock. It returns whether to retry a miss. */
 static bool claim(int context, unsigned int wanted)
 {
 	uint32_t request[] = { UINT32_MAX, wanted, context };
@@ -153,7 +171,7 @@ static void add_mount(uint32_t device, unsigned int wanted)
 		close(fd);
 		usleep(5000);
 	}
-	mounts[count++] = (struct mounted){ device, fd, 1 };
+	mounts[count++] = (struct mounted){ .device = device, .fd = fd, .last_inode = 1 };
 }
 
 static void remove_mount(struct mounted *m)
@@ -163,7 +181,7 @@ static void remove_mount(struct mounted *m)
 	*m = mounts[--count];
 }
 
-/* advance uses up the inode numbers up to a given one. A tmpfs gives each new file the next number. */
+/* Uses up the inode numbers up to a given one. A tmpfs gives each new file the next number. */
 static void advance(int64_t inode)
 {
 	require(inode <= MAX_KEPT_INODE);
@@ -275,7 +293,7 @@ static int pivot_here(void)
 	return syscall(SYS_pivot_root, ".", ".");
 }
 
-/* confine also drops the copies of the host's mounts, which would keep the disks of other containers busy. */
+/* Also drops the copies of the host's mounts, which would keep the disks of other containers busy. */
 static void confine(void)
 {
 	MUST(setgroups(0, NULL));

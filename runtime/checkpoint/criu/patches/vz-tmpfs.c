@@ -32,7 +32,7 @@
 #include "util.h"
 #include "vz-tmpfs.h"
 
-#define MOUNT_FLAGS \
+#define MOUNT_FLAGS                                                                                                 \
 	(MS_RDONLY | MS_NOSUID | MS_NODEV | MS_NOEXEC | MS_NOATIME | MS_NODIRATIME | MS_RELATIME | MS_STRICTATIME | \
 	 MS_NOSYMFOLLOW)
 
@@ -56,7 +56,7 @@ bool vz_tmpfs_saves(struct mount_info *mi)
 	return external_lookup_id(key);
 }
 
-/* vz_tmpfs_dump passes a file system that other mounts cover to the agent, and waits until it is saved. */
+/* Passes a file system that other mounts cover to the agent, and waits until it is saved. */
 int vz_tmpfs_dump(struct mount_info *mi)
 {
 	int root, ret;
@@ -129,7 +129,7 @@ static int enter_and_clone(void *arg)
 }
 
 /*
- * vz_tmpfs_clone_init creates init in the agent's user namespace. No process can leave such a namespace, so a child
+ * Creates init in the agent's user namespace. No process can leave such a namespace, so a child
  * enters it and creates init as its sibling. That child shares our memory, which may hold many staged pages.
  */
 int vz_tmpfs_clone_init(int (*fn)(void *), void *arg, int flags)
@@ -161,9 +161,10 @@ int vz_tmpfs_clone_init(int (*fn)(void *), void *arg, int flags)
 
 static struct built *find(struct mount_info *mi)
 {
-	for (int i = 0; i < count; i++)
+	for (int i = 0; i < count; i++) {
 		if (built[i].device == mi->s_dev)
 			return &built[i];
+	}
 	pr_err("The checkpoint lacks the files of %s\n", mi->ns_mountpoint);
 	return NULL;
 }
@@ -196,7 +197,7 @@ int vz_tmpfs_mount(struct mount_info *mi, const char *source, const char *type, 
 	return set_flags(mi, flags);
 }
 
-/* vz_tmpfs_mount_part binds a part of a file system whose root is not mounted. The root stays in CRIU's own directory. */
+/* Binds a part of a file system whose root is not mounted. The root stays in CRIU's own directory. */
 int vz_tmpfs_mount_part(struct mount_info *mi)
 {
 	cleanup_free char *part = NULL;

@@ -4,7 +4,7 @@
 
 #include <stdbool.h>
 
-#define VZ_MAX_TMPFS 1000
+#define VZ_MAX_TMPFS	1000
 #define VZ_FSTYPE_RAMFS 100 /* far above the numbers in mnt.proto */
 
 struct mount_info;

@@ -26,11 +26,11 @@
 #include "servicefd.h"
 #include "vma.h"
 #include "xmalloc.h"
-#include "vz-workers.h"
+#include "vz-workers-dump.h"
 
 #define MAX_READERS	3
-#define LEAST_PROCESSES 4	    /* for which a thread is worth starting */
-#define READ_SIZE	(64 << 10)  /* more than the longest line */
+#define LEAST_PROCESSES 4	     /* for which a thread is worth starting */
+#define READ_SIZE	(64 << 10)   /* more than the longest line */
 #define TEXT_SIZE	(64UL << 20) /* of address space; CRIU reads a longer list itself */
 
 /* One for each process whose smaps may be read ahead, in the order of the dump. */
@@ -40,7 +40,7 @@ static struct job {
 	sem_t done; /* posted only if a reader has claimed the job */
 	char *text; /* NULL after a failure */
 	bool lacks_guards;
-} *jobs;
+} * jobs;
 
 static size_t nr_jobs, next_job;
 static pthread_t readers[MAX_READERS];
@@ -70,9 +70,10 @@ static bool copy_needed(int fd, char *text)
 
 		if (out + sizeof(in) >= text + TEXT_SIZE)
 			return false;
-		for (; (newline = memchr(line, '\n', end - line)); line = newline + 1)
+		for (; (newline = memchr(line, '\n', end - line)); line = newline + 1) {
 			if (is_needed(line))
 				out = mempcpy(out, line, newline + 1 - line);
+		}
 		held = end - line;
 		memmove(in, line, held);
 	}
@@ -119,8 +120,10 @@ static bool lacks_guards(pid_t pid)
 	bool none;
 	int fd;
 
+	if (!kdat.has_pagemap_scan_guard_pages)
+		return false;
 	snprintf(path, sizeof(path), "%d/pagemap", pid);
-	fd = kdat.has_pagemap_scan_guard_pages ? openat(proc_fd, path, O_RDONLY) : -1;
+	fd = openat(proc_fd, path, O_RDONLY);
 	if (fd < 0)
 		return false;
 	none = ioctl(fd, PAGEMAP_SCAN, &search) == 0 && search.walk_end == kdat.task_size;
@@ -158,7 +161,9 @@ static void list_jobs(void)
 
 	for_each_pstree_item(item)
 		count++;
-	jobs = count < LEAST_PROCESSES ? NULL : xzalloc(count * sizeof(*jobs));
+	if (count < LEAST_PROCESSES)
+		return;
+	jobs = xzalloc(count * sizeof(*jobs));
 	if (!jobs)
 		return;
 	for_each_pstree_item(item) {
@@ -167,7 +172,8 @@ static void list_jobs(void)
 			continue;
 		newest = item->ids->vm_id;
 		jobs[nr_jobs].item = item;
-		sem_init(&jobs[nr_jobs++].done, 0, 0);
+		sem_init(&jobs[nr_jobs].done, 0, 0);
+		nr_jobs++;
 	}
 }
 
@@ -256,7 +262,7 @@ static struct known {
 	uint32_t namespace;
 	VmaEntry entry;
 	char line[];
-} *known[1 << 14];
+} * known[1 << 14];
 
 static struct known **bucket_of(const char *line)
 {
@@ -267,7 +273,9 @@ static struct known **bucket_of(const char *line)
 
 bool vz_workers_recall(const char *line, struct vma_area *vma)
 {
-	for (struct known *k = selected ? *bucket_of(line) : NULL; k; k = k->next) {
+	if (!selected)
+		return false;
+	for (struct known *k = *bucket_of(line); k; k = k->next) {
 		if (k->namespace == selected->ids->mnt_ns_id && !strcmp(k->line, line)) {
 			*vma->e = k->entry;
 			return true;

@@ -4,7 +4,7 @@
  *
  * CRIU collects such mappings in a separate area. Each child moves them to an area of its own, and later to their final
  * addresses. Here the parent maps them at their final addresses, and the children leave them there. A mapping whose
- * addresses CRIU itself uses takes the usual way. vz-workers-restorer.h keeps the placed mappings.
+ * addresses CRIU itself uses takes the usual way. unmap_unused in the restorer keeps the placed mappings.
  */
 #include <malloc.h>
 #include <sys/mman.h>
@@ -21,7 +21,7 @@
 #include "rst_info.h"
 #include "vma.h"
 #include "xmalloc.h"
-#include "vz-workers.h"
+#include "vz-workers-restore.h"
 
 /* Nothing is placed this near to CRIU's stack, which must be able to grow. */
 #define STACK_ROOM (1UL << 30)
@@ -49,7 +49,7 @@ void vz_workers_prepare_heap(void)
 		return;
 	heap_is_padded = true;
 	start = round_up((unsigned long)sbrk(0), PAGE_SIZE);
-	mallopt(M_TOP_PAD, min_t(unsigned long, count * HEAP_PER_PROCESS, MOST_HEAP));
+	mallopt(M_TOP_PAD, min_t(unsigned long, count *HEAP_PER_PROCESS, MOST_HEAP));
 	mallopt(M_MMAP_THRESHOLD, 4 * HEAP_PER_PROCESS);
 	block = malloc(2 * HEAP_PER_PROCESS); /* it makes the heap grow */
 	free(block);
@@ -189,12 +189,14 @@ int vz_workers_place(struct pstree_item *item, struct vma_area *vma, struct page
 		return 0;
 
 	/*
-	 * Code and constants stay read-only. Once writable, they would merge with relocated data in the parent only, and the
-	 * next restore would find no equal mappings.
+	 * Code and constants stay read-only. Once writable, they would merge with relocated data in the parent only,
+	 * and the next restore would find no equal mappings.
 	 */
 	if (is_file && !has_pages(pr, vma))
 		vma->e->status |= VMA_NO_PROT_WRITE;
-	if (parent ? change_rights(vma, rights_of(parent), rights_of(vma)) : map_reserved(item, vma))
+	if (parent && change_rights(vma, rights_of(parent), rights_of(vma)))
+		return -1;
+	if (!parent && map_reserved(item, vma))
 		return -1;
 	vma->page_bitmap = xzalloc(BITS_TO_LONGS(vma_area_len(vma) / PAGE_SIZE) * sizeof(long));
 	if (!vma->page_bitmap)
@@ -206,21 +208,23 @@ int vz_workers_place(struct pstree_item *item, struct vma_area *vma, struct page
 	return 1;
 }
 
-void *vz_workers_read(struct page_read *pr, unsigned long address, unsigned long count)
+int vz_workers_read(struct page_read *pr, unsigned long address, unsigned long count, void **page)
 {
 	static unsigned long first, end; /* the addresses whose content the buffer has yet to deliver */
 	static char *buffer, *next;
 
 	if (address != first || first == end) {
 		count = min_t(unsigned long, count, READ_AHEAD);
-		buffer = buffer ?: xmalloc(READ_AHEAD * PAGE_SIZE);
+		if (!buffer)
+			buffer = xmalloc(READ_AHEAD * PAGE_SIZE);
 		if (!buffer || pr->read_pages(pr, address, count, buffer, 0) < 0)
-			return NULL;
+			return -1;
 		first = address;
 		end = address + count * PAGE_SIZE;
 		next = buffer;
 	}
+	*page = next;
 	first += PAGE_SIZE;
 	next += PAGE_SIZE;
-	return next - PAGE_SIZE;
+	return 0;
 }

@@ -42,6 +42,8 @@ var deferred = []testID{
 	{"cluster/state", "TestDrawnCommandsReachTheInterestingStates"},
 	{"cmd/vzcluster", "TestEverySetting"},
 	{"cmd/vzcluster/packaging", "TestContents"},
+	{"runtime/engine", "TestDumpAvoidsCostlyCalls"},
+	{"runtime/engine", "TestStatesThatPlainCRIULosesAreKept"},
 
 	// They change the address of a member. hashicorp/raft 1.8.0 then rewrites the member's record, while
 	// updateLastAppended in its replication.go reads the unchanged ID without the lock. The detector reports that.

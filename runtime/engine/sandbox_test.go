@@ -32,6 +32,7 @@ func TestSandboxesAreKept(t *testing.T) {
 				touch /procs; mount -o bind $group/cgroup.procs /procs
 				mount -t sysfs -o ro,nosuid,nodev,noexec sysfs /sys; mount -t mqueue mqueue /dev/mqueue
 				mount -o bind /gone/tmp /private; mount -o bind /etc /etc; mount -o remount,bind,ro,nodev /etc
+				mount -o bind /root /root; mount -o remount,bind,nodev,nosymfollow /root
 				mount -o bind /in/$name /incoming; httpd -p 127.0.0.1:80 -h /in/$name
 				echo deleted >/incoming/f; exec 3</incoming/f; rm /incoming/f"
 			echo $name >/in/$name/index.html

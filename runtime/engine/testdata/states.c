@@ -3,18 +3,28 @@
 #define _GNU_SOURCE
 #include <dirent.h>
 #include <fcntl.h>
+#include <linux/if.h>
+#include <linux/if_tun.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <poll.h>
 #include <pthread.h>
+#include <sched.h>
+#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/eventfd.h>
 #include <sys/file.h>
 #include <sys/inotify.h>
+#include <sys/ioctl.h>
 #include <sys/mman.h>
 #include <sys/mount.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/un.h>
 #include <sys/wait.h>
+#include <time.h>
 #include <unistd.h>
 
 #define CHECK(condition) ((condition) ? (void)0 : finish(#condition))
@@ -276,6 +286,202 @@ static void workers(void) {
 	}
 }
 
+static int child_is_ready[2];
+
+// Returns in the parent once the child has called await_checks.
+static int fork_and_await(void) {
+	char byte;
+	CHECK(!pipe(child_is_ready));
+	pid_t child = fork();
+	if (child) CHECK(read(child_is_ready[0], &byte, 1) == 1);
+	return child;
+}
+
+static void await_checks(void) {
+	CHECK(write(child_is_ready[1], "", 1) == 1);
+	while (access("/check", F_OK)) usleep(10000);
+}
+
+enum { PASSED = 42 };
+
+static void join(pid_t child) {
+	int status;
+	CHECK(waitpid(child, &status, 0) == child && WIFEXITED(status));
+	if (WEXITSTATUS(status) != PASSED) _exit(0); // the child has written the result
+}
+
+// The timer has expired eleven times, and its signal is blocked.
+static void counters(void) {
+	eventfd_t count = 1UL << 40;
+	int counter = eventfd(0, EFD_NONBLOCK);
+	CHECK(!eventfd_write(counter, count));
+	sigset_t signals;
+	sigemptyset(&signals);
+	sigaddset(&signals, SIGRTMIN);
+	sigprocmask(SIG_BLOCK, &signals, NULL);
+	timer_t timer;
+	CHECK(!timer_create(CLOCK_REALTIME, &(struct sigevent){.sigev_signo = SIGRTMIN}, &timer));
+	struct itimerspec times = {.it_interval = {1000}, .it_value = {time(NULL) - 10100}};
+	CHECK(!timer_settime(timer, TIMER_ABSTIME, &times, NULL));
+	await_checkpoints();
+
+	siginfo_t info;
+	CHECK(!eventfd_read(counter, &count) && count == 1UL << 40);
+	CHECK(sigtimedwait(&signals, &info, &(struct timespec){0}) == SIGRTMIN && info.si_overrun == 10);
+	CHECK(sigtimedwait(&signals, &info, &(struct timespec){0}) < 0);
+}
+
+static int open_master(void) {
+	int master = posix_openpt(O_RDWR | O_NOCTTY | O_NONBLOCK);
+	CHECK(master >= 0 && !unlockpt(master));
+	return master;
+}
+
+// Starts a session whose foreground job is a child of its leader. The leader opens the slave several times.
+static pid_t start_session(int master, int job_exits) {
+	pid_t leader = fork_and_await();
+	if (leader) return leader;
+	CHECK(setsid() > 0);
+	int slave = open(ptsname(master), O_RDWR);
+	for (int i = 0; i < 3; i++) CHECK(open(ptsname(master), O_RDWR) >= 0);
+	pid_t job = fork();
+	while (!job) pause();
+	CHECK(!setpgid(job, job) && !tcsetpgrp(slave, job));
+	if (job_exits) CHECK(!kill(job, SIGKILL) && wait(NULL) == job);
+	await_checks();
+	CHECK(job_exits || tcgetpgrp(slave) == job);
+	if (!job_exits) kill(job, SIGKILL);
+	_exit(PASSED);
+}
+
+// The first terminal has a high number, and a line that its slave has not read. The echo of that line is queued too.
+static void terminals(void) {
+	char text[16];
+	int low[40];
+	for (int i = 0; i < 40; i++) low[i] = open_master();
+	int master = open_master(), slave = open(ptsname(master), O_RDWR | O_NOCTTY | O_NONBLOCK);
+	for (int i = 0; i < 40; i++) close(low[i]);
+	CHECK(write(master, "a\n", 2) == 2 && poll(&(struct pollfd){slave, POLLIN}, 1, -1) == 1);
+	pid_t running = start_session(open_master(), 0), exited = start_session(open_master(), 1);
+	await_checkpoints();
+
+	join(running);
+	join(exited);
+	CHECK(!strcmp(ptsname(master), "/dev/pts/40"));
+	CHECK(read(slave, text, sizeof text) == 2 && read(slave, text, sizeof text) < 0);
+	CHECK(read(master, text, sizeof text) == 3 && read(master, text, sizeof text) < 0);
+}
+
+// A member of a session has a controlling terminal, and a descriptor of /dev/tty.
+static void controlling_terminal(void) {
+	int master = open_master();
+	CHECK(open(ptsname(master), O_RDWR) >= 0);
+	pid_t member = fork_and_await();
+	if (!member) {
+		int terminal = open("/dev/tty", O_RDWR);
+		await_checks();
+		CHECK(write(terminal, "a", 1) == 1 && open("/dev/tty", O_RDWR) >= 0);
+		_exit(PASSED);
+	}
+	await_checkpoints();
+	join(member);
+}
+
+static void tun(void) {
+	struct ifreq request = {.ifr_name = "tun7", .ifr_flags = IFF_TUN};
+	int device = open("/dev/net/tun", O_RDWR);
+	CHECK(!ioctl(device, TUNSETIFF, &request));
+	await_checkpoints();
+	CHECK(!ioctl(device, TUNGETIFF, memset(&request, 0, sizeof request)) && !strcmp(request.ifr_name, "tun7"));
+}
+
+// Returns one end of a new TCP connection.
+static int connect_to_self(void) {
+	struct sockaddr_in address = {AF_INET, .sin_addr = {htonl(INADDR_LOOPBACK)}};
+	int server = socket(AF_INET, SOCK_STREAM, 0), client = socket(AF_INET, SOCK_STREAM, 0);
+	CHECK(!bind(server, &address, sizeof address) && !listen(server, 1));
+	CHECK(!getsockname(server, &address, &(socklen_t){sizeof address}));
+	CHECK(!connect(client, &address, sizeof address) && accept(server, NULL, NULL) >= 0);
+	return client;
+}
+
+static void datagrams_and_segments(void) {
+	char byte;
+	int pair[2], size, connection = connect_to_self();
+	CHECK(!socketpair(AF_UNIX, SOCK_DGRAM | SOCK_NONBLOCK, 0, pair));
+	for (int i = 0; i < 3; i++) CHECK(send(pair[1], "a", i % 2, 0) == i % 2);
+	await_checkpoints();
+	for (int i = 0; i < 3; i++) CHECK(recv(pair[0], &byte, 1, 0) == i % 2);
+	CHECK(!getsockopt(connection, SOL_TCP, TCP_MAXSEG, &size, &(socklen_t){sizeof size}) && size > 1000);
+}
+
+// Covers a directory with a tmpfs in which the file f has the inode number of the covered one.
+static void cover_with_twin(const char *dir) {
+	CHECK(!mount("tmpfs", dir, "tmpfs", 0, NULL) && !chdir(dir));
+	CHECK(!mkdir("unused", 0755) && !close(creat("f", 0644)) && !chdir("/"));
+}
+
+static int watch_file(const char *path) {
+	int queue = inotify_init1(IN_NONBLOCK);
+	CHECK(inotify_add_watch(queue, path, IN_ATTRIB) > 0);
+	return queue;
+}
+
+static int sees_change(int queue, const char *path) {
+	struct inotify_event event;
+	return !chmod(path, 0600) && read(queue, &event, sizeof event) > 0;
+}
+
+// Each of two mount namespaces watches a file whose path leads to another file system in the other namespace.
+static void covered_watches(void) {
+	for (const char **dir = (const char *[]){"/a", "/b", NULL}; *dir; dir++) {
+		CHECK(!mkdir(*dir, 0755) && !mount("tmpfs", *dir, "tmpfs", 0, NULL) && !chdir(*dir));
+		CHECK(!mkdir("d", 0755) && !close(creat("d/f", 0644)) && !chdir("/"));
+	}
+	pid_t child = fork_and_await();
+	if (!child) {
+		CHECK(!unshare(CLONE_NEWNS) && !mount(NULL, "/", NULL, MS_REC | MS_PRIVATE, NULL));
+		cover_with_twin("/a/d");
+		int queue = watch_file("/b/d/f");
+		await_checks();
+		CHECK(sees_change(queue, "/b/d/f"));
+		_exit(PASSED);
+	}
+	cover_with_twin("/b/d");
+	int queue = watch_file("/a/d/f");
+	await_checkpoints();
+	CHECK(sees_change(queue, "/a/d/f"));
+	join(child);
+}
+
+// The parent enlarges a mapping after the fork, as it does with its heap.
+static void grown_mapping(void) {
+	enum { SIZE = 1 << 20 };
+	const int flags = MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED;
+	char *at = memset(mmap((void *)(1L << 36), SIZE, PROT_READ | PROT_WRITE, flags, -1, 0), 'a', SIZE);
+	pid_t child = fork_and_await();
+	if (!child) {
+		await_checks();
+		CHECK(*at == 'a' && !has_alone(at));
+		_exit(PASSED);
+	}
+	memset(mmap(at + SIZE, SIZE, PROT_READ | PROT_WRITE, flags, -1, 0), 'b', SIZE);
+	await_checkpoints();
+	join(child);
+}
+
+// Has the states whose dump is costly without our patches for CRIU.
+static void costly(void) {
+	CHECK(pwrite(memfd_create("code", 0), "data", 4, 2L << 40) == 4);
+	for (int i = 0; i < 20; i++) connect_to_self();
+	if (!fork()) {
+		closefrom(3);
+		for (int i = 0; i < 20 && fork(); i++) continue;
+		while (pause()) continue;
+	}
+	await_checkpoints();
+}
+
 // A memfd of 2 TiB has data in its first page, across its middle, and in a last page that is not whole.
 static void sparse_memfd(void) {
 	const off_t size = (2L << 40) + 100, places[] = {0, (1L << 40) - 2, size - 4};
@@ -292,6 +498,14 @@ int main(int argc, char **argv) {
 	if (!strcmp(argv[1], "shared-code")) shared_code();
 	if (!strcmp(argv[1], "workers")) workers();
 	if (!strcmp(argv[1], "sparse-memfd")) sparse_memfd();
+	if (!strcmp(argv[1], "counters")) counters();
+	if (!strcmp(argv[1], "terminals")) terminals();
+	if (!strcmp(argv[1], "controlling-terminal")) controlling_terminal();
+	if (!strcmp(argv[1], "tun")) tun();
+	if (!strcmp(argv[1], "datagrams-and-segments")) datagrams_and_segments();
+	if (!strcmp(argv[1], "covered-watches")) covered_watches();
+	if (!strcmp(argv[1], "grown-mapping")) grown_mapping();
+	if (!strcmp(argv[1], "costly")) costly();
 	if (!strcmp(argv[1], "tmpfs")) in_tmpfs();
 	if (!strcmp(argv[1], "listing")) listing();
 	if (!strcmp(argv[1], "watches")) watches();

@@ -22,6 +22,9 @@
 #   Test: ./PACKAGE TestNAME    the test that fails without the patch
 #   Files: vz-FILE...           the vz-* files that belong to it, if any
 #   Needs: NAME-PURPOSE...      the earlier patches whose code it uses, if any
+#   Kernel: VERSION             the only release of Linux on which the test fails, if there is one
+#
+# docs/internals/criu-fork.md has the details. "go test ./runtime/checkpoint/criu -run Patch" checks the rules.
 #
 # CRIU then reports each NAME in the name field of its version. Give an extension a new name when an agent could not
 # use its earlier form.

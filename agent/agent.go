@@ -69,12 +69,14 @@ type Deps struct {
 	// Doctor checks the host. The state is nil outside of a cluster.
 	Doctor    func(context.Context, *state.State) []api.Finding
 	RecentLog func(ctx context.Context) string // returns the end of the log; nil: there is none
-	Log       *slog.Logger                     // nil: discarded
-	Version   string
-	Level     cluster.Level    // only tests set it; zero: cluster.CurrentLevel
-	CPUClass  string           // its name
-	Raft      raftstore.Config // only its durations, counts and hooks are used; zero: defaults for a LAN
-	Timing    config.Timing
+	// FailedRestores returns api.Diagnostics.FailedRestores. It may be nil.
+	FailedRestores func() map[string]string
+	Log            *slog.Logger // nil: discarded
+	Version        string
+	Level          cluster.Level    // only tests set it; zero: cluster.CurrentLevel
+	CPUClass       string           // its name
+	Raft           raftstore.Config // only its durations, counts and hooks are used; zero: defaults for a LAN
+	Timing         config.Timing
 
 	// NetworkReconciler repairs the host's network. It may be nil.
 	NetworkReconciler runtime.NetworkReconciler

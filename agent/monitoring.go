@@ -41,6 +41,9 @@ func (a *Agent) wireMetrics(n *node) rpc.Handlers {
 			Version: a.deps.Version, Kernel: diagnostics.Kernel(), Config: diagnostics.Config(a.cfg),
 			Doctor: a.findings(r.Context()), Metrics: exporter.Text(),
 		}
+		if a.deps.FailedRestores != nil {
+			d.FailedRestores = a.deps.FailedRestores()
+		}
 		if a.deps.RecentLog != nil {
 			d.Log = a.deps.RecentLog(r.Context())
 		}

@@ -246,7 +246,7 @@ func (a *Agent) wireReconciler(n *node) {
 	n.reconciler = &reconcile.Reconciler{
 		Runtime: rt, Host: a.cfg.Name, Store: n.store, Timing: a.deps.Timing, Log: a.log,
 		Locks: n.locks, Applied: n.applied, Guard: n.guard, Spec: n.spec, Templates: n.templates, Scripts: scripts,
-		Leases: n.renewer, Limits: n.limits, Turns: n.pacer.Starts,
+		Leases: n.renewer, Limits: n.limits, Turns: n.pacer.Starts, Record: n.events.Record,
 		Migrations: func() ([]string, error) { return migrator.Unfinished(a.cfg) },
 		Go:         func(f func(context.Context) error) { a.spawn("reconciler", f) },
 		Takeover: reconcile.Takeover{

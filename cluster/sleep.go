@@ -10,6 +10,9 @@ type SleepSettings struct {
 	WakeOn []string `json:"wake_on,omitzero"`
 }
 
+// WakeLostMemory begins the detail of a container that had to boot instead of waking. The cause follows.
+const WakeLostMemory = "restarted from disk: its saved memory could not be restored: "
+
 // maxWakeOn limits the length of SleepSettings.WakeOn.
 const maxWakeOn = 64
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"slices"
 	"strings"
 	"time"
 )
@@ -29,6 +30,8 @@ type Checkpoint struct {
 	// Lazy selects post-copy. A dump omits the pages that a restore does not need at once. A restore passes its
 	// processes to the listener on a socket in the images directory, which supplies those pages.
 	Lazy bool
+	// Trial marks a restore whose processes never run, and whose files are discarded afterwards.
+	Trial bool
 }
 
 // Hierarchy returns the mount point of the cgroup hierarchy that freezes the container.
@@ -251,10 +254,24 @@ var (
 	ErrRestoreFailed = errors.New("the restore failed")
 )
 
-// CheckpointFailure returns the line of an error message that begins with ErrDumpFailed or ErrRestoreFailed, or "" if
-// there is none. It takes text because the error may come from another host.
+// ErrTrialFailed reports that a checkpoint was discarded, because it could not be restored.
+var ErrTrialFailed = errors.New("a trial restore of its memory failed")
+
+// TrialError returns ErrTrialFailed with a cause, in one line. It does not wrap the cause, which is about the trial's
+// own files and processes.
+func TrialError(cause error) error {
+	text := strings.ReplaceAll(cause.Error(), ErrRestoreFailed.Error()+": ", "")
+	lines := slices.Compact(strings.Split(text, "\n"))
+	return fmt.Errorf("%w: %s", ErrTrialFailed, strings.Join(lines, "; "))
+}
+
+// IsTrialFailure reports whether an error message, which may come from another host, is that of ErrTrialFailed.
+func IsTrialFailure(message string) bool { return strings.Contains(message, ErrTrialFailed.Error()) }
+
+// CheckpointFailure returns the line of an error message that begins with ErrDumpFailed, ErrRestoreFailed or
+// ErrTrialFailed, or "" if there is none. It takes text because the error may come from another host.
 func CheckpointFailure(message string) string {
-	for _, mark := range []error{ErrDumpFailed, ErrRestoreFailed} {
+	for _, mark := range []error{ErrTrialFailed, ErrDumpFailed, ErrRestoreFailed} {
 		if i := strings.Index(message, mark.Error()); i >= 0 {
 			line, _, _ := strings.Cut(message[i:], "\n")
 			return line

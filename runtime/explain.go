@@ -54,6 +54,9 @@ func Explain(err error, host string) string {
 	if why := StartError(""); errors.As(err, &why) {
 		return string(why)
 	}
+	if errors.Is(err, ErrTrialFailed) {
+		return CheckpointFailure(err.Error())
+	}
 	for _, says := range []error{ErrContainerDiskFull, ErrContainerInodes, ErrBroken, ErrCutOff} {
 		if strings.Contains(err.Error(), says.Error()) { // errors from other hosts arrive as text
 			return says.Error()

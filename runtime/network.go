@@ -3,6 +3,7 @@ package runtime
 import (
 	"context"
 	"net/netip"
+	"os"
 	"slices"
 	"time"
 )
@@ -269,7 +270,10 @@ type NetworkTransfer interface {
 	// RestoreState applies the state to a newly plugged namespace before the container runs. If the kernel refuses a
 	// part, that is an error with whole set, and is logged otherwise. A lost WireGuard interface is always an error.
 	RestoreState(id, pid int, nics []NIC, own NetworkState, whole bool) error
-	// RestoreFirewall does the same for NetworkState.Firewall, which RestoreState ignores.
+	// RestoreIsolated gives the namespace of process pid copies of the NICs of a running container, which lead nowhere,
+	// and applies the whole state. The NICs exist until the returned file is closed. It may be set after an error too.
+	RestoreIsolated(id, pid int, nics []NIC, own NetworkState) (*os.File, error)
+	// RestoreFirewall is like RestoreState for NetworkState.Firewall, which RestoreState ignores.
 	RestoreFirewall(id, pid int, saved []byte, whole bool) error
 	// Hold starts to buffer the TCP SYNs for NICs whose ports are about to be closed.
 	Hold(nics []NIC) (BufferedPackets, error)

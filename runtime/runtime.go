@@ -180,6 +180,9 @@ func MountPoint(root string, index int) string {
 // DevDir is the directory next to a mounted root on which the root's /dev is mounted. Device files work only there.
 const DevDir = "dev"
 
+// TerminalsPath is where a container has its pseudo-terminals.
+const TerminalsPath = "/dev/pts"
+
 // DevMountPoint returns the DevDir of a mounted root.
 func DevMountPoint(root string) string { return filepath.Join(filepath.Dir(root), DevDir) }
 
@@ -413,6 +416,8 @@ type OCI interface {
 	Volatile() []Dir
 	// Checkpoint returns the bind mounts and masked files that a checkpoint of the container must know.
 	Checkpoint(spec Spec, root, cgroup string) (binds []Bind, masked []string)
+	// MountTerminals mounts a new instance of the container's TerminalsPath on dir, which it creates.
+	MountTerminals(spec Spec, dir string) error
 	// Prepare creates the state that Create would, but no process, for a container that is about to be restored.
 	Prepare(spec Spec, root, cgroup string) error
 	// Adopt stores the pid of the restored init in a prepared record.

@@ -9,6 +9,8 @@ type Diagnostics struct {
 	Config  map[string]any `json:"config"`  // the keys of agent.yaml, with the values that the agent uses
 	Metrics string         `json:"metrics"` // in the Prometheus text format
 	Log     string         `json:"log"`     // its end
+	// FailedRestores holds the error and CRIU's log of the latest resume, wake or trial restore that failed, by CTID.
+	FailedRestores map[string]string `json:"failed_restores,omitzero"`
 }
 
 // Reach is the result of one attempt to connect from a host to a port of another.

@@ -282,6 +282,10 @@ func (fs *findings) ofContainer(o observation, c *cluster.Container, backupDelay
 	} else if c.State == cluster.Failed {
 		fs.add(cluster.TopicContainer, keyOf(c, "failed"), 0, subject(c)+" has failed", c.Detail)
 	}
+	if why, lost := strings.CutPrefix(c.Detail, cluster.WakeLostMemory); lost {
+		fs.add(cluster.TopicHost, keyOf(c, "wake"), 0, subject(c)+" was restarted, because it could not wake",
+			"It no longer sleeps by itself. 'vzcluster support-bundle' collects the log. The cause: "+why)
+	}
 	space, measured := o.disks[c.Host].Containers[c.ID]
 	fs.ofDisk(cluster.TopicContainerDisk, keyOf(c, "disk"), brief, nameOf(c), space, measured)
 }

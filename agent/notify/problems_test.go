@@ -104,6 +104,10 @@ func TestFindProblems(t *testing.T) {
 			"host/h1/down:0 host/h1/unhealthy:-1 container/101/failover/2:0 container/101/standby:120",
 			"no new standby yet: web",
 		},
+		"could not wake": {
+			func(_ *world, c *ct) { c.Detail = cluster.WakeLostMemory + "criu failed" },
+			"container/101/wake:0", "criu failed",
+		},
 		"no standby": {func(_ *world, c *ct) { c.HA = cluster.HA{} }, "container/101/standby:20", "No host can"},
 		"stale":      {func(_ *world, c *ct) { c.HA.Stale = true }, "container/101/standby:20", "maximum lag"},
 		"in the trash": {

@@ -31,6 +31,7 @@ type Checkpointer struct {
 	rootFS     *RootFS
 	resources  *resources
 	sessions   *session.Manager
+	prover     *prover
 	machine    machine
 	waits      *sync.Map // CTID -> runtime.Waits, from Freeze to Thaw
 
@@ -38,8 +39,8 @@ type Checkpointer struct {
 	watched sync.Map // CTID -> result of criu.Watching, from BeginCheckpoint to Freeze
 }
 
-// SaveMemory writes the memory of a frozen container to a new directory and syncs it. The container stays frozen
-// throughout.
+// SaveMemory writes the memory of a frozen container to a new directory, syncs it, and proves it by a trial restore.
+// The container stays frozen throughout. Once the memory is written, the end of ctx makes the call return at once.
 func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images string) error {
 	found, err := c.scanner.ExecProcesses(s.ID)
 	if err != nil {
@@ -103,7 +104,12 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 	if thawed, err := c.AssertFrozen(ctx, s.ID); err != nil || thawed {
 		return errors.Join(err, fmt.Errorf("container %d was thawed while its memory was written", s.ID))
 	}
-	return atomicfile.SyncFS(images)
+
+	synced := wait.Async(func() error { return atomicfile.SyncFS(images) })
+	if err := c.prover.prove(ctx, s, root, images); err != nil {
+		return err
+	}
+	return synced()
 }
 
 // MemoryDir returns the directory for the memory of a suspended container. Renaming a complete checkpoint to it marks

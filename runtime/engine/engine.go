@@ -126,9 +126,10 @@ func New(c Config) (e Engine) {
 	}
 	e.Execer = &Execer{guests: guests, dir: dir, oci: c.OCI, cgroups: freezer, disks: c.Disks, sessions: sessions}
 	e.Updater = &Updater{oci: c.OCI, cgroups: c.Cgroups, network: c.Network, disks: c.Disks, rootFS: e.RootFS}
+	prover := &prover{dir: dir, oci: c.OCI, cgroups: freezer.Cgroups, network: c.Network, criu: c.Checkpoints}
 	resources := &resources{
 		oci: c.OCI, cgroups: c.Cgroups, network: c.Network, roots: c.Roots, sessions: sessions, waits: waits,
-		stats: e.Stats,
+		stats: e.Stats, prover: prover,
 	}
 	e.Directories = &Directories{
 		dir: dir, roots: c.Roots, layers: c.Stash, volumes: c.Volumes, network: c.Network, criu: c.Checkpoints,
@@ -137,7 +138,7 @@ func New(c Config) (e Engine) {
 	e.Checkpointer = &Checkpointer{
 		dir: dir, oci: c.OCI, cgroups: freezer, network: c.Network, criu: c.Checkpoints, inspector: e.Inspector,
 		scanner: scanner, identities: identities, rootFS: e.RootFS, resources: resources, sessions: sessions,
-		waits: waits, machine: machine,
+		waits: waits, machine: machine, prover: prover,
 	}
 	restorer := &restorer{
 		oci: c.OCI, cgroups: c.Cgroups, network: c.Network, criu: c.Checkpoints, rootFS: e.RootFS,
@@ -183,6 +184,7 @@ func (h *Host) Setup(ctx context.Context) error {
 	if err := os.MkdirAll(string(h.dir), 0o711); err != nil {
 		return fmt.Errorf("failed to create the container directory: %w", err)
 	}
+	_ = h.checkpointer.prover.removeAll() // the next trial of that container tries again, and reports the error
 	if err := errors.Join(h.identities.reserveAll(), h.checkpointer.endPauses(ctx)); err != nil {
 		return err
 	}

@@ -60,18 +60,24 @@ func (c *Checkpointer) saveNetworkState(s runtime.Spec, pid int, images string) 
 
 // restoreNetwork plugs in a container before its processes are restored and applies its saved network state. Unless
 // whole is set, it skips what the kernel refuses.
-func (r *restorer) restoreNetwork(s runtime.Spec, pid int, images string, whole bool) (err error) {
+func (r *restorer) restoreNetwork(s runtime.Spec, pid int, images string, whole bool) error {
 	if err := r.network.Plug(s.ID, pid, s.NICs, true); err != nil {
 		return err
 	}
-	var own runtime.NetworkState
-	if own.Settings, err = settingsImage.Read(images); err != nil {
-		return err
-	}
-	if own.Layout, err = layoutImage.Read(images); err != nil {
+	own, err := readNetworkState(images)
+	if err != nil {
 		return err
 	}
 	return r.network.RestoreState(s.ID, pid, s.NICs, own, whole)
+}
+
+// readNetworkState omits the firewall, which a restore applies later.
+func readNetworkState(images string) (own runtime.NetworkState, err error) {
+	if own.Settings, err = settingsImage.Read(images); err != nil {
+		return own, err
+	}
+	own.Layout, err = layoutImage.Read(images)
+	return own, err
 }
 
 // restoreFirewall applies the saved firewall of a container and the connections that it tracks.

@@ -19,6 +19,7 @@ type resources struct {
 	roots    runtime.Roots
 	sessions *session.Manager
 	stats    *Stats
+	prover   *prover
 	waits    *sync.Map // CTID -> runtime.Waits, from Freeze to Thaw
 }
 
@@ -62,6 +63,7 @@ func (r *resources) release(ctx context.Context, id int) error {
 	if err := errors.Join(r.network.Close(id), r.cgroups.KillAll(ctx, id)); err != nil {
 		return fmt.Errorf("failed to kill container %d: %w", id, err)
 	}
+	r.prover.wait(id)
 	unplugged := wait.Async(func() error { return r.network.Unplug(id) }) // it mostly waits for the kernel
 	err := errors.Join(r.oci.Forget(id), r.stats.reset(id, r.cgroups.Remove), unplugged(), r.roots.Unmount(id))
 	if err != nil {

@@ -42,8 +42,8 @@ func (su *Suspender) Suspension(id int) (runtime.Suspension, error) {
 	return "", nil
 }
 
-// Suspend writes the memory of a running container to disk and kills its processes (idempotent). After an error the
-// container keeps running, unless the error is runtime.ErrBroken.
+// Suspend writes the memory of a running container to disk and kills its processes (idempotent). After an error,
+// such as runtime.ErrTrialFailed, the container keeps running, unless the error is runtime.ErrBroken.
 func (su *Suspender) Suspend(ctx context.Context, s runtime.Spec) error {
 	return su.suspend(ctx, s, func() error { return nil }, func(string) error { return nil })
 }
@@ -67,6 +67,7 @@ func (su *Suspender) suspend(
 	if err := su.checkpointer.ClearImages(ctx, images); err != nil {
 		return err
 	}
+	finish := context.WithoutCancel(ctx) // the end of ctx must not leave the container frozen
 	for _, step := range []func() error{
 		func() error { return su.checkpointer.Freeze(ctx, s.ID) },
 		frozen,
@@ -76,10 +77,10 @@ func (su *Suspender) suspend(
 		func() error { return renameSynced(images, filepath.Join(dir, memory)) },
 	} {
 		if err := step(); err != nil {
-			return errors.Join(err, su.checkpointer.Thaw(ctx, s), su.checkpointer.ClearImages(ctx, images))
+			return errors.Join(err, su.checkpointer.Thaw(finish, s), su.checkpointer.ClearImages(finish, images))
 		}
 	}
-	return su.resources.release(ctx, s.ID)
+	return su.resources.release(finish, s.ID)
 }
 
 // resume restores a suspended container and lets it run. After a failure the saved memory is kept, unless the processes
@@ -130,6 +131,9 @@ func (su *Suspender) RestoreHeld(ctx context.Context, s runtime.Spec, images str
 		if err = errors.Join(su.resources.release(ctx, s.ID), su.criu.WaitForCRIU(ctx, images)); err == nil {
 			err = su.restoreFrozen(ctx, s, images)
 		}
+	}
+	if err != nil && ctx.Err() == nil {
+		_ = checkpoint.KeepFailedRestore(su.dir.container(s.ID), images, err) // the error has the cause
 	}
 	return errors.Join(err, su.criu.WaitForCRIU(ctx, images))
 }

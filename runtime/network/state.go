@@ -99,14 +99,27 @@ func (t *transfer) SaveState(id, pid int, nics []runtime.NIC) (own runtime.Netwo
 	return own, err
 }
 
+// savedState is a decoded runtime.NetworkState without its firewall.
+type savedState struct {
+	layout
+	settings map[string]string
+}
+
+func decodeState(id int, own runtime.NetworkState) (*savedState, error) {
+	var saved savedState
+	for b, to := range map[*[]byte]any{&own.Settings: &saved.settings, &own.Layout: &saved.layout} {
+		if err := json.Unmarshal(*b, to); err != nil && *b != nil {
+			return nil, fmt.Errorf("failed to decode the network state of container %d: %w", id, err)
+		}
+	}
+	return &saved, nil
+}
+
 // RestoreState implements runtime.Network.
 func (t *transfer) RestoreState(id, pid int, nics []runtime.NIC, own runtime.NetworkState, whole bool) error {
-	var set map[string]string
-	var l layout
-	for b, to := range map[*[]byte]any{&own.Settings: &set, &own.Layout: &l} {
-		if err := json.Unmarshal(*b, to); err != nil && *b != nil {
-			return fmt.Errorf("failed to decode the network state of container %d: %w", id, err)
-		}
+	l, err := decodeState(id, own)
+	if err != nil {
+		return err
 	}
 	if err := errors.Join(t.steering.Replace(nics, l.Anchors), t.steering.RestoreClients(nics, l.Clients),
 		t.rules.AllowExchanges(id, nics, l.Exchanges)); err != nil {
@@ -120,8 +133,13 @@ func (t *transfer) RestoreState(id, pid int, nics []runtime.NIC, own runtime.Net
 	if err := t.tunnels.hold(id, pid, l.Tunnels(now)); err != nil {
 		return fmt.Errorf("failed to keep the WireGuard keys of container %d: %w", id, err)
 	}
+	return t.writeState(id, pid, nics, l, whole)
+}
+
+// writeState applies the part of the state that is inside the container's namespace.
+func (t *transfer) writeState(id, pid int, nics []runtime.NIC, l *savedState, whole bool) error {
 	return InNamespace(pid, func() error {
-		if err := t.reportLost(id, l.Write(set, func() error { return configure(nics) }), whole); err != nil {
+		if err := t.reportLost(id, l.Write(l.settings, func() error { return configure(nics) }), whole); err != nil {
 			return err
 		}
 		if l.ConfigHash != "" && l.ConfigHash != configHash(nics) { // the NICs changed while it was suspended

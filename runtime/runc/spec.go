@@ -175,7 +175,7 @@ func (r *Runc) mounts(s runtime.Spec, root, cgroup string) []specs.Mount {
 		{Destination: "/proc", Type: "proc", Source: "proc", Options: safe},
 		{Destination: "/dev", Type: "bind", Source: runtime.DevMountPoint(root), Options: []string{"bind", "nosuid"}},
 		{
-			Destination: "/dev/pts", Type: "bind", Source: r.terminalsDir(s.ID),
+			Destination: runtime.TerminalsPath, Type: "bind", Source: r.terminalsDir(s.ID),
 			Options: []string{"bind", "nosuid", "noexec"},
 		},
 		memoryMount("/dev/shm", s.Limits.RAM/2, "mode=1777"),

@@ -33,7 +33,11 @@ func (r *Runc) mountTerminals(s runtime.Spec) error {
 	if err := r.unmountTerminals(s.ID); err != nil {
 		return err
 	}
-	dir := r.terminalsDir(s.ID)
+	return r.MountTerminals(s, r.terminalsDir(s.ID))
+}
+
+// MountTerminals implements runtime.OCI.
+func (*Runc) MountTerminals(s runtime.Spec, dir string) error {
 	owner := int(s.UIDBase)
 	options := fmt.Sprintf("newinstance,ptmxmode=0666,mode=0620,gid=%d,max=%d", owner+ttyGroup, maxTerminals)
 	err := os.MkdirAll(dir, 0o711)

@@ -231,7 +231,7 @@ func (cc *Controller) AwaitTask(ctx context.Context, op *cluster.Operation) erro
 		if strings.HasSuffix(ended.Error, cluster.ProcessesEnded) {
 			hint = "its files and settings were not changed"
 		}
-		return api.Errorf(api.CodeFailed, hint, "the %s of %s failed: %s", op.Kind, ref, ended.Error)
+		return api.Errorf(codeOfFailure(ended.Error), hint, "the %s of %s failed: %s", op.Kind, ref, ended.Error)
 	}
 	return nil
 }

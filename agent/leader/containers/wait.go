@@ -10,10 +10,19 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // Condition reports whether a wait for a container is over. c is nil if the container no longer exists.
 type Condition func(c *cluster.Container) (done bool, err error)
+
+// codeOfFailure classifies the error that a host has reported. After a trial restore, nothing has changed.
+func codeOfFailure(message string) api.Code {
+	if runtime.IsTrialFailure(message) {
+		return api.CodeRefused
+	}
+	return api.CodeFailed
+}
 
 // Reached returns a Condition that holds once the container is in the state want. The Condition returns an error if the
 // container fails or another state is requested.
@@ -29,7 +38,7 @@ func Reached(want cluster.Desired) Condition {
 		exited := c.State == cluster.Stopped && cluster.Finished(c.State, c.Detail)
 		switch {
 		case want == cluster.WantSuspended && c.Desired == cluster.WantRunning && c.Detail != "":
-			return true, api.Errorf(api.CodeFailed, "it is still running", "failed to suspend %s: %s", c.Ref(),
+			return true, api.Errorf(codeOfFailure(c.Detail), "it is still running", "failed to suspend %s: %s", c.Ref(),
 				strings.TrimPrefix(c.Detail, peer.NotSuspended))
 		case want == cluster.WantRunning && c.Desired != want && exited:
 			return true, nil

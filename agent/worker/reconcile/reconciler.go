@@ -51,6 +51,7 @@ type Reconciler struct {
 	Spec      worker.SpecFunc
 	Timing    config.Timing
 	Log       *slog.Logger
+	Record    func(cluster.TimelineEvent)
 	// Admit sets the host's memory aside for a start until done is called, which is also due after an error. It may
 	// put other containers to sleep through SleepSteps.
 	Admit func(*cluster.Container) (done func(), err error)

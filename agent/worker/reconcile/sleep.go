@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
@@ -97,7 +98,11 @@ func (ss *SleepSteps) Sleep(ctx context.Context, id int, idle func(runtime.Activ
 		err = rc.Sleeper.Sleep(ctx, want, c.Epoch, idle)
 		if errors.Is(err, runtime.ErrBroken) {
 			a.Epoch-- // triggers a restart, as after any fault
-			return errors.Join(err, rc.Lifecycle.Kill(ctx, id), rc.Applied.Record(id, a))
+			return errors.Join(err, rc.Lifecycle.Kill(context.WithoutCancel(ctx), id), rc.Applied.Record(id, a))
+		}
+		if errors.Is(err, runtime.ErrTrialFailed) {
+			ss.reportRefusal(ctx, c, err)
+			return err
 		}
 		record, _, unknown := rc.Sleeper.Sleeping(id)
 		if record == nil {
@@ -108,6 +113,29 @@ func (ss *SleepSteps) Sleep(ctx context.Context, id int, idle func(runtime.Activ
 		return errors.Join(err, rc.Applied.Record(id, a))
 	})
 }
+
+// reportRefusal records why a container stays awake. The host tries again from time to time, and reports only a new
+// reason. It does not insist, because there may be no leader.
+func (ss *SleepSteps) reportRefusal(ctx context.Context, c *cluster.Container, failure error) {
+	rc := ss.rc
+	why := runtime.Explain(failure, rc.Host)
+	if c.Detail == notAsleep+why {
+		return
+	}
+	rc.Record(c.NewEvent(cluster.TypeTaskFailed, "was not put to sleep", why))
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	_, err := rc.commitReport(ctx, state.ReportContainer{
+		ID: c.ID, Host: rc.Host, Generation: c.Generation, State: cluster.Running,
+		Detail: notAsleep + why, CheckpointFailure: why,
+	})
+	if err != nil {
+		rc.Log.Warn("failed to report why a container stays awake", "container", c.ID, "error", err)
+	}
+}
+
+// notAsleep begins the detail of a container whose sleep was refused.
+const notAsleep = "not put to sleep: "
 
 // maySleep reports whether a container runs as desired, and no other work comes before a sleep.
 func maySleep(host string, c *cluster.Container, l observedState) bool {
@@ -308,7 +336,7 @@ func (ss *SleepSteps) bootInstead(ctx context.Context, c *cluster.Container, was
 	if err := rc.Suspender.DropMemory(ctx, c.ID); err != nil {
 		return err
 	}
-	fault := "restarted from disk: its saved memory could not be restored: " + runtime.Explain(why, rc.Host)
+	fault := cluster.WakeLostMemory + runtime.Explain(why, rc.Host)
 	if err := ss.boot.launch(ctx, c, "", applied.Unreported{Pending: true, Fault: fault}); err != nil {
 		return err
 	}
@@ -318,6 +346,18 @@ func (ss *SleepSteps) bootInstead(ctx context.Context, c *cluster.Container, was
 		}
 	}
 	return ss.endStandIn(ctx, c.ID, c)
+}
+
+// turnOff ends the automatic sleep of a container whose wake had to boot, because the next wake could fail too.
+func (ss *SleepSteps) turnOff(ctx context.Context, c *cluster.Container) error {
+	if c.SleepAfter == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, ss.rc.Timing.Quorum)
+	defer cancel()
+	never := cluster.Values{"sleep_after": cluster.Millis(0)}
+	_, err := ss.rc.Store.Commit(ctx, state.SetContainer{ID: c.ID, Values: never})
+	return err
 }
 
 // endStandIn takes the record of the container, which is nil if there is none.

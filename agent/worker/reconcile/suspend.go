@@ -34,6 +34,7 @@ func (rc *Reconciler) suspend(ctx context.Context, c *cluster.Container) error {
 		return err
 	}
 	rc.Log.Error("failed to suspend a container", "container", c.ID, "error", err)
+	rc.Record(c.NewEvent(cluster.TypeTaskFailed, "was not suspended", runtime.Explain(err, rc.Host)))
 	a := applied.State{Generation: c.Generation, Epoch: c.Epoch, Limits: c.Limits}
 	if errors.Is(err, runtime.ErrBroken) {
 		if err := rc.Lifecycle.Kill(ctx, c.ID); err != nil {

@@ -1,6 +1,7 @@
 package sleep
 
 import (
+	"context"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -11,7 +12,8 @@ import (
 type entry struct {
 	watch
 	sessions    int
-	falling     bool // it is falling asleep
+	falling     bool                    // it is falling asleep
+	interrupt   context.CancelCauseFunc // ends its latest attempt to fall asleep; may be nil
 	waking      *wakeCall
 	admitted    bool      // the host's memory is set aside for its wake or start
 	yielding    bool      // it falls asleep for the client of another container, and its timers must wait

@@ -217,8 +217,13 @@ func (k *Manager) sleep(ctx context.Context, c *cluster.Container, requested boo
 		k.with(c.ID, func(e *entry) { err = e.confirmIdle(time.Now(), a, requested) })
 		return err
 	}
-	err := k.checkpoint(ctx, c.ID, requested, idle)
-	if errors.Is(err, runtime.ErrWanted) {
+	// A client does not wait for the trial restore.
+	attempt, interrupt := context.WithCancelCause(ctx)
+	defer interrupt(nil)
+	k.with(c.ID, func(e *entry) { e.interrupt = interrupt })
+	err := k.checkpoint(attempt, c.ID, requested, idle)
+	interrupted := errors.Is(err, context.Canceled) && ctx.Err() == nil
+	if interrupted || errors.Is(err, runtime.ErrWanted) {
 		err = activeError(runtime.ErrWanted.Error() + " while it was falling asleep")
 	}
 	k.with(c.ID, func(e *entry) {

@@ -63,6 +63,9 @@ func (k *Manager) wake(id int, cause string, planned bool) (call *wakeCall) {
 	since := time.Now()
 	first := false
 	k.with(id, func(e *entry) {
+		if e.interrupt != nil {
+			e.interrupt(runtime.ErrWanted)
+		}
 		first = e.mayBeginWake(since, planned)
 		if first {
 			e.waking = &wakeCall{done: make(chan struct{}), cause: cause, since: since, planned: planned}

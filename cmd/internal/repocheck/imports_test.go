@@ -199,8 +199,8 @@ func rules() []rule {
 		},
 		{
 			"runtime/engine/...", append(system, "runtime/engine/...", "runtime/checkpoint",
-				"runtime/checkpoint/openfiles", "runtime/files/rootdir", "runtime/rootfs/nested",
-				"runtime/rootfs/guest"),
+				"runtime/checkpoint/openfiles", "runtime/checkpoint/trial", "runtime/files/rootdir",
+				"runtime/rootfs/nested", "runtime/rootfs/guest"),
 			"the engine knows adapters only through interfaces",
 		},
 		{"runtime/...", libraries, adapter},

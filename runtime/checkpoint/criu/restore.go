@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/files"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
@@ -60,7 +61,7 @@ func (r *restore) run() (int, error) {
 
 	resp, err := r.session.do(rpc.CriuReqType_RESTORE, r.options, r.notified)
 	if err != nil {
-		err = withLogCause(err, filepath.Join(r.images, "restore.log"))
+		err = withLogCause(err, filepath.Join(r.images, checkpoint.RestoreLog))
 		if r.session.failed {
 			return 0, markFailure(runtime.ErrRestoreFailed, err)
 		}
@@ -95,7 +96,7 @@ func restoreOptions(ct runtime.Checkpoint, images *os.File) (*rpc.CriuOpts, erro
 	if err != nil {
 		return nil, err
 	}
-	o, err := commonOptions(ct, images, "restore.log")
+	o, err := commonOptions(ct, images, checkpoint.RestoreLog)
 	if err != nil {
 		return nil, err
 	}

@@ -27,6 +27,8 @@ const (
 	Inventory Magic = 0x58313116
 	IPC       Magic = 0x53115007
 	Memory    Magic = 0x57492820
+	Mounts    Magic = 0x55563928
+	Pagemap   Magic = 0x56084025
 	Remap     Magic = 0x59133954
 	UTS       Magic = 0x54473203
 )
@@ -89,6 +91,16 @@ func (m Magic) ReadOne(file string) (Message, error) {
 		err = Invalid(file)
 	}
 	return entry, err
+}
+
+// ReadAll returns the entries of an image that CRIU has written on this host.
+func (m Magic) ReadAll(file string) ([]Message, error) {
+	b, err := os.ReadFile(file)
+	entries, ok := m.Decode(b)
+	if err == nil && !ok {
+		err = Invalid(file)
+	}
+	return entries, err
 }
 
 // Write writes an image with these entries.

@@ -55,6 +55,15 @@ func (m Message) Bytes(field Field) (v Message) {
 	return v
 }
 
+// All returns the values of a repeated length-delimited field.
+func (m Message) All(field Field) (values []Message) {
+	m.Within(field, func(b Message) Message {
+		values = append(values, b)
+		return nil
+	})
+	return values
+}
+
 // Within returns a copy with change applied to each embedded message in a field.
 func (m Message) Within(field Field, change func(Message) Message) (out Message) {
 	m.each(func(number Field, kind protowire.Type, whole, value []byte) {

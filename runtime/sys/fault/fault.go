@@ -49,7 +49,7 @@ var ErrInjected = errors.New("injected failure")
 
 // Injector reads its instructions from a directory. A file named after a failpoint holds an action and optionally the
 // number of the pass that triggers it: "kill 3". The file triggers once: it gets the suffix Reached before the action
-// runs.
+// runs. With "always" instead of a number, it triggers at every pass until the test removes it.
 type Injector struct {
 	Host string // name of the host, for Mark
 
@@ -107,6 +107,9 @@ func (in *Injector) take(point string) (Action, error) {
 		return "", fmt.Errorf("failed to read the action for %s: %w", point, err)
 	}
 	action, passage, more := strings.Cut(string(bytes.TrimSpace(b)), " ")
+	if passage == "always" {
+		return Action(action), nil
+	}
 	if n, err := strconv.Atoi(passage); err != nil && more {
 		return "", fmt.Errorf("failed to read the action for %s: %w", point, err)
 	} else if n > 1 {

@@ -32,6 +32,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
 	"github.com/vzcluster/vzcluster/runtime/cgroup/procview"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/criu"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/disk/anondev"
@@ -283,6 +284,7 @@ func hostDeps(
 	deps.KernelLacks = cluster.NewKernelFeatures(c.KernelLacks)
 	deps.Resolver = resolver(cfg, fillers.sockets, log)
 	deps.NetworkReconciler = nics.Reconciler()
+	deps.FailedRestores = func() map[string]string { return checkpoint.FailedRestores(containers) }
 	fillers.network = nics
 	var hook migrate.Hook
 	tracer := newTracer(log)

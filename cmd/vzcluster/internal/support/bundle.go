@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"maps"
+	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -44,6 +45,9 @@ func (b *bundle) addHost(dir string, d *api.Diagnostics) {
 	b.addJSON(dir+"/doctor.json", d.Doctor)
 	if d.Config != nil {
 		b.addJSON(dir+"/config.json", d.Config)
+	}
+	for id, text := range d.FailedRestores {
+		b.addText(dir+"/restore-"+url.PathEscape(id)+".log", text)
 	}
 	for name, text := range map[string]string{"/metrics.txt": d.Metrics, "/agent.log": d.Log} {
 		if text != "" {

@@ -188,13 +188,21 @@ func Restore(ct runtime.Checkpoint, images string) (limitsMemory bool, limit fun
 			return false, nil, err
 		}
 	}
-	limitsMemory = slices.ContainsFunc(cgroups, func(c subCgroup) bool {
-		return c.LimitsMemory || c.Limits["memory.max"] != "" || c.Limits["memory.high"] != ""
-	})
+	limitsMemory = slices.ContainsFunc(cgroups, subCgroup.hasMemoryLimit)
 	if !checkpoint.Unified(ct) {
 		return limitsMemory, func() error { return nil }, nil
 	}
 	return limitsMemory, func() error { return each("", limitSubCgroup) }, nil
+}
+
+// LimitsMemory reports whether a cgroup that Save has saved limits memory.
+func LimitsMemory(images string) (bool, error) {
+	cgroups, err := subCgroupsImage.Read(images)
+	return slices.ContainsFunc(cgroups, subCgroup.hasMemoryLimit), err
+}
+
+func (c subCgroup) hasMemoryLimit() bool {
+	return c.LimitsMemory || c.Limits["memory.max"] != "" || c.Limits["memory.high"] != ""
 }
 
 // createSubCgroup creates one cgroup, whose parent must exist. It sets the owners immediately: processes have cgroup

@@ -30,8 +30,8 @@ var deletedImage = checkpoint.File[[]deletedFile]{
 	Validate: validateDeleted,
 }
 
-// tempPrefix begins the name that a deleted file has during a restore.
-const tempPrefix = ".vz-deleted-"
+// TempPrefix begins the name that a deleted file has during a restore.
+const TempPrefix = ".vz-deleted-"
 
 // deletedFile describes a deleted file in a store. Paths are relative to the store.
 type deletedFile struct {

@@ -111,7 +111,7 @@ func (d *deletedDump) add(l procLink, byInode map[inodeID][]deletedFile) error {
 	i := slices.IndexFunc(known, func(f deletedFile) bool { return f.Store == s.Path && f.Path == rawPath(inStore) })
 	if i < 0 {
 		_, dir, _ := d.table.storeOf(m, view.existingParent(rel))
-		f := describeDeleted(&st, s.Path, inStore, path.Join(dir, tempPrefix+rand.Text()))
+		f := describeDeleted(&st, s.Path, inStore, path.Join(dir, TempPrefix+rand.Text()))
 		if err := d.findContents(&f, l, s, known, linked, st.Ino); err != nil {
 			return err
 		}

@@ -98,7 +98,7 @@ func (g ghostNames) choose(ghost uint64, mountID int, name string) string {
 			return name
 		}
 	}
-	return path.Join(dir, tempPrefix+rand.Text())
+	return path.Join(dir, TempPrefix+rand.Text())
 }
 
 func (g ghostNames) open(mountID int, name string) (view tree, m proc.Mount, rel string, ok bool) {

@@ -35,6 +35,7 @@ var undoLog = checkpoint.File[[]undoRecord]{
 type Deleted struct {
 	images   string
 	uid      uint32 // of the container's root, on the host
+	trial    bool   // the files need no contents, and not their old names
 	files    []deletedFile
 	stores   map[string]tree             // by deletedFile.Store
 	records  []undoRecord                // one for each of files; nil until all are created
@@ -57,7 +58,10 @@ type pathState struct {
 // CreateDeleted creates the deleted files of a checkpoint under their temporary names. It first undoes what an
 // interrupted restore has left. Unless it fails, the caller must call Finish.
 func CreateDeleted(ct runtime.Checkpoint, images string) (*Deleted, error) {
-	r := &Deleted{images: images, uid: ct.UID, stores: map[string]tree{}, dirTimes: map[[2]string]unix.Timespec{}}
+	r := &Deleted{
+		images: images, uid: ct.UID, trial: ct.Trial,
+		stores: map[string]tree{}, dirTimes: map[[2]string]unix.Timespec{},
+	}
 	if err := deletedImage.ReadInto(images, &r.files); err != nil {
 		return nil, fmt.Errorf("failed to read the list of deleted files: %w", err)
 	}
@@ -121,7 +125,7 @@ func (f deletedFile) valid() bool {
 	if f.Link != "" && !clean(f.Link) {
 		return false
 	}
-	if !strings.HasPrefix(path.Base(string(f.Temp)), tempPrefix) {
+	if !strings.HasPrefix(path.Base(string(f.Temp)), TempPrefix) {
 		return false
 	}
 
@@ -203,6 +207,9 @@ func (r *Deleted) createRegular(dir int, name string, i int) error {
 		return err
 	}
 	file := os.NewFile(uintptr(fd), name)
+	if r.trial {
+		return errors.Join(file.Truncate(r.files[i].Size), file.Close())
+	}
 	err = contentsImage(i).ReadInto(r.images, &fileData{file, r.files[i].Size})
 	return errors.Join(err, file.Close())
 }
@@ -241,7 +248,7 @@ func (r *Deleted) setAttributes(dir tree, name string, f deletedFile) error {
 // Opened says that restored processes use the files. The error wraps runtime.ErrFilesChanged.
 func (r *Deleted) Finish(opened bool) error {
 	defer r.close()
-	if len(r.files) == 0 {
+	if len(r.files) == 0 || r.trial {
 		return nil
 	}
 	if opened {

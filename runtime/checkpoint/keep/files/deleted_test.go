@@ -27,8 +27,8 @@ func updatedRoot(t *testing.T, more ...deletedFile) (ct runtime.Checkpoint, imag
 	must(t, os.Mkdir(filepath.Join(ct.Root, "lib"), 0o755))
 	must(t, os.WriteFile(filepath.Join(ct.Root, "lib/libc\xff.so"), []byte("new"), 0o644))
 	files := append([]deletedFile{
-		{Path: "lib/libc\xff.so", Temp: "lib/" + tempPrefix + "a"},
-		{Path: "lib/jre/bin/java", Temp: "lib/" + tempPrefix + "b"},
+		{Path: "lib/libc\xff.so", Temp: "lib/" + TempPrefix + "a"},
+		{Path: "lib/jre/bin/java", Temp: "lib/" + TempPrefix + "b"},
 	}, more...)
 	old := filepath.Join(t.TempDir(), "old")
 	must(t, os.WriteFile(old, []byte("old"), 0o644))
@@ -108,12 +108,12 @@ func TestARestoreThatLosesAFileFails(t *testing.T) {
 
 func TestDeletedFilesStayInsideTheRoot(t *testing.T) {
 	for name, f := range map[string]deletedFile{
-		"above":             {Path: "../x", Temp: "../" + tempPrefix},
-		"absolute":          {Path: "/x", Temp: "/" + tempPrefix},
-		"through a symlink": {Path: "out/x", Temp: "out/" + tempPrefix},
-		"link to outside":   {Path: "x", Temp: tempPrefix, Link: "out/file"},
+		"above":             {Path: "../x", Temp: "../" + TempPrefix},
+		"absolute":          {Path: "/x", Temp: "/" + TempPrefix},
+		"through a symlink": {Path: "out/x", Temp: "out/" + TempPrefix},
+		"link to outside":   {Path: "x", Temp: TempPrefix, Link: "out/file"},
 		"a name in use":     {Path: "lib/x", Temp: "lib/libc\xff.so"},
-		"unrelated paths":   {Path: "x", Temp: "lib/" + tempPrefix},
+		"unrelated paths":   {Path: "x", Temp: "lib/" + TempPrefix},
 	} {
 		t.Run(name, func(t *testing.T) {
 			ct, images := updatedRoot(t, f)

@@ -53,12 +53,17 @@ func (m *outgoing) tryCopy(ctx context.Context) error {
 	if err := m.Hook.at(FailpointSourceHello, m.op.ID); err != nil {
 		return err
 	}
+	// With very many descriptors, this takes longer than the target waits on a new connection.
+	source, err := m.describe()
+	if err != nil {
+		return err
+	}
 	if m.s == nil { // the connection broke
 		if err := m.dial(ctx); err != nil {
 			return err
 		}
 	}
-	if err := m.hello(); err != nil {
+	if err := m.hello(source); err != nil {
 		return err
 	}
 	m.clock.lap("hello")
@@ -120,18 +125,23 @@ func (m *outgoing) disconnect() {
 	}
 }
 
-// hello announces the operation and receives the checksums of the blocks that the target already has.
-func (m *outgoing) hello() (err error) {
-	msg := helloMsg{Level: cluster.CurrentLevel, Format: compression.Version, Operation: m.op.ID}
-	if m.Describe != nil {
-		offer, err := m.Describe(m.spec.ID, m.live)
-		offer.PostCopy = m.postCopy
-		if err != nil {
-			return err
-		}
-		msg.Source = &offer
-		m.need = offer.Need
+// describe returns what the target must know about this host and the container, or nil without a Describe.
+func (m *outgoing) describe() (*SourceInfo, error) {
+	if m.Describe == nil {
+		return nil, nil
 	}
+	offer, err := m.Describe(m.spec.ID, m.live)
+	if err != nil {
+		return nil, err
+	}
+	offer.PostCopy = m.postCopy
+	m.need = offer.Need
+	return &offer, nil
+}
+
+// hello announces the operation and receives the checksums of the blocks that the target already has.
+func (m *outgoing) hello(source *SourceInfo) (err error) {
+	msg := helloMsg{Level: cluster.CurrentLevel, Format: compression.Version, Operation: m.op.ID, Source: source}
 	m.closeDisks() // left open by a broken connection
 	// Read creates a missing disk, so it must follow Describe, which refuses a container that has lost one.
 	if m.disks, err = m.Copy.Read(m.spec, m.op.Volumes); err != nil {

@@ -22,17 +22,28 @@ func stopped(pids []int) (out []int) {
 	return out
 }
 
-// stopAgain turns the stop of each frozen process into a pending SIGSTOP. Its parent is notified as for any other stop.
+// stopAgain turns the stop of each frozen process into a pending signal. Its parent is notified as for any other stop.
 func stopAgain(pids []int) {
 	for _, pid := range pids {
 		at, err := proc.ReadFile(proc.Path(pid, "wchan"))
 		if err == nil && len(at) > 1 && !bytes.HasPrefix(at, []byte("do_signal_stop")) {
 			continue // it was continued before the freeze; a kernel without wchan reports "0"
 		}
+		signal := stopSignal(pid)
 		if unix.Kill(pid, unix.SIGCONT) == nil {
-			_ = unix.Kill(pid, unix.SIGSTOP) // it may have exited
+			_ = unix.Kill(pid, signal) // it may have exited
 		}
 	}
+}
+
+// stopSignal returns the signal that has stopped a process. The kernel forgets it when the parent has collected it.
+func stopSignal(pid int) unix.Signal {
+	stat, _ := proc.ReadStat(pid) // it may have exited
+	switch signal := unix.Signal(stat.ExitStatus); signal {
+	case unix.SIGTSTP, unix.SIGTTIN, unix.SIGTTOU:
+		return signal
+	}
+	return unix.SIGSTOP
 }
 
 // state returns the state letter of a process from /proc/PID/stat.

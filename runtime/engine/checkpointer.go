@@ -155,8 +155,8 @@ func (c *Checkpointer) ClearImages(ctx context.Context, images string) error {
 	return nil
 }
 
-// CRIU cannot dump a vfork, a unix connection that is not accepted yet, a line that the journal has not read, or an
-// unread inotify event. Busy servers are often in such a state for a moment, and for longer while the journal restarts.
+// CRIU cannot dump a vfork, a line that the journal has not read, or an unread inotify event. Busy servers are often in
+// such a state for a moment, and for longer while the journal restarts.
 // Freeze then thaws the container briefly and tries again.
 const (
 	freezeTries = 60                   // 3.5 s

@@ -82,12 +82,12 @@ func TestScanFindsCoveredFiles(t *testing.T) {
 	must(t, h.Lifecycle.Start(t.Context(), s))
 	h.run(`set -e; mkdir /open /cwd /exe /free; touch /open/f; cp /bin/busybox /exe/sleep
 		start() { setsid "$@" 999 </dev/null >/dev/null 2>&1 & until grep -q sleep /proc/$!/comm; do :; done; }
-		start sleep 3</open/f; start /exe/sleep; cd /cwd; start sleep`)
+		start sleep 3</open/f; start /exe/sleep; rm /exe/sleep; cd /cwd; start sleep`)
 	for _, c := range []struct{ dir, options, want string }{
 		{"/free", "rw", ""},
-		{"/open", "rw", "uses /open/f,"},
-		{"/cwd", "rw", "uses /cwd,"},
-		{"/exe", "rw", "uses /exe/sleep,"},
+		{"/open", "rw", ""},
+		{"/cwd", "rw", ""},
+		{"/exe", "rw", "uses /exe/sleep (deleted),"},
 		{"/dev", "rw", "uses /dev/null,"},
 		{"/dev", "noexec", "uses /dev/null,"},
 	} {

@@ -509,12 +509,6 @@ def hold(kind):
     elif kind == "lease":
         s = open(DIR + "/leased", "w")
         print("some text", file=s, flush=True), fcntl.fcntl(s, fcntl.F_SETLEASE, fcntl.F_WRLCK)
-    elif kind == "unaccepted":
-        become(1500)
-        s = unix_listener("slow"), connect("slow")
-    elif kind in ("early", "abandoned"):
-        s = unix_listener(kind + ".socket"), connect(kind + ".socket")
-        s[1].send(b"request"), kind == "early" or s[1].close()
     elif kind == "unixreset":
         s = socket.socketpair()
         s[0].send(b"a"), s[1].send(b"b"), s[1].close()

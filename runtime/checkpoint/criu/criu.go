@@ -23,6 +23,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/files"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/systemd"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
@@ -228,7 +229,9 @@ func withLogCause(err error, log string) error {
 func (c *Criu) Scan(r runtime.ScanRequest) (runtime.Scan, error) {
 	const timeout = 2 * time.Minute // a container may have a million descriptors
 	found, err := stall.Run(&c.stalls, r.Init, timeout, func() (runtime.Scan, error) {
-		return scan.Full(r, c.HasExtension)
+		found, err := scan.Full(r, c.HasExtension)
+		files.BlockUnreachable(&found, r.PIDs)
+		return found, err
 	})
 	if unusable := c.checkBuild(); unusable != nil {
 		scan.Block(&found, r.Init, runtime.Obstacle{

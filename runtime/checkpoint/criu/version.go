@@ -20,7 +20,8 @@ type version struct {
 // time or memory.
 func (v version) checkExtensions() error {
 	required := []string{
-		"counters", "devices", "jit", "mounts", "nodev", "sandbox", "stage", "streams", "tmpfs", "watches",
+		"counters", "devices", "hidden", "jit", "jobs", "mounts", "nodev", "orphans", "sandbox", "stage", "streams",
+		"tmpfs", "unaccepted", "watches",
 	}
 	missing := slices.DeleteFunc(required, func(name string) bool { return slices.Contains(v.extensions, name) })
 	if len(missing) > 0 {

@@ -2,6 +2,7 @@ package scan
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -56,7 +57,7 @@ func (t mountTree) cover(mount int, path string) string {
 	return ""
 }
 
-// coveredFiles finds the processes that use a file which a later mount hides. A restore opens files by their paths.
+// coveredFiles finds the processes that use a file which a later mount hides, and which a restore cannot reach.
 func (s *reader) coveredFiles() {
 	mounts := readMountTree(s.pids)
 	mapped := map[mappedFile]bool{}
@@ -77,14 +78,34 @@ func (s *reader) coveredFiles() {
 func (t mountTree) coverOfLink(pid int, link string) (path, cover string) {
 	path = proc.Link(pid, link)
 	var st unix.Statx_t
-	if unix.Statx(unix.AT_FDCWD, proc.Path(pid, link), unix.AT_STATX_DONT_SYNC, unix.STATX_MNT_ID, &st) != nil {
+	const wanted = unix.STATX_MNT_ID | unix.STATX_TYPE
+	if unix.Statx(unix.AT_FDCWD, proc.Path(pid, link), unix.AT_STATX_DONT_SYNC, wanted, &st) != nil {
 		return path, ""
 	}
 	m, known := t.byID[int(st.Mnt_id)]
 	if known && m.FSType == "proc" { // CRIU does not compare such a file with what its path leads to
 		return path, t.cover(m.ID, m.Mountpoint)
 	}
+	if known && t.isReachable(m, path, st.Mode) {
+		return path, ""
+	}
 	return path, t.cover(int(st.Mnt_id), path)
+}
+
+// isReachable reports whether CRIU's extension "hidden" can open a file of a mount, whatever hides it. The extension
+// starts from a covered directory, so the file needs a name in that directory.
+func (t mountTree) isReachable(m proc.Mount, path string, mode uint16) bool {
+	if strings.Contains(path, proc.Deleted) {
+		return false
+	}
+	switch mode & unix.S_IFMT {
+	case unix.S_IFDIR:
+		return true
+	case unix.S_IFREG, unix.S_IFIFO:
+		isMountedThere := func(other proc.Mount) bool { return other.Mountpoint == path }
+		return !isMountedThere(m) && !slices.ContainsFunc(t.children[m.ID], isMountedThere)
+	}
+	return false
 }
 
 // mappedFile identifies a file in a mount namespace.

@@ -24,11 +24,6 @@ func (Scanner) Unsettled(init int, pids []int) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("failed to list the sockets of process %d: %w", init, err)
 	}
-	for _, messages := range unread {
-		if !messages {
-			return true, nil
-		}
-	}
 	if len(unread) == 0 {
 		return false, nil
 	}

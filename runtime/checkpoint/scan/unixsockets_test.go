@@ -61,7 +61,7 @@ func connecting(t *testing.T, thread int) {
 		return
 	}
 	defer client.Close()
-	expect(true, "while it is not accepted")
+	expect(false, "while it is not accepted")
 	server, err := l.AcceptUnix()
 	if err != nil {
 		t.Error(err)

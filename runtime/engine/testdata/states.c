@@ -34,8 +34,11 @@ static void finish(const char *result) {
 	_exit(0);
 }
 
+// A state that is one of several reports to this pipe instead of creating /ready.
+static int ready_pipe = -1;
+
 static void await_checkpoints(void) {
-	close(creat("/ready", 0644));
+	if (write(ready_pipe, "", 1) < 0) close(creat("/ready", 0644));
 	while (access("/check", F_OK)) usleep(10000);
 }
 
@@ -493,7 +496,11 @@ static void sparse_memfd(void) {
 	CHECK(lseek(fd, 0, SEEK_END) == size && lseek(fd, 1 << 22, SEEK_DATA) >= (1L << 40) - (1 << 21));
 }
 
+#include "family.h"
+
 int main(int argc, char **argv) {
+	if (!strcmp(argv[1], "families")) in_families((void (*[])(void)){relatives, unaccepted, hidden_files}, 3);
+	if (!strcmp(argv[1], "unrestorable")) in_families((void (*[])(void)){unrestorable}, 1);
 	if (!strcmp(argv[1], "vfork")) in_vfork();
 	if (!strcmp(argv[1], "shared-code")) shared_code();
 	if (!strcmp(argv[1], "workers")) workers();

@@ -58,6 +58,15 @@ func Children(pid int) []int {
 	return appendNumbers(nil, Read(pid, "task/"+strconv.Itoa(pid)+"/children"))
 }
 
+// AllChildren lists the children of all threads of a process, including zombies.
+func AllChildren(pid int) (pids []int) {
+	threads, _ := Threads(pid) // it may have exited
+	for _, tid := range threads {
+		pids = appendNumbers(pids, Read(pid, "task/"+strconv.Itoa(tid)+"/children"))
+	}
+	return pids
+}
+
 // OwnChildren lists the children of all threads of this process, including zombies.
 func OwnChildren() (pids []int) {
 	threads, _ := OwnThreads()

@@ -24,7 +24,7 @@ type Stat struct {
 	Threads     int
 	Started     uint64          // clock ticks since boot
 	CPU         int             // on which it ran last
-	ExitStatus  unix.WaitStatus // of a zombie
+	ExitStatus  unix.WaitStatus // of a zombie; of a stopped process, the signal until its parent has collected it
 }
 
 // ReadStat reads the stat file of a process or thread. The result is zero after an error.

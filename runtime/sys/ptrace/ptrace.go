@@ -98,6 +98,9 @@ func (t *Thread) Call(number uintptr, args ...uintptr) (uintptr, error) {
 	return r.result(), nil
 }
 
+// TID returns the ID of the thread in the pid namespace of this process.
+func (t *Thread) TID() int { return t.tid }
+
 // Scratch returns the address, in the thread, of the memory that Write and Read use.
 func (t *Thread) Scratch() uintptr { return t.scratch }
 

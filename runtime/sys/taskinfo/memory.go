@@ -22,6 +22,7 @@ var structures = []string{
 	"socket", "sock_common", "sock", "sock_reuseport", "inet_connection_sock", "tcp_sock", "udp_sock", "packet_sock",
 	"inet_sock", "request_sock", "inet_request_sock", "tcp_request_sock", "inet_timewait_sock", "tcp_timewait_sock",
 	"sk_buff", "skb_shared_info", "tcp_skb_cb", "rb_node",
+	"unix_sock", "unix_skb_parms", "cred", "group_info", "pid", "upid",
 	"mm_struct", "kioctx_table", "kioctx", "aio_kiocb", "percpu_ref", "percpu_ref_data",
 	"tty_file_private", "tty_struct", "n_tty_data", "tty_port", "tty_buffer",
 	"fsnotify_group", "inotify_event_info", "super_block", "address_space",

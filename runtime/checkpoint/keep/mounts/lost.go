@@ -11,7 +11,7 @@ import (
 )
 
 // Lost describes a mount of one namespace that would show another file after a restore, or returns "". CRIU replaces a
-// deleted file with an empty one, and cannot dump the mount of a namespace.
+// deleted file with an empty one, cannot dump the mount of a namespace, and cannot restore that of a terminal.
 func Lost(all []proc.Mount) string {
 	served := slices.DeleteFunc(slices.Clone(all), func(m proc.Mount) bool {
 		return !strings.HasPrefix(m.FSType, "fuse")
@@ -19,6 +19,9 @@ func Lost(all []proc.Mount) string {
 	for _, m := range all {
 		if m.FSType == "nsfs" {
 			return `a namespace, as from "ip netns add", is mounted on its ` + m.Mountpoint
+		}
+		if m.FSType == "devpts" && m.Root != "/" && m.Root != "/ptmx" {
+			return "a single pseudo-terminal is mounted on its " + m.Mountpoint
 		}
 		source, deleted := strings.CutSuffix(m.Root, "//deleted")
 		isMask := path.Base(source) == "null" || strings.Contains(source, "/systemd/inaccessible/")

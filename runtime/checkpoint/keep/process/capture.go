@@ -233,6 +233,7 @@ func (r *reader) readFile(p *process, d proc.Descriptor, fd int) (err error) {
 		if peerIsRoot && s.datagram() && !r.unix.paired(s) {
 			f.Peer = nil
 		}
+		f.Unaccepted = r.checker.unaccepted[s.inode]
 		f.Reset = !s.datagram() && s.shutdown == receiveShutdown|sendShutdown && pollNow(fd)&unix.POLLERR != 0
 	}
 	if s := r.unixSocketOf(d); s != nil && s.unread && !s.listens() {

@@ -55,7 +55,8 @@ func checkOnce(container Container) ([]Obstacle, error) {
 	}
 	defer in.close()
 	c := &checker{inventory: in}
-	err = c.run(c.checkUnixSockets, c.checkStoredNamespaces, c.checkLeases, c.checkProcesses, c.checkRest)
+	err = c.run(c.checkUnixSockets, c.checkStoredNamespaces, c.checkLeases, c.checkProcesses, c.checkRest,
+		c.checkSessions, c.checkDumpable)
 	return c.found, err
 }
 
@@ -79,8 +80,9 @@ type checker struct {
 	found  []Obstacle
 
 	// The checks leave these for Capture.
-	datagrams   int                    // that are dropped
-	failures    map[string]tcp.Failure // by the link of the socket
+	datagrams   int                            // that are dropped
+	failures    map[string]tcp.Failure         // by the link of the socket
+	unaccepted  map[uint32][]waitingConnection // by the inode number of the listener
 	locks       map[*task][]lockLine
 	mappedLocks map[*task][]mappedLock
 	info        *taskinfo.Reader // nil if it cannot be loaded, which is an obstacle

@@ -27,9 +27,11 @@ func (c *checker) checkSocketFiles() error {
 	return nil
 }
 
+// openSocketFile is SIOCUNIXFILE, which returns a descriptor of the file that a unix socket is bound to.
+const openSocketFile = unix.SIOCPROTOPRIVATE
+
 func (c *checker) checkSocketFile(t *task, socket int, paired bool) error {
-	const openFile = unix.SIOCPROTOPRIVATE // SIOCUNIXFILE
-	file, err := unix.IoctlRetInt(socket, openFile)
+	file, err := unix.IoctlRetInt(socket, openSocketFile)
 	if err != nil {
 		return err
 	}

@@ -33,16 +33,11 @@ func (c *checker) checkUnixSockets() error {
 		if len(holders) == 0 || s.listens() {
 			continue
 		}
-		if !s.unread && !s.unaccepted() && !c.isOddPair(s) {
+		if !s.unread && !c.isOddPair(s) {
 			continue
 		}
 		h := holders[0]
 		err := h.with(func(fd int) error {
-			connectedByRoot := func() bool { return c.ownedByRoot(fd) && c.runsAsRoot(h.task) }
-			if s.unaccepted() && !connectedByRoot() {
-				c.transient(h.task,
-					"its connection over a unix socket is not accepted yet, and would get other credentials")
-			}
 			if c.isOddPair(s) {
 				peer, err := c.peerOf(fd)
 				peerIsUser := peer != nil && !peer.isRoot()
@@ -61,6 +56,9 @@ func (c *checker) checkUnixSockets() error {
 		}
 	}
 	if err := c.checkEmptyMessages(); err != nil {
+		return err
+	}
+	if err := c.checkUnaccepted(); err != nil {
 		return err
 	}
 	return c.checkUnixPending()
@@ -284,10 +282,4 @@ func attribute(b []byte, header int, want uint16) []byte {
 		}
 	}
 	return nil
-}
-
-func (c *checker) runsAsRoot(t *task) bool {
-	root := strconv.Itoa(int(c.UIDBase))
-	ids := slices.Concat(t.status.Words("Uid"), t.status.Words("Gid"))
-	return !slices.ContainsFunc(ids, func(id string) bool { return id != root })
 }

@@ -45,16 +45,6 @@ func (in *inventory) peerOf(fd int) (*identity, error) {
 	if cred.Uid == ^uint32(0) {
 		return nil, nil
 	}
-	inner := func(host uint32) uint32 {
-		if id, ok := in.innerID(host); ok {
-			return id
-		}
-		return nobody
-	}
-	id := &identity{UID: inner(cred.Uid), GID: inner(cred.Gid)}
-	if t := in.byPID[int(cred.Pid)]; t != nil {
-		id.PID = t.inner
-	}
 	groups, err := getOption(fd, unix.SOL_SOCKET, unix.SO_PEERGROUPS, make([]byte, 256))
 	if err == unix.ERANGE {
 		groups, err = getOption(fd, unix.SOL_SOCKET, unix.SO_PEERGROUPS, make([]byte, 4*maxGroups))
@@ -62,9 +52,24 @@ func (in *inventory) peerOf(fd int) (*identity, error) {
 	if err != nil {
 		return nil, fmt.Errorf("failed to read SO_PEERGROUPS: %w", err)
 	}
+	return new(in.identify(*cred, groups)), nil
+}
+
+// identify translates credentials of the host. Groups is an array of gid_t.
+func (in *inventory) identify(cred unix.Ucred, groups []byte) identity {
+	inner := func(host uint32) uint32 {
+		if id, ok := in.innerID(host); ok {
+			return id
+		}
+		return nobody
+	}
+	id := identity{UID: inner(cred.Uid), GID: inner(cred.Gid)}
+	if t := in.byPID[int(cred.Pid)]; t != nil {
+		id.PID = t.inner
+	}
 	for group := range slices.Chunk(groups, 4) {
 		id.Groups = append(id.Groups, inner(binary.NativeEndian.Uint32(group)))
 	}
 	slices.Sort(id.Groups)
-	return id, nil
+	return id
 }

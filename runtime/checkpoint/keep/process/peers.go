@@ -59,7 +59,7 @@ func restorePeers(in *inventory, rs *remotes, s *state) error {
 			return fmt.Errorf("process %d: restore the peer credentials of descriptor %d: %w", h.inner, h.fd, err)
 		}
 	}
-	return nil
+	return w.restoreUnaccepted(s) // last, because a client gets the credentials of its listener
 }
 
 func (w *peerWriter) restore(s *unixSocket) error {
@@ -74,7 +74,7 @@ func (w *peerWriter) restore(s *unixSocket) error {
 	if s.listens() {
 		return h.with(func(fd int) error { return w.listenAgain(fd, want, s.backlog) })
 	}
-	if s.unaccepted() { // the checks let it pass only if root has connected
+	if s.unaccepted() { // restoreUnaccepted replaces it
 		return nil
 	}
 	ends := []*unixSocket{s}
@@ -208,12 +208,6 @@ func (w *peerWriter) listener(socketType int, id, client identity) (listener, er
 
 // replace puts a new connection in the place of one whose second end may be closed. The first end reports the peer a.
 func (w *peerWriter) replace(ends []*unixSocket, a, b identity) error {
-	if w.watches == nil {
-		var err error
-		if w.watches, err = w.socketWatches(); err != nil {
-			return err
-		}
-	}
 	fresh, err := w.connect(ends[0].socketType, a, b)
 	defer closeAll(fresh)
 	if err == nil {
@@ -241,6 +235,12 @@ func (w *peerWriter) replace(ends []*unixSocket, a, b identity) error {
 }
 
 func (w *peerWriter) swap(ends []*unixSocket, fresh []int) error {
+	if w.watches == nil {
+		var err error
+		if w.watches, err = w.socketWatches(); err != nil {
+			return err
+		}
+	}
 	var old []int
 	defer func() { closeAll(old) }()
 	for i, end := range ends {

@@ -46,33 +46,26 @@ func pollNow(fd int) int16 {
 	}
 }
 
-// checkUnixPending finds urgent data, and the data that waits in the queue of a listener. CRIU reads neither.
+// checkUnixPending finds urgent data, and data before a pending error. CRIU reads neither.
 func (c *checker) checkUnixPending() error {
 	for _, s := range c.unix {
 		holders := c.holders[s.link()]
-		if len(holders) == 0 || s.datagram() {
+		if len(holders) == 0 || s.datagram() || s.listens() || !s.unread {
 			continue
 		}
 		h := holders[0]
-		switch {
-		case s.abandoned:
-			c.transient(h.task, "it has not accepted a unix connection whose client has closed it")
-		case s.unaccepted() && s.backlog > 0: // for a connection, that is the memory of the sent data
-			c.transient(h.task, "it has sent data over a unix connection that is not accepted yet")
-		case s.unread && !s.listens():
-			err := h.with(func(fd int) error {
-				events := pollNow(fd)
-				if events&unix.POLLPRI != 0 {
-					c.transient(h.task, "it has not read the urgent data on a unix socket")
-				}
-				if events&unix.POLLERR != 0 { // CRIU would fetch the error and fail
-					c.transient(h.task, "it has unread data on a unix connection that was reset")
-				}
-				return nil
-			})
-			if err != nil && !c.gone(err) {
-				return fmt.Errorf("process %d: %w", h.pid, err)
+		err := h.with(func(fd int) error {
+			events := pollNow(fd)
+			if events&unix.POLLPRI != 0 {
+				c.transient(h.task, "it has not read the urgent data on a unix socket")
 			}
+			if events&unix.POLLERR != 0 { // CRIU would fetch the error and fail
+				c.transient(h.task, "it has unread data on a unix connection that was reset")
+			}
+			return nil
+		})
+		if err != nil && !c.gone(err) {
+			return fmt.Errorf("process %d: %w", h.pid, err)
 		}
 	}
 	return nil

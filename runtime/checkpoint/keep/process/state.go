@@ -68,6 +68,8 @@ type file struct {
 	Failure    tcp.Failure       `json:"failure,omitempty"` // pending on a TCP socket
 	Reset      bool              `json:"reset,omitempty"`   // ECONNRESET is pending on a unix socket
 	Locks      queuedLocks       `json:"locks,omitempty"`
+
+	Unaccepted []waitingConnection `json:"unaccepted,omitempty"` // of a unix listener
 }
 
 func (s *state) save(images string) error {
@@ -109,6 +111,11 @@ func (p process) validate() error {
 func (f file) validate() error {
 	for _, m := range f.Groups {
 		if err := m.validate(); err != nil {
+			return err
+		}
+	}
+	for _, c := range f.Unaccepted {
+		if err := c.validate(); err != nil {
 			return err
 		}
 	}

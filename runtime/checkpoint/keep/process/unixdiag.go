@@ -42,8 +42,8 @@ type unixSocket struct {
 	state       uint8
 	name        string // it begins with a zero byte in the abstract namespace
 	unread      bool
-	abandoned   bool   // the client of a connection in the queue of this listener has closed its socket
-	backlog     uint32 // of a listener
+	clients     []uint32 // of the connections in the queue of a listener, in order; 0 for one that is closed
+	backlog     uint32   // of a listener
 	shutdown    uint8
 	reset       bool // set by a restore: it must get the pending error ECONNRESET
 }
@@ -116,7 +116,7 @@ func (all unixSockets) add(t *task) error {
 				s.backlog = binary.NativeEndian.Uint32(value[4:])
 			case attribute == clientsAttr: // their inode numbers
 				for inode := range slices.Chunk(value, 4) {
-					s.abandoned = s.abandoned || string(inode) == "\x00\x00\x00\x00"
+					s.clients = append(s.clients, binary.NativeEndian.Uint32(inode))
 				}
 			case attribute == shutdownAttr && len(value) == 1:
 				s.shutdown = value[0]
@@ -129,8 +129,8 @@ func (all unixSockets) add(t *task) error {
 	return nil
 }
 
-// UnreadUnixSockets returns the links of the unix sockets with a non-empty receive queue in the network namespaces of
-// processes. The value is true if the queue holds messages, and false if it holds connections.
+// UnreadUnixSockets returns the set of the links of the unix sockets with unread messages or unaccepted connections in
+// the network namespaces of processes.
 func UnreadUnixSockets(pids ...int) (map[string]bool, error) {
 	var members []*task
 	for _, pid := range pids {
@@ -140,7 +140,7 @@ func UnreadUnixSockets(pids ...int) (map[string]bool, error) {
 	unread := map[string]bool{}
 	for _, s := range all {
 		if s.unread {
-			unread[s.link()] = !s.listens() || s.datagram()
+			unread[s.link()] = true
 		}
 	}
 	return unread, err

@@ -340,21 +340,11 @@ func (q *queue) segment(at uint64) {
 
 // buffer adds the linear part, the pages and the chained buffers of a struct sk_buff. It returns the next position.
 func (q *queue) buffer(at uint64, position int64) int64 {
-	add := func(address, size uint64) {
+	chain := q.BufferPieces(at, func(address, size uint64) {
 		q.pieces = append(q.pieces, piece{address, position, int64(size)})
 		position += int64(size)
-	}
-	o := q.Load("sk_buff", at)
-	add(o.Get("sk_buff.data"), o.Get("sk_buff.len")-o.Get("sk_buff.data_len"))
-	shared := q.Load("skb_shared_info", o.Get("sk_buff.head")+o.Get("sk_buff.end"))
-	const fragmentSize = 16 // skb_frag_t: a page, a length and an offset. Their names differ between versions.
-	fragments := shared.Bytes("skb_shared_info.frags")
-	used := min(len(fragments), fragmentSize*int(shared.Get("skb_shared_info.nr_frags")))
-	for f := range slices.Chunk(fragments[:used], fragmentSize) {
-		native := binary.NativeEndian
-		add(q.Contents(native.Uint64(f))+uint64(native.Uint32(f[12:])), uint64(native.Uint32(f[8:])))
-	}
-	for next := shared.Get("skb_shared_info.frag_list"); next != 0 && q.more(); next = q.Follow(next, "sk_buff.next") {
+	})
+	for next := chain; next != 0 && q.more(); next = q.Follow(next, "sk_buff.next") {
 		position = q.buffer(next, position)
 	}
 	return position

@@ -42,6 +42,7 @@ var deferred = []testID{
 	{"cluster/state", "TestDrawnCommandsReachTheInterestingStates"},
 	{"cmd/vzcluster", "TestEverySetting"},
 	{"cmd/vzcluster/packaging", "TestContents"},
+	{"runtime/engine", "TestStatesThatWouldFailInCRIUAreRefused"},
 	{"runtime/engine", "TestDumpAvoidsCostlyCalls"},
 	{"runtime/engine", "TestStatesThatPlainCRIULosesAreKept"},
 

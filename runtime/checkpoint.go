@@ -185,6 +185,8 @@ type Process struct {
 
 	// StartTimeLibrary names a library that it uses and that identifies processes by their start time, if any.
 	StartTimeLibrary string
+	// SharedUDPPort is a port, other than that of DNS, whose clients SO_REUSEPORT spreads over several sockets, or 0.
+	SharedUDPPort uint16
 }
 
 // Obstacle describes, for a user, state of a process that a checkpoint cannot keep.

@@ -259,9 +259,9 @@ type Disconnector interface {
 
 // NetworkTransfer carries the network state and packets of a container through a checkpoint.
 type NetworkTransfer interface {
-	// Settings returns the sysctls that a container has changed in the network namespace of process pid. It reads
-	// hundreds of them and may be called while the container runs. SaveState returns the rest of the state.
-	Settings(pid int, nics []NIC) ([]byte, error)
+	// Settings returns the sysctls of the network namespace of process pid. It reads hundreds of them and may be called
+	// while the container runs. SaveState returns the rest of the state.
+	Settings(pid int) ([]byte, error)
 	SaveState(id, pid int, nics []NIC) (NetworkState, error)
 	// Immovable lists the objects that RestoreState cannot recreate, such as "the interface vx0 (vxlan)".
 	Immovable(id, pid int) ([]string, error)

@@ -1,6 +1,7 @@
 package preflight
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -37,6 +38,10 @@ func Warnings(scan runtime.Scan) (warnings []string) {
 func dependencies(p runtime.Process) (found []string) {
 	if p.StartTimeLibrary != "" {
 		found = append(found, p.StartTimeLibrary+", which recognizes processes by start times that a migration changes")
+	}
+	if p.SharedUDPPort != 0 {
+		found = append(found, fmt.Sprintf("several sockets on UDP port %d (SO_REUSEPORT), and a migration assigns "+
+			"its clients to other ones, which ends sessions such as those of QUIC and TURN", p.SharedUDPPort))
 	}
 	for _, f := range p.TmpfsFiles {
 		if !f.HasReservedDevice() {

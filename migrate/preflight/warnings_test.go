@@ -22,6 +22,17 @@ func TestStartTimesWarnOncePerProgramAndDoNotBlock(t *testing.T) {
 	}
 }
 
+func TestSharedUDPPortWarnsAndDoesNotBlock(t *testing.T) {
+	scan := runtime.Scan{Processes: []runtime.Process{{PID: 7, Name: "nginx", SharedUDPPort: 443}}}
+	got := Warnings(scan)
+	if len(got) != 1 || !strings.Contains(got[0], "nginx: it uses several sockets on UDP port 443") {
+		t.Errorf("the warnings are %q", got)
+	}
+	if blockers := Check(scan); len(blockers) > 0 {
+		t.Errorf("the blockers are %v", blockers)
+	}
+}
+
 func TestChangedIdentityInTmpfsIsRefusedOrReported(t *testing.T) {
 	const high = runtime.MaxTmpfsInode + 1
 	scan := runtime.Scan{Renumbered: []string{"/dev/shm"}, Processes: []runtime.Process{{

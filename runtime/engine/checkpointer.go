@@ -293,7 +293,7 @@ func (c *Checkpointer) BeginCheckpoint(s runtime.Spec, root, images string, page
 	if err != nil {
 		return err
 	}
-	if err := c.saveSysctls(s, pid, images); err != nil {
+	if err := c.saveSysctls(pid, images); err != nil {
 		return err
 	}
 	if err := c.identities.save(s, images, false); err != nil {

@@ -30,11 +30,11 @@ var (
 )
 
 // saveSysctls adds the container's network sysctls to a checkpoint, unless that was done before the freeze.
-func (c *Checkpointer) saveSysctls(s runtime.Spec, pid int, images string) error {
+func (c *Checkpointer) saveSysctls(pid int, images string) error {
 	if saved, err := settingsImage.Exists(images); saved || err != nil {
 		return err
 	}
-	own, err := c.network.Settings(pid, s.NICs)
+	own, err := c.network.Settings(pid)
 	if err != nil {
 		return err
 	}
@@ -42,7 +42,7 @@ func (c *Checkpointer) saveSysctls(s runtime.Spec, pid int, images string) error
 }
 
 func (c *Checkpointer) saveNetworkState(s runtime.Spec, pid int, images string) error {
-	if err := c.saveSysctls(s, pid, images); err != nil {
+	if err := c.saveSysctls(pid, images); err != nil {
 		return err
 	}
 	own, err := c.network.SaveState(s.ID, pid, s.NICs)

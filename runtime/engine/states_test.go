@@ -119,6 +119,22 @@ func TestSocketsThatWouldBeUnreachableAreRefused(t *testing.T) {
 	}
 }
 
+func TestBinaryFormatsAreRefused(t *testing.T) {
+	h, s := newHost(t)
+	must(t, h.Lifecycle.Start(t.Context(), s))
+	if h.run("mkdir /formats; mount -t binfmt_misc none /formats 2>/dev/null && echo mounted; :") == "" {
+		t.Skip("this kernel has no binfmt_misc for user namespaces")
+	}
+	for want, script := range []string{":", "echo :jar:E::jar::/bin/cat: >/formats/register"} {
+		h.run(script)
+		scan, err := h.Migration.Scan(s.ID)
+		must(t, err)
+		if found := scan.Processes[0].Obstacles; len(found) != want {
+			t.Errorf("after %q, the obstacles are %v", script, found)
+		}
+	}
+}
+
 // A migration that fails at the freeze has begun its checkpoint. CRIU then waits for an answer of the page server.
 func TestCheckpointEndsBeforeItsPagesAreServed(t *testing.T) {
 	h, s := newHost(t)

@@ -15,6 +15,7 @@ import (
 	"net/netip"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	keepnet "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
 	"github.com/vzcluster/vzcluster/runtime/network/dhcp"
 	"github.com/vzcluster/vzcluster/runtime/network/fence"
 	"github.com/vzcluster/vzcluster/runtime/network/filter"
@@ -64,6 +65,8 @@ func New(c Config) (*Network, error) {
 			return nil, fmt.Errorf("invalid bridge address: %w", err)
 		}
 	}
+
+	go keepnet.LoadDefaults()
 
 	h := &host{conf: c, log: c.Log, rules: filter.New()}
 	h.steering = filter.NewSteering(h.rules)

@@ -40,11 +40,11 @@ func configHash(nics []runtime.NIC) string {
 }
 
 // Settings implements runtime.Network.
-func (*transfer) Settings(pid int, nics []runtime.NIC) (b []byte, err error) {
+func (*transfer) Settings(pid int) (b []byte, err error) {
 	err = InNamespace(pid, func() error {
-		changed, err := keepnet.ReadSysctls(nics)
+		sysctls, err := keepnet.ReadSysctls()
 		if err == nil {
-			b, err = json.Marshal(changed)
+			b, err = json.Marshal(sysctls)
 		}
 		return err
 	})
@@ -102,7 +102,7 @@ func (t *transfer) SaveState(id, pid int, nics []runtime.NIC) (own runtime.Netwo
 // savedState is a decoded runtime.NetworkState without its firewall.
 type savedState struct {
 	layout
-	settings map[string]string
+	settings keepnet.Sysctls
 }
 
 func decodeState(id int, own runtime.NetworkState) (*savedState, error) {
@@ -139,7 +139,7 @@ func (t *transfer) RestoreState(id, pid int, nics []runtime.NIC, own runtime.Net
 // writeState applies the part of the state that is inside the container's namespace.
 func (t *transfer) writeState(id, pid int, nics []runtime.NIC, l *savedState, whole bool) error {
 	return InNamespace(pid, func() error {
-		if err := t.reportLost(id, l.Write(l.settings, func() error { return configure(nics) }), whole); err != nil {
+		if err := t.reportLost(id, l.Write(pid, l.settings), whole); err != nil {
 			return err
 		}
 		if l.ConfigHash != "" && l.ConfigHash != configHash(nics) { // the NICs changed while it was suspended

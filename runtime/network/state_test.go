@@ -87,7 +87,7 @@ func (m testContainer) networkState(t *testing.T, n *Network) runtime.NetworkSta
 	t.Helper()
 	own, err := n.SaveState(101, m.pid, []runtime.NIC{m.nic})
 	if err == nil {
-		own.Settings, err = n.Settings(m.pid, []runtime.NIC{m.nic})
+		own.Settings, err = n.Settings(m.pid)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -106,6 +106,7 @@ const (
 	routing     = `ip -br address | awk '{ sub(/@if.*/, "", $1); $2 = ""; gsub(/fe80[^ ]*/, ""); $0 = $0; $1 = $1; print }' | sort
 		for v in -4 -6; do ip $v route show table all | grep -v 'proto kernel' | sed 's/ linkdown//; s/expires [0-9]*/expires /'; ip $v rule; done
 		ip neighbour show nud permanent; ip neighbour show proxy`
+	sysctls    = "grep -r . /proc/sys/net 2>/dev/null | sort;"
 	interfaces = `ip -d -o link | grep -oE '^[0-9]+: [a-z0-9.]+|,UP|mtu [0-9]+|master \w+|ether \S+|forward_delay ` +
 		`[0-9]+|isolated \w+|macvlan mode \w+|Q id [0-9]+';`
 )
@@ -121,7 +122,7 @@ const hasLegacyTables = "ipset list && cat /proc/net/ip_tables_names /proc/net/i
 func TestNetworkStateIsRestored(t *testing.T) {
 	testenv.NeedRoot(t)
 	for name, c := range map[string]struct{ needs, set, show string }{
-		"nothing":  {show: interfaces + routing},
+		"nothing":  {show: interfaces + sysctls + routing},
 		"nftables": {set: withRuleset, show: "nft -s list ruleset"},
 		"handles": {show: withoutTableHandles, set: withRuleset + `nft add chain inet filter gone; nft add rule inet filter gone drop; nft delete chain inet filter gone
 			for i in 1 2 3; do nft insert rule inet filter input tcp dport { $i, 9 } drop; nft add rule inet filter input index $((7 - i)) udp dport $i drop; done
@@ -137,6 +138,46 @@ func TestNetworkStateIsRestored(t *testing.T) {
 			show: "sysctl net.ipv4.ip_unprivileged_port_start net.ipv6.conf.eth0.disable_ipv6 " +
 				"net.ipv4.conf.eth0.forwarding",
 		},
+		"usual sysctls": {
+			show: sysctls, set: "sysctl -w net.ipv4.conf.default.rp_filter=2 net.ipv4.conf.lo.rp_filter=0",
+		},
+		"sysctls back at their defaults": {
+			show: sysctls, set: "sysctl -w net.ipv4.neigh.eth0.retrans_time_ms=1000 net.mptcp.enabled=1 || :",
+		},
+		"sysctls with side effects": {
+			show: sysctls, set: "sysctl -w net.ipv6.conf.default.stable_secret=::7 net.ipv4.ip_forward=1 " +
+				"net.ipv6.conf.lo.addr_gen_mode=0",
+		},
+		"sysctls of several interfaces": {show: sysctls + routing, set: `ip link set eth0 down; ip link set eth0 name wan0 up
+			ip link add left up type veth peer right; cd /proc/sys/net
+			for s in ipv6/conf/all/disable_ipv6=1 ipv6/conf/lo/disable_ipv6=0 ipv6/conf/default/stable_secret=::7 \
+				ipv6/conf/left/addr_gen_mode=1 ipv6/conf/left/mtu=1300 ipv4/ip_forward=1 ipv4/conf/default/forwarding=0 \
+				ipv4/conf/all/accept_redirects=1 ipv4/conf/default/arp_ignore=2 ipv4/conf/wan0/arp_ignore=0 \
+				ipv6/conf/all/forwarding=1 ipv6/conf/lo/forwarding=0 ipv4/neigh/wan0/base_reachable_time_ms=77000 \
+				ipv4/neigh/wan0/retrans_time_ms=1000 ipv4/neigh/left/unres_qlen=7 ipv4/ipfrag_low_thresh=7000 \
+				ipv4/ipfrag_high_thresh=8000 ipv4/ip_local_reserved_ports=$(seq -s, 20000 2 20800)
+			do echo ${s#*=} >${s%=*}; done`},
+		"link settings": {show: `ip -d link | grep -oE 'alias.*|altname.*|DYNAMIC'
+			ip -d link | grep -oE '(group|qlen|brd|gso_max_size|cost|flood|mcast_igmp_version) [^ ]*'
+			ip maddress | grep static; bridge fdb | grep ^02:07 | sort`, set: `
+			ip link set eth0 alias uplink group 7 txqueuelen 777 gso_max_size 30000 dynamic on
+			ip link property add dev eth0 altname wan altname outside; ip maddress add 01:00:5e:07:07:07 dev eth0
+			ip link add br0 up type bridge mcast_igmp_version 3; ip link add left txqueuelen 7 type veth peer right txqueuelen 8
+			ip link set left master br0 up; bridge link set dev left cost 77 mcast_flood off
+			bridge fdb add 02:07:00:00:00:01 dev left master static; bridge fdb add 02:07:00:00:00:02 dev left master permanent`},
+		"next hops": {show: "ip nexthop | sed 's/unbalanced_time [0-9.]*//';" + routing, set: `
+			sysctl -w net.ipv6.conf.eth0.disable_ipv6=0; ip nexthop add id 9 dev eth0 proto zebra
+			ip route add 203.0.113.1 nhid 9 scope link; ip nexthop add id 7 via 203.0.113.1 dev eth0
+			ip nexthop add id 8 via 192.0.2.1 dev eth0 onlink; ip nexthop add id 2 group 7/8,3; ip nexthop add id 4 blackhole
+			ip nexthop add id 3 group 7/8 type resilient buckets 8; ip nexthop add id 6 via fe80::1 dev eth0
+			for i in 2 3 4 6 8; do ip route add 198.51.100.$i nhid $i; done; ip route add fd02::/64 nhid 6`},
+		"tables": {show: "ip addrlabel | sort; ip neighbour show nud all | grep ^192 | sort;" +
+			"ip xfrm policy getdefault;" +
+			routing, set: `ip addrlabel add prefix 2001:db8:7::/48 dev eth0 label 77; ip addrlabel del prefix fc00::/7 label 5
+			ip neighbour add 192.0.2.9 lladdr 02:00:00:00:00:09 dev eth0 nud noarp
+			ip neighbour add 192.0.2.8 lladdr 02:00:00:00:00:08 dev eth0 nud stale extern_learn proto zebra
+			ip xfrm policy setdefault fwd block; ip rule add pref 78 uidrange 5-9 table 77
+			ip rule add pref 79 ipproto tcp dport 80 table 77; ip address add 192.0.2.77/32 dev eth0 valid_lft 600 preferred_lft 0`},
 		"routing": {show: routing, set: `sysctl -w net.ipv6.conf.eth0.disable_ipv6=0
 			ip address add 192.0.2.1/32 dev lo; ip address add 10.77.3.3/16 dev eth0 label eth0:1; ip address add fd01::2/64 dev eth0 nodad
 			ip route add 203.0.113.1 dev eth0; ip route replace default via 203.0.113.1 mtu 1400; ip route add blackhole 198.51.100.0/24
@@ -201,12 +242,16 @@ func TestInterfacesWithOtherIndexes(t *testing.T) {
 func TestUnmigratableStateIsReported(t *testing.T) {
 	testenv.NeedRoot(t)
 	for want, script := range map[string]string{
-		"vx (vxlan)": "ip link add vx type vxlan id 5 dstport 4789",
-		"tc":         "tc qdisc add dev eth0 root tbf rate 1mbit burst 10k latency 1s",
-		"IPsec":      "ip xfrm policy add dst 192.0.2.0/24 dir out action block",
-		"ipsets":     "for i in 1 2 3 4 5; do ipset create s$i hash:ip hashsize 1048576; done",
-		"nhid":       "ip nexthop add id 1 dev lo; ip route add 192.0.2.0/24 nhid 1",
-		"-m owner":   "iptables-legacy -A OUTPUT -m owner --uid-owner 33 -j DROP",
+		"vx (vxlan)":  "ip link add vx type vxlan id 5 dstport 4789",
+		"tc":          "tc qdisc add dev eth0 root tbf rate 1mbit burst 10k latency 1s",
+		"IPsec":       "ip xfrm policy add dst 192.0.2.0/24 dir out action block",
+		"ipsets":      "for i in 1 2 3 4 5; do ipset create s$i hash:ip hashsize 1048576; done",
+		"association": "ip xfrm state allocspi src 192.0.2.1 dst 192.0.2.2 proto esp",
+		"encap":       "ip route add 192.0.2.0/24 encap ip id 1 dst 192.0.2.1 dev lo",
+		"token":       "ip token set ::7 dev eth0",
+		"multicast entry": "ip link add br0 up type bridge; ip link set eth0 master br0; " +
+			"bridge mdb add dev br0 port eth0 grp 239.1.1.1 permanent",
+		"-m owner": "iptables-legacy -A OUTPUT -m owner --uid-owner 33 -j DROP",
 		"NFTSet": "nft 'add table inet t; add set inet t s { type cgroupsv2; }; add chain inet t c; " +
 			"add rule inet t c socket cgroupv2 level 2 @s drop'",
 	} {
@@ -253,6 +298,36 @@ func TestRejectedTable(t *testing.T) {
 			if got := b.sh(t, routing); !strings.Contains(got, "eth0 10.77.1.9/16 fd00:77::5/64\n") ||
 				!strings.Contains(got, "default via") {
 				t.Errorf("it has not its new addresses: %s", got)
+			}
+		})
+	}
+}
+
+// A kernel ignores the attributes that it does not know, and lacks the sysctls of a newer one.
+func TestStateOfAnotherKernel(t *testing.T) {
+	testenv.NeedRoot(t)
+	unknown := []byte{8, 0, 200, 0, 1, 0, 0, 0}
+	for want, change := range map[string]func(*layout, keepnet.Sysctls){
+		"":           func(_ *layout, s keepnet.Sysctls) { s["-ipv4/newer"] = "1" },
+		"ipv4/newer": func(_ *layout, s keepnet.Sysctls) { s["ipv4/newer"] = "1" },
+		"changed an entry that `ip route`": func(l *layout, _ keepnet.Sysctls) {
+			l.Listed["route"][0] = append(l.Listed["route"][0], unknown...)
+		},
+	} {
+		t.Run(want, func(t *testing.T) {
+			n, a, b := migrationPair(t, "ip route add 1.0.0.0/8 dev eth0")
+			own := a.networkState(t, n)
+			var saved layout
+			var set keepnet.Sysctls
+			if err := errors.Join(json.Unmarshal(own.Layout, &saved), json.Unmarshal(own.Settings, &set)); err != nil {
+				t.Fatal(err)
+			}
+			change(&saved, set)
+			own.Layout, _ = json.Marshal(saved)
+			own.Settings, _ = json.Marshal(set)
+			err := b.restoreState(n, own, true)
+			if (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("got %v", err)
 			}
 		})
 	}

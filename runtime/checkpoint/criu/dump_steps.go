@@ -7,6 +7,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/cgroups"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/descriptors"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/mounts"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/namespaces"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tmpfs"
@@ -30,6 +31,7 @@ func dumpSteps() []step[*dump] {
 		{"declare external files", queryExtFiles, queryExtFiles, (*dump).declareExternalFiles},
 		{"save descriptors", dumpStart, queryExtFiles, (*dump).saveDescriptors},
 		{"save cgroups", dumpStart, queryExtFiles, (*dump).saveCgroups},
+		{"save namespaces", dumpStart, postDump, (*dump).saveNamespaces},
 		{"inspect processes", dumpStart, queryExtFiles, (*dump).inspectProcesses},
 		{"read threads", queryExtFiles, queryExtFiles, (*dump).readThreads},
 		{"save processes", queryExtFiles, postDump, (*dump).saveProcesses},
@@ -99,6 +101,8 @@ func (d *dump) declareExternalFiles() error {
 func (d *dump) saveDescriptors() error { return descriptors.Save(d.pids, d.images) }
 
 func (d *dump) saveCgroups() error { return cgroups.Save(d.ct, d.images) }
+
+func (d *dump) saveNamespaces() error { return namespaces.Save(d.init, d.images) }
 
 func (d *dump) inspectProcesses() error {
 	d.capture.Begin(process.Container{PIDs: d.pids, UIDBase: d.ct.UID, CPUs: d.ct.CPUs})

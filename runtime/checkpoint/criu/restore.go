@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/files"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/namespaces"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tmpfs"
@@ -35,6 +36,7 @@ type restore struct {
 	tmpfs        *tmpfs.Builder
 	deleted      *files.Deleted
 	processes    process.Saved
+	namespaces   namespaces.State
 	connections  *tcp.Restore
 	tcpLocked    bool // the container must not send until all its sockets and then its firewall exist
 }

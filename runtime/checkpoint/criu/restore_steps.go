@@ -8,7 +8,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/cgroups"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/descriptors"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/files"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/pids"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/namespaces"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/timers"
@@ -39,11 +39,12 @@ func restoreSteps() []step[*restore] {
 		{"load connections", preRestore, preRestore, (*restore).loadConnections},
 		{"load processes", restoreStart, preRestore, (*restore).loadProcesses},
 		{"start network", setupNamespaces, setupNamespaces, (*restore).startNetwork},
+		{"advance IPC IDs", setupNamespaces, setupNamespaces, (*restore).advanceIPC},
 		{"limit cgroups", postSetupNamespaces, postSetupNamespaces, (*restore).limitCgroups},
 		{"lock TCP", postSetupNamespaces, postSetupNamespaces, (*restore).lockTCP},
 		{"wait for network", postSetupNamespaces, postSetupNamespaces, (*restore).waitForNetwork},
 		{"list processes", postRestore, postRestore, (*restore).listProcesses},
-		{"set last PID", postRestore, restoreEnd, (*restore).setLastPID},
+		{"apply namespaces", postRestore, restoreEnd, (*restore).applyNamespaces},
 		{"apply firewall", postRestore, postRestoreReply, (*restore).applyFirewall},
 		{"apply processes", postRestore, postRestore, (*restore).applyProcesses},
 		{"apply connections", postRestore, postRestore, (*restore).applyConnections},
@@ -133,6 +134,13 @@ func (r *restore) startNetwork() error {
 	return r.hooks.Namespaces(r.initPID())
 }
 
+func (r *restore) advanceIPC() (err error) {
+	if r.namespaces, err = namespaces.Load(r.images); err != nil {
+		return err
+	}
+	return r.namespaces.AdvanceIPC(r.initPID())
+}
+
 func (r *restore) limitCgroups() error { return r.setLimits() }
 
 // lockTCP locks only if something is in flight.
@@ -151,7 +159,7 @@ func (r *restore) listProcesses() (err error) {
 	return err
 }
 
-func (r *restore) setLastPID() error { return pids.RestoreLast(r.pids) }
+func (r *restore) applyNamespaces() error { return r.namespaces.Apply(r.initPID()) }
 
 // applyFirewall leaves the firewall to applyConnections if something is in flight.
 func (r *restore) applyFirewall() error {

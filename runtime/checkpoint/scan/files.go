@@ -65,6 +65,9 @@ func (s *reader) files(pid int) ([]runtime.File, error) {
 		switch {
 		case strings.HasPrefix(target, "socket:"):
 			f.Protocol = protocol(at)
+			if strings.HasPrefix(f.Protocol, "UDP") {
+				s.udpGroups.add(pid, n, target)
+			}
 		case strings.HasPrefix(target, "/"):
 			s.inspectNamed(&f, at, proc.FDInfo(pid, n))
 			seen[target] = !strings.HasSuffix(target, proc.Deleted) // that name is not unique
@@ -147,8 +150,31 @@ func isThreadFile(path string) bool {
 
 // messageQueues lists the POSIX message queues that the container's init sees. CRIU dumps none, not even an empty one.
 func messageQueues(init int) (names []string) {
+	const mqueueMagic = 0x19800202
+	for _, name := range filesOfMount(init, "mqueue", mqueueMagic) {
+		names = append(names, "/"+name)
+	}
+	return names
+}
+
+// binaryFormats adds an obstacle if the container has registered a format in binfmt_misc. CRIU restores that
+// file system empty.
+func (s *reader) binaryFormats() {
+	for _, name := range filesOfMount(s.scan.Init, "binfmt_misc", unix.BINFMTFS_MAGIC) {
+		if name != "register" && name != "status" {
+			Block(&s.scan, s.scan.Init, runtime.Obstacle{
+				What:   fmt.Sprintf("the container has the format %q in binfmt_misc, which would be lost", name),
+				Remedy: "unmount binfmt_misc, or migrate the container with --offline",
+			})
+			return
+		}
+	}
+}
+
+// filesOfMount lists the root directory of the first mount of a type.
+func filesOfMount(init int, fsType string, magic int64) (names []string) {
 	mounts, _ := proc.Mounts(init) // readMounts has reported an error already
-	i := slices.IndexFunc(mounts, func(m proc.Mount) bool { return m.FSType == "mqueue" && m.Root == "/" })
+	i := slices.IndexFunc(mounts, func(m proc.Mount) bool { return m.FSType == fsType && m.Root == "/" })
 	if i < 0 {
 		return nil
 	}
@@ -158,17 +184,16 @@ func messageQueues(init int) (names []string) {
 	}
 	defer unix.Close(mount)
 	var fs unix.Statfs_t
-	const mqueueMagic = 0x19800202
 	dir, err := proc.OpenAt(mount, ".", unix.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
 		return nil
 	}
 	defer unix.Close(dir)
-	if unix.Fstatfs(dir, &fs) != nil || fs.Type != mqueueMagic {
+	if unix.Fstatfs(dir, &fs) != nil || fs.Type != magic {
 		return nil // another mount covers it
 	}
 	for e := range proc.DirEntries(dir, make([]byte, 4<<10)) {
-		names = append(names, "/"+e.Name)
+		names = append(names, e.Name)
 	}
 	return names
 }

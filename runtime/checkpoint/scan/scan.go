@@ -46,6 +46,7 @@ func Full(r runtime.ScanRequest, has HasExtension) (runtime.Scan, error) {
 	s.waitForTransient()
 	err = s.obstacles()
 	s.coveredFiles()
+	s.binaryFormats()
 	s.systemdMemory()
 	return s.scan, err
 }
@@ -68,6 +69,7 @@ func readProcesses(r runtime.ScanRequest, has HasExtension) (*reader, error) {
 	init := r.Init
 	pids := r.PIDs
 	s := &reader{pids: pids, mounts: map[int]string{}, seen: map[string]bool{}, initDevices: map[[2]int]bool{}}
+	s.udpGroups = udpGroups{}
 	s.layouts = proc.ReadLayouts(pids)
 	s.scan.Memory.Sharing = sharing(r, s.layouts, has)
 	s.scan.Init = init
@@ -84,6 +86,9 @@ func readProcesses(r runtime.ScanRequest, has HasExtension) (*reader, error) {
 		if p, err := s.process(pid); err == nil { // otherwise it has exited
 			s.scan.Processes = append(s.scan.Processes, p)
 		}
+	}
+	for i, p := range s.scan.Processes {
+		s.scan.Processes[i].SharedUDPPort = s.udpGroups.portOf(p.PID)
 	}
 	return s, nil
 }
@@ -110,6 +115,7 @@ type reader struct {
 
 	initDevices map[[2]int]bool // major and minor numbers of the file systems that init has mounted
 	databases   *databaseFinder
+	udpGroups   udpGroups
 	networks    []int // one process for each network namespace
 }
 

@@ -52,6 +52,7 @@ var storedTypes = map[string]string{
 	"runtime/checkpoint/keep/tmpfs/tmpfs.go":             "summary",
 	"runtime/checkpoint/keep/tcp/tcp.go":                 "state",
 	"runtime/checkpoint/keep/process/state.go":           "state",
+	"runtime/checkpoint/keep/namespaces/namespaces.go":   "State",
 	"runtime/checkpoint/keep/files/deleted.go":           "deletedFile",
 	"runtime/checkpoint/keep/files/deleted_restore.go":   "undoRecord",
 	"runtime/checkpoint/keep/descriptors/descriptors.go": "fdState",

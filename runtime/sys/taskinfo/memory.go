@@ -27,6 +27,7 @@ var structures = []string{
 	"tty_file_private", "tty_struct", "n_tty_data", "tty_port", "tty_buffer",
 	"fsnotify_group", "inotify_event_info", "super_block", "address_space",
 	"signal_struct", "k_itimer", "hrtimer", "hrtimer_clock_base",
+	"pid_namespace", "ipc_namespace", "ipc_ids",
 }
 
 // windowSize is the most that one run of the program copies, in bytes.
@@ -197,6 +198,12 @@ func (v *View) span(member string) span {
 
 // Offset returns the position of a member in its structure, in bytes.
 func (v *View) Offset(member string) uint64 { return uint64(v.span(member).offset / 8) }
+
+// Size returns the size of a structure in bytes.
+func (v *View) Size(structure string) uint64 { return uint64(v.span(structure).size / 8) }
+
+// Task returns the address of the task_struct of a thread, or 0 if it has exited.
+func (r *Reader) Task(v *View, tid int) uint64 { return r.tasks.find(v, tid) }
 
 // Object is a copy of a kernel structure. The members of a structure that it begins with can be named too.
 type Object struct {

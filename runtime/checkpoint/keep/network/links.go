@@ -20,18 +20,25 @@ type iface struct {
 	Name, Kind    string
 	MAC           net.HardwareAddr
 	MTU, Flags    uint32
-	QueueLength   uint32
 	Carrier       bool
 	Data          []byte // IFLA_INFO_DATA
 	Port          []byte // IFLA_INFO_SLAVE_DATA, for a bridge port
 	IsNIC         bool   // a veth whose peer is in another namespace
 	ChangedMAC    bool   // a NIC to which the container has given another MAC
 
-	WireGuard *wireGuard `json:",omitempty"` // set only by Layout.Read
+	Settings   []byte // attributes; see settingKinds
+	OtherNames []byte `json:",omitempty"` // IFLA_PROP_LIST
+	hasToken   bool   // `ip token` has set the second half of its IPv6 addresses
+
+	// Only Layout.Read sets these.
+	Offloads  map[string]bool    // requested features, by the names of `ethtool -k`
+	Multicast []net.HardwareAddr `json:",omitempty"` // added by `ip maddress`
+	WireGuard *wireGuard         `json:",omitempty"`
 }
 
 // settable are the interface flags that user space controls.
-const settable = unix.IFF_UP | unix.IFF_NOARP | unix.IFF_PROMISC | unix.IFF_ALLMULTI | unix.IFF_MULTICAST
+const settable = unix.IFF_UP | unix.IFF_NOARP | unix.IFF_PROMISC | unix.IFF_ALLMULTI | unix.IFF_MULTICAST |
+	unix.IFF_DYNAMIC | unix.IFF_NOTRAILERS | unix.IFF_DEBUG
 
 // createdInside reports whether the container created the interface.
 func (i iface) createdInside() bool { return i.Name != "lo" && !i.IsNIC }
@@ -41,7 +48,7 @@ func (i iface) createdInside() bool { return i.Name != "lo" && !i.IsNIC }
 func kinds() map[string][]uint16 {
 	return map[string][]uint16{
 		"dummy": nil, "veth": nil, "tun": nil, wireGuardKind: nil,
-		"macvlan": {unix.IFLA_MACVLAN_MODE},
+		"macvlan": {unix.IFLA_MACVLAN_MODE, unix.IFLA_MACVLAN_FLAGS, unix.IFLA_MACVLAN_BC_QUEUE_LEN},
 		"vlan": {
 			unix.IFLA_VLAN_ID, unix.IFLA_VLAN_PROTOCOL, unix.IFLA_VLAN_FLAGS, unix.IFLA_VLAN_EGRESS_QOS,
 			unix.IFLA_VLAN_INGRESS_QOS,
@@ -50,7 +57,14 @@ func kinds() map[string][]uint16 {
 			unix.IFLA_BR_FORWARD_DELAY, unix.IFLA_BR_HELLO_TIME, unix.IFLA_BR_MAX_AGE, unix.IFLA_BR_AGEING_TIME,
 			unix.IFLA_BR_STP_STATE, unix.IFLA_BR_PRIORITY,
 			unix.IFLA_BR_GROUP_FWD_MASK, unix.IFLA_BR_MCAST_SNOOPING, unix.IFLA_BR_MCAST_QUERIER,
-			unix.IFLA_BR_NF_CALL_IPTABLES, unix.IFLA_BR_NF_CALL_IP6TABLES,
+			unix.IFLA_BR_NF_CALL_IPTABLES, unix.IFLA_BR_NF_CALL_IP6TABLES, unix.IFLA_BR_NF_CALL_ARPTABLES,
+			unix.IFLA_BR_GROUP_ADDR, unix.IFLA_BR_MULTI_BOOLOPT, unix.IFLA_BR_FDB_MAX_LEARNED,
+			unix.IFLA_BR_MCAST_ROUTER, unix.IFLA_BR_MCAST_QUERY_USE_IFADDR, unix.IFLA_BR_MCAST_HASH_MAX,
+			unix.IFLA_BR_MCAST_LAST_MEMBER_CNT, unix.IFLA_BR_MCAST_LAST_MEMBER_INTVL,
+			unix.IFLA_BR_MCAST_STARTUP_QUERY_CNT, unix.IFLA_BR_MCAST_STARTUP_QUERY_INTVL,
+			unix.IFLA_BR_MCAST_MEMBERSHIP_INTVL, unix.IFLA_BR_MCAST_QUERIER_INTVL, unix.IFLA_BR_MCAST_QUERY_INTVL,
+			unix.IFLA_BR_MCAST_QUERY_RESPONSE_INTVL, unix.IFLA_BR_MCAST_STATS_ENABLED,
+			unix.IFLA_BR_MCAST_IGMP_VERSION, unix.IFLA_BR_MCAST_MLD_VERSION,
 		},
 	}
 }
@@ -58,7 +72,8 @@ func kinds() map[string][]uint16 {
 func (i iface) migratable() bool {
 	_, known := kinds()[i.Kind]
 	filtersVLANs := i.Kind == "bridge" && bytes.Equal(attribute(i.Data, unix.IFLA_BR_VLAN_FILTERING), []byte{1})
-	return known && !filtersVLANs
+	listsSources := i.Kind == "macvlan" && native(attribute(i.Data, unix.IFLA_MACVLAN_MACADDR_COUNT)) > 0
+	return known && !filtersVLANs && !listsSources
 }
 
 // fallback reports whether i is an unused fallback device. Loading a tunnel module adds one to every network namespace.
@@ -81,9 +96,12 @@ func readInterfaces() (all []iface, err error) {
 			Master: native(a.get(unix.IFLA_MASTER)), Link: native(a.get(unix.IFLA_LINK)),
 			MTU:  native(a.get(unix.IFLA_MTU)),
 			Kind: text(attribute(info, unix.IFLA_INFO_KIND)), Data: attribute(info, unix.IFLA_INFO_DATA),
-			Port:        attribute(info, unix.IFLA_INFO_SLAVE_DATA),
-			QueueLength: native(a.get(unix.IFLA_TXQLEN)), Carrier: native(m[8:])&unix.IFF_LOWER_UP != 0,
+			Port:    attribute(info, unix.IFLA_INFO_SLAVE_DATA),
+			Carrier: native(m[8:])&unix.IFF_LOWER_UP != 0, OtherNames: a.get(unix.IFLA_PROP_LIST),
 		}
+		i.Settings = a.encode(settingKinds(i.Kind))
+		token := attribute(attribute(a.get(unix.IFLA_AF_SPEC), unix.AF_INET6), unix.IFLA_INET6_TOKEN)
+		i.hasToken = len(token) > 0 && !net.IP(token).IsUnspecified()
 		i.IsNIC = i.Kind == "veth" && a.get(unix.IFLA_LINK_NETNSID) != nil
 		if !i.fallback() {
 			all = append(all, i)
@@ -153,7 +171,10 @@ func (i iface) create(all []iface, here indexMap) error {
 		// The mask: the kernel reports all bits but accepts only defined flags.
 		binary.NativeEndian.PutUint32(flags[4:], 0x1f)
 	}
-	m := append(i.describe(here), attr(unix.IFLA_TXQLEN, nl.Uint32Attr(i.QueueLength))...)
+	if options := reported.get(unix.IFLA_BR_MULTI_BOOLOPT); i.Kind == "bridge" && len(options) == 8 {
+		copy(options[4:], options[:4]) // the mask: a kernel can refuse even to clear an option that it lacks
+	}
+	m := i.describe(here)
 	data := reported.encode(oneOf(kinds()[i.Kind]...))
 	if i.Kind == "veth" {
 		peer := slices.IndexFunc(all, func(p iface) bool { return p.Index == i.Link })
@@ -182,14 +203,19 @@ func (i iface) named() []byte {
 	return attr(unix.IFLA_IFNAME, nl.ZeroTerminated(i.Name[:min(len(i.Name), unix.IFNAMSIZ)]))
 }
 
-// setPort sets the bridge port flags of the interface, if it is in a bridge.
+// setPort sets the bridge port options of the interface, if it is in a bridge.
 func (i iface) setPort(here indexMap) error {
 	reported, err := parse(i.Port[:min(len(i.Port), maxAttribute)], 0)
 	if err != nil || len(reported) == 0 {
 		return err
 	}
 	flags := reported.encode(oneOf(unix.IFLA_BRPORT_MODE, unix.IFLA_BRPORT_ISOLATED, unix.IFLA_BRPORT_LEARNING,
-		unix.IFLA_BRPORT_UNICAST_FLOOD, unix.IFLA_BRPORT_GUARD))
+		unix.IFLA_BRPORT_UNICAST_FLOOD, unix.IFLA_BRPORT_GUARD, unix.IFLA_BRPORT_PRIORITY, unix.IFLA_BRPORT_COST,
+		unix.IFLA_BRPORT_PROTECT, unix.IFLA_BRPORT_FAST_LEAVE, unix.IFLA_BRPORT_PROXYARP,
+		unix.IFLA_BRPORT_PROXYARP_WIFI, unix.IFLA_BRPORT_MULTICAST_ROUTER, unix.IFLA_BRPORT_MCAST_FLOOD,
+		unix.IFLA_BRPORT_MCAST_TO_UCAST, unix.IFLA_BRPORT_BCAST_FLOOD, unix.IFLA_BRPORT_GROUP_FWD_MASK,
+		unix.IFLA_BRPORT_NEIGH_SUPPRESS, unix.IFLA_BRPORT_LOCKED, unix.IFLA_BRPORT_MAB,
+		unix.IFLA_BRPORT_MCAST_MAX_GROUPS))
 	return execute(unix.NETLINK_ROUTE, unix.RTM_NEWLINK, 0,
 		append(linkHead(here[i.Index], 0, 0), attr(unix.IFLA_LINKINFO, attr(unix.IFLA_INFO_SLAVE_DATA, flags))...))
 }

@@ -78,7 +78,7 @@ type configuration struct {
 }
 
 func (c *configuration) read() (err error) {
-	if c.sysctls, err = ReadSysctls(nil); err != nil {
+	if c.sysctls, err = readAllSysctls(); err != nil {
 		return err
 	}
 	if err := c.Read(nil); err != nil {

@@ -1,6 +1,7 @@
 package network
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -78,6 +79,20 @@ func (all attributes) encode(wanted func(kind uint16) bool) (b []byte) {
 		}
 	}
 	return b
+}
+
+// remove deletes the attributes of some kinds.
+func (all *attributes) remove(kinds ...uint16) {
+	*all = slices.DeleteFunc(*all, func(a netlink.Attribute) bool { return slices.Contains(kinds, a.Type&typeMask) })
+}
+
+// differingFrom returns the attributes that others lacks, or has with another value.
+func (all attributes) differingFrom(others attributes) attributes {
+	return slices.DeleteFunc(slices.Clone(all), func(a netlink.Attribute) bool {
+		return slices.ContainsFunc(others, func(o netlink.Attribute) bool {
+			return a.Type&typeMask == o.Type&typeMask && bytes.Equal(a.Data, o.Data)
+		})
+	})
 }
 
 func oneOf(kinds ...uint16) func(uint16) bool {

@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
@@ -22,6 +21,8 @@ import (
 type Layout struct {
 	Interfaces []iface
 	Listed     map[string][][]byte // by listing name
+
+	IPsecDefaults []byte `json:",omitempty"` // struct xfrm_userpolicy_default, if it blocks a direction
 }
 
 // Firewall is the firewall that a container has made itself.
@@ -34,8 +35,21 @@ type Firewall struct {
 
 // Read reads the layout of a namespace that was given these NICs. Its processes must be frozen if it has WireGuard.
 func (l *Layout) Read(nics []runtime.NIC) (err error) {
+	lost, err := findLostEntries() // the container may have added one since the preflight check
+	if err != nil {
+		return err
+	}
+	if len(lost) > 0 {
+		return runtime.UnsupportedError("its network has " + lost[0] + ", which would be lost; remove it")
+	}
 	l.Listed = map[string][][]byte{}
 	if l.Interfaces, err = readInterfaces(); err != nil {
+		return err
+	}
+	if err := readOutsideNetlink(l.Interfaces); err != nil {
+		return err
+	}
+	if l.IPsecDefaults, err = readIPsecDefaults(); err != nil {
 		return err
 	}
 	for at, i := range l.Interfaces {
@@ -71,24 +85,43 @@ func (f *Firewall) Read() (err error) {
 	return err
 }
 
-// Write recreates interfaces, sysctls and routing in a namespace that already has its NICs. It continues after errors.
-// It calls configure, which must set up the NICs again, after a sysctl has removed their addresses. WireGuard
-// interfaces stay silent until they get their Tunnels.
-func (l Layout) Write(sysctls map[string]string, configure func() error) error {
+// Write recreates interfaces, sysctls and routing in the network namespace of process pid, which already has its NICs.
+// It reads back what it has changed, so a loss is an error. It continues after errors. WireGuard interfaces stay silent
+// until they get their Tunnels.
+func (l Layout) Write(pid int, sysctls Sysctls) error {
 	have, err := readInterfaces()
 	if err != nil {
 		return err
 	}
 	var tuns tunFiles
 	defer tuns.close()
-	here, err := createInterfaces(l.Interfaces, have, &tuns)
-	err = errors.Join(err, writeSysctls(sysctls, configure), configureInterfaces(l.Interfaces, have, here))
-	for _, kind := range listings() {
-		if all, known := l.Listed[kind.name]; known {
-			err = errors.Join(err, kind.write(all, here))
+	here, created := createInterfaces(l.Interfaces, have, &tuns)
+	if slices.ContainsFunc(l.Interfaces, iface.createdInside) {
+		// Some sysctls decide which addresses an interface gets when it comes up. The next call reports errors.
+		_ = sysctls.write(l.Interfaces)
+	}
+	configured := configureInterfaces(l.Interfaces, have, here)
+	adjusted := writeSettings(l.Interfaces, here)
+	tuned := sysctls.write(l.Interfaces)
+	routed := l.writeListings(here, pid)
+	return errors.Join(created, configured, adjusted, tuned, routed, writeIPsecDefaults(l.IPsecDefaults))
+}
+
+// writeListings tries again after an error, because routes and next-hop objects can depend on each other.
+func (l Layout) writeListings(here indexMap, pid int) (failed error) {
+	const rounds = 4
+	for range rounds {
+		failed = nil
+		for _, kind := range listings() {
+			if all, known := l.Listed[kind.name]; known {
+				failed = errors.Join(failed, kind.write(all, here, pid))
+			}
+		}
+		if failed == nil {
+			break
 		}
 	}
-	return err
+	return failed
 }
 
 // Write recreates as many tables as it can. It must run in the network namespace of process pid.
@@ -143,6 +176,7 @@ func findUnmigratable(ends []uint32) (found []string, err error) {
 	for _, i := range all {
 		record(i.createdInside() && !i.migratable(), fmt.Sprintf("the interface %s (%s)", i.Name, i.Kind))
 		record(i.IsNIC && !slices.Contains(ends, i.Link), "the interface "+i.Name+" with a peer in another namespace")
+		record(i.hasToken, "an IPv6 token on the interface "+i.Name)
 		if i.Kind == wireGuardKind {
 			obstacle, unread := wireGuardObstacle(i)
 			record(obstacle != "", obstacle)
@@ -156,27 +190,6 @@ func findUnmigratable(ends []uint32) (found []string, err error) {
 	_, large := readIPSets(false)
 	byCgroup, unread := matchesCgroups()
 	record(byCgroup, `an nftables rule with "socket cgroupv2", as for systemd's NFTSet`)
-	err = errors.Join(err, failed, large, unread)
-	for _, q := range []struct {
-		protocol, kind, head int
-		what                 string
-		is                   func(message []byte) bool
-	}{
-		{
-			unix.NETLINK_ROUTE, unix.RTM_GETQDISC, nl.SizeofTcMsg, "a tc queueing discipline",
-			func(m []byte) bool { return native(m[8:]) != netlink.HANDLE_NONE },
-		},
-		{unix.NETLINK_ROUTE, unix.RTM_GETROUTE, unix.SizeofRtMsg, "a route with nhid or encap", func(m []byte) bool {
-			a, _ := parse(m, unix.SizeofRtMsg)
-			return a.encode(oneOf(routeNexthop, unix.RTA_ENCAP)) != nil
-		}},
-		{unix.NETLINK_XFRM, nl.XFRM_MSG_GETPOLICY, 0, "an IPsec policy", func([]byte) bool { return true }},
-	} {
-		failed := dump(q.protocol, q.kind, make([]byte, q.head),
-			func(m []byte) error { record(q.is(m), q.what); return nil })
-		if !unsupported(failed) {
-			err = errors.Join(err, failed)
-		}
-	}
-	return found, err
+	lost, unlisted := findLostEntries()
+	return append(found, lost...), errors.Join(err, failed, large, unread, unlisted)
 }

@@ -11,20 +11,25 @@ import (
 	"os"
 	"slices"
 
+	"github.com/mdlayher/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
-// Addresses, routes, rules and permanent neighbours are all migrated by comparison: extra entries in the new namespace
-// are deleted and missing ones are added. It therefore does not matter which of them the cluster configured.
+// Addresses, routes, rules and similar entries are all migrated by comparison: extra entries in the new namespace are
+// deleted and missing ones are added. It therefore does not matter which of them the cluster configured. An entry keeps
+// the attributes that this package does not know, and must have them when it is listed again.
 
 // listing describes one of these kinds of entries.
 type listing struct {
-	name          string
-	get, add, del int    // netlink message types
-	head          int    // header length in bytes
-	request       []byte // header of the dump request; nil: all zeros
-	keep          func(attribute uint16) bool
+	name          string   // in the checkpoint; see also command
+	get, add, del int      // netlink message types
+	head          int      // header length in bytes
+	request       []byte   // header of the dump request; nil: all zeros
+	derived       []uint16 // attributes that the kernel reports but that are not settings
+	lifetime      uint16   // the attribute that counts down, if any
 	// normalize turns a dumped entry into one that can be added. It returns false if the kernel creates the entry
 	// itself.
 	normalize func(head []byte, a *attributes) bool
@@ -33,39 +38,110 @@ type listing struct {
 }
 
 // Attributes that the libraries do not define.
-const addressProtocol, routeNexthop = 11, 30
+const (
+	addressProtocol, routeNexthop       = 11, 30
+	neighbourFlags                      = 15
+	sourcePortMask, destinationPortMask = 28, 29
+	nexthopResilience, nexthopDumpFlags = 12, 14
+)
 
 // listings returns the kinds in dependency order.
 func listings() []listing {
+	const labelHead = 12 // struct ifaddrlblmsg
 	inHead := func(head []byte, _ attributes) [][]byte { return [][]byte{head[4:]} }
-	return []listing{{
-		name: "address", get: unix.RTM_GETADDR, add: unix.RTM_NEWADDR, del: unix.RTM_DELADDR,
-		head: unix.SizeofIfAddrmsg,
-		keep: oneOf(unix.IFA_ADDRESS, unix.IFA_LOCAL, unix.IFA_LABEL, unix.IFA_BROADCAST, unix.IFA_CACHEINFO,
-			unix.IFA_FLAGS, unix.IFA_RT_PRIORITY),
-		normalize: normalizeAddress, indexes: inHead,
-	}, {
-		name: "neighbour", get: unix.RTM_GETNEIGH, add: unix.RTM_NEWNEIGH, del: unix.RTM_DELNEIGH,
-		head: unix.SizeofNdMsg,
-		keep: oneOf(unix.NDA_DST, unix.NDA_LLADDR),
-		normalize: func(head []byte, _ *attributes) bool {
-			return binary.NativeEndian.Uint16(head[8:]) == unix.NUD_PERMANENT
-		}, indexes: inHead,
-	}, {
-		name: "neighbour show proxy", get: unix.RTM_GETNEIGH, add: unix.RTM_NEWNEIGH, del: unix.RTM_DELNEIGH,
-		head:    unix.SizeofNdMsg,
-		request: []byte{10: unix.NTF_PROXY, 11: 0}, keep: oneOf(unix.NDA_DST),
-		normalize: func([]byte, *attributes) bool { return true }, indexes: inHead,
-	}, {
-		name: "route", get: unix.RTM_GETROUTE, add: unix.RTM_NEWROUTE, del: unix.RTM_DELROUTE, head: unix.SizeofRtMsg,
-		keep: oneOf(unix.RTA_DST, unix.RTA_SRC, unix.RTA_OIF, unix.RTA_GATEWAY, unix.RTA_VIA, unix.RTA_PRIORITY,
-			unix.RTA_PREFSRC, unix.RTA_METRICS,
-			unix.RTA_MULTIPATH, unix.RTA_FLOW, unix.RTA_TABLE, unix.RTA_PREF, unix.RTA_EXPIRES),
-		normalize: normalizeRoute, indexes: routeIndexes,
-	}, {
-		name: "rule", get: unix.RTM_GETRULE, add: unix.RTM_NEWRULE, del: unix.RTM_DELRULE, head: unix.SizeofRtMsg,
-		keep: noneOf(), normalize: normalizeRule, indexes: func([]byte, attributes) [][]byte { return nil },
-	}}
+	neighbours := func(name string, request []byte, normalize func([]byte, *attributes) bool) listing {
+		return listing{
+			name: name, get: unix.RTM_GETNEIGH, add: unix.RTM_NEWNEIGH, del: unix.RTM_DELNEIGH, head: unix.SizeofNdMsg,
+			request: request, derived: []uint16{unix.NDA_CACHEINFO, unix.NDA_PROBES, unix.NDA_MASTER},
+			normalize: normalize, indexes: inHead,
+		}
+	}
+	return []listing{
+		{
+			name: "address", get: unix.RTM_GETADDR, add: unix.RTM_NEWADDR, del: unix.RTM_DELADDR,
+			head: unix.SizeofIfAddrmsg, lifetime: unix.IFA_CACHEINFO, normalize: normalizeAddress, indexes: inHead,
+		},
+		{
+			name: "addrlabel", get: unix.RTM_GETADDRLABEL, add: unix.RTM_NEWADDRLABEL, del: unix.RTM_DELADDRLABEL,
+			head: labelHead, request: []byte{unix.AF_INET6}, normalize: normalizeLabel, indexes: inHead,
+		},
+		neighbours("neighbour", nil, normalizeNeighbour),
+		neighbours("neighbour show proxy", []byte{10: unix.NTF_PROXY}, func([]byte, *attributes) bool { return true }),
+		neighbours("fdb", []byte{unix.AF_BRIDGE}, normalizeBridgeEntry),
+		{
+			name: "nexthop", get: unix.RTM_GETNEXTHOP, add: unix.RTM_NEWNEXTHOP, del: unix.RTM_DELNEXTHOP,
+			head: unix.SizeofNhmsg, derived: []uint16{nexthopDumpFlags}, normalize: normalizeNexthop,
+			indexes: func(_ []byte, a attributes) [][]byte { return [][]byte{a.get(unix.NHA_OIF)} },
+		},
+		{
+			name: "route", get: unix.RTM_GETROUTE, add: unix.RTM_NEWROUTE, del: unix.RTM_DELROUTE,
+			head: unix.SizeofRtMsg, derived: []uint16{unix.RTA_CACHEINFO}, lifetime: unix.RTA_EXPIRES,
+			normalize: normalizeRoute, indexes: routeIndexes,
+		},
+		{
+			name: "rule", get: unix.RTM_GETRULE, add: unix.RTM_NEWRULE, del: unix.RTM_DELRULE,
+			head: unix.SizeofRtMsg, normalize: normalizeRule, indexes: func([]byte, attributes) [][]byte { return nil },
+		},
+	}
+}
+
+// command returns the command that lists the entries.
+func (l listing) command() string {
+	if l.name == "fdb" {
+		return "bridge fdb"
+	}
+	return "ip " + l.name
+}
+
+func isIP(head []byte) bool { return head[0] == unix.AF_INET || head[0] == unix.AF_INET6 }
+
+func normalizeLabel(head []byte, _ *attributes) bool {
+	clear(head[8:12]) // a count of the changes to the table
+	return true
+}
+
+// normalizeNeighbour keeps what a program has added, and not what the kernel has learned.
+func normalizeNeighbour(head []byte, a *attributes) bool {
+	const managed = 1 // NTF_EXT_MANAGED
+	state := binary.NativeEndian.Uint16(head[8:])
+	mac := a.get(unix.NDA_LLADDR)
+	head[11] = 0 // the type of the route to it
+	switch {
+	case native(a.get(neighbourFlags))&managed != 0: // the kernel keeps it resolved
+		clear(head[8:10])
+		head[10] &^= unix.NTF_ROUTER
+		a.remove(unix.NDA_LLADDR)
+		return true
+	case state == unix.NUD_NOARP: // the kernel has such entries for loopback, broadcast and multicast addresses
+		return len(mac) == 6 && mac[0]&1 == 0 && !bytes.Equal(mac, make([]byte, 6))
+	case state != unix.NUD_PERMANENT && head[10]&unix.NTF_EXT_LEARNED != 0:
+		binary.NativeEndian.PutUint16(head[8:], unix.NUD_STALE)
+		return mac != nil
+	}
+	return state == unix.NUD_PERMANENT
+}
+
+// normalizeBridgeEntry keeps the static and local entries of bridge ports.
+func normalizeBridgeEntry(head []byte, a *attributes) bool {
+	bridge := native(a.get(unix.NDA_MASTER))
+	ofPort := bridge != 0 && bridge != native(head[4:])
+	isFixed := binary.NativeEndian.Uint16(head[8:])&(unix.NUD_NOARP|unix.NUD_PERMANENT) != 0
+	head[10] |= unix.NTF_MASTER
+	a.remove(neighbourFlags)
+	return ofPort && isFixed && a.get(unix.NDA_VLAN) == nil // VLANs count only with filtering, which is refused
+}
+
+func normalizeNexthop(head []byte, a *attributes) bool {
+	const buckets, idleTimer, unbalancedTimer = 1, 2, 3 // the rest is a measurement
+	head[1] = 0                                         // the scope
+	binary.NativeEndian.PutUint32(head[4:], native(head[4:])&unix.RTNH_F_ONLINK)
+	for i, field := range *a {
+		if field.Type&typeMask == nexthopResilience {
+			reported, _ := parse(field.Data, 0)
+			(*a)[i].Data = reported.encode(oneOf(buckets, idleTimer, unbalancedTimer))
+		}
+	}
+	return true
 }
 
 func normalizeAddress(head []byte, a *attributes) bool {
@@ -74,7 +150,7 @@ func normalizeAddress(head []byte, a *attributes) bool {
 	random := native(a.get(unix.IFA_FLAGS))&unix.IFA_F_STABLE_PRIVACY != 0
 	by := a.get(addressProtocol)
 	derivedFromMAC := slices.Equal(by, []byte{linkLocal}) && !random
-	if slices.Equal(by, []byte{loopback}) || derivedFromMAC {
+	if !isIP(head) || slices.Equal(by, []byte{loopback}) || derivedFromMAC {
 		return false
 	}
 	head[2] = 0
@@ -93,8 +169,12 @@ func normalizeAddress(head []byte, a *attributes) bool {
 }
 
 func normalizeRoute(head []byte, a *attributes) bool {
-	if isKernelRoute(head, *a) || native(head[8:])&unix.RTM_F_CLONED != 0 {
+	if !isIP(head) || isKernelRoute(head, *a) || native(head[8:])&unix.RTM_F_CLONED != 0 {
 		return false
+	}
+	if a.get(routeNexthop) != nil { // the rest describes that object
+		clear(head[8:12])
+		a.remove(unix.RTA_OIF, unix.RTA_GATEWAY, unix.RTA_VIA, unix.RTA_MULTIPATH, unix.RTA_FLOW)
 	}
 	binary.NativeEndian.PutUint32(head[8:], native(head[8:])&unix.RTNH_F_ONLINK)
 	for _, hop := range hops(*a) {
@@ -130,7 +210,12 @@ func normalizeRule(head []byte, a *attributes) bool {
 	if a.get(unix.FRA_PRIORITY) == nil { // a dump omits priority 0, and the kernel would choose another one
 		*a = append(*a, attributes{{Type: unix.FRA_PRIORITY, Data: make([]byte, 4)}}...)
 	}
-	return true
+	for _, mask := range []uint16{sourcePortMask, destinationPortMask} {
+		if bytes.Equal(a.get(mask), []byte{0xff, 0xff}) { // the default, which older kernels do not report
+			a.remove(mask)
+		}
+	}
+	return isIP(head)
 }
 
 // hops returns the next hops of a multipath route. Each is a struct rtnexthop with its attributes.
@@ -152,7 +237,7 @@ func routeIndexes(_ []byte, a attributes) (at [][]byte) {
 
 // read lists the entries of the current network namespace in the order in which they must be added. Routes through a
 // gateway come last, because they may depend on another route, but they stay ahead of routes with the same destination
-// and metric. IPv6 addresses are reversed, because the kernel lists the newest first.
+// and metric. Groups follow their next hops. IPv6 addresses are reversed, because the kernel lists the newest first.
 func (l listing) read() (all [][]byte, err error) {
 	var last [][]byte
 	late := map[string]bool{}
@@ -163,8 +248,7 @@ func (l listing) read() (all [][]byte, err error) {
 		if err != nil {
 			return err
 		}
-		isIP := m[0] == unix.AF_INET || m[0] == unix.AF_INET6
-		if !isIP || !l.normalize(m, &a) {
+		if !l.normalize(m, &a) {
 			return nil
 		}
 		to := &all
@@ -176,8 +260,10 @@ func (l listing) read() (all [][]byte, err error) {
 			late[rivals] = true
 		case l.get == unix.RTM_GETADDR && m[0] == unix.AF_INET6:
 			to = &last
+		case l.get == unix.RTM_GETNEXTHOP && a.get(unix.NHA_GROUP) != nil:
+			to = &last
 		}
-		*to = append(*to, slices.Concat(m[:l.head], a.encode(l.keep)))
+		*to = append(*to, slices.Concat(m[:l.head], a.encode(noneOf(l.derived...))))
 		return nil
 	})
 	if unsupported(err) {
@@ -202,11 +288,11 @@ func (l listing) renumber(m []byte, here indexMap) ([]byte, error) {
 			binary.NativeEndian.PutUint32(at, cmp.Or(here[index], math.MaxInt32))
 		}
 	}
-	return append(head, a.encode(l.keep)...), nil
+	return append(head, a.encode(noneOf())...), nil
 }
 
-// write gives the current network namespace exactly these entries. It continues after errors.
-func (l listing) write(all [][]byte, here indexMap) (failed error) {
+// write gives the network namespace of process pid exactly these entries. It continues after errors.
+func (l listing) write(all [][]byte, here indexMap, pid int) (failed error) {
 	want := make([][]byte, len(all))
 	for i, m := range all {
 		if want[i], failed = l.renumber(m, here); failed != nil {
@@ -217,28 +303,97 @@ func (l listing) write(all [][]byte, here indexMap) (failed error) {
 	if err != nil {
 		return err
 	}
-	among := func(list [][]byte, m []byte) bool {
-		return slices.ContainsFunc(list, func(o []byte) bool { return bytes.Equal(m, o) })
-	}
-	if extra := slices.DeleteFunc(slices.Clone(have), func(m []byte) bool { return among(want, m) }); len(extra) > 0 {
+	if extra := missingFrom(want, have); len(extra) > 0 {
 		for _, m := range slices.Backward(extra) {
-			failed = cmp.Or(failed, execute(unix.NETLINK_ROUTE, l.del, 0, m))
+			failed = cmp.Or(failed, l.send(l.del, 0, m, pid))
 		}
 		if have, err = l.read(); err != nil { // deleting an address can delete others
 			return err
 		}
 	}
-	for _, m := range want {
-		if among(have, m) {
-			continue
-		}
-		if err := execute(unix.NETLINK_ROUTE, l.add, unix.NLM_F_CREATE|unix.NLM_F_APPEND, m); !errors.Is(err,
-			unix.EEXIST) {
+
+	var added [][]byte
+	for _, m := range missingFrom(have, want) {
+		err := l.send(l.add, unix.NLM_F_CREATE|unix.NLM_F_APPEND, m, pid)
+		if err == nil {
+			added = append(added, m)
+		} else if !errors.Is(err, unix.EEXIST) { // the kernel has created it
 			failed = cmp.Or(failed, err)
 		}
 	}
 	if failed != nil {
-		return fmt.Errorf("the kernel rejected an entry that `ip %s` lists in the container: %w", l.name, failed)
+		return fmt.Errorf("the kernel rejected an entry that `%s` lists in the container: %w", l.command(), failed)
+	}
+	return l.verify(added)
+}
+
+// send adds or deletes an entry.
+func (l listing) send(kind, flags int, m []byte, pid int) error {
+	if l.get == unix.RTM_GETRULE && attribute(m[l.head:], unix.FRA_UID_RANGE) != nil {
+		return sendRuleForUsers(kind, flags, m, pid)
+	}
+	return execute(unix.NETLINK_ROUTE, kind, flags, m)
+}
+
+// missingFrom returns the entries that a list does not have.
+func missingFrom(list, entries [][]byte) [][]byte {
+	listed := make(map[string]bool, len(list))
+	for _, m := range list {
+		listed[string(m)] = true
+	}
+	return slices.DeleteFunc(slices.Clone(entries), func(m []byte) bool { return listed[string(m)] })
+}
+
+// verify fails unless the kernel lists the entries. A kernel accepts attributes that it does not know, and ignores
+// them.
+func (l listing) verify(entries [][]byte) error {
+	if len(entries) == 0 {
+		return nil
+	}
+	have, err := l.read()
+	if err != nil {
+		return err
+	}
+	candidates := missingFrom(entries, have)
+	for _, m := range missingFrom(have, entries) {
+		a, _ := parse(m, l.head) // renumber has parsed it
+		mayHaveExpired := l.get == unix.RTM_GETROUTE && a.get(l.lifetime) != nil
+		a.remove(l.lifetime)
+		matches := func(listed []byte) bool { // a newer kernel may report further attributes
+			reported, _ := parse(listed, l.head)
+			return bytes.Equal(m[:l.head], listed[:l.head]) && len(a.differingFrom(reported)) == 0
+		}
+		if !mayHaveExpired && !slices.ContainsFunc(candidates, matches) {
+			return fmt.Errorf("the kernel has changed an entry that `%s` lists in the container", l.command())
+		}
 	}
 	return nil
+}
+
+// sendRuleForUsers sends a rule with a range of user IDs, which a dump shows as the host's.
+func sendRuleForUsers(kind, flags int, m []byte, pid int) error {
+	var inner, base uint32
+	if _, err := fmt.Sscan(proc.Read(pid, "uid_map"), &inner, &base); err != nil {
+		return fmt.Errorf("failed to read the user IDs of the container: %w", err)
+	}
+	a, err := parse(m, unix.SizeofRtMsg)
+	if err != nil {
+		return err
+	}
+	for id := range slices.Chunk(a.get(unix.FRA_UID_RANGE), 4) {
+		copy(id, nl.Uint32Attr(native(id)-base))
+	}
+	c, err := netlink.Dial(unix.NETLINK_ROUTE, nil)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	request := netlink.Message{Data: slices.Concat(m[:unix.SizeofRtMsg], a.encode(noneOf()))}
+	request.Header.Type = netlink.HeaderType(kind)
+	request.Header.Flags = netlink.Request | netlink.Acknowledge | netlink.HeaderFlags(flags)
+	if err := sendFromInside(c, []netlink.Message{request}, pid); err != nil {
+		return err
+	}
+	_, err = c.Receive()
+	return err
 }

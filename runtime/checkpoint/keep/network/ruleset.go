@@ -278,7 +278,7 @@ func sendFromInside(c *netlink.Conn, batch []netlink.Message, pid int) error {
 	}); failed != nil || err != nil {
 		return errors.Join(failed, err)
 	}
-	socket := os.NewFile(uintptr(fd), "nftables")
+	socket := os.NewFile(uintptr(fd), "netlink")
 	defer socket.Close()
 	var stderr bytes.Buffer
 	dd := exec.Command("nsenter", "--user", "--target", strconv.Itoa(pid), "dd", "iflag=fullblock", "status=none",

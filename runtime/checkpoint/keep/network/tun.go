@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
@@ -69,10 +68,9 @@ func (t *tunFiles) create(i iface, index uint32) error {
 			err = errors.Join(err, unix.IoctlSetInt(fd, set, int(native(id))))
 		}
 	}
-	m := append(linkHead(index, 0, 0), attr(unix.IFLA_TXQLEN, nl.Uint32Attr(i.QueueLength))...)
 	if flags&unix.IFF_TAP != 0 {
-		m = append(m, attr(unix.IFLA_ADDRESS, i.MAC[:min(len(i.MAC), 6)])...)
+		m := append(linkHead(index, 0, 0), attr(unix.IFLA_ADDRESS, i.MAC[:min(len(i.MAC), 6)])...)
+		err = errors.Join(err, execute(unix.NETLINK_ROUTE, unix.RTM_SETLINK, 0, m))
 	}
-	return errors.Join(err, execute(unix.NETLINK_ROUTE, unix.RTM_SETLINK, 0, m),
-		unix.IoctlSetInt(fd, unix.TUNSETPERSIST, 1))
+	return errors.Join(err, unix.IoctlSetInt(fd, unix.TUNSETPERSIST, 1))
 }

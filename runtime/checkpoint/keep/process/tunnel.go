@@ -1,19 +1,17 @@
 package process
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
 	"strconv"
-	"unsafe"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	keepnet "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
 	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
-	"github.com/vzcluster/vzcluster/runtime/sys/ptrace"
 )
 
 // A restore creates each TUN or TAP device as a persistent one, with the rest of the container's network, and CRIU
@@ -105,55 +103,18 @@ func dropPackets(fd int) (n int) {
 
 // readOffloads returns the argument of TUNSETOFFLOAD, which shows only in the features of the device.
 func readOffloads(device string) (offloads int, err error) {
-	const (
-		featureNames, nameSize, maxFeatures = 4, 32, 256 // ETH_SS_FEATURES, ETH_GSTRING_LEN
-		udpTunnel, udpTunnelChecksum        = 0x80, 0x100
-	)
+	const udpTunnel, udpTunnelChecksum = 0x80, 0x100
 	byFeature := map[string]int{
 		"tx-checksum-ip-generic": unix.TUN_F_CSUM, "tx-tcp-segmentation": unix.TUN_F_TSO4,
 		"tx-tcp6-segmentation": unix.TUN_F_TSO6, "tx-tcp-ecn-segmentation": unix.TUN_F_TSO_ECN,
 		"tx-udp-segmentation":     unix.TUN_F_USO4 | unix.TUN_F_USO6,
 		"tx-udp_tnl-segmentation": udpTunnel, "tx-udp_tnl-csum-segmentation": udpTunnelChecksum,
 	}
-	names := struct {
-		command, set, count uint32
-		names               [maxFeatures][nameSize]byte
-	}{command: unix.ETHTOOL_GSTRINGS, set: featureNames}
-	features := struct {
-		command, count uint32
-		blocks         [maxFeatures / 32]struct{ _, _, active, _ uint32 }
-	}{command: unix.ETHTOOL_GFEATURES, count: maxFeatures / 32}
-	if err := ethtool(device, &names); err != nil {
-		return 0, err
+	active, err := keepnet.ActiveOffloads(device)
+	for _, name := range active {
+		offloads |= byFeature[name]
 	}
-	if err := ethtool(device, &features); err != nil {
-		return 0, err
-	}
-	for i, name := range names.names {
-		if features.blocks[i/32].active>>(i%32)&1 != 0 {
-			offloads |= byFeature[unix.ByteSliceToString(name[:])]
-		}
-	}
-	return offloads, nil
-}
-
-func ethtool[T any](device string, command *T) error {
-	s, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		return err
-	}
-	defer unix.Close(s)
-	request := struct {
-		name [unix.IFNAMSIZ]byte
-		data *T
-		_    [16]byte
-	}{data: command}
-	copy(request.name[:unix.IFNAMSIZ-1], device)
-	_, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(s), unix.SIOCETHTOOL, uintptr(unsafe.Pointer(&request)))
-	if errno != 0 {
-		return fmt.Errorf("ethtool command %d: %w", binary.NativeEndian.Uint32(ptrace.Bytes(command)), errno)
-	}
-	return nil
+	return offloads, err
 }
 
 func attachTunnels(rs *remotes, t *task, tunnels []tunnel) error {

@@ -70,6 +70,10 @@ func Inspect(fd int) (p Pending, err error) {
 		p.Obstacle = "it has sent with MSG_ZEROCOPY, and the numbers of its notifications would start again"
 		p.Lasting = true
 	}
+	if group := o.Get("sock.sk_reuseport_cb"); group != 0 && v.Follow(group, "sock_reuseport.prog") != 0 {
+		p.Obstacle = "it selects the sockets of an SO_REUSEPORT group with a BPF program, which would be lost"
+		p.Lasting = true
+	}
 	return p, v.Err
 }
 

@@ -1,0 +1,118 @@
+// Package namespaces keeps the counters and limits of a container's PID and IPC namespaces, which CRIU starts anew.
+// An ID that comes back too early can make a program take a new process or IPC object for one that has gone.
+//
+// The one rule for callers: the processes must not run during any call.
+package namespaces
+
+import (
+	"errors"
+	"fmt"
+	"os/exec"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+	"github.com/vzcluster/vzcluster/runtime/sys/taskinfo"
+)
+
+var stateImage = checkpoint.File[State]{
+	Name:     "vz-namespaces.img",
+	Limit:    64 << 10,
+	Encoding: checkpoint.StrictJSON[State](),
+}
+
+// State is what a checkpoint holds about the namespaces of a container's init.
+type State struct {
+	LastPID int `json:"last_pid"`
+	// PIDLimit is kernel.pid_max if the container has set it, and 0 otherwise.
+	PIDLimit int `json:"pid_limit,omitempty"`
+	// IPC is in the order of ipcKinds.
+	IPC [3]ipcCounter `json:"ipc"`
+}
+
+// From Linux 6.14 on, each PID namespace has its own limit.
+const (
+	pidLimitMember  = "pid_namespace.pid_max"
+	defaultPIDLimit = 4 << 20
+)
+
+// Save adds the state of the namespaces of process init to the checkpoint in the directory images. It reads the
+// kernel's structures, because /proc/sys shows only the namespaces of the reader.
+func Save(init int, images string) error {
+	kernel, err := taskinfo.Open()
+	if err != nil {
+		return err
+	}
+	v := kernel.View()
+	task := kernel.Task(v, init)
+	pids := v.Load("pid_namespace", v.Follow(task, "task_struct.nsproxy", "nsproxy.pid_ns_for_children"))
+	s := State{LastPID: int(pids.Get("pid_namespace.idr.idr_next")) - 1}
+	if v.Has(pidLimitMember) && pids.Get(pidLimitMember) != defaultPIDLimit {
+		s.PIDLimit = int(pids.Get(pidLimitMember))
+	}
+	s.IPC = readIPCCounters(v, v.Follow(task, "task_struct.nsproxy", "nsproxy.ipc_ns"))
+	if v.Err != nil {
+		return fmt.Errorf("failed to read the namespaces of the container: %w", v.Err)
+	}
+	return stateImage.Write(images, s)
+}
+
+// Load reads the state from the checkpoint in the directory images.
+func Load(images string) (State, error) { return stateImage.Read(images) }
+
+// Apply sets the last PID, its limit, and the IDs that were requested for the next IPC objects. CRIU must have created
+// all processes and IPC objects.
+func (s State) Apply(init int) error {
+	if err := s.requestIPCIDs(init); err != nil {
+		return err
+	}
+	script, err := s.pidScript()
+	if err != nil {
+		return err
+	}
+	// The sysctls apply to the PID namespace of the writer, which only the child of a thread can enter.
+	return inNamespace(init, unix.CLONE_NEWPID, func() error {
+		if out, err := exec.Command("sh", "-ec", script).CombinedOutput(); err != nil {
+			return fmt.Errorf("failed to set the container's last PID: %w: %s", err, out)
+		}
+		return nil
+	})
+}
+
+func (s State) pidScript() (string, error) {
+	kernel, err := taskinfo.Open()
+	if err != nil {
+		return "", err
+	}
+	limit := uint64(defaultPIDLimit)
+	if !kernel.View().Has(pidLimitMember) {
+		if s.PIDLimit != 0 { // the write would change the host's limit
+			return "", errors.New("the container has set kernel.pid_max, which needs Linux 6.14; use another host")
+		}
+		if limit, err = proc.ReadNumber("/proc/sys/kernel/pid_max", 10); err != nil {
+			return "", err
+		}
+	}
+	script := fmt.Sprintf("echo %d >/proc/sys/kernel/ns_last_pid", min(s.LastPID, int(limit)))
+	if s.PIDLimit != 0 {
+		script += fmt.Sprintf("; echo %d >/proc/sys/kernel/pid_max", s.PIDLimit)
+	}
+	return script, nil
+}
+
+// inNamespace runs f on a thread that has entered a namespace of a process.
+func inNamespace(pid, kind int, f func() error) error {
+	process, err := unix.PidfdOpen(pid, 0)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(process)
+	return osthread.Run(func() error {
+		if err := unix.Setns(process, kind); err != nil {
+			return err
+		}
+		return f()
+	})
+}

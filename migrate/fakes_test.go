@@ -197,7 +197,7 @@ func (a *agent) Status(int) (runtime.Status, error) {
 	return runtime.Status{Running: c.running, Frozen: c.running && c.frozen, PID: 1}, nil
 }
 
-func (a *agent) Scan(int) (runtime.Scan, error) {
+func (a *agent) Scan(int, ...runtime.DirMount) (runtime.Scan, error) {
 	defer a.enter()()
 	return runtime.Scan{Init: 1, Processes: a.w.blockers}, nil
 }

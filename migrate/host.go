@@ -50,7 +50,7 @@ type Destroyer interface {
 // Scanner examines the processes of a container.
 type Scanner interface {
 	PIDs(id int) ([]int, error)
-	Scan(id int) (runtime.Scan, error)
+	Scan(id int, mounts ...runtime.DirMount) (runtime.Scan, error)
 	ExecProcesses(id int) ([]runtime.Process, error)
 	Recheck(id int) (runtime.Scan, error)
 	Broken(id int) (bool, error)

@@ -68,7 +68,7 @@ type busyHost struct {
 	scans int
 }
 
-func (h *busyHost) Scan(int) (runtime.Scan, error) {
+func (h *busyHost) Scan(int, ...runtime.DirMount) (runtime.Scan, error) {
 	h.scans++
 	return runtime.Scan{
 		Init: 1, Processes: []runtime.Process{{PID: 7, Name: "(journald)", Traced: h.scans < 3, New: true}},

@@ -168,7 +168,9 @@ func (k simKernel) Status(int) (st runtime.Status, err error) {
 	return st, err
 }
 
-func (k simKernel) Scan(int) (runtime.Scan, error) { return runtime.Scan{Init: 1}, nil }
+func (k simKernel) Scan(int, ...runtime.DirMount) (runtime.Scan, error) {
+	return runtime.Scan{Init: 1}, nil
+}
 
 func (k simKernel) Recheck(int) (runtime.Scan, error) { return runtime.Scan{}, nil }
 

@@ -265,7 +265,8 @@ func (m *outgoing) findBlockers(ctx context.Context) ([]cluster.Blocker, error) 
 	if earlier := m.checked.Scan; earlier != nil && preflight.Passes(*earlier, m.spec, keeps) {
 		return nil, nil
 	}
-	return preflight.Run(ctx, func() (runtime.Scan, error) { return m.Host.Scan(m.spec.ID) }, m.spec, keeps)
+	scan := func() (runtime.Scan, error) { return m.Host.Scan(m.spec.ID, m.spec.Mounts...) }
+	return preflight.Run(ctx, scan, m.spec, keeps)
 }
 
 // checkExecProcesses refuses a frozen container in which a process was started from outside since the preflight. The

@@ -1,12 +1,14 @@
 package runtime
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -15,6 +17,7 @@ import (
 type Checkpoint struct {
 	Root    string                // mount point of its root
 	Binds   []Bind                // bind mounts inside, from the root itself or from the host
+	Shared  []string              // mount points of the directories that all hosts share
 	Masked  []string              // files inside that are hidden behind /dev/null
 	Cgroup  string                // its path in every hierarchy, seen from this host
 	Freezer string                // directory of the cgroup that freezes it
@@ -107,8 +110,9 @@ type Checkpointer interface {
 
 // ScanRequest names all processes of a container.
 type ScanRequest struct {
-	Init int
-	PIDs []int
+	Init   int
+	PIDs   []int
+	Shared []string // mount points of the directories that all hosts share
 	// Tolerance is in bytes. If a cheap upper bound of the copy-on-write pages is at most this, the scan reports that
 	// bound in Scan.Memory.Sharing, and does not count them.
 	Tolerance int64
@@ -166,7 +170,8 @@ type Waits interface {
 
 // Process holds the properties of a container's process that affect a checkpoint.
 type Process struct {
-	PID        int
+	PID        int // on the host
+	GuestPID   int // as ps shows it in the container; 0 if it is outside of its PID namespace
 	Name       string
 	Unit       string            // systemd unit inside, "" if unknown
 	Foreign    bool              // started by exec: its parent is outside of the container
@@ -176,7 +181,8 @@ type Process struct {
 	Databases  []Database        // SQLite databases that it has open or mapped
 	TmpfsFiles []TmpfsFile       // the one with the highest inode number in each tmpfs
 	Obstacles  []Obstacle        // state that a checkpoint would lose without an error
-	Traced     bool              // a debugger is attached to it
+	Traced     bool              // a debugger in the container is attached to it
+	Held       bool              // CRIU or vzcluster is attached to it
 	Stopped    bool              // some of its threads are stopped, others are not
 	Headless   bool              // its main thread has exited, others have not
 	Stuck      bool              // in uninterruptible sleep
@@ -188,6 +194,9 @@ type Process struct {
 	// SharedUDPPort is a port, other than that of DNS, whose clients SO_REUSEPORT spreads over several sockets, or 0.
 	SharedUDPPort uint16
 }
+
+// Label names the process for the container's user, as in "12 nginx".
+func (p Process) Label() string { return strconv.Itoa(cmp.Or(p.GuestPID, p.PID)) + " " + p.Name }
 
 // Obstacle describes, for a user, state of a process that a checkpoint cannot keep.
 type Obstacle struct{ What, Remedy string }

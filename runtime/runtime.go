@@ -169,6 +169,16 @@ type DirMount struct {
 // IsLocalVolume reports whether the source is a volume that the host stores and that migrates with the container.
 func (f DirMount) IsLocalVolume() bool { return !filepath.IsAbs(f.Source) }
 
+// SharedPaths returns the mount points of the shared directories among the mounts.
+func SharedPaths(mounts []DirMount) (paths []string) {
+	for _, m := range mounts {
+		if m.Shared {
+			paths = append(paths, m.Path)
+		}
+	}
+	return paths
+}
+
 // Volumes is the directory of a host's volumes, next to the directories of its containers.
 const Volumes = "volumes"
 

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"os"
 	"slices"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // omitted sends the memory that CRIU leaves to the page server: the private mappings of tracked processes, and mapped
@@ -106,7 +108,7 @@ func (o *omitted) pages(e extent) error {
 		err = entries(o.pagemap, extent{e.first, e.first + 1}, func(_, _ uint64) {})
 	}
 	if err != nil {
-		return fmt.Errorf("failed to find the changed pages of process %d: %w", p.pid, err)
+		return fmt.Errorf("failed to find the changed pages of process %s: %w", proc.Guest(p.pid), err)
 	}
 	return failed
 }

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // PageRequest asks the source for consecutive pages of a process during post-copy. Page is the page number on the
@@ -49,7 +51,7 @@ func NewPageSource(send *Sender, pids []int) (*PageSource, error) {
 	for _, pid := range pids {
 		inside, err := insidePID(pid)
 		if err != nil && !gone(err) {
-			return nil, fmt.Errorf("failed to inspect process %d: %w", pid, err)
+			return nil, fmt.Errorf("failed to inspect process %s: %w", proc.Guest(pid), err)
 		}
 		if err == nil {
 			a.pids[ProcessSpace(inside)] = pid

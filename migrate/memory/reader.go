@@ -83,7 +83,7 @@ func (r *Reader) Round(ctx context.Context, pids []int, visit Visit) error {
 	settled := r.arm(ctx, pids, all)
 	for _, p := range all {
 		if err := p.read(ctx, settled, buf[:], visit); err != nil && !gone(err) {
-			return fmt.Errorf("failed to read the memory of process %d: %w", p.pid, err)
+			return fmt.Errorf("failed to read the memory of process %s: %w", proc.Guest(p.pid), err)
 		}
 	}
 	return nil
@@ -104,7 +104,7 @@ func (r *Reader) find(pids []int) (all []*running, err error) {
 			continue
 		}
 		if err != nil {
-			return nil, fmt.Errorf("failed to inspect process %d: %w", pid, err)
+			return nil, fmt.Errorf("failed to inspect process %s: %w", proc.Guest(pid), err)
 		}
 		if old := r.processes[p.space]; old != nil && old.pid == pid && old.started == p.started {
 			p = old

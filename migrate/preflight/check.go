@@ -109,7 +109,7 @@ func Check(scan runtime.Scan, dirs ...runtime.DirMount) []cluster.Blocker {
 const tryAgain = "try again"
 
 func blockerOf(p runtime.Process, what, remedy string) cluster.Blocker {
-	return cluster.Blocker{Process: fmt.Sprintf("%d %s", p.PID, p.Name), Unit: p.Unit, What: what, Remedy: remedy}
+	return cluster.Blocker{Process: p.Label(), Unit: p.Unit, What: what, Remedy: remedy}
 }
 
 // nestedContainers returns one blocker for each container inside the container, and the processes outside of those.
@@ -181,7 +181,7 @@ func CheckMemory(f runtime.Footprint, postCopy bool) []cluster.Blocker {
 // ForeignProcess returns the blocker for a process that was started from outside. A checkpoint would silently lose it.
 func ForeignProcess(p runtime.Process) cluster.Blocker {
 	return cluster.Blocker{
-		Process: fmt.Sprintf("%d %s", p.PID, p.Name), Unit: p.Unit, Session: true,
+		Process: p.Label(), Unit: p.Unit, Session: true,
 		What:   "it was started from outside, not by vzcluster, and would be lost",
 		Remedy: "end it first, or migrate with --force, which ends it",
 	}
@@ -228,6 +228,7 @@ func processBlockers(p runtime.Process, own map[string]string) func(yield func(w
 			what, remedy string
 		}{
 			{p.Traced, "a debugger is attached to it", "detach the debugger (gdb, strace)"},
+			{p.Held, "another operation of vzcluster is still attached to it", "try again when that has ended"},
 			{
 				p.Stopped, "some of its threads are stopped and others are not",
 				"resume it (kill -CONT), or stop all of its threads",

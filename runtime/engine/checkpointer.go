@@ -47,8 +47,7 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 		return err
 	}
 	if len(found) > 0 {
-		return fmt.Errorf("process %d %s was started by exec and would be lost; stop it first", found[0].PID,
-			found[0].Name)
+		return fmt.Errorf("process %s was started by exec and would be lost; stop it first", found[0].Label())
 	}
 	scan, err := c.scanner.recheck(s.ID, exact)
 	if err != nil {
@@ -57,11 +56,11 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 	found = scan.Processes
 	for _, p := range runtime.KeepsIdentity(runtime.CheckpointKeepsIdentity).Filter(found, s.Mounts) {
 		if len(p.Databases) > 0 {
-			return fmt.Errorf("process %d %s: %s; stop the process first", p.PID, p.Name, p.Databases[0].Problem())
+			return fmt.Errorf("process %s: %s; stop the process first", p.Label(), p.Databases[0].Problem())
 		}
 		for _, f := range p.TmpfsFiles {
 			if problem := f.Problem(); problem != "" {
-				return fmt.Errorf("process %d %s: %s; stop the process first", p.PID, p.Name, problem)
+				return fmt.Errorf("process %s: %s; stop the process first", p.Label(), problem)
 			}
 		}
 	}

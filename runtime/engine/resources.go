@@ -28,7 +28,7 @@ func (r *resources) describe(s runtime.Spec, root string) runtime.Checkpoint {
 	binds, masked := r.oci.Checkpoint(s, root, r.cgroups.Path(id))
 	return runtime.Checkpoint{
 		Root: root, Binds: binds, Masked: masked, Cgroup: r.cgroups.Path(id), Freezer: r.cgroups.Freezer(id),
-		UID: s.UIDBase, Devices: r.roots.TmpfsDevices(s),
+		UID: s.UIDBase, Devices: r.roots.TmpfsDevices(s), Shared: runtime.SharedPaths(s.Mounts),
 		PIDs: func() ([]int, error) { return r.cgroups.PIDs(id) },
 		CPUs: func() ([]int, error) { return r.cgroups.CPUs(id) },
 	}

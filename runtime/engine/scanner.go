@@ -16,9 +16,12 @@ type scanner struct {
 	criu    runtime.ProcessScanner
 }
 
-// Scan reads the state of a running container that a checkpoint has to save.
-func (s *scanner) Scan(id int) (runtime.Scan, error) {
-	scan, init, err := s.processes(id, bounded, s.criu.Scan)
+// Scan reads the state of a running container that a checkpoint has to save. Mounts are those of its spec.
+func (s *scanner) Scan(id int, mounts ...runtime.DirMount) (runtime.Scan, error) {
+	scan, init, err := s.processes(id, bounded, func(r runtime.ScanRequest) (runtime.Scan, error) {
+		r.Shared = runtime.SharedPaths(mounts)
+		return s.criu.Scan(r)
+	})
 	scan.Processes = session.WithoutHelpers(scan.Processes)
 	if err == nil {
 		scan.Network, err = s.network.Immovable(id, init)

@@ -129,7 +129,7 @@ func (mv *manager) Check(ctx context.Context, id int, keeps runtime.KeepsIdentit
 	var warnings []string
 	var needs cluster.KernelFeatures
 	scan := func() (runtime.Scan, error) {
-		s, err := mv.engine.Containers.Scan(id)
+		s, err := mv.engine.Containers.Scan(id, want.Mounts...)
 		if err == nil {
 			mv.host.recent.scanned(id, s, time.Now())
 		}

@@ -4,7 +4,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
 	"sync"
+	"unicode"
 
 	"github.com/checkpoint-restore/go-criu/v8/rpc"
 
@@ -86,7 +90,7 @@ func (d *dump) diagnose(err error) error {
 	s := d.session
 	// Check immediately: code that CRIU left in a process can kill it at any moment.
 	damaged := s.criu.damaged(d.pids, d.ct.PIDs)
-	err = withLogCause(err, filepath.Join(d.images, "dump.log"))
+	err = withGuestIDs(withLogCause(err, filepath.Join(d.images, "dump.log")), d.pids)
 
 	_ = d.inspectFiles() // close releases the pins that it makes
 	s.close()
@@ -97,6 +101,23 @@ func (d *dump) diagnose(err error) error {
 		return fmt.Errorf("%w: %w", runtime.ErrBroken, err)
 	}
 	return fmt.Errorf("%w: %w", runtime.ErrCutOff, err)
+}
+
+// withGuestIDs explains the process and thread IDs in an error of CRIU, which knows only those of the host.
+func withGuestIDs(err error, pids []int) error {
+	line, isFromLog := strings.CutPrefix(err.Error(), "criu: ")
+	if !isFromLog {
+		return err
+	}
+	line = line[:strings.LastIndex(line, " (")+1]
+	numbers := strings.FieldsFunc(line, func(r rune) bool { return !unicode.IsDigit(r) })
+	for _, number := range slices.Compact(numbers) {
+		id, _ := strconv.Atoi(number)
+		if slices.Contains(pids, proc.Status(id).Int("Tgid")) {
+			err = fmt.Errorf("%w; %d is process %s in the container", err, id, proc.Guest(id))
+		}
+	}
+	return err
 }
 
 // end releases what the dump holds. It takes the result of run, and returns that of the dump.

@@ -105,7 +105,7 @@ func (d *dump) saveCgroups() error { return cgroups.Save(d.ct, d.images) }
 func (d *dump) saveNamespaces() error { return namespaces.Save(d.init, d.images) }
 
 func (d *dump) inspectProcesses() error {
-	d.capture.Begin(process.Container{PIDs: d.pids, UIDBase: d.ct.UID, CPUs: d.ct.CPUs})
+	d.capture.Begin(process.Container{PIDs: d.pids, UIDBase: d.ct.UID, CPUs: d.ct.CPUs, Shared: d.ct.Shared})
 	return nil
 }
 

@@ -71,7 +71,12 @@ func (r *restore) run() (int, error) {
 	}
 
 	// An error in preResume that CRIU has ignored is left out, so that the caller checks whether the copy has run.
-	return int(resp.GetRestore().GetPid()), r.steps.wait()
+	pid := int(resp.GetRestore().GetPid())
+	if err := r.steps.wait(); err != nil || r.steps.failed != nil {
+		return pid, err
+	}
+	err = r.processes.Compare(process.Container{PIDs: r.pids, UIDBase: r.ct.UID})
+	return pid, markFailure(runtime.ErrRestoreFailed, err)
 }
 
 // end releases what the restore holds. It takes the result of run, and returns that of the restore.

@@ -6,11 +6,13 @@ import (
 )
 
 func TestMissingExtensionsAreNamed(t *testing.T) {
-	v := version{extensions: []string{"counters", "devices", "jit", "nodev", "sandbox", "stage", "streams", "tmpfs"}}
-	if err := v.checkExtensions(); err == nil || !strings.Contains(err.Error(), "mounts, watches") {
-		t.Errorf("got %v", err)
+	v := version{extensions: []string{"counters"}}
+	missing, _ := strings.CutPrefix(v.checkExtensions().Error(), "criu lacks the extensions ")
+	missing, _, _ = strings.Cut(missing, ";")
+	if !strings.Contains(missing, "mounts, nodev") || strings.Contains(missing, "counters") {
+		t.Errorf("got %s", missing)
 	}
-	v.extensions = append(v.extensions, "mounts", "watches")
+	v.extensions = append(v.extensions, strings.Split(missing, ", ")...)
 	if err := v.checkExtensions(); err != nil {
 		t.Error(err)
 	}

@@ -43,8 +43,8 @@ func inotifyQueues(pids []int) (all []Queue) {
 func CheckQueues(queues []Queue) error {
 	for _, q := range queues {
 		if q.unread() {
-			return fmt.Errorf("process %d has not read its inotify or fanotify events, which would be lost; "+
-				"try again", q.PID)
+			return fmt.Errorf("process %s has not read its inotify or fanotify events, which would be lost; "+
+				"try again", proc.Guest(q.PID))
 		}
 	}
 	return nil

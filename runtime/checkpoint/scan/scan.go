@@ -44,7 +44,7 @@ func Full(r runtime.ScanRequest, has HasExtension) (runtime.Scan, error) {
 	s.networks = networks(r.Init, r.PIDs)
 	s.connections(r.Init)
 	s.waitForTransient()
-	err = s.obstacles()
+	err = s.obstacles(r.Shared)
 	s.coveredFiles()
 	s.binaryFormats()
 	s.systemdMemory()
@@ -99,7 +99,9 @@ func (Scanner) ExecProcesses(init int, pids []int) []runtime.Process {
 	for _, pid := range pids {
 		st := proc.Status(pid)
 		if st != "" && pid != init && !slices.Contains(pids, st.Int("PPid")) {
-			out = append(out, runtime.Process{PID: pid, Name: st.Text("Name"), Unit: unit(pid), Foreign: true})
+			out = append(out, runtime.Process{
+				PID: pid, GuestPID: st.GuestPID(), Name: st.Text("Name"), Unit: unit(pid), Foreign: true,
+			})
 		}
 	}
 	return out
@@ -125,10 +127,11 @@ func (s *reader) process(pid int) (p runtime.Process, err error) {
 		return p, unix.ESRCH
 	}
 	p = runtime.Process{
-		PID: pid, Name: st.Text("Name"), Unit: unit(pid), Namespaces: map[string]string{},
-		Traced: st.Int("TracerPid") > 0, Stuck: isStuck(st), Headless: isHeadless(st),
+		PID: pid, GuestPID: st.GuestPID(), Name: st.Text("Name"), Unit: unit(pid), Namespaces: map[string]string{},
+		Stuck: isStuck(st), Headless: isHeadless(st),
 		Foreign: pid != s.scan.Init && !slices.Contains(s.pids, st.Int("PPid")), New: pid != s.scan.Init && isNew(pid),
 	}
+	s.findTracer(&p)
 	if st.Word("State") == "Z" {
 		return p, nil
 	}
@@ -216,6 +219,7 @@ func (s *reader) waitForTransient() {
 		}
 		for i := range s.scan.Processes {
 			p := &s.scan.Processes[i]
+			p.Held = p.Held && tracerOf(p.PID) != 0
 			p.AtLimit = p.AtLimit && atFileLimit(p.PID)
 			if p.Stuck || p.Headless {
 				st := proc.Status(p.PID)
@@ -234,7 +238,7 @@ func (s *reader) waitForTransient() {
 // hasTransient reports whether a transient condition still blocks a checkpoint.
 func (s *reader) hasTransient() bool {
 	return slices.ContainsFunc(s.scan.Processes, func(p runtime.Process) bool {
-		if p.Stuck || p.Headless || p.AtLimit {
+		if p.Stuck || p.Headless || p.AtLimit || p.Held {
 			return true
 		}
 		return slices.ContainsFunc(p.Files, func(f runtime.File) bool { return f.Unread || f.Events })

@@ -30,7 +30,8 @@ func databaseUsers(r runtime.ScanRequest, layouts proc.Layouts) []runtime.Proces
 	for _, pid := range r.PIDs {
 		if found, files := finder.find(pid, layouts[pid]); len(found)+len(files) > 0 {
 			out = append(out, runtime.Process{
-				PID: pid, Name: proc.Status(pid).Text("Name"), Unit: unit(pid), Databases: found, TmpfsFiles: files,
+				PID: pid, GuestPID: proc.Guest(pid).PID(), Name: proc.Status(pid).Text("Name"), Unit: unit(pid),
+				Databases: found, TmpfsFiles: files,
 			})
 		}
 	}

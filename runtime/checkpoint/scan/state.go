@@ -1,6 +1,7 @@
 package scan
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -19,18 +20,19 @@ func containerOf(init int, pids []int) (process.Container, error) {
 		_, err = fmt.Sscan(string(b), new(uint32), &c.UIDBase)
 	}
 	if err != nil {
-		return c, fmt.Errorf("failed to read the user IDs of process %d: %w", init, err)
+		return c, fmt.Errorf("failed to read the user IDs of the container: %w", err)
 	}
 	return c, nil
 }
 
 // obstacles adds the state that CRIU would drop without an error and that package process cannot keep.
-func (s *reader) obstacles() error {
+func (s *reader) obstacles(shared []string) error {
 	c, err := containerOf(s.scan.Init, s.pids)
 	if err != nil {
 		return err
 	}
 	c.Layouts = s.layouts
+	c.Shared = shared
 	found, err := process.Check(c)
 	for _, o := range found {
 		Block(&s.scan, o.PID, o.Obstacle)
@@ -48,8 +50,12 @@ func Block(scan *runtime.Scan, pid int, o runtime.Obstacle) {
 // systemdMemory adds an obstacle if package systemd would refuse the container.
 func (s *reader) systemdMemory() {
 	if err := systemd.Check(s.pids); err != nil {
+		remedy := "restart the largest of them"
+		if errors.Is(err, systemd.ErrUnknownLayout) {
+			remedy = "upgrade vzcluster"
+		}
 		Block(&s.scan, s.scan.Init, runtime.Obstacle{
-			What: err.Error(), Remedy: "restart the largest of them, or migrate the container with --offline",
+			What: err.Error(), Remedy: remedy + ", or migrate the container with --offline",
 		})
 	}
 }

@@ -22,7 +22,7 @@ func (Scanner) Unsettled(init int, pids []int) (bool, error) {
 	}
 	unread, err := process.UnreadUnixSockets(networks(init, pids)...)
 	if err != nil {
-		return false, fmt.Errorf("failed to list the sockets of process %d: %w", init, err)
+		return false, fmt.Errorf("failed to list the sockets of the container: %w", err)
 	}
 	if len(unread) == 0 {
 		return false, nil

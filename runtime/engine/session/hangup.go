@@ -39,12 +39,12 @@ func (m *Manager) signalExternal(ctx context.Context, id int, sig unix.Signal) e
 			}
 			signaled[p.PID] = true
 			if err := unix.Kill(p.PID, sig); err != nil && err != unix.ESRCH {
-				return fmt.Errorf("failed to terminate session %d of container %d: %w", p.PID, id, err)
+				return fmt.Errorf("failed to terminate process %s of container %d: %w", p.Label(), id, err)
 			}
 		}
 		if wait.Sleep(ctx, 10*time.Millisecond) != nil {
 			if sig == unix.SIGKILL {
-				return fmt.Errorf("session %d %s of container %d does not exit", found[0].PID, found[0].Name, id)
+				return fmt.Errorf("process %s of container %d does not exit", found[0].Label(), id)
 			}
 			return nil
 		}

@@ -278,7 +278,7 @@ func (m *Manager) detach(id int) error {
 			continue
 		}
 		if err := killAndReap(p.PID); err != nil {
-			return fmt.Errorf("failed to detach session %d of container %d: %w", p.PID, id, err)
+			return fmt.Errorf("failed to detach process %s of container %d: %w", p.Label(), id, err)
 		}
 	}
 	return nil

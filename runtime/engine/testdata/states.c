@@ -42,6 +42,8 @@ static void await_checkpoints(void) {
 	while (access("/check", F_OK)) usleep(10000);
 }
 
+#include "process-states.h"
+
 // The child of vfork exits soon after it was thawed, for which the test creates /thawed.
 static void *spawn(void *unused) {
 	pid_t child = vfork();
@@ -502,6 +504,8 @@ int main(int argc, char **argv) {
 	if (!strcmp(argv[1], "families")) in_families((void (*[])(void)){relatives, unaccepted, hidden_files}, 3);
 	if (!strcmp(argv[1], "unrestorable")) in_families((void (*[])(void)){unrestorable}, 1);
 	if (!strcmp(argv[1], "vfork")) in_vfork();
+	if (!strcmp(argv[1], "process-settings")) process_settings();
+	if (!strcmp(argv[1], "lost-settings")) lost_settings();
 	if (!strcmp(argv[1], "shared-code")) shared_code();
 	if (!strcmp(argv[1], "workers")) workers();
 	if (!strcmp(argv[1], "sparse-memfd")) sparse_memfd();

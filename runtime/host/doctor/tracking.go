@@ -61,7 +61,7 @@ func memoryTracking(c Config, f Facts) Finding {
 // criuExtensionNames lists what our build adds to CRIU.
 func criuExtensionNames() []string {
 	return []string{
-		"counters", "devices", "jit", "mounts", "nodev", "omit", "quick", "sandbox",
+		"counters", "devices", "jit", "mounts", "nodev", "omit", "pkeys", "quick", "sandbox",
 		"share", "stage", "streams", "tmpfs", "watches",
 	}
 }

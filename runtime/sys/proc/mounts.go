@@ -23,7 +23,7 @@ func Mounts(pid int) (mounts []Mount, err error) {
 	b, err := ReadFile(Path(pid, "mountinfo"))
 	infos, invalid := mountinfo.GetMountsFromReader(bytes.NewReader(b), nil)
 	if err := cmp.Or(err, invalid); err != nil {
-		return nil, fmt.Errorf("failed to read the mounts of process %d: %w", pid, err)
+		return nil, fmt.Errorf("failed to read the mounts of process %s: %w", Guest(pid), err)
 	}
 	for _, info := range infos {
 		mounts = append(mounts, Mount{info, pid})
@@ -52,7 +52,7 @@ func (m Mount) open(flags uint64) (fd int, err error) {
 		fd, err = OpenAt(root, m.Mountpoint, flags, unix.RESOLVE_IN_ROOT)
 	}
 	if err != nil {
-		return -1, fmt.Errorf("failed to open mount %s of process %d: %w", m.Mountpoint, m.pid, err)
+		return -1, fmt.Errorf("failed to open mount %s of process %s: %w", m.Mountpoint, Guest(m.pid), err)
 	}
 	return fd, nil
 }

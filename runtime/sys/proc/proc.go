@@ -121,7 +121,7 @@ func FileLimit(pid int) (limit unix.Rlimit, err error) {
 	}
 	_, values, _ := strings.Cut(limits, "\nMax open files") // the kernel never lets it be "unlimited"
 	if _, err := fmt.Sscan(values, &limit.Cur, &limit.Max); err != nil {
-		return limit, fmt.Errorf("failed to read the limit of open files of process %d: %w", pid, err)
+		return limit, fmt.Errorf("failed to read the limit of open files of process %s: %w", Guest(pid), err)
 	}
 	return limit, nil
 }

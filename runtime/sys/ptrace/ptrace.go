@@ -11,6 +11,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // Thread is a stopped thread. The kernel kills it if the caller's OS thread exits before Detach.
@@ -41,22 +43,27 @@ func Attach(tid int) (*Thread, error) {
 		_, err = t.wait()
 	}
 	if err == nil {
-		err = t.step() // the entry of the interrupted call, which the kernel restarts
-	}
-	if err == nil {
-		err = t.registers(unix.PTRACE_GETREGSET, &t.saved)
-	}
-	if err == nil {
-		err = t.cancelCall()
-	}
-	if err == nil {
-		err = t.step()
+		err = t.stopAtCall() // the interrupted one, which the kernel restarts
 	}
 	if err != nil {
-		return nil, fmt.Errorf("failed to attach to thread %d: %w", tid, err)
+		return nil, fmt.Errorf("failed to attach to thread %s: %w", proc.Guest(tid), err)
+	}
+	return t, nil
+}
+
+// stopAtCall runs a stopped thread to its next system call, and skips that call.
+func (t *Thread) stopAtCall() error {
+	if err := t.step(); err != nil {
+		return err
+	}
+	if err := t.registers(unix.PTRACE_GETREGSET, &t.saved); err != nil {
+		return err
+	}
+	if err := t.cancelCall(); err != nil {
+		return err
 	}
 	t.scratch = (t.saved.stack() - redZone - ScratchSize) &^ 15
-	return t, nil
+	return t.step()
 }
 
 // Detach lets the thread continue with the system call at which it was stopped.
@@ -70,7 +77,7 @@ func (t *Thread) Detach() error {
 		err = unix.PtraceDetach(t.tid)
 	}
 	if err != nil {
-		return fmt.Errorf("failed to detach from thread %d: %w", t.tid, err)
+		return fmt.Errorf("failed to detach from thread %s: %w", proc.Guest(t.tid), err)
 	}
 	return nil
 }
@@ -89,7 +96,7 @@ func (t *Thread) Call(number uintptr, args ...uintptr) (uintptr, error) {
 		err = t.registers(unix.PTRACE_GETREGSET, &r)
 	}
 	if err != nil {
-		return 0, fmt.Errorf("failed to make system call %d in thread %d: %v", number, t.tid, err)
+		return 0, fmt.Errorf("failed to make system call %d in thread %s: %v", number, proc.Guest(t.tid), err)
 	}
 	const maxErrno = 4095
 	if result := r.result(); -result <= maxErrno && result != 0 {
@@ -107,7 +114,7 @@ func (t *Thread) Scratch() uintptr { return t.scratch }
 // Write copies at most ScratchSize bytes to Scratch.
 func (t *Thread) Write(b []byte) error {
 	if len(b) > ScratchSize {
-		return fmt.Errorf("%d bytes do not fit below the stack of thread %d", len(b), t.tid)
+		return fmt.Errorf("%d bytes do not fit below the stack of thread %s", len(b), proc.Guest(t.tid))
 	}
 	return t.WriteAt(b, t.scratch)
 }
@@ -137,7 +144,7 @@ func (t *Thread) transfer(
 		err = unix.EFAULT
 	}
 	if err != nil {
-		return fmt.Errorf("failed to access the memory of thread %d: %w", t.tid, err)
+		return fmt.Errorf("failed to access the memory of thread %s: %w", proc.Guest(t.tid), err)
 	}
 	return nil
 }
@@ -156,18 +163,18 @@ func (t *Thread) Fork(pid int) (*Thread, error) {
 	}
 	const options = unix.PTRACE_O_EXITKILL | unix.PTRACE_O_TRACESYSGOOD | unix.PTRACE_O_TRACECLONE
 	if err := unix.PtraceSetOptions(t.tid, options); err != nil {
-		return nil, fmt.Errorf("failed to trace the children of thread %d: %w", t.tid, err)
+		return nil, fmt.Errorf("failed to trace the children of thread %s: %w", proc.Guest(t.tid), err)
 	}
 	t.child = 0
 	if _, err := t.Call(unix.SYS_CLONE3, t.scratch, size); err != nil {
 		return nil, err
 	}
 	if t.child == 0 {
-		return nil, fmt.Errorf("the kernel did not report the child of thread %d", t.tid)
+		return nil, fmt.Errorf("the kernel did not report the child of thread %s", proc.Guest(t.tid))
 	}
 	child := &Thread{tid: t.child, saved: t.saved, scratch: t.scratch}
 	if _, err := child.wait(); err != nil {
-		return nil, fmt.Errorf("failed to wait for the child of thread %d: %w", t.tid, err)
+		return nil, fmt.Errorf("failed to wait for the child of thread %s: %w", proc.Guest(t.tid), err)
 	}
 	return child, nil
 }
@@ -175,13 +182,13 @@ func (t *Thread) Fork(pid int) (*Thread, error) {
 // Reap kills a child that Fork has created with this pid, and removes its zombie.
 func (t *Thread) Reap(child *Thread, pid int) error {
 	if err := unix.Kill(child.tid, unix.SIGKILL); err != nil {
-		return fmt.Errorf("failed to kill the child of thread %d: %w", t.tid, err)
+		return fmt.Errorf("failed to kill the child of thread %s: %w", proc.Guest(t.tid), err)
 	}
 	if _, err := child.wait(); !errors.Is(err, errExited) {
-		return errors.Join(fmt.Errorf("the child of thread %d has not exited", t.tid), err)
+		return errors.Join(fmt.Errorf("the child of thread %s has not exited", proc.Guest(t.tid)), err)
 	}
 	if _, err := t.Call(unix.SYS_WAIT4, uintptr(pid), 0, unix.WALL); err != nil {
-		return fmt.Errorf("failed to reap the child of thread %d: %w", t.tid, err)
+		return fmt.Errorf("failed to reap the child of thread %s: %w", proc.Guest(t.tid), err)
 	}
 	return nil
 }

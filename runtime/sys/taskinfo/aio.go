@@ -46,7 +46,7 @@ func (r *Reader) AIO(pid int) (all []AIOContext, err error) {
 		}
 	}
 	if v.Err != nil {
-		return nil, fmt.Errorf("failed to read the AIO requests of process %d: %w", pid, v.Err)
+		return nil, fmt.Errorf("failed to read its AIO requests: %w", v.Err)
 	}
 	return all, nil
 }

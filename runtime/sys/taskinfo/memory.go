@@ -27,7 +27,7 @@ var structures = []string{
 	"tty_file_private", "tty_struct", "n_tty_data", "tty_port", "tty_buffer",
 	"fsnotify_group", "inotify_event_info", "super_block", "address_space",
 	"signal_struct", "k_itimer", "hrtimer", "hrtimer_clock_base",
-	"pid_namespace", "ipc_namespace", "ipc_ids",
+	"pid_namespace", "ipc_namespace", "ipc_ids", "fpu", "idr",
 }
 
 // windowSize is the most that one run of the program copies, in bytes.
@@ -259,7 +259,10 @@ func (v *View) pointer(address uint64) uint64 {
 func (v *View) self() uint64 { return v.run(nil, 0).Task }
 
 // file returns the private data of a descriptor of this process: a struct socket, or a struct pipe_inode_info.
-func (v *View) file(fd int) uint64 {
+func (v *View) file(fd int) uint64 { return v.Follow(v.openFile(fd), "file.private_data") }
+
+// openFile returns the address of the struct file of a descriptor of this process.
+func (v *View) openFile(fd int) uint64 {
 	var st unix.Stat_t
 	v.Fail(unix.Fstat(fd, &st))
 	for try := 0; v.Err == nil; try++ {
@@ -270,7 +273,7 @@ func (v *View) file(fd int) uint64 {
 		file := v.pointer(v.Follow(files, "files_struct.fdt", "fdtable.fd") + 8*uint64(fd))
 		if v.Follow(file, "file.f_inode", "inode.i_ino") == st.Ino {
 			v.m.files.Store(files)
-			return v.Follow(file, "file.private_data")
+			return file
 		}
 		v.Fail(ErrChanged)
 		if errors.Is(v.Err, ErrChanged) && try < 3 { // the table has grown, or the thread has ended

@@ -3,7 +3,6 @@ package taskinfo
 import (
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"unsafe"
 
@@ -128,10 +127,10 @@ func write(at int16, size int32) asm.Instructions {
 }
 
 // threadsProgram writes a threadRecord for each thread. Landlock is the offset of the domain in cred->security, or
-// negative if the kernel has no Landlock.
-func (k *kernel) threadsProgram(landlock int32) (*ebpf.Program, error) {
+// negative if the kernel has no Landlock. Words writes the end of the record.
+func (k *kernel) threadsProgram(landlock int32, words asm.Instructions) (*ebpf.Program, error) {
 	var r threadRecord
-	const size = int16(unsafe.Sizeof(r))
+	const size = int16(unsafe.Offsetof(r.Words))
 	const record = word - size
 	slot := func(offset uintptr) int16 { return record + int16(offset) }
 	domain := read(slot(unsafe.Offsetof(r.Landlock)), 8, other, landlock)
@@ -153,11 +152,8 @@ func (k *kernel) threadsProgram(landlock int32) (*ebpf.Program, error) {
 		domain,
 		follow(other, cursor, k.offset("cred", "session_keyring")),
 		read(slot(unsafe.Offsetof(r.Keyring)), 4, other, k.offset("key", "serial")),
-
-		follow(cursor, object, k.offset("task_struct", "mm")),
-		read(slot(unsafe.Offsetof(r.MemoryFlags)), 8, cursor, k.offset("mm_struct", "flags")),
-		read(slot(unsafe.Offsetof(r.DefaultFlags)), 8, cursor, k.offset("mm_struct", "def_flags")),
 		write(record, int32(size)),
+		words,
 	)
 }
 
@@ -238,37 +234,16 @@ func (r *Reader) loadUndo(k *kernel) (err error) {
 	return err
 }
 
-// mappingsProgram writes a Range for each mapping that has the given bit in its flags.
-func (k *kernel) mappingsProgram(bit int) (*ebpf.Program, error) {
-	const start, end = word - 16, word - 8
+// mappingsProgram writes a mappingRecord for each mapping that has one of the given flags.
+func (k *kernel) mappingsProgram(anyOf uint64) (*ebpf.Program, error) {
+	const start, end, flags = word - 16, word - 8, word
 	return k.load("task_vma", 16,
-		follow(other, object, k.offset("vm_area_struct", "vm_flags")),
-		asm.Instructions{asm.RSh.Imm(other, int32(bit)), asm.And.Imm(other, 1), asm.JEq.Imm(other, 0, "exit")},
+		follow(other, object, k.offset("vm_area_struct", "vm_flags")), // it leaves them in word
+		asm.Instructions{
+			asm.LoadImm(asm.R1, int64(anyOf), asm.DWord), asm.And.Reg(other, asm.R1), asm.JEq.Imm(other, 0, "exit"),
+		},
 		read(start, 8, object, k.offset("vm_area_struct", "vm_start")),
 		read(end, 8, object, k.offset("vm_area_struct", "vm_end")),
-		write(start, 16),
+		write(start, flags+8-start),
 	)
-}
-
-// loadSealed finds VM_SEALED, which has moved between kernel versions, by sealing a page of this process.
-func (r *Reader) loadSealed(k *kernel) error {
-	page, err := unix.Mmap(-1, 0, os.Getpagesize(), unix.PROT_NONE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS)
-	if err != nil {
-		return err
-	}
-	if unix.Mseal(page, 0) != nil {
-		return unix.Munmap(page)
-	}
-	address := uint64(uintptr(unsafe.Pointer(&page[0])))
-	for _, bit := range []int{42, 63} {
-		if r.sealed, err = k.mappingsProgram(bit); err != nil {
-			return err
-		}
-		ranges, err := r.Sealed(os.Getpid())
-		if err != nil || slices.ContainsFunc(ranges, func(s Range) bool { return s.Start == address }) {
-			return err
-		}
-		r.sealed.Close()
-	}
-	return errors.New("cannot find the flag of sealed mappings")
 }

@@ -26,7 +26,6 @@ type TerminalQueue struct {
 // Terminal returns the queues of the pseudo-terminal whose master this process has at fd, and a number that identifies
 // that terminal. Reading the terminal itself would empty the queues and miss an unfinished line.
 func (r *Reader) Terminal(fd int) (t Terminal, id uint64, err error) {
-	const otherClosed, exclusive = 1 << 2, 1 << 3 // TTY_OTHER_CLOSED and TTY_EXCLUSIVE
 	v := r.View()
 	id = v.Follow(v.file(fd), "tty_file_private.tty")
 	master := v.Load("tty_struct", id)
@@ -34,8 +33,8 @@ func (r *Reader) Terminal(fd int) (t Terminal, id uint64, err error) {
 	t = Terminal{
 		Input: v.terminalQueue(slave), Output: v.terminalQueue(master),
 		Stopped: slave.Get("tty_struct.flow.stopped") != 0, Suspended: slave.Get("tty_struct.flow.tco_stopped") != 0,
-		Exclusive: slave.Get("tty_struct.flags")&exclusive != 0,
-		Closed:    master.Get("tty_struct.flags")&otherClosed != 0,
+		Exclusive: slave.Get("tty_struct.flags")&r.bits.exclusive != 0,
+		Closed:    master.Get("tty_struct.flags")&r.bits.otherClosed != 0,
 	}
 	if v.Err != nil {
 		return t, 0, fmt.Errorf("failed to read the queues of a terminal: %w", v.Err)
@@ -85,15 +84,22 @@ func (r *Reader) InotifyEvents(fd int) (watches []int, err error) {
 	return watches, nil
 }
 
+// NextWatch returns the number that the next watch of an inotify descriptor of this process would get.
+func (r *Reader) NextWatch(fd int) (int, error) {
+	v := r.View()
+	next := v.Follow(v.file(fd)+v.Offset("fsnotify_group.inotify_data.idr"), "idr.idr_next")
+	return int(next), v.Err
+}
+
 // WriteErrors returns the descriptors of a process, open for writing, whose next fsync would report an error from an
 // earlier write-back. It skips files that are closed meanwhile. It uses no file system, so it cannot hang.
 func (r *Reader) WriteErrors(pid int) (failed []int) {
-	const writable, seen = 2, 1 << 12 // FMODE_WRITE and ERRSEQ_SEEN
+	const seen = 1 << 12 // ERRSEQ_SEEN; with another bit, errors that were seen would be reported too
 	table := r.View()
 	for fd, file := range table.filesOf(r.tasks.find(table, pid)) {
 		v := r.View()
 		if file == 0 || v.Follow(file, "file.f_inode", "inode.i_mode")&unix.S_IFMT != unix.S_IFREG ||
-			v.Follow(file, "file.f_mode")&writable == 0 {
+			v.Follow(file, "file.f_mode")&r.bits.writable == 0 {
 			continue
 		}
 		if v.Follow(file, "file.f_inode", "inode.i_sb", "super_block.s_magic") == unix.OVERLAYFS_SUPER_MAGIC {

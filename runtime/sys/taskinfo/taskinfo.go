@@ -1,7 +1,7 @@
 // Package taskinfo reads state of processes that neither /proc nor a system call shows to another process: Landlock
-// domains, SEM_UNDO adjustments, memory-deny-write-execute, mlockall, sealed mappings and session keyrings. It uses BPF
-// task iterators, which do not disturb a process and work while it is frozen. A View reads the kernel's structures
-// of sockets.
+// domains, SEM_UNDO adjustments, settings of prctl, flags of mappings, session keyrings, and what threads share. It
+// uses BPF task iterators, which do not disturb a process and work while it is frozen. A View reads the kernel's
+// structures of sockets. Offsets come from the kernel's BTF, and flag bits from experiments.
 //
 // The one rule for callers: a host may be unable to run the iterators, so handle the error of Open.
 package taskinfo
@@ -24,9 +24,9 @@ import (
 
 // Reader reads processes. Its methods may be called concurrently.
 type Reader struct {
-	threads, undo, sealed *ebpf.Program // sealed is nil if the kernel has no mseal
-	droppable             *ebpf.Program
-	tasks                 tasks
+	threads, undo, mappings *ebpf.Program
+	tasks                   tasks
+	bits                    flagBits
 
 	mu    sync.Mutex // for the maps, which only undo uses
 	sizes *ebpf.Map  // id of a semaphore set -> bytes of its adjustments
@@ -52,81 +52,40 @@ func open() (*Reader, error) {
 	}
 	k := &kernel{spec: spec}
 	r := &Reader{}
-	if err := r.loadThreads(k); err != nil {
+	if err := r.memory.load(k); err != nil {
 		return nil, err
 	}
-	if _, err := r.Threads(os.Getpid()); err != nil {
+	if err := r.loadThreads(k); err != nil {
 		return nil, err
 	}
 	if err := r.loadUndo(k); err != nil {
 		return nil, err
 	}
-	if err := r.memory.load(k); err != nil {
-		return nil, err
-	}
 	if err := r.tasks.load(k, r.View()); err != nil {
 		return nil, err
 	}
-	if r.droppable, err = k.mappingsProgram(vmDroppableBit); err != nil {
+	if err := r.findBits(k); err != nil {
 		return nil, err
 	}
-	return r, r.loadSealed(k)
-}
-
-// Thread is the state of one thread.
-type Thread struct {
-	TID            int  // in its own pid namespace
-	Landlock       bool // a Landlock domain restricts it
-	SessionKeyring int  // serial number; 0 if it has none
-	MDWE           int  // of its process: the argument of PR_SET_MDWE
-	LockFuture     int  // of its process: MCL_FUTURE and MCL_ONFAULT of mlockall
-}
-
-// threadRecord is what the iterator writes for a thread.
-type threadRecord struct {
-	TID, Landlock, Keyring, MemoryFlags, DefaultFlags uint64
-}
-
-// Flags of struct mm_struct. They are macros, so BTF does not have them.
-const (
-	mmfHasMDWE       = 1 << 28
-	mmfMDWENoInherit = 1 << 29
-	vmLocked         = 0x2000
-	vmLockOnFault    = 0x80000
-)
-
-// Threads returns the threads of a process; none if it has exited.
-func (r *Reader) Threads(pid int) (out []Thread, err error) {
-	records, err := iterate[threadRecord](r.threads, target{pid: uint32(pid)})
-	for _, rec := range records {
-		t := Thread{TID: int(rec.TID), Landlock: rec.Landlock != 0, SessionKeyring: int(rec.Keyring)}
-		t.MDWE = flag(rec.MemoryFlags, mmfHasMDWE, unix.PR_MDWE_REFUSE_EXEC_GAIN) |
-			flag(rec.MemoryFlags, mmfMDWENoInherit, unix.PR_MDWE_NO_INHERIT)
-		t.LockFuture = flag(rec.DefaultFlags, vmLocked, unix.MCL_FUTURE) |
-			flag(rec.DefaultFlags, vmLockOnFault, unix.MCL_ONFAULT)
-		out = append(out, t)
-	}
-	return out, err
-}
-
-func flag(bits, bit uint64, value int) int {
-	if bits&bit != 0 {
-		return value
-	}
-	return 0
+	r.mappings, err = k.mappingsProgram(r.bits.sealed | r.bits.droppable | r.bits.key*maxKey)
+	return r, err
 }
 
 // loadThreads finds where Landlock keeps its domain among the data of all security modules. The kernel decides that at
 // boot, so each place is tried on a thread that restricts itself.
 func (r *Reader) loadThreads(k *kernel) (err error) {
 	const none, lastOffset = -1, 128
+	words, err := r.memory.copyWords()
+	if err != nil {
+		return err
+	}
 	_, _, errno := unix.Syscall(unix.SYS_LANDLOCK_CREATE_RULESET, 0, 0, unix.LANDLOCK_CREATE_RULESET_VERSION)
 	if errno != 0 {
-		r.threads, err = k.threadsProgram(none)
+		r.threads, err = k.threadsProgram(none, words)
 		return err
 	}
 	for offset := int32(0); offset <= lastOffset; offset += 8 {
-		if r.threads, err = k.threadsProgram(offset); err != nil {
+		if r.threads, err = k.threadsProgram(offset, words); err != nil {
 			return err
 		}
 		if found, err := seesLandlock(r.threads); found || err != nil {
@@ -185,7 +144,7 @@ func (r *Reader) Adjustments(pid int, sets map[int]int) (out []Adjustment, err e
 	for id, count := range sets {
 		defer func() { _ = r.sizes.Delete(int32(id)) }()
 		if err := r.sizes.Put(int32(id), uint32(2*count)); err != nil {
-			return nil, fmt.Errorf("cannot read the SEM_UNDO adjustments of process %d: %w", pid, err)
+			return nil, fmt.Errorf("cannot read its SEM_UNDO adjustments: %w", err)
 		}
 	}
 	b, err := run(r.undo, target{tid: uint32(pid)})
@@ -206,7 +165,7 @@ func (r *Reader) Adjustments(pid int, sets map[int]int) (out []Adjustment, err e
 		b = b[2*count:]
 	}
 	if err != nil {
-		return nil, fmt.Errorf("cannot read the SEM_UNDO adjustments of process %d: %w", pid, err)
+		return nil, fmt.Errorf("cannot read its SEM_UNDO adjustments: %w", err)
 	}
 	return out, nil
 }
@@ -217,20 +176,34 @@ type Range struct {
 	End   uint64 `json:"end"`
 }
 
-// Sealed returns the mappings of a process that mseal protects.
-func (r *Reader) Sealed(pid int) ([]Range, error) {
-	if r.sealed == nil {
-		return nil, nil
-	}
-	return iterate[Range](r.sealed, target{tid: uint32(pid)})
+// Mapping is a mapping with a property that /proc/PID/maps does not show.
+type Mapping struct {
+	Range
+	Sealed    bool // by mseal
+	Droppable bool // MAP_DROPPABLE
+	Key       int  // of pkey_mprotect
 }
 
-// vmDroppableBit is the position of VM_DROPPABLE, which older kernels do not use.
-const vmDroppableBit = 40
+// mappingRecord is what the iterator writes for a mapping.
+type mappingRecord struct {
+	Range
+	Flags uint64
+}
 
-// Droppable returns the mappings that a process has made with MAP_DROPPABLE.
-func (r *Reader) Droppable(pid int) ([]Range, error) {
-	return iterate[Range](r.droppable, target{tid: uint32(pid)})
+// maxKey is the highest protection key.
+const maxKey = 15
+
+// Mappings returns those of a process that have one of the properties of a Mapping.
+func (r *Reader) Mappings(pid int) (out []Mapping, err error) {
+	records, err := iterate[mappingRecord](r.mappings, target{tid: uint32(pid)})
+	for _, rec := range records {
+		m := Mapping{Range: rec.Range, Sealed: rec.Flags&r.bits.sealed != 0, Droppable: rec.Flags&r.bits.droppable != 0}
+		if r.bits.key != 0 {
+			m.Key = int(rec.Flags / r.bits.key & maxKey)
+		}
+		out = append(out, m)
+	}
+	return out, err
 }
 
 // target selects one thread or all threads of a process: the member "task" of union bpf_iter_link_info.
@@ -239,7 +212,7 @@ type target struct{ tid, pid, _, _ uint32 }
 func iterate[T any](program *ebpf.Program, t target) ([]T, error) {
 	b, err := run(program, t)
 	if err != nil {
-		return nil, fmt.Errorf("failed to run a BPF iterator on process %d: %w", max(t.tid, t.pid), err)
+		return nil, fmt.Errorf("failed to run a BPF iterator: %w", err)
 	}
 	var one T
 	out := make([]T, len(b)/binary.Size(one))

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
+	"github.com/vzcluster/vzcluster/runtime/sys/ptrace"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -63,5 +64,38 @@ func TestAdjustmentsAreThoseOfSemUndo(t *testing.T) {
 	}
 	if _, err := r.Adjustments(os.Getpid(), map[int]int{int(id): maxSetBytes}); err == nil {
 		t.Error("a set beyond the limit gives no error")
+	}
+}
+
+func TestEachSettingIsSeenAlone(t *testing.T) {
+	r := reader(t)
+	for _, s := range settings {
+		if s.Call == nil {
+			continue
+		}
+		err := ptrace.WithChild(func(child *ptrace.Thread, pid int) error {
+			if _, err := child.Call(s.Call[0], s.Call[1:]...); err != nil {
+				t.Logf("this host lacks %s: %v", s.Name, err)
+				return nil
+			}
+			threads, err := r.Threads(pid)
+			if len(threads) != 1 || !slices.Equal(threads[0].Settings, []string{s.Name}) {
+				t.Errorf("%s: got %+v", s.Name, threads)
+			}
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	t.Logf("%x", r.bits)
+}
+
+func TestFlagThatIsNotOneBitIsAnError(t *testing.T) {
+	reader(t)
+	for _, set := range []uint64{0, 0b11} {
+		if _, err := findBit("x", func(*ptrace.Thread, int) (uint64, error) { return set, nil }); err == nil {
+			t.Errorf("the bits %#b were accepted", set)
+		}
 	}
 }

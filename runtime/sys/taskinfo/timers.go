@@ -47,14 +47,17 @@ func (r *Reader) LateTimers(pid int) (late []LateTimer, err error) {
 		}
 	}
 	if v.Err != nil {
-		return nil, fmt.Errorf("failed to read the timers of process %d: %w", pid, v.Err)
+		return nil, fmt.Errorf("failed to read its timers: %w", v.Err)
 	}
 	return late, nil
 }
 
 // Continued reports whether SIGCONT has resumed a process, and its parent has not collected that with WCONTINUED.
 func (r *Reader) Continued(pid int) bool {
-	const stopContinued = 2 // SIGNAL_STOP_CONTINUED
+	return r.signalFlags(pid)&r.bits.continued != 0
+}
+
+func (r *Reader) signalFlags(pid int) uint64 {
 	v := r.View()
-	return v.followUnlessNull(r.tasks.find(v, pid), "task_struct.signal", "signal_struct.flags")&stopContinued != 0
+	return v.followUnlessNull(r.tasks.find(v, pid), "task_struct.signal", "signal_struct.flags")
 }

@@ -82,6 +82,8 @@ func (o *fdState) add(pid int) {
 		}
 		if m, ok := timers.Refresh(process, fd); ok {
 			m.PID = proc.Status(pid).InnerPID()
+			// systemd would draw the RandomizedDelaySec of each timer again, and its timers need no correction.
+			m.ExpiresAtResume = m.WatchesClock() && proc.Name(pid) != "systemd"
 			o.Timers = append(o.Timers, m)
 		}
 	}
@@ -98,7 +100,15 @@ func Restore(pids []int, images string) error {
 		return nil
 	}
 	of := map[int][]func(process int){}
+	suspended, err := checkpoint.SuspendedAt.Read(images)
+	if err != nil {
+		return err
+	}
 	for _, m := range all.Timers {
+		if m.ExpiresAtResume && !suspended.IsZero() {
+			m.Due = 0
+			m.Every = 0
+		}
 		of[m.PID] = append(of[m.PID], m.Set)
 	}
 	for _, t := range all.Triggers {
@@ -116,7 +126,7 @@ func Restore(pids []int, images string) error {
 		}
 		process, err := unix.PidfdOpen(pid, 0)
 		if err != nil {
-			return fmt.Errorf("failed to set the timers of process %d: %w", pid, err)
+			return fmt.Errorf("failed to set the timers of process %s: %w", proc.Guest(pid), err)
 		}
 		for _, set := range some {
 			set(process)

@@ -2,6 +2,7 @@ package descriptors
 
 import (
 	"fmt"
+	"math"
 	"os"
 	"strings"
 	"testing"
@@ -9,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -73,5 +75,40 @@ func TestTimersAreRecorded(t *testing.T) {
 	}
 	if err := unix.TimerfdGettime(minute, &got); err != nil || got.Value.Nano() > int64(time.Minute) {
 		t.Errorf("another timer was changed: %v, %v", got, err)
+	}
+}
+
+// systemd sets such a timer to the end of time, and draws the random delays of its timers again when it expires.
+func TestWatchOfTheClockExpiresOnlyAfterASuspend(t *testing.T) {
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	own := proc.Name(os.Getpid())
+	defer func() { must(os.WriteFile("/proc/self/comm", []byte(own), 0)) }()
+	for _, c := range []struct {
+		program            string
+		suspended, expires bool
+	}{{"other", false, false}, {"other", true, true}, {"systemd", true, false}} {
+		must(os.WriteFile("/proc/self/comm", []byte(c.program), 0))
+		fd, err := unix.TimerfdCreate(unix.CLOCK_REALTIME, unix.TFD_CLOEXEC)
+		must(err)
+		defer unix.Close(fd)
+		never := unix.ItimerSpec{Value: unix.Timespec{Sec: math.MaxInt64}}
+		must(unix.TimerfdSettime(fd, unix.TFD_TIMER_ABSTIME|unix.TFD_TIMER_CANCEL_ON_SET, &never, nil))
+		images := t.TempDir()
+		must(Save([]int{os.Getpid()}, images))
+		if c.suspended {
+			must(checkpoint.SuspendedAt.Write(images, time.Now()))
+		}
+		must(Restore([]int{os.Getpid()}, images))
+
+		var left unix.ItimerSpec
+		must(unix.TimerfdGettime(fd, &left))
+		if expired := left.Value.Sec == 0; expired != c.expires {
+			t.Errorf("%+v: %v is left", c, left.Value)
+		}
 	}
 }

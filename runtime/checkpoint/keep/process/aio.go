@@ -51,8 +51,8 @@ func idleAIO(info *taskinfo.Reader, pid int, end time.Time) ([]taskinfo.AIOConte
 			return all, nil
 		}
 		if late || proc.HasExited(pid) { // an earlier error can come from a poll that completed during the walk
-			return nil, errors.Join(fmt.Errorf("the AIO requests of process %d did not complete within %s; "+
-				"try again when its disk is less busy, or raise its I/O limits", pid, ioTimeout), err)
+			return nil, errors.Join(fmt.Errorf("the AIO requests of process %s did not complete within %s; "+
+				"try again when its disk is less busy, or raise its I/O limits", proc.Guest(pid), ioTimeout), err)
 		}
 	}
 }

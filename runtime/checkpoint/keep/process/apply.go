@@ -85,6 +85,12 @@ func apply(c Container, s *state) error {
 	if err := restorePeers(in, rs, s); err != nil { // first, because it replaces sockets
 		return err
 	}
+	if err := restoreQuietFIFOs(in, rs, s); err != nil {
+		return err
+	}
+	if err := s.IPC.apply(rs.byInner[1]); err != nil {
+		return err
+	}
 	for _, p := range s.Processes {
 		if err := w.applyProcess(rs.byInner[p.PID], p); err != nil {
 			return fmt.Errorf("process %d: %w", p.PID, err)
@@ -115,6 +121,9 @@ func (w *writer) applyProcess(t *task, p process) error {
 		if err := t.withFile(f.FD, apply); err != nil {
 			return err
 		}
+	}
+	if err := t.setNextWatches(p.NextWatches); err != nil {
+		return err
 	}
 	if err := p.pending.apply(w.remotes, t); err != nil {
 		return err

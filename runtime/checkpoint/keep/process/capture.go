@@ -90,7 +90,8 @@ func (r *reader) begin(c Container) (err error) {
 		return err
 	}
 	r.checker = &checker{inventory: r.inventory, frozen: true}
-	err = r.checker.run(r.checker.checkUnixSockets, r.checker.checkStoredNamespaces, r.checker.checkLeases)
+	err = r.checker.run(r.checker.checkThreads, r.checker.checkUnixSockets,
+		r.checker.checkStoredNamespaces, r.checker.checkLeases)
 	if err != nil {
 		return err
 	}
@@ -110,7 +111,7 @@ func (*reader) readAffinities(t *task, p *process) error {
 	for _, tid := range tids {
 		cpus, err := getAffinity(tid)
 		if err != nil {
-			return fmt.Errorf("thread %d: failed to read the CPU affinity: %w", tid, err)
+			return fmt.Errorf("thread %s: failed to read the CPU affinity: %w", proc.Guest(tid), err)
 		}
 		p.Threads = append(p.Threads, thread{host: tid, CPUs: cpus})
 	}
@@ -119,7 +120,7 @@ func (*reader) readAffinities(t *task, p *process) error {
 
 // finish reads the rest while CRIU dumps, and writes the image.
 func (r *reader) finish(images string) (err error) {
-	if err := r.checker.run(r.checker.checkProcesses, r.checker.checkRest); err != nil {
+	if err := r.checker.run(r.checker.checkIPC, r.checker.checkRest); err != nil {
 		return err
 	}
 	if r.state.CPUs, err = r.CPUs(); err != nil {
@@ -132,6 +133,9 @@ func (r *reader) finish(images string) (err error) {
 		}
 		groups = slices.DeleteFunc(groups, func(g group) bool { return slices.Contains(r.groups, g) })
 		r.groups = append(r.groups, groups...)
+	}
+	if r.state.IPC, err = readIPCSettings(r.init(), r.checker.ipc); err != nil {
+		return err
 	}
 	if err := r.eachProcess(r.readProcess); err != nil {
 		return err
@@ -147,7 +151,7 @@ func (r *reader) finish(images string) (err error) {
 func (r *reader) eachProcess(read func(*task, *process) error) error {
 	for i, t := range r.tasks {
 		if err := read(t, &r.state.Processes[i]); err != nil {
-			return fmt.Errorf("process %d: %w", t.pid, err)
+			return fmt.Errorf("process %d: %w", t.inner, err)
 		}
 	}
 	return nil
@@ -160,10 +164,19 @@ func (r *reader) readProcess(t *task, p *process) error {
 	}
 	p.PID = t.inner
 	p.CoredumpFilter = uint32(filter)
+	var previous proc.Fields
 	for i := range p.Threads {
 		th := &p.Threads[i]
-		if err := th.capture(r.state.CPUs); err != nil {
-			return fmt.Errorf("thread %d: %w", th.host, err)
+		status, err := proc.ReadStatus(th.host)
+		if err == nil {
+			err = th.capture(status, r.state.CPUs)
+		}
+		if err != nil {
+			return fmt.Errorf("thread %s: %w", proc.Guest(th.host), err)
+		}
+		if described := r.describe(status); described != previous {
+			th.Status = described
+			previous = described
 		}
 	}
 	for _, l := range r.checker.locks[t] {
@@ -176,6 +189,12 @@ func (r *reader) readProcess(t *task, p *process) error {
 	}
 	p.MappedLocks = r.checker.mappedLocks[t]
 	if p.OneShots, err = t.readOneShots(); err != nil {
+		return err
+	}
+	if p.QuietFIFOs, err = t.readQuietFIFOs(); err != nil {
+		return err
+	}
+	if p.NextWatches, err = r.readNextWatches(t); err != nil {
 		return err
 	}
 	if err := r.readHidden(t, p); err != nil {

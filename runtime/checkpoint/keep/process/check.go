@@ -7,6 +7,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/sys/taskinfo"
 )
 
@@ -17,7 +18,9 @@ type Obstacle struct {
 	transient bool // it usually ends within milliseconds
 }
 
-func (o Obstacle) Error() string { return fmt.Sprintf("process %d: %s; %s", o.PID, o.What, o.Remedy) }
+func (o Obstacle) Error() string {
+	return fmt.Sprintf("process %s: %s; %s", proc.Guest(o.PID), o.What, o.Remedy)
+}
 
 // transientTimeout is how long a transient obstacle must last until Check reports it.
 const transientTimeout = time.Second
@@ -55,7 +58,7 @@ func checkOnce(container Container) ([]Obstacle, error) {
 	}
 	defer in.close()
 	c := &checker{inventory: in}
-	err = c.run(c.checkUnixSockets, c.checkStoredNamespaces, c.checkLeases, c.checkProcesses, c.checkRest,
+	err = c.run(c.checkThreads, c.checkUnixSockets, c.checkStoredNamespaces, c.checkLeases, c.checkIPC, c.checkRest,
 		c.checkSessions, c.checkDumpable)
 	return c.found, err
 }
@@ -87,6 +90,8 @@ type checker struct {
 	mappedLocks map[*task][]mappedLock
 	info        *taskinfo.Reader // nil if it cannot be loaded, which is an obstacle
 	threads     map[*task][]taskinfo.Thread
+	directories map[*task]map[int]*directories // by the ID of the thread in the container
+	ipc         []ipcObject
 	adjustments map[*task][]taskinfo.Adjustment
 }
 
@@ -124,40 +129,26 @@ func (c *checker) run(checks ...func() error) error {
 // checkRest runs the checks that a dump does not disturb.
 func (c *checker) checkRest() error {
 	return c.run(c.checkIPSockets, c.checkMappedLocks, c.checkKeys, c.checkQueued, c.checkSandboxes, c.checkMounts,
-		c.checkSocketFiles)
+		c.checkSocketFiles, c.checkSharedLocks)
 }
 
-// checkProcesses finds Landlock domains, System V IPC objects whose creator matters, and unreadable SEM_UNDO state.
-func (c *checker) checkProcesses() error {
-	objects, err := readIPCObjects(c.init())
-	if err != nil {
+// checkIPC finds System V IPC objects whose creator matters, and unreadable SEM_UNDO state.
+func (c *checker) checkIPC() (err error) {
+	if c.ipc, err = readIPCObjects(c.init()); err != nil {
 		return err
 	}
-	if c.info, err = taskinfo.Open(); err != nil {
-		c.lasting(c.init(),
-			"this host cannot see whether the processes use Landlock or SEM_UNDO, which would be lost: "+err.Error(),
-			"use Linux 6.1 or later with BTF, or migrate the container with --offline")
-		return nil
-	}
 	sets := map[int]int{}
-	for _, o := range objects {
+	for _, o := range c.ipc {
 		c.checkCreator(o)
 		if o.kind == semaphoreSet && o.used {
 			sets[o.id] = o.semaphores
 		}
 	}
-	c.threads = map[*task][]taskinfo.Thread{}
+	if c.info == nil || len(sets) == 0 {
+		return nil
+	}
 	c.adjustments = map[*task][]taskinfo.Adjustment{}
 	for _, t := range c.tasks {
-		if c.threads[t], err = c.info.Threads(t.pid); err != nil {
-			return err
-		}
-		if slices.ContainsFunc(c.threads[t], func(th taskinfo.Thread) bool { return th.Landlock }) {
-			c.lasting(t, "it has restricted itself with Landlock, and a restore would lift the restriction", offline)
-		}
-		if len(sets) == 0 {
-			continue
-		}
 		if c.adjustments[t], err = c.info.Adjustments(t.pid, sets); err != nil {
 			c.lasting(t, "vzcluster "+err.Error(), offline)
 		}

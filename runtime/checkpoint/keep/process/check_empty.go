@@ -58,7 +58,7 @@ func (c *checker) checkEmptyMessages() error {
 			return v.Err
 		})
 		if err != nil && c.frozen { // otherwise the queue can change while it is read
-			return fmt.Errorf("process %d: %w", h.pid, err)
+			return fmt.Errorf("process %d: %w", h.inner, err)
 		}
 	}
 	return nil

@@ -14,7 +14,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 )
 
-const semaphoreSet = "semaphore set"
+// The kinds of ipcObject.
+const semaphoreSet, memorySegment, systemVQueue = "semaphore set", "shared memory segment", "message queue"
 
 // ipcObject is a row of a table in /proc/sysvipc. Its ids are the host's.
 type ipcObject struct {
@@ -26,11 +27,8 @@ type ipcObject struct {
 }
 
 func readIPCObjects(t *task) (out []ipcObject, err error) {
-	err = osthread.Run(func() error {
-		if err := unix.Setns(t.pidfd, unix.CLONE_NEWIPC); err != nil {
-			return err
-		}
-		kinds := map[string]string{"sem": semaphoreSet, "shm": "shared memory segment", "msg": "message queue"}
+	err = t.inIPCNamespace(func() error {
+		kinds := map[string]string{"sem": semaphoreSet, "shm": memorySegment, "msg": systemVQueue}
 		for name, kind := range kinds {
 			table, err := os.ReadFile("/proc/sysvipc/" + name)
 			if err != nil {

@@ -40,7 +40,7 @@ func (c *checker) checkSandboxes() error {
 	for _, kind := range sandbox.Kinds() {
 		for _, t := range c.members(kind.Name)[1:] {
 			if err := c.checkNamespace(t, kind, t.pidfd); err != nil && !c.gone(err) {
-				return fmt.Errorf("process %d: %w", t.pid, err)
+				return fmt.Errorf("process %d: %w", t.inner, err)
 			}
 		}
 		c.checkOpenNamespaces(kind.Name)
@@ -80,7 +80,7 @@ func (c *checker) checkStoredNamespaces() error {
 		h := holders[0]
 		err := h.with(func(fd int) error { return c.checkEmptyDatagram(h.task, fd, !c.unix.paired(s)) })
 		if err != nil && !c.gone(err) {
-			return fmt.Errorf("process %d: %w", h.pid, err)
+			return fmt.Errorf("process %d: %w", h.inner, err)
 		}
 	}
 	return nil

@@ -21,7 +21,7 @@ func (c *checker) checkSocketFiles() error {
 		h := holders[0]
 		err := h.with(func(fd int) error { return c.checkSocketFile(h.task, fd, c.unix.paired(s)) })
 		if err != nil && !c.gone(err) {
-			return fmt.Errorf("process %d: failed to inspect the file of a unix socket: %w", h.pid, err)
+			return fmt.Errorf("process %d: failed to inspect the file of a unix socket: %w", h.inner, err)
 		}
 	}
 	return nil

@@ -52,7 +52,7 @@ func (c *checker) checkUnixSockets() error {
 			return c.checkQueue(h, fd, s.datagram() && !c.unix.paired(s), namedSenders[s.inode])
 		})
 		if err != nil && !c.gone(err) {
-			return fmt.Errorf("process %d: %w", h.pid, err)
+			return fmt.Errorf("process %d: %w", h.inner, err)
 		}
 	}
 	if err := c.checkEmptyMessages(); err != nil {
@@ -180,7 +180,7 @@ func (c *checker) checkIPSockets() error {
 				return nil
 			})
 			if err != nil && !c.gone(err) {
-				return fmt.Errorf("process %d: %w", t.pid, err)
+				return fmt.Errorf("process %d: %w", t.inner, err)
 			}
 		}
 	}

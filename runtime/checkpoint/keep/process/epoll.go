@@ -151,7 +151,6 @@ func (o oneShots) disarm(r *remote) error {
 
 // belongsToAnother reports whether the watched file is not at that descriptor of this process.
 func (w watch) belongsToAnother() bool {
-	var st unix.Statx_t
-	path := w.task.path("fd/" + strconv.Itoa(w.fd))
-	return unix.Statx(unix.AT_FDCWD, path, unix.AT_STATX_DONT_SYNC, unix.STATX_INO, &st) != nil || st.Ino != w.inode
+	st, err := w.task.statDescriptor(w.fd)
+	return err != nil || st.Ino != w.inode
 }

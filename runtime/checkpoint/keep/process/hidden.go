@@ -15,8 +15,7 @@ import (
 
 // hidden is the state of a process that only package taskinfo can read, and only the process itself can set.
 type hidden struct {
-	MDWE        int                   `json:"mdwe,omitempty"`
-	LockFuture  int                   `json:"lock_future,omitempty"`
+	Keys        protectionKeys        `json:"keys,omitzero"`
 	Sealed      []taskinfo.Range      `json:"sealed,omitempty"`
 	Adjustments []taskinfo.Adjustment `json:"adjustments,omitempty"`
 }
@@ -27,40 +26,46 @@ func (h hidden) validate() error {
 		validValue := -math.MaxInt16 <= a.Value && a.Value <= math.MaxInt16
 		return !validSemaphore || !validValue
 	}
-	if h.LockFuture&^(unix.MCL_FUTURE|unix.MCL_ONFAULT) != 0 || slices.ContainsFunc(h.Adjustments, outOfRange) {
-		return errors.New("an argument of mlockall or semop is out of range")
+	if slices.ContainsFunc(h.Adjustments, outOfRange) {
+		return errors.New("an argument of semop is out of range")
 	}
 	return nil
 }
 
 // readHidden completes a process whose threads were read.
-func (r *reader) readHidden(t *task, p *process) (err error) {
-	threads := r.checker.threads[t]
-	if len(threads) == 0 { // this host cannot read them
-		return nil
-	}
-	p.MDWE = threads[0].MDWE
-	p.LockFuture = threads[0].LockFuture
-	p.Adjustments = r.checker.adjustments[t]
-	keyrings := map[int]int{}
-	common := 0
-	if first := r.checker.threads[r.init()]; len(first) > 0 {
-		common = first[0].SessionKeyring
-	}
-	for _, th := range threads {
-		if th.SessionKeyring != common {
-			keyrings[th.TID] = th.SessionKeyring
-		}
+func (r *reader) readHidden(t *task, p *process) error {
+	first, _ := r.checker.firstThread(t)
+	init, _ := r.checker.firstThread(r.init())
+	byTID := map[int]taskinfo.Thread{}
+	for _, th := range r.checker.threads[t] {
+		byTID[th.TID] = th
 	}
 	for i := range p.Threads {
-		p.Threads[i].Keyring = keyrings[p.Threads[i].TID]
+		th := &p.Threads[i]
+		seen := byTID[th.TID]
+		if seen.SessionKeyring != init.SessionKeyring {
+			th.Keyring = seen.SessionKeyring
+		}
+		th.Settings = slices.DeleteFunc(seen.Settings, func(name string) bool {
+			return taskinfo.SettingNamed(name).OfProcess && th.TID != t.inner
+		})
+		th.Directories = r.checker.directories[t][th.TID]
 	}
-	p.Sealed, err = r.checker.info.Sealed(t.pid)
+
+	p.Adjustments = r.checker.adjustments[t]
+	mappings, err := r.checker.info.Mappings(t.pid)
+	for _, m := range mappings {
+		if m.Sealed {
+			p.Sealed = append(p.Sealed, m.Range)
+		}
+	}
+	p.Keys = readProtectionKeys(first, mappings)
 	return err
 }
 
+// apply must precede the settings of the threads, because MDWE restricts pkey_mprotect.
 func (h hidden) apply(rs *remotes, t *task) error {
-	if h.MDWE == 0 && h.LockFuture == 0 && len(h.Sealed)+len(h.Adjustments) == 0 {
+	if h.Keys.used() == 0 && len(h.Sealed)+len(h.Adjustments) == 0 {
 		return nil
 	}
 	r, err := rs.of(t)
@@ -75,19 +80,12 @@ func (h hidden) apply(rs *remotes, t *task) error {
 			return fmt.Errorf("failed to restore SEM_UNDO for semaphore %d of set %d: %w", a.Semaphore, a.Set, err)
 		}
 	}
+	if err := h.Keys.apply(r); err != nil {
+		return fmt.Errorf("failed to restore its protection keys: %w", err)
+	}
 	for _, s := range h.Sealed {
 		if _, err := r.Call(unix.SYS_MSEAL, uintptr(s.Start), uintptr(s.End-s.Start), 0); err != nil {
 			return fmt.Errorf("failed to seal its memory with mseal, which needs Linux 6.10: %w", err)
-		}
-	}
-	if h.LockFuture != 0 {
-		if _, err := r.Call(unix.SYS_MLOCKALL, uintptr(h.LockFuture)); err != nil {
-			return fmt.Errorf("mlockall: %w", err)
-		}
-	}
-	if h.MDWE != 0 {
-		if _, err := r.Call(unix.SYS_PRCTL, unix.PR_SET_MDWE, uintptr(h.MDWE)); err != nil {
-			return fmt.Errorf("failed to set PR_SET_MDWE, which needs Linux 6.3: %w", err)
 		}
 	}
 	return nil
@@ -123,7 +121,9 @@ func speculation(words []string) int {
 
 // restoreInThread sets what a thread can only set for itself.
 func (w *writer) restoreInThread(t *task, tid int, th thread) error {
-	if th.Keyring == 0 && th.StoreBypass == 0 && th.IndirectBranch == 0 {
+	isRestricted := th.StoreBypass != 0 || th.IndirectBranch != 0
+	hasSettings := len(th.Settings) > 0 || th.Directories != nil
+	if th.Keyring == 0 && !isRestricted && !hasSettings {
 		return nil
 	}
 	if tid == t.pid {
@@ -147,6 +147,17 @@ func (w *writer) restoreInThread(t *task, tid int, th thread) error {
 }
 
 func (w *writer) callInThread(in *ptrace.Thread, th thread) error {
+	for _, name := range th.Settings {
+		call := taskinfo.SettingNamed(name).Call
+		if _, err := in.Call(call[0], call[1:]...); err != nil {
+			return fmt.Errorf("failed to set %s: %w", name, err)
+		}
+	}
+	if th.Directories != nil {
+		if err := th.Directories.apply(in); err != nil {
+			return err
+		}
+	}
 	for feature, value := range map[uintptr]int{
 		unix.PR_SPEC_STORE_BYPASS: th.StoreBypass, unix.PR_SPEC_INDIRECT_BRANCH: th.IndirectBranch,
 	} {

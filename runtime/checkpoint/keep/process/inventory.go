@@ -39,7 +39,7 @@ func takeInventory(c Container) (*inventory, error) {
 		}
 		if err != nil {
 			in.close()
-			return nil, fmt.Errorf("process %d: %w", pid, err)
+			return nil, fmt.Errorf("process %s: %w", proc.Guest(pid), err)
 		}
 		in.tasks = append(in.tasks, t)
 		in.byPID[pid] = t
@@ -75,6 +75,14 @@ func (in *inventory) init() *task {
 		}
 	}
 	return in.tasks[0]
+}
+
+// layouts reads the mappings of the processes, unless the caller has.
+func (in *inventory) layouts() proc.Layouts {
+	if in.Layouts == nil {
+		in.Layouts = proc.ReadLayouts(in.PIDs)
+	}
+	return in.Layouts
 }
 
 // isFirstHolder reports whether a descriptor is the one under which its socket or pipe is recorded.

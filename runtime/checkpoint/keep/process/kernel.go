@@ -76,7 +76,7 @@ func KernelNeeds(pids []int) ([]string, error) {
 		for _, t := range in.tasks {
 			used, err := f.usedBy(info, t.pid)
 			if err != nil && !proc.HasExited(t.pid) {
-				return nil, fmt.Errorf("failed to find out whether process %d uses %s: %w", t.pid, f.name, err)
+				return nil, fmt.Errorf("failed to find out whether process %d uses %s: %w", t.inner, f.name, err)
 			}
 			if used {
 				needs[f.name] = true
@@ -126,7 +126,8 @@ func hasMDWE() bool { return unix.Prctl(unix.PR_GET_MDWE, 0, 0, 0, 0) == nil }
 
 func usesMDWE(info *taskinfo.Reader, pid int) (bool, error) {
 	threads, err := info.Threads(pid)
-	return len(threads) > 0 && threads[0].MDWE != 0, err
+	isMDWE := func(setting string) bool { return strings.HasPrefix(setting, taskinfo.MDWE) }
+	return len(threads) > 0 && slices.ContainsFunc(threads[0].Settings, isMDWE), err
 }
 
 func hasMseal() bool {
@@ -135,8 +136,8 @@ func hasMseal() bool {
 }
 
 func usesMseal(info *taskinfo.Reader, pid int) (bool, error) {
-	ranges, err := info.Sealed(pid)
-	return len(ranges) > 0, err
+	mappings, err := info.Mappings(pid)
+	return slices.ContainsFunc(mappings, func(m taskinfo.Mapping) bool { return m.Sealed }), err
 }
 
 func hasDroppable() bool {
@@ -145,8 +146,8 @@ func hasDroppable() bool {
 }
 
 func usesDroppable(info *taskinfo.Reader, pid int) (bool, error) {
-	ranges, err := info.Droppable(pid)
-	return len(ranges) > 0, err
+	mappings, err := info.Mappings(pid)
+	return slices.ContainsFunc(mappings, func(m taskinfo.Mapping) bool { return m.Droppable }), err
 }
 
 const madvGuardInstall = 102

@@ -119,7 +119,7 @@ func restoreLocks(rs *remotes, t *task, locks []lock) error {
 
 // mappedFiles returns the mappings of files that are not on the given device.
 func mappedFiles(maps []*proc.Mapping, except uint64) (out []*proc.Mapping) {
-	skipped := fmt.Sprintf("%02x:%02x", unix.Major(except), unix.Minor(except))
+	skipped := deviceName(unix.Major(except), unix.Minor(except))
 	for _, m := range maps {
 		path, named := strings.CutPrefix(m.Name, "/")
 		if !named || m.Device == skipped {
@@ -140,7 +140,7 @@ func (c *checker) checkLeases() (err error) {
 	c.locks = map[*task][]lockLine{}
 	for _, t := range c.tasks {
 		if c.locks[t], err = t.locks(); err != nil && !c.gone(err) {
-			return fmt.Errorf("process %d: %w", t.pid, err)
+			return fmt.Errorf("process %d: %w", t.inner, err)
 		}
 		for _, l := range c.locks[t] {
 			var st unix.Statx_t
@@ -166,10 +166,7 @@ func (c *checker) checkMappedLocks() error {
 	if unix.Statfs(c.init().path("root"), &fs) != nil || fs.Type != unix.OVERLAYFS_SUPER_MAGIC {
 		root.Dev = 0
 	}
-	layouts := c.Layouts
-	if layouts == nil {
-		layouts = proc.ReadLayouts(c.PIDs)
-	}
+	layouts := c.layouts()
 	mapped := map[string][]fileMapping{} // by major:minor:inode
 	for _, t := range c.tasks {
 		for _, m := range mappedFiles(layouts[t.pid], root.Dev) {
@@ -205,7 +202,8 @@ func (c *checker) checkMappedLocks() error {
 	for _, l := range suspects {
 		m := mapped[l.file][0]
 		if keepable(l, mapped[l.file]) {
-			c.mappedLocks[m.task] = append(c.mappedLocks[m.task], mappedLock{Address: m.Start, Write: l.Write})
+			kept := mappedLock{Address: m.Start, Write: l.Write, file: l.file}
+			c.mappedLocks[m.task] = append(c.mappedLocks[m.task], kept)
 			continue
 		}
 		c.transient(m.task, "it holds a lock on "+m.Name+" only through a memory mapping, which would be lost")

@@ -19,6 +19,8 @@ import (
 type mappedLock struct {
 	Address uint64 `json:"address"` // where the mapping starts
 	Write   bool   `json:"write,omitempty"`
+
+	file string // as in lockLine; only on the source
 }
 
 // fileMapping is one mapping of a file by a process.

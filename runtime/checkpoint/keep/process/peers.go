@@ -262,16 +262,15 @@ func (w *peerWriter) swap(ends []*unixSocket, fresh []int) error {
 		if err := unix.Fchown(fresh[i], int(w.UIDBase), int(w.UIDBase)); err != nil { // applyFile sets another owner
 			return err
 		}
-		if err := w.install(end, old[i], fresh[i]); err != nil {
+		if err := w.install(w.holders[end.link()], w.watches[end.link()], old[i], fresh[i]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// install puts a socket behind all descriptors of the old one, and into its epoll sets.
-func (w *peerWriter) install(s *unixSocket, old, fresh int) error {
-	holders := w.holders[s.link()]
+// install puts an open file behind all descriptors of the old one, and into its epoll sets.
+func (w *peerWriter) install(holders []holder, watches []watch, old, fresh int) error {
 	signals, err := w.takeSignals(holders[0], old)
 	if err != nil {
 		return err
@@ -300,7 +299,7 @@ func (w *peerWriter) install(s *unixSocket, old, fresh int) error {
 			return err
 		}
 	}
-	for _, watch := range w.watches[s.link()] {
+	for _, watch := range watches {
 		r, err := w.remotes.of(watch.task)
 		if err != nil {
 			return err

@@ -3,7 +3,6 @@ package process
 import (
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -37,7 +36,7 @@ func (p pending) validate() error {
 func (r *reader) readPending() error {
 	info, err := taskinfo.Open()
 	if err != nil {
-		return nil // checkProcesses reports it
+		return nil // checkThreads reports it
 	}
 	terminals := map[uint64]bool{}
 	return r.eachProcess(func(t *task, p *process) (err error) {
@@ -107,9 +106,7 @@ func (c *checker) checkDirectoryWatches(t *task) {
 		if !strings.HasPrefix(d.Target, "/") {
 			continue
 		}
-		var st unix.Statx_t
-		err := unix.Statx(unix.AT_FDCWD, t.path("fd/"+strconv.Itoa(d.FD)), unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE,
-			&st)
+		st, err := t.statDescriptor(d.FD)
 		if err != nil || st.Mode&unix.S_IFMT != unix.S_IFDIR {
 			continue
 		}

@@ -65,7 +65,7 @@ func (c *checker) checkUnixPending() error {
 			return nil
 		})
 		if err != nil && !c.gone(err) {
-			return fmt.Errorf("process %d: %w", h.pid, err)
+			return fmt.Errorf("process %d: %w", h.inner, err)
 		}
 	}
 	return nil

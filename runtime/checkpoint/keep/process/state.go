@@ -31,15 +31,17 @@ type Container struct {
 	UIDBase uint32 // host id of its root user and root group
 	// CPUs returns the CPUs that the container may use on this host. Apply calls it only if a thread is pinned,
 	// and Check never does.
-	CPUs func() ([]int, error)
+	CPUs   func() ([]int, error)
+	Shared []string // the mount points of its shared directories; Apply ignores them
 	// Layouts are the current mappings of the processes. If nil, the checks read them.
 	Layouts proc.Layouts
 }
 
 // state is the content of the image. All ids in it are those that the container sees.
 type state struct {
-	CPUs      []int     `json:"cpus,omitempty"` // that the container could use
-	Processes []process `json:"processes"`
+	CPUs      []int       `json:"cpus,omitempty"` // that the container could use
+	Processes []process   `json:"processes"`
+	IPC       ipcSettings `json:"ipc,omitzero"`
 }
 
 type process struct {
@@ -50,8 +52,10 @@ type process struct {
 	Locks          []lock       `json:"locks,omitempty"`
 	MappedLocks    []mappedLock `json:"mapped_locks,omitempty"`
 	// It is the first process of a further network namespace whose loopback interface is down.
-	LoopbackDown bool       `json:"loopback_down,omitempty"`
-	OneShots     []oneShots `json:"one_shots,omitempty"`
+	LoopbackDown bool        `json:"loopback_down,omitempty"`
+	OneShots     []oneShots  `json:"one_shots,omitempty"`
+	QuietFIFOs   []int       `json:"quiet_fifos,omitempty"`  // descriptors of readers that see no hang-up
+	NextWatches  map[int]int `json:"next_watches,omitempty"` // by the descriptor of inotify
 	hidden
 	pending
 }

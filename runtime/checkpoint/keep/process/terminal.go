@@ -104,7 +104,7 @@ func (term terminal) apply(rs *remotes, master int) error {
 	}
 	for _, pid := range term.Detached {
 		if err := detach(rs, rs.byInner[pid], slave); err != nil {
-			return fmt.Errorf("failed to detach process %d from it: %w", pid, err)
+			return fmt.Errorf("failed to detach process %s from it: %w", proc.Guest(pid), err)
 		}
 	}
 	return nil

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+	"github.com/vzcluster/vzcluster/runtime/sys/taskinfo"
 )
 
 type thread struct {
@@ -21,6 +22,11 @@ type thread struct {
 	// These are arguments of PR_SET_SPECULATION_CTRL.
 	StoreBypass    int `json:"store_bypass,omitempty"`
 	IndirectBranch int `json:"indirect_branch,omitempty"`
+	// Settings has names of taskinfo.Setting. The first thread has those of the process.
+	Settings    []string     `json:"settings,omitempty"`
+	Directories *directories `json:"directories,omitempty"`
+	// Status is the result of Container.describe, or empty if the previous thread of the process has the same.
+	Status proc.Fields `json:"status,omitempty"`
 
 	host int // its id in our pid namespace
 }
@@ -40,6 +46,11 @@ func (t thread) validate() error {
 	if class := t.IOPriority >> ioprioClassShift; class < 0 || class == ioprioRealTime || class > ioprioIdle {
 		return fmt.Errorf("a container cannot have the I/O priority %#x", t.IOPriority)
 	}
+	for _, name := range t.Settings {
+		if !taskinfo.SettingNamed(name).Kept {
+			return fmt.Errorf("the setting %.40q is unknown", name)
+		}
+	}
 	return validateCPUs(t.CPUs)
 }
 
@@ -53,11 +64,7 @@ func validateCPUs(cpus []int) error {
 func slackFile(tid int) string { return fmt.Sprintf("/proc/%d/timerslack_ns", tid) }
 
 // capture completes a thread whose affinity was read, in a container that may use the given CPUs.
-func (t *thread) capture(allowed []int) error {
-	status, err := proc.ReadStatus(t.host)
-	if err != nil {
-		return err
-	}
+func (t *thread) capture(status proc.Fields, allowed []int) (err error) {
 	t.TID = status.InnerPID()
 	t.StoreBypass = speculation(status.Words("Speculation_Store_Bypass"))
 	t.IndirectBranch = speculation(status.Words("SpeculationIndirectBranch"))

@@ -79,7 +79,7 @@ func (c *checker) checkUnaccepted() error {
 		if obstacle, ok := errors.AsType[queueObstacle](err); ok {
 			c.transient(h.task, "it has not accepted a unix connection "+string(obstacle))
 		} else if err != nil && c.frozen { // otherwise the queue can change while it is read
-			return fmt.Errorf("process %d: %w", h.pid, err)
+			return fmt.Errorf("process %d: %w", h.inner, err)
 		}
 	}
 	return nil

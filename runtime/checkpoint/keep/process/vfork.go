@@ -10,7 +10,7 @@ import (
 // uninterruptibly until then, so CRIU could not stop it. dash, posix_spawn and Go start each program that way.
 func InVfork(pids []int) bool {
 	info, err := taskinfo.Open()
-	return err == nil && slices.ContainsFunc(pids, info.BlocksParent) // checkProcesses reports the error
+	return err == nil && slices.ContainsFunc(pids, info.BlocksParent) // checkThreads reports the error
 }
 
 func (c *checker) checkVfork(t *task) {

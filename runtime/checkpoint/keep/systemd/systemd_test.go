@@ -9,6 +9,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 func pidRef(pid, fd int, id uint64) []byte {
@@ -32,7 +34,7 @@ func TestOnlyWholeReferencesMatch(t *testing.T) {
 		"another ID":  {pidRef(70, 5, 900+1<<32), nil},
 		"truncated":   {pidRef(70, 5, 900)[:15], nil},
 	} {
-		if got := cachedIDs(c.memory, pidfds); !slices.Equal(got, c.want) {
+		if got, _ := cachedIDs(c.memory, pidfds); !slices.Equal(got, c.want) {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}
@@ -70,7 +72,7 @@ func TestIDsAreClearedAcrossChunksAndMappings(t *testing.T) {
 	start := uint64(uintptr(unsafe.Pointer(&memory[0])))
 	for _, a := range anonymousAreas(fmt.Sprintf("%x-%x rw-p 0 00:00 0\n%[2]x-%x rw-p 0 00:00 0 [heap]\n",
 		start, start+2*chunkSize, start+4*chunkSize)) {
-		must(new(search).clearArea(file, a, pidfdsOf(pid)))
+		must((&search{forget: true}).inArea(file, a, pidfdsOf(pid)))
 	}
 	for _, at := range offsets {
 		if !slices.Equal(memory[at:at+refSize], pidRef(pid, fd, 0)) {
@@ -88,11 +90,51 @@ func TestMayReadID(t *testing.T) {
 }
 
 func TestTooMuchMemoryIsRefused(t *testing.T) {
-	half := daemon{areas: []area{{0, maxSearched / 2}}}
+	half := daemon{areas: []area{{end: maxSearched / 2}}}
 	if err := checkSize([]daemon{half, half}); err != nil {
 		t.Error(err)
 	}
 	if checkSize([]daemon{half, half, half}) == nil {
 		t.Error("the limit does not apply to the sum")
+	}
+}
+
+func TestUnknownLayoutIsRefused(t *testing.T) {
+	own := proc.Name(os.Getpid())
+	rename := func(name string) {
+		if err := os.WriteFile("/proc/self/comm", []byte(name), 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	defer rename(own)
+	page, err := unix.Mmap(-1, 0, 4096, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = unix.Munmap(page) }()
+	id := binary.NativeEndian.AppendUint64(nil, 900)
+	for name, c := range map[string]struct {
+		program string
+		isChild bool
+		memory  []byte
+		refused bool
+	}{
+		"cached":                  {"systemd", true, pidRef(70, 5, 900), false},
+		"not read yet":            {"systemd", true, pidRef(70, 5, 0), false},
+		"version without a cache": {"systemd", true, pidRef(70, 5, 0x55aa00001000), false},
+		"ID behind a new member":  {"systemd", true, append(pidRef(70, 5, 0), id...), true},
+		"ID first":                {"systemd-logind", false, append(id, pidRef(70, 5, 0)...), true},
+		"members swapped":         {"systemd", true, pidRef(5, 70, 900), true},
+		"only a stored pidfd":     {"systemd", false, pidRef(0, 0, 0), false},
+		"daemon without a PidRef": {"systemd-udevd", true, pidRef(0, 0, 0), false},
+	} {
+		rename(c.program)
+		d := daemon{pid: os.Getpid(), pidfds: map[int]target{5: {pid: 70, id: 900, isChild: c.isChild}}}
+		start := uint64(uintptr(unsafe.Pointer(&page[0])))
+		copy(page, c.memory)
+		d.areas = []area{{start: start, end: start + uint64(len(c.memory))}}
+		if err := new(search).inProcess(d); (err != nil) != c.refused {
+			t.Errorf("%s: got %v", name, err)
+		}
 	}
 }

@@ -5,6 +5,7 @@
 package timers
 
 import (
+	"math"
 	"os"
 	"time"
 	"unsafe"
@@ -27,6 +28,8 @@ type Absolute struct {
 	Flags      int
 	Due, Every int64 // nanoseconds; Due is Unix time
 	Ticks      uint64
+	// ExpiresAtResume makes the timer report a jump of the clock after a suspend, as on a machine.
+	ExpiresAtResume bool `json:",omitempty"`
 }
 
 // Link is the target of the link to a timerfd in /proc.
@@ -50,7 +53,8 @@ func Refresh(process, n int) (m Absolute, ok bool) {
 		now := time.Now().UnixNano()
 		info = proc.FDInfo(os.Getpid(), fd)
 		m = Absolute{
-			FD: n, Flags: info.Int("settime flags"), Due: now + t.Value.Nano(), Every: t.Interval.Nano(),
+			FD: n, Flags: info.Int("settime flags"), Due: now + min(t.Value.Nano(), math.MaxInt64-now),
+			Every: t.Interval.Nano(),
 			Ticks: uint64(info.Int("ticks")),
 		}
 		if late := time.Now().UnixNano(); late < m.Due && now-before < int64(time.Millisecond) {
@@ -58,6 +62,12 @@ func Refresh(process, n int) (m Absolute, ok bool) {
 		}
 	}
 	return m, t.Value.Nano() > 0 && m.Flags&unix.TFD_TIMER_ABSTIME != 0 && isWallClock(info.Int("clockid"))
+}
+
+// WatchesClock reports whether the timer never expires, and exists only to learn of a jump of the clock.
+func (m Absolute) WatchesClock() bool {
+	const never = math.MaxInt64 / 2 // the year 2116
+	return m.Flags&unix.TFD_TIMER_CANCEL_ON_SET != 0 && m.Due > never
 }
 
 // isWallClock reports whether a clock ID is a real-time clock.

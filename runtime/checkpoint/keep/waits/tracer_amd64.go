@@ -34,7 +34,7 @@ func injectUserfaultfd(pid int) (file *os.File, err error) {
 		return nil, fmt.Errorf("failed to attach: %w", err)
 	}
 	if err := parent.interrupt(); err != nil {
-		return nil, fmt.Errorf("failed to stop thread %d: %w", t.tid, err)
+		return nil, fmt.Errorf("failed to stop thread %s: %w", proc.Guest(t.tid), err)
 	}
 	w.Frozen()
 	restore, err := parent.save()
@@ -202,7 +202,7 @@ func (t *tracee) save() (restore func() error, err error) {
 		err = t.abortSequence(descriptor)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("failed to save the state of thread %d: %w", t.tid, err)
+		return nil, fmt.Errorf("failed to save the state of thread %s: %w", proc.Guest(t.tid), err)
 	}
 	return func() error {
 		err := t.returnToSignals()
@@ -217,7 +217,7 @@ func (t *tracee) save() (restore func() error, err error) {
 			err = unix.PtraceDetach(t.tid)
 		}
 		if err != nil {
-			return fmt.Errorf("failed to restore the state of thread %d: %w", t.tid, err)
+			return fmt.Errorf("failed to restore the state of thread %s: %w", proc.Guest(t.tid), err)
 		}
 		return nil
 	}, nil
@@ -273,7 +273,7 @@ func (t *tracee) borrow() error {
 	const getUserDispatch = 0x4211 // PTRACE_GET_SYSCALL_USER_DISPATCH_CONFIG
 	var dispatch [4]uint64
 	if err := t.ptrace(getUserDispatch, unsafe.Sizeof(dispatch), unsafe.Pointer(&dispatch)); err != nil {
-		return fmt.Errorf("failed to inspect thread %d: %w", t.tid, err)
+		return fmt.Errorf("failed to inspect thread %s: %w", proc.Guest(t.tid), err)
 	}
 	switch {
 	case t.registers.Cs != codeSegment64:

@@ -81,7 +81,7 @@ func (t Tracer) ask(ctx context.Context, pids []int, files map[int]*os.File) err
 			}
 		}
 		if state := (thread{pid, pid}).state(); state != "" && state != "Z" {
-			failed = append(failed, fmt.Errorf("process %d: %s", pid, text[:n]))
+			failed = append(failed, fmt.Errorf("process %s: %s", proc.Guest(pid), text[:n]))
 		}
 	}
 	return errors.Join(failed...)

@@ -45,6 +45,8 @@ var deferred = []testID{
 	{"runtime/engine", "TestStatesThatWouldFailInCRIUAreRefused"},
 	{"runtime/engine", "TestDumpAvoidsCostlyCalls"},
 	{"runtime/engine", "TestStatesThatPlainCRIULosesAreKept"},
+	{"runtime/engine", "TestStatesOfSocketsAreKept"},
+	{"runtime/engine", "TestStatesOfSocketsThatWouldBeLostAreRefused"},
 
 	// They change the address of a member. hashicorp/raft 1.8.0 then rewrites the member's record, while
 	// updateLastAppended in its replication.go reads the unchanged ID without the lock. The detector reports that.

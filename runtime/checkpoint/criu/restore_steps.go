@@ -49,7 +49,8 @@ func restoreSteps() []step[*restore] {
 		{"apply processes", postRestore, postRestore, (*restore).applyProcesses},
 		{"apply connections", postRestore, postRestore, (*restore).applyConnections},
 		{"apply descriptors", postRestoreReply, restoreEnd, (*restore).applyDescriptors},
-		{"freeze", preResume, preResume, (*restore).freeze}, // alone in its phase: no failure may skip it
+		{"freeze", preResume, preResume, (*restore).freeze}, // first in its phase: no failure may skip it
+		{"finish processes", preResume, restoreEnd, (*restore).finishProcesses},
 	}
 }
 
@@ -186,6 +187,8 @@ func (r *restore) applyConnections() error {
 	}
 	return r.connections.Unlock()
 }
+
+func (r *restore) finishProcesses() error { return r.processes.Finish() }
 
 func (r *restore) applyDescriptors() error { return descriptors.Restore(r.pids, r.images) }
 

@@ -109,10 +109,14 @@ func checkTable[T any](t *testing.T, steps []step[T], finalStep string, lastPhas
 
 func TestTablesOfSteps(t *testing.T) {
 	checkTable(t, dumpSteps(), "release images", postDump)
-	checkTable(t, restoreSteps(), "freeze", restoreEnd)
+	checkTable(t, restoreSteps(), "finish processes", restoreEnd)
+	frozen := false
 	for _, s := range restoreSteps() {
-		usesPreResume := s.start == preResume || s.end == preResume
-		if usesPreResume && s.name != "freeze" {
+		frozen = frozen || s.name == "freeze"
+		if s.start == preResume && !frozen {
+			t.Errorf("%q starts before the freeze", s.name)
+		}
+		if s.end == preResume && s.name != "freeze" {
 			t.Errorf("CRIU may ignore a failure of %q, which would also skip the freeze", s.name)
 		}
 	}

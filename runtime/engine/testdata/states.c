@@ -3,7 +3,7 @@
 #define _GNU_SOURCE
 #include <dirent.h>
 #include <fcntl.h>
-#include <linux/if.h>
+#include <net/if.h>
 #include <linux/if_tun.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
@@ -499,6 +499,7 @@ static void sparse_memfd(void) {
 }
 
 #include "family.h"
+#include "sockets.h"
 
 int main(int argc, char **argv) {
 	if (!strcmp(argv[1], "families")) in_families((void (*[])(void)){relatives, unaccepted, hidden_files}, 3);
@@ -517,6 +518,8 @@ int main(int argc, char **argv) {
 	if (!strcmp(argv[1], "covered-watches")) covered_watches();
 	if (!strcmp(argv[1], "grown-mapping")) grown_mapping();
 	if (!strcmp(argv[1], "costly")) costly();
+	if (!strcmp(argv[1], "kept-sockets")) kept_sockets();
+	if (!strcmp(argv[1], "refused-sockets")) refused_sockets();
 	if (!strcmp(argv[1], "tmpfs")) in_tmpfs();
 	if (!strcmp(argv[1], "listing")) listing();
 	if (!strcmp(argv[1], "watches")) watches();

@@ -23,6 +23,8 @@ var structures = []string{
 	"inet_sock", "request_sock", "inet_request_sock", "tcp_request_sock", "inet_timewait_sock", "tcp_timewait_sock",
 	"sk_buff", "skb_shared_info", "tcp_skb_cb", "rb_node",
 	"unix_sock", "unix_skb_parms", "cred", "group_info", "pid", "upid",
+	"ipv6_pinfo", "ipv6_ac_socklist", "tpacket_kbdq_core", "packet_fanout", "pgv",
+	"pid_namespace", "net", "net_generic", "nfnl_log_net", "nfulnl_instance",
 	"mm_struct", "kioctx_table", "kioctx", "aio_kiocb", "percpu_ref", "percpu_ref_data",
 	"tty_file_private", "tty_struct", "n_tty_data", "tty_port", "tty_buffer",
 	"fsnotify_group", "inotify_event_info", "super_block", "address_space",
@@ -38,6 +40,7 @@ const windowSize = 64 << 10
 type memory struct {
 	copier, tcp *ebpf.Program
 	members     map[string]span // "structure.member.member", and "structure" for the whole
+	modules     sync.Map        // by the name of a kernel module, the members of its structures
 	pages       func() (pageMap, error)
 	files       atomic.Uint64 // address of this process's files_struct, which never moves; 0 until it is known
 
@@ -54,14 +57,7 @@ type copyRequest struct{ Address, Size, Task, Clock, Jiffies uint64 }
 func (m *memory) load(k *kernel) error {
 	m.members = map[string]span{}
 	m.pages = sync.OnceValues(m.mapPages)
-	for _, name := range structures {
-		types, _ := k.spec.AnyTypesByName(name) // a View reports what is missing, if it is needed
-		for _, t := range types {
-			if s, ok := t.(*btf.Struct); ok && m.members[name].size < 8*int(s.Size) { // a driver may use the name too
-				m.index(name, s, span{0, 8 * int(s.Size)}, 0)
-			}
-		}
-	}
+	m.indexStructures(k.spec)
 	window, err := ebpf.NewMap(&ebpf.MapSpec{
 		Type: ebpf.Array, KeySize: 4, ValueSize: windowSize, MaxEntries: 1, Flags: unix.BPF_F_MMAPABLE,
 	})
@@ -97,6 +93,17 @@ func (m *memory) load(k *kernel) error {
 	return err
 }
 
+func (m *memory) indexStructures(spec *btf.Spec) {
+	for _, name := range structures {
+		types, _ := spec.AnyTypesByName(name) // a View reports what is missing, if it is needed
+		for _, t := range types {
+			if s, ok := t.(*btf.Struct); ok && m.members[name].size < 8*int(s.Size) { // a driver may use the name too
+				m.index(name, s, span{0, 8 * int(s.Size)}, 0)
+			}
+		}
+	}
+}
+
 // index records a type under a name, and its members down to the second level.
 func (m *memory) index(name string, t btf.Type, at span, depth int) {
 	if at.size > 0 {
@@ -130,8 +137,9 @@ var ErrChanged = errors.New("a kernel structure has changed while it was read")
 // View reads kernel structures without their locks. The caller must make sure that what it has read was still in use
 // afterwards. A View keeps its first error, and reads zeros from then on. It is not safe for concurrent use.
 type View struct {
-	m   *memory
-	Err error
+	m      *memory
+	module map[string]span // further members; see UseModule
+	Err    error
 }
 
 // View returns a view without an error.
@@ -187,20 +195,49 @@ func (v *View) Since(jiffies uint32) time.Duration {
 }
 
 // Has reports whether this kernel has a member, such as "tcp_sock.rx_opt.mss_clamp".
-func (v *View) Has(member string) bool { return v.m.members[member].size > 0 }
+func (v *View) Has(member string) bool { return v.find(member).size > 0 }
+
+func (v *View) find(member string) span {
+	if at, ok := v.m.members[member]; ok {
+		return at
+	}
+	return v.module[member]
+}
+
+// UseModule lets the view name the structures of a loaded kernel module. The first call for a module can take some
+// tenths of a second. It does nothing if that code is built into the kernel, or if the module has no BTF.
+func (v *View) UseModule(name string) {
+	if known, ok := v.m.modules.Load(name); ok {
+		v.module = known.(map[string]span)
+		return
+	}
+	if _, err := os.Stat("/sys/kernel/btf/" + name); err != nil {
+		return
+	}
+	defer btf.FlushKernelSpec()
+	spec, err := btf.LoadKernelModuleSpec(name)
+	if err != nil {
+		v.Fail(fmt.Errorf("failed to load the BTF of the module %s: %w", name, err))
+		return
+	}
+	module := memory{members: map[string]span{}}
+	module.indexStructures(spec)
+	v.m.modules.Store(name, module.members)
+	v.module = module.members
+}
 
 func (v *View) span(member string) span {
 	if !v.Has(member) {
 		v.Fail(fmt.Errorf("this kernel has no %s", member))
 	}
-	return v.m.members[member]
+	return v.find(member)
 }
 
 // Offset returns the position of a member in its structure, in bytes.
 func (v *View) Offset(member string) uint64 { return uint64(v.span(member).offset / 8) }
 
-// Size returns the size of a structure in bytes.
-func (v *View) Size(structure string) uint64 { return uint64(v.span(structure).size / 8) }
+// Size returns the size of a structure or a member, in bytes.
+func (v *View) Size(member string) uint64 { return uint64(v.span(member).size / 8) }
 
 // Task returns the address of the task_struct of a thread, or 0 if it has exited.
 func (r *Reader) Task(v *View, tid int) uint64 { return r.tasks.find(v, tid) }

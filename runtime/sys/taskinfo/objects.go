@@ -29,7 +29,7 @@ func (v *View) PID(pid uint64) int {
 	if pid == 0 || v.Follow(pid, "pid.level") < level {
 		return 0
 	}
-	entry := v.lastArray("pid", "numbers") + level*v.size("upid")
+	entry := v.lastArray("pid", "numbers") + level*v.Size("upid")
 	if v.Follow(pid+entry, "upid.ns") != v.Follow(own+entry, "upid.ns") {
 		return 0
 	}
@@ -45,12 +45,10 @@ func (v *View) Groups(cred uint64) []byte {
 	return groups
 }
 
-func (v *View) size(structure string) uint64 { return uint64(v.span(structure).size / 8) }
-
 // lastArray returns the offset of the array that ends a structure. Some kernels declare it without a length.
 func (v *View) lastArray(structure, member string) uint64 {
 	if name := structure + "." + member; v.Has(name) {
 		return v.Offset(name)
 	}
-	return v.size(structure)
+	return v.Size(structure)
 }

@@ -302,10 +302,12 @@ func (s statement) complete(i int) ([]byte, error) {
 		return nil, err
 	}
 	switch s.Type {
-	case tables.add: // keep only the dormant flag; ownership belongs to a process
+	case tables.add: // package netfilter gives a persistent table back to its owner
+		const persistent = 4 // NFT_TABLE_F_PERSIST
 		for _, a := range attrs {
 			if a.Type&typeMask == unix.NFTA_TABLE_FLAGS && len(a.Data) == 4 {
-				binary.BigEndian.PutUint32(a.Data, binary.BigEndian.Uint32(a.Data)&unix.NFT_TABLE_F_DORMANT)
+				flags := binary.BigEndian.Uint32(a.Data) & (unix.NFT_TABLE_F_DORMANT | persistent)
+				binary.BigEndian.PutUint32(a.Data, flags)
 			}
 		}
 	case sets.add:

@@ -8,6 +8,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/sandbox"
 	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // Saved is the validated state from a checkpoint.
@@ -37,6 +38,34 @@ func (s Saved) Apply(c Container) error {
 	return nil
 }
 
+// Finish sets the rest of the state after Apply. It must be called when the container's firewall exists and CRIU has
+// ended the repair of the TCP connections, and before the processes run.
+func (s Saved) Finish() error {
+	for _, p := range s.state.Processes {
+		for _, f := range p.Files {
+			if err := f.finish(p.host); err != nil {
+				return fmt.Errorf("failed to restore descriptor %d of process %d: %w", f.FD, p.PID, err)
+			}
+		}
+	}
+	return nil
+}
+
+func (f file) finish(pid int) error {
+	if f.IncomingCPU == 0 && f.Netfilter.IsZero() {
+		return nil
+	}
+	fd, err := proc.Dup(pid, f.FD)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	if f.IncomingCPU != 0 { // the end of the repair makes both ends exchange a segment, which overwrites it
+		return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_INCOMING_CPU, f.IncomingCPU)
+	}
+	return f.Netfilter.Apply(fd)
+}
+
 // writer changes the restored processes of one container.
 type writer struct {
 	Container
@@ -52,7 +81,7 @@ func apply(c Container, s *state) error {
 		return err
 	}
 	defer in.close()
-	rs := &remotes{byInner: map[int]*task{}, attached: map[int]*remote{}}
+	rs := &remotes{byInner: map[int]*task{}, attached: map[int]*remote{}, standIns: map[int]*remote{}}
 	defer rs.abandon()
 	for _, t := range in.tasks {
 		rs.byInner[t.inner] = t
@@ -61,10 +90,11 @@ func apply(c Container, s *state) error {
 		return errors.New("process 1 was not restored")
 	}
 	w := writer{Container: c, remotes: rs, keyringUsers: map[int]int{}}
-	for _, p := range s.Processes {
+	for i, p := range s.Processes {
 		if rs.byInner[p.PID] == nil {
 			return fmt.Errorf("process %d was not restored", p.PID)
 		}
+		s.Processes[i].host = rs.byInner[p.PID].pid
 		for _, th := range p.Threads {
 			w.keyringUsers[th.Keyring]++
 		}
@@ -196,8 +226,8 @@ func (w *writer) applyFile(fd int, f file) error {
 	}
 	for _, m := range f.Groups {
 		if err := m.join(fd); err != nil {
-			return fmt.Errorf("failed to join the multicast group %s: %w", m.Group, err)
+			return fmt.Errorf("failed to join the group %s: %w", m.Group, err)
 		}
 	}
-	return nil
+	return connectPortless(fd, f.Portless)
 }

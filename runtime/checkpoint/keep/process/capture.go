@@ -222,23 +222,11 @@ func (r *reader) readFile(p *process, d proc.Descriptor, fd int) (err error) {
 	if err := unix.Fstat(fd, &st); err != nil {
 		return err
 	}
-	f := file{FD: d.FD, Failure: r.checker.failures[d.Target]}
+	f := file{FD: d.FD, Failure: r.checker.failures[d.Target], Netfilter: r.checker.bindings[d.Target]}
 	f.UID, _ = r.innerID(st.Uid)
 	f.GID, _ = r.innerID(st.Gid)
-	var k kind
 	if d.IsSocket() {
-		if k, err = kindOf(fd); err != nil {
-			return err
-		}
-		if f.Options, err = r.options.read(fd, k); err != nil {
-			return err
-		}
-	}
-	if k.isIP() && !k.isTCP() {
-		if f.Interfaces, err = readInterfaceOptions(fd); err != nil {
-			return err
-		}
-		if f.Groups, err = readMemberships(fd, k, r.groups); err != nil {
+		if err := r.readSettings(&f, fd); err != nil {
 			return err
 		}
 	}
@@ -263,9 +251,37 @@ func (r *reader) readFile(p *process, d proc.Descriptor, fd int) (err error) {
 
 	hasCredentials := f.UID != 0 || f.GID != 0 || f.Peer != nil
 	hasOptions := len(f.Options)+len(f.Interfaces)+len(f.Groups) > 0
+	hasBindings := f.Portless.IsValid() || !f.Netfilter.IsZero()
 	hasPending := f.Failure != "" || len(f.Locks) > 0
-	if hasCredentials || hasOptions || hasPending {
+	if hasCredentials || hasOptions || hasBindings || hasPending {
 		p.Files = append(p.Files, f)
 	}
 	return nil
+}
+
+// readSettings reads the options and the memberships of a socket.
+func (r *reader) readSettings(f *file, fd int) (err error) {
+	s := &socket{fd: fd}
+	if s.kind, err = kindOf(fd); err != nil {
+		return err
+	}
+	if f.Options, err = r.options.read(s); err != nil {
+		return err
+	}
+	if s.isTCP() {
+		f.IncomingCPU = s.chosenCPU()
+	} else if s.isIP() {
+		if f.Interfaces, err = readInterfaceOptions(fd); err != nil {
+			return err
+		}
+		if f.Groups, err = readMemberships(fd, s.kind, r.groups); err != nil {
+			return err
+		}
+		if f.Portless, err = s.portlessPeer(); err != nil {
+			return err
+		}
+	}
+	anycast, err := s.anycastMemberships()
+	f.Groups = append(f.Groups, anycast...)
+	return err
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/netfilter"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/sys/taskinfo"
@@ -82,10 +83,13 @@ type checker struct {
 	frozen bool
 	found  []Obstacle
 
+	fileSystems map[int]string // the results of fileSystemOf
+
 	// The checks leave these for Capture.
 	datagrams   int                            // that are dropped
 	failures    map[string]tcp.Failure         // by the link of the socket
 	unaccepted  map[uint32][]waitingConnection // by the inode number of the listener
+	bindings    map[string]netfilter.Bindings  // by the link of the socket
 	locks       map[*task][]lockLine
 	mappedLocks map[*task][]mappedLock
 	info        *taskinfo.Reader // nil if it cannot be loaded, which is an obstacle
@@ -128,7 +132,7 @@ func (c *checker) run(checks ...func() error) error {
 
 // checkRest runs the checks that a dump does not disturb.
 func (c *checker) checkRest() error {
-	return c.run(c.checkIPSockets, c.checkMappedLocks, c.checkKeys, c.checkQueued, c.checkSandboxes, c.checkMounts,
+	return c.run(c.checkSockets, c.checkMappedLocks, c.checkKeys, c.checkQueued, c.checkSandboxes, c.checkMounts,
 		c.checkSocketFiles, c.checkSharedLocks)
 }
 

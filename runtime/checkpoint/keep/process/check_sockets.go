@@ -103,13 +103,8 @@ func (c *checker) checkQueue(h holder, fd int, anyoneMaySend, namedSender bool) 
 			c.transient(h.task, "it has unread datagrams on a unix socket, whose sender address would change")
 		}
 		for _, right := range rights {
-			if _, err := kindOf(right); err == nil {
-				c.transient(h.task,
-					"it has not yet received a socket that was sent to it, which would get other credentials")
-			}
-			if slices.ContainsFunc(ownLocks(right), lock.isLease) {
-				c.transient(h.task,
-					"it has not yet received a leased file that was sent to it, which would lose the lease")
+			if what := c.unkeptInTransit(right, h); what != "" {
+				c.transient(h.task, "it has not yet received "+what+" that was sent to it, which cannot be kept")
 			}
 		}
 	})
@@ -151,20 +146,30 @@ func (c *checker) peek(fd int, visit func(rights []int, sender string)) (err err
 	}
 }
 
-// checkIPSockets finds TCP sockets with keys, and sockets that the container's firewall would take for root's.
-func (c *checker) checkIPSockets() error {
+// checkSockets finds the settings and the pending state of sockets that would be lost, and sockets that the container's
+// firewall would take for root's.
+func (c *checker) checkSockets() error {
 	var userSocket *task
 	extraMemory := map[string]*task{} // TCP sockets that may have MD5 keys
 	for _, t := range c.tasks {
 		for _, d := range t.descriptors {
-			if !d.IsSocket() || !c.isFirstHolder(t, d) || c.unixSocketOf(d) != nil {
+			if !d.IsSocket() || !c.isFirstHolder(t, d) {
 				continue
 			}
 			err := t.withFile(d.FD, func(fd int) error {
-				c.checkSocketNetwork(t, fd)
+				if c.unixSocketOf(d) == nil {
+					c.checkSocketNetwork(t, fd)
+				}
 				k, err := kindOf(fd)
-				if err == nil && k.hasQueues() {
+				if err != nil {
+					return err
+				}
+				c.checkUnknownOptions(t, fd, k)
+				if k.hasQueues() {
 					err = c.checkPending(t, d, fd)
+				}
+				if k.family == unix.AF_NETLINK && k.protocol == unix.NETLINK_NETFILTER {
+					err = c.checkNetfilter(t, d, fd)
 				}
 				if err != nil || !k.isIP() {
 					return err

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -49,26 +50,70 @@ func (w watch) control(r *remote, operation uintptr, events uint32) error {
 	return r.callWith(ptrace.Bytes(&event), unix.SYS_EPOLL_CTL, uintptr(w.epoll), operation, uintptr(w.fd), r.Scratch())
 }
 
-// socketWatches returns the epoll entries of sockets, by the link of the socket.
-func (in *inventory) socketWatches() (map[string][]watch, error) {
-	out := map[string][]watch{}
+// socketWatches returns the epoll entries of sockets, by the link of the socket. It includes the borrowed sets.
+func (in *inventory) socketWatches(borrowed []holder) (map[string][]watch, error) {
+	sets := slices.Clone(borrowed)
 	for _, t := range in.tasks {
 		for _, d := range t.descriptors {
-			if d.Target != epollLink {
-				continue
+			if d.Target == epollLink {
+				sets = append(sets, holder{t, d.FD})
 			}
-			watches, err := t.watches(d.FD)
-			if err != nil {
-				return nil, err
-			}
-			for _, w := range watches {
-				if link := t.descriptor(w.fd).Target; link == fmt.Sprintf("socket:[%d]", w.inode) {
-					out[link] = append(out[link], w)
-				}
+		}
+	}
+	out := map[string][]watch{}
+	for _, set := range sets {
+		watches, err := set.watches(set.fd)
+		if err != nil {
+			return nil, err
+		}
+		for _, w := range watches {
+			if link := set.descriptor(w.fd).Target; link == fmt.Sprintf("socket:[%d]", w.inode) {
+				out[link] = append(out[link], w)
 			}
 		}
 	}
 	return out, nil
+}
+
+// hasTargetIn reports whether a process has the watched file under the number of the entry.
+func (w watch) hasTargetIn(t *task) bool {
+	const compareTarget = 7                          // KCMP_EPOLL_TFD
+	slot := [3]uint32{uint32(w.epoll), uint32(w.fd)} // struct kcmp_epoll_slot
+	order, _, errno := unix.Syscall6(unix.SYS_KCMP, uintptr(t.pid), uintptr(w.task.pid), compareTarget,
+		uintptr(w.fd), uintptr(unsafe.Pointer(&slot)), 0)
+	return errno == 0 && order == 0
+}
+
+// borrowQueuedEpolls gives each epoll set in the queue of a unix socket to a process that has this socket. The caller
+// must close these descriptors.
+func (w *peerWriter) borrowQueuedEpolls() (borrowed []holder, err error) {
+	restored := checker{frozen: true}
+	for _, s := range w.unix {
+		holders := w.holders[s.link()]
+		if len(holders) == 0 || !s.unread || s.listens() {
+			continue
+		}
+		h := holders[0]
+		if proc.FDInfo(h.pid, h.fd).Int("scm_fds") <= 0 {
+			continue
+		}
+		r, failed := w.remotes.of(h.task)
+		err := h.with(func(socket int) error {
+			return restored.peek(socket, func(rights []int, _ string) {
+				for _, fd := range rights {
+					if failed == nil && proc.OwnLink(fd) == epollLink {
+						var n uintptr
+						n, failed = r.give(fd)
+						borrowed = append(borrowed, holder{h.task, int(n)})
+					}
+				}
+			})
+		})
+		if err := cmp.Or(err, failed); err != nil {
+			return nil, fmt.Errorf("failed to reach an epoll set in the queue of a unix socket: %w", err)
+		}
+	}
+	return borrowed, nil
 }
 
 // oneShots lists the disarmed entries of an epoll set. CRIU arms them for errors and hang-ups, which would hand a

@@ -7,14 +7,17 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/taskinfo"
 )
 
 // identity holds the peer credentials of a unix socket: those of the process that called connect, listen or socketpair.
 type identity struct {
-	PID    int      `json:"pid,omitempty"` // 0 if that process has exited
-	UID    uint32   `json:"uid,omitempty"`
-	GID    uint32   `json:"gid,omitempty"`
-	Groups []uint32 `json:"groups,omitempty"`
+	PID       int      `json:"pid,omitempty"`        // 0 if that process has exited
+	FormerPID int      `json:"former_pid,omitempty"` // of a process that has exited; another may have it now
+	UID       uint32   `json:"uid,omitempty"`
+	GID       uint32   `json:"gid,omitempty"`
+	Groups    []uint32 `json:"groups,omitempty"`
 }
 
 const (
@@ -24,13 +27,14 @@ const (
 
 func (id identity) equal(other identity) bool {
 	sameGroups := id.GID == other.GID && slices.Equal(id.Groups, other.Groups)
-	return id.PID == other.PID && id.UID == other.UID && sameGroups
+	sameProcess := id.PID == other.PID && id.FormerPID == other.FormerPID
+	return sameProcess && id.UID == other.UID && sameGroups
 }
 
 func (id identity) isRoot() bool { return id.UID == 0 && id.GID == 0 }
 
 func (id identity) validate() error {
-	if id.PID < 0 || len(id.Groups) > maxGroups {
+	if id.PID < 0 || id.FormerPID < 0 || len(id.Groups) > maxGroups {
 		return errors.New("the peer credentials are invalid")
 	}
 	return errors.Join(validateIDs(id.UID, id.GID), validateIDs(id.Groups...))
@@ -52,7 +56,11 @@ func (in *inventory) peerOf(fd int) (*identity, error) {
 	if err != nil {
 		return nil, fmt.Errorf("failed to read SO_PEERGROUPS: %w", err)
 	}
-	return new(in.identify(*cred, groups)), nil
+	id := in.identify(*cred, groups)
+	if kernel, err := taskinfo.Open(); err == nil && id.PID == 0 { // checkProcesses reports the error
+		id.FormerPID = kernel.PeerPID(fd, in.init().namespace("pid"))
+	}
+	return &id, nil
 }
 
 // identify translates credentials of the host. Groups is an array of gid_t.

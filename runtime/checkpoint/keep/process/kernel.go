@@ -32,6 +32,7 @@ var memoryFeatures = []memoryFeature{
 // newOptions are the socket options that Linux 6.1 does not have in an address family.
 var newOptions = map[string]int{
 	"SO_PASSPIDFD": unix.AF_UNIX, "SO_PASSRIGHTS": unix.AF_UNIX,
+	"SO_INQ": unix.AF_UNIX, "SO_RIGHTS_NOTRUNC": unix.AF_UNIX,
 	"IP_LOCAL_PORT_RANGE": unix.AF_INET, "SO_RCVPRIORITY": unix.AF_INET, tcpPeekOffset: unix.AF_INET,
 	"TCP_DELACK_MAX_US": unix.AF_INET, "TCP_RTO_MAX_MS": unix.AF_INET, "TCP_RTO_MIN_US": unix.AF_INET,
 }
@@ -100,7 +101,7 @@ func (in *inventory) newOptionsInUse() map[string]bool {
 			if err != nil {
 				return err
 			}
-			changed, err := reader.read(fd, k)
+			changed, err := reader.read(&socket{fd: fd, kind: k})
 			for name := range changed {
 				if name != tcpPeekOffset || k.isTCP() {
 					used[name] = true
@@ -118,7 +119,7 @@ func hasOption(family int, o option) bool {
 		return false
 	}
 	defer unix.Close(fd)
-	_, err = unix.GetsockoptInt(fd, o.level, o.number)
+	_, err = (&socket{fd: fd}).get(o, make([]byte, maxOptionSize))
 	return err == nil
 }
 

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// membership is a multicast group that a socket has joined on one interface.
+// membership is a multicast group or an IPv6 anycast address that a socket has joined on one interface.
 type membership struct {
 	Interface string       `json:"interface"`
 	Group     netip.Addr   `json:"group"`
@@ -36,7 +36,8 @@ const maxSources = 1 << 14
 
 func (m membership) validate() error {
 	otherFamily := func(a netip.Addr) bool { return a.BitLen() != m.Group.BitLen() }
-	if !m.Group.IsMulticast() || len(m.Sources) > maxSources || slices.ContainsFunc(m.Sources, otherFamily) {
+	joinable := m.Group.IsMulticast() || m.Group.Is6()
+	if !joinable || len(m.Sources) > maxSources || slices.ContainsFunc(m.Sources, otherFamily) {
 		return fmt.Errorf("the membership in %s is invalid", m.Group)
 	}
 	return nil
@@ -162,10 +163,41 @@ func readMemberships(fd int, k kind, groups []group) (out []membership, err erro
 	return out, nil
 }
 
+// anycastMemberships reads the kernel's list, which no system call shows.
+func (s *socket) anycastMemberships() (out []membership, err error) {
+	const maxAddresses = 1 << 12
+	if s.family != unix.AF_INET6 {
+		return nil, nil
+	}
+	v, at, err := s.inKernel()
+	if err != nil {
+		return nil, err
+	}
+	at = v.Follow(at, "inet_sock.pinet6", "ipv6_pinfo.ipv6_ac_list")
+	for count := 0; at != 0; count++ {
+		if count == maxAddresses {
+			return nil, fmt.Errorf("it has joined more than %d anycast addresses", maxAddresses)
+		}
+		entry := v.Load("ipv6_ac_socklist", at)
+		at = entry.Get("ipv6_ac_socklist.acl_next")
+		name, err := interfaceName(s.fd, uint32(entry.Get("ipv6_ac_socklist.acl_ifindex")))
+		if err != nil { // the address has gone with its interface
+			continue
+		}
+		address, _ := netip.AddrFromSlice(entry.Bytes("ipv6_ac_socklist.acl_addr"))
+		out = append(out, membership{Interface: name, Group: address})
+	}
+	return out, v.Err
+}
+
 func (m membership) join(fd int) error {
 	index, err := interfaceIndex(fd, m.Interface)
 	if err != nil {
 		return err
+	}
+	if !m.Group.IsMulticast() {
+		request := &unix.IPv6Mreq{Multiaddr: m.Group.As16(), Interface: index}
+		return unix.SetsockoptIPv6Mreq(fd, unix.SOL_IPV6, unix.IPV6_JOIN_ANYCAST, request)
 	}
 	g := group{index, m.Group}
 	b := g.filter(len(m.Sources))

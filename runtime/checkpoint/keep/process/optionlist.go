@@ -15,13 +15,29 @@ type scope int
 const (
 	anySocket     scope = iota
 	datagrams           // every socket but TCP
-	unconnected         // TCP sockets that listen or have never connected
+	notIP               // CRIU keeps it on IP sockets
+	unixOnly            // unix sockets
+	unconnected         // every socket but TCP connections
 	tcpConnection       // recorded even with the default value, because CRIU changes the value
 )
+
+// includes reports whether sockets of a kind can be in the scope.
+func (s scope) includes(k kind) bool {
+	switch s {
+	case datagrams:
+		return !k.isTCP()
+	case notIP:
+		return !k.isIP()
+	case unixOnly:
+		return k.family == unix.AF_UNIX
+	}
+	return true
+}
 
 // options lists all that are kept, in the order in which they are set. Only these are accepted from an image.
 var options = []option{
 	{"SO_REUSEPORT", unix.SOL_SOCKET, unix.SO_REUSEPORT, tcpConnection},
+	{"SO_REUSEADDR", unix.SOL_SOCKET, unix.SO_REUSEADDR, notIP},
 	{"SO_TIMESTAMP_OLD", unix.SOL_SOCKET, unix.SO_TIMESTAMP_OLD, anySocket},
 	{"SO_TIMESTAMP_NEW", unix.SOL_SOCKET, unix.SO_TIMESTAMP_NEW, anySocket},
 	{"SO_TIMESTAMPNS_OLD", unix.SOL_SOCKET, unix.SO_TIMESTAMPNS_OLD, anySocket},
@@ -43,6 +59,10 @@ var options = []option{
 	{"SO_RCVPRIORITY", unix.SOL_SOCKET, unix.SO_RCVPRIORITY, anySocket},
 	{"SO_NOFCS", unix.SOL_SOCKET, unix.SO_NOFCS, anySocket},
 	{"SO_WIFI_STATUS", unix.SOL_SOCKET, unix.SO_WIFI_STATUS, anySocket},
+	{"SO_RESERVE_MEM", unix.SOL_SOCKET, unix.SO_RESERVE_MEM, anySocket},
+	{"SO_INCOMING_CPU", unix.SOL_SOCKET, unix.SO_INCOMING_CPU, unconnected},
+	{"SO_INQ", unix.SOL_SOCKET, unix.SO_INQ, unixOnly},
+	{"SO_RIGHTS_NOTRUNC", unix.SOL_SOCKET, 85, unixOnly},
 
 	{"IP_TOS", unix.SOL_IP, unix.IP_TOS, anySocket},
 	{"IP_TTL", unix.SOL_IP, unix.IP_TTL, anySocket},
@@ -57,15 +77,16 @@ var options = []option{
 	{"IP_RECVERR_RFC4884", unix.SOL_IP, unix.IP_RECVERR_RFC4884, anySocket},
 	{"IP_RECVTOS", unix.SOL_IP, unix.IP_RECVTOS, anySocket},
 	{"IP_RECVTTL", unix.SOL_IP, unix.IP_RECVTTL, anySocket},
-	{"IP_RECVOPTS", unix.SOL_IP, unix.IP_RECVOPTS, datagrams},
-	{"IP_RETOPTS", unix.SOL_IP, unix.IP_RETOPTS, datagrams},
-	{"IP_RECVORIGDSTADDR", unix.SOL_IP, unix.IP_RECVORIGDSTADDR, datagrams},
-	{"IP_RECVFRAGSIZE", unix.SOL_IP, unix.IP_RECVFRAGSIZE, datagrams},
-	{"IP_CHECKSUM", unix.SOL_IP, unix.IP_CHECKSUM, datagrams},
-	{"IP_PASSSEC", unix.SOL_IP, unix.IP_PASSSEC, datagrams},
+	{"IP_RECVOPTS", unix.SOL_IP, unix.IP_RECVOPTS, anySocket},
+	{"IP_RETOPTS", unix.SOL_IP, unix.IP_RETOPTS, anySocket},
+	{"IP_RECVORIGDSTADDR", unix.SOL_IP, unix.IP_RECVORIGDSTADDR, anySocket},
+	{"IP_RECVFRAGSIZE", unix.SOL_IP, unix.IP_RECVFRAGSIZE, anySocket},
+	{"IP_CHECKSUM", unix.SOL_IP, unix.IP_CHECKSUM, anySocket},
+	{"IP_PASSSEC", unix.SOL_IP, unix.IP_PASSSEC, anySocket},
+	{"IP_ROUTER_ALERT", unix.SOL_IP, unix.IP_ROUTER_ALERT, anySocket},
 	{"IP_MULTICAST_TTL", unix.SOL_IP, unix.IP_MULTICAST_TTL, datagrams},
-	{"IP_MULTICAST_LOOP", unix.SOL_IP, unix.IP_MULTICAST_LOOP, datagrams},
-	{"IP_MULTICAST_ALL", unix.SOL_IP, unix.IP_MULTICAST_ALL, datagrams},
+	{"IP_MULTICAST_LOOP", unix.SOL_IP, unix.IP_MULTICAST_LOOP, anySocket},
+	{"IP_MULTICAST_ALL", unix.SOL_IP, unix.IP_MULTICAST_ALL, anySocket},
 	{"IP_MULTICAST_IF", unix.SOL_IP, unix.IP_MULTICAST_IF, datagrams},
 
 	{"IPV6_TCLASS", unix.SOL_IPV6, unix.IPV6_TCLASS, anySocket},
@@ -85,18 +106,26 @@ var options = []option{
 	{"IPV6_RECVERR_RFC4884", unix.SOL_IPV6, unix.IPV6_RECVERR_RFC4884, anySocket},
 	{"IPV6_RECVTCLASS", unix.SOL_IPV6, unix.IPV6_RECVTCLASS, anySocket},
 	{"IPV6_RECVHOPLIMIT", unix.SOL_IPV6, unix.IPV6_RECVHOPLIMIT, anySocket},
-	{"IPV6_FLOWINFO", unix.SOL_IPV6, 11, datagrams},
-	{"IPV6_RECVHOPOPTS", unix.SOL_IPV6, unix.IPV6_RECVHOPOPTS, datagrams},
-	{"IPV6_RECVDSTOPTS", unix.SOL_IPV6, unix.IPV6_RECVDSTOPTS, datagrams},
-	{"IPV6_RECVRTHDR", unix.SOL_IPV6, unix.IPV6_RECVRTHDR, datagrams},
-	{"IPV6_RECVPATHMTU", unix.SOL_IPV6, unix.IPV6_RECVPATHMTU, datagrams},
-	{"IPV6_RECVORIGDSTADDR", unix.SOL_IPV6, unix.IPV6_RECVORIGDSTADDR, datagrams},
-	{"IPV6_RECVFRAGSIZE", unix.SOL_IPV6, unix.IPV6_RECVFRAGSIZE, datagrams},
-	{"IPV6_2292PKTINFO", unix.SOL_IPV6, unix.IPV6_2292PKTINFO, datagrams},
-	{"IPV6_2292HOPLIMIT", unix.SOL_IPV6, unix.IPV6_2292HOPLIMIT, datagrams},
+	{"IPV6_FLOWINFO", unix.SOL_IPV6, 11, anySocket},
+	{"IPV6_RECVHOPOPTS", unix.SOL_IPV6, unix.IPV6_RECVHOPOPTS, anySocket},
+	{"IPV6_RECVDSTOPTS", unix.SOL_IPV6, unix.IPV6_RECVDSTOPTS, anySocket},
+	{"IPV6_RECVRTHDR", unix.SOL_IPV6, unix.IPV6_RECVRTHDR, anySocket},
+	{"IPV6_RECVPATHMTU", unix.SOL_IPV6, unix.IPV6_RECVPATHMTU, anySocket},
+	{"IPV6_RECVORIGDSTADDR", unix.SOL_IPV6, unix.IPV6_RECVORIGDSTADDR, anySocket},
+	{"IPV6_RECVFRAGSIZE", unix.SOL_IPV6, unix.IPV6_RECVFRAGSIZE, anySocket},
+	{"IPV6_2292PKTINFO", unix.SOL_IPV6, unix.IPV6_2292PKTINFO, anySocket},
+	{"IPV6_2292HOPLIMIT", unix.SOL_IPV6, unix.IPV6_2292HOPLIMIT, anySocket},
+	{"IPV6_2292HOPOPTS", unix.SOL_IPV6, unix.IPV6_2292HOPOPTS, anySocket},
+	{"IPV6_2292DSTOPTS", unix.SOL_IPV6, unix.IPV6_2292DSTOPTS, anySocket},
+	{"IPV6_2292RTHDR", unix.SOL_IPV6, unix.IPV6_2292RTHDR, anySocket},
+	{"IPV6_MTU", unix.SOL_IPV6, unix.IPV6_MTU, anySocket},
+	{"IPV6_PKTINFO", unix.SOL_IPV6, unix.IPV6_PKTINFO, anySocket},
+	{"IPV6_ROUTER_ALERT", unix.SOL_IPV6, unix.IPV6_ROUTER_ALERT, anySocket},
+	{"IPV6_ROUTER_ALERT_ISOLATE", unix.SOL_IPV6, unix.IPV6_ROUTER_ALERT_ISOLATE, anySocket},
 	{"IPV6_MULTICAST_HOPS", unix.SOL_IPV6, unix.IPV6_MULTICAST_HOPS, datagrams},
-	{"IPV6_MULTICAST_LOOP", unix.SOL_IPV6, unix.IPV6_MULTICAST_LOOP, datagrams},
-	{"IPV6_MULTICAST_ALL", unix.SOL_IPV6, unix.IPV6_MULTICAST_ALL, datagrams},
+	{"IPV6_MULTICAST_LOOP", unix.SOL_IPV6, unix.IPV6_MULTICAST_LOOP, anySocket},
+	{"IPV6_MULTICAST_ALL", unix.SOL_IPV6, unix.IPV6_MULTICAST_ALL, anySocket},
+	{"IPV6_CHECKSUM", unix.SOL_RAW, unix.IPV6_CHECKSUM, anySocket}, // SOL_IPV6 refuses it for ICMPv6
 
 	{"TCP_USER_TIMEOUT", unix.SOL_TCP, unix.TCP_USER_TIMEOUT, anySocket},
 	{"TCP_CONGESTION", unix.SOL_TCP, unix.TCP_CONGESTION, anySocket},
@@ -110,10 +139,11 @@ var options = []option{
 	{"TCP_RTO_MAX_MS", unix.SOL_TCP, 44, anySocket},
 	{"TCP_RTO_MIN_US", unix.SOL_TCP, 45, anySocket},
 	{"TCP_DELACK_MAX_US", unix.SOL_TCP, 46, anySocket},
-	{"TCP_DEFER_ACCEPT", unix.SOL_TCP, unix.TCP_DEFER_ACCEPT, unconnected},
+	{"TCP_DEFER_ACCEPT", unix.SOL_TCP, unix.TCP_DEFER_ACCEPT, anySocket},
 	{"TCP_MAXSEG", unix.SOL_TCP, unix.TCP_MAXSEG, unconnected},
-	{"TCP_WINDOW_CLAMP", unix.SOL_TCP, unix.TCP_WINDOW_CLAMP, unconnected},
+	{"TCP_WINDOW_CLAMP", unix.SOL_TCP, unix.TCP_WINDOW_CLAMP, anySocket},
 	{"TCP_FASTOPEN", unix.SOL_TCP, unix.TCP_FASTOPEN, unconnected},
+	{"TCP_FASTOPEN_KEY", unix.SOL_TCP, unix.TCP_FASTOPEN_KEY, unconnected},
 	{"TCP_FASTOPEN_CONNECT", unix.SOL_TCP, unix.TCP_FASTOPEN_CONNECT, unconnected},
 	{"TCP_FASTOPEN_NO_COOKIE", unix.SOL_TCP, unix.TCP_FASTOPEN_NO_COOKIE, unconnected},
 
@@ -123,6 +153,8 @@ var options = []option{
 	{"UDP_ENCAP", unix.SOL_UDP, unix.UDP_ENCAP, anySocket},
 	{"UDP_NO_CHECK6_TX", unix.SOL_UDP, unix.UDP_NO_CHECK6_TX, anySocket},
 	{"UDP_NO_CHECK6_RX", unix.SOL_UDP, unix.UDP_NO_CHECK6_RX, anySocket},
+	{"UDPLITE_SEND_CSCOV", unix.SOL_UDP, 10, anySocket},
+	{"UDPLITE_RECV_CSCOV", unix.SOL_UDP, 11, anySocket},
 
 	{"NETLINK_PKTINFO", unix.SOL_NETLINK, unix.NETLINK_PKTINFO, anySocket},
 	{"NETLINK_BROADCAST_ERROR", unix.SOL_NETLINK, unix.NETLINK_BROADCAST_ERROR, anySocket},
@@ -130,6 +162,22 @@ var options = []option{
 	{"NETLINK_CAP_ACK", unix.SOL_NETLINK, unix.NETLINK_CAP_ACK, anySocket},
 	{"NETLINK_EXT_ACK", unix.SOL_NETLINK, unix.NETLINK_EXT_ACK, anySocket},
 	{"NETLINK_GET_STRICT_CHK", unix.SOL_NETLINK, unix.NETLINK_GET_STRICT_CHK, anySocket},
+	{"NETLINK_LISTEN_ALL_NSID", unix.SOL_NETLINK, unix.NETLINK_LISTEN_ALL_NSID, anySocket},
+
+	{"PACKET_TX_HAS_OFF", unix.SOL_PACKET, unix.PACKET_TX_HAS_OFF, anySocket},
+	{"PACKET_QDISC_BYPASS", unix.SOL_PACKET, unix.PACKET_QDISC_BYPASS, anySocket},
+	{"PACKET_IGNORE_OUTGOING", unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, anySocket},
+	{"PACKET_VNET_HDR_SZ", unix.SOL_PACKET, unix.PACKET_VNET_HDR_SZ, anySocket},
+}
+
+// hiddenOptions are the options whose setting getsockopt does not return. The members lead from the kernel's struct
+// sock to the setting.
+var hiddenOptions = map[string][]string{
+	"SO_INQ":            {"unix_sock.recvmsg_inq"},
+	"SO_RIGHTS_NOTRUNC": {"unix_sock.scm_rights_notrunc"},
+	"IPV6_MTU":          {"inet_sock.pinet6", "ipv6_pinfo.frag_size"},
+	"IPV6_PKTINFO":      {"inet_sock.pinet6", "ipv6_pinfo.sticky_pktinfo"},
+	"TCP_MAXSEG":        {"tcp_sock.rx_opt.user_mss"}, // getsockopt returns an estimate, which IP options change
 }
 
 // interfaceOption is an option of datagram sockets whose value is the index of a network interface.

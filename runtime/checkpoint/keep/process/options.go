@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"runtime"
 	"slices"
 	"unsafe"
 
@@ -60,8 +61,75 @@ func (k kind) has(level int) bool {
 		return k.isIP() && k.socketType == unix.SOCK_DGRAM
 	case unix.SOL_NETLINK:
 		return k.family == unix.AF_NETLINK
+	case unix.SOL_PACKET:
+		return k.family == unix.AF_PACKET
+	case unix.SOL_RAW:
+		return k.family == unix.AF_INET6 && k.socketType == unix.SOCK_RAW
 	}
 	return true
+}
+
+// create returns a new socket with the options of this kind.
+func (k kind) create() (int, error) {
+	protocol := k.protocol
+	if k.socketType == unix.SOCK_DGRAM && k.isIP() { // net.ipv4.ping_group_range may deny us a ping socket
+		protocol = 0
+	}
+	fd, err := unix.Socket(k.family, k.socketType|unix.SOCK_CLOEXEC, protocol)
+	if err != nil {
+		return -1, fmt.Errorf("failed to create a socket of family %d to read its default options: %w", k.family, err)
+	}
+	return fd, nil
+}
+
+// socket is a descriptor of this process.
+type socket struct {
+	fd int
+	kind
+	view    *taskinfo.View // nil until inKernel needs it
+	address uint64
+}
+
+// inKernel returns the address of the socket's struct sock, and a view with which to read it.
+func (s *socket) inKernel() (*taskinfo.View, uint64, error) {
+	if s.view == nil {
+		kernel, err := taskinfo.Open()
+		if err != nil {
+			return nil, 0, err
+		}
+		s.view = kernel.View()
+		s.address = s.view.Socket(s.fd)
+	}
+	return s.view, s.address, s.view.Err
+}
+
+// get returns the argument of setsockopt that reproduces an option. The result may be a part of buf.
+func (s *socket) get(o option, buf []byte) ([]byte, error) {
+	members, hidden := hiddenOptions[o.name]
+	if !hidden {
+		return getOption(s.fd, o.level, o.number, buf)
+	}
+	v, at, err := s.inKernel()
+	if err != nil {
+		return nil, err
+	}
+	last := members[len(members)-1]
+	if !v.Has(last) {
+		return nil, unix.ENOPROTOOPT
+	}
+	value := buf[:max(v.Size(last), 4)] // a narrower member becomes an int
+	clear(value)
+	v.Copy(value[:v.Size(last)], v.Follow(at, members[:len(members)-1]...)+v.Offset(last))
+	return value, v.Err
+}
+
+// isConnection reports whether it is a TCP socket with a peer. A connection that has ended keeps its peer.
+func (s *socket) isConnection() bool {
+	if !s.isTCP() {
+		return false
+	}
+	_, err := getOption(s.fd, unix.SOL_SOCKET, unix.SO_PEERNAME, make([]byte, 1))
+	return err == nil
 }
 
 // defaultValue is the value of an option on a new socket.
@@ -95,26 +163,20 @@ func (r *optionReader) defaultsOf(k kind) ([]defaultValue, error) {
 	}
 	var out []defaultValue
 	err := inNetwork(r.pidfd, func() error {
-		protocol := k.protocol
-		if k.socketType == unix.SOCK_DGRAM && k.isIP() { // net.ipv4.ping_group_range may deny us a ping socket
-			protocol = 0
-		}
-		fd, err := unix.Socket(k.family, k.socketType|unix.SOCK_CLOEXEC, protocol)
+		fd, err := k.create()
 		if err != nil {
-			return fmt.Errorf("failed to create a socket of family %d to read its default options: %w", k.family, err)
+			return err
 		}
 		defer unix.Close(fd)
+		fresh := &socket{fd: fd, kind: k}
 		for _, o := range options {
-			if !k.has(o.level) {
+			if !k.has(o.level) || !o.scope.includes(k) {
 				continue
 			}
 			if _, isNew := newOptions[o.name]; r.onlyNew && !isNew {
 				continue
 			}
-			if o.scope == datagrams && k.isTCP() {
-				continue
-			}
-			if value, err := getOption(fd, o.level, o.number, r.buf[:]); err == nil {
+			if value, err := fresh.get(o, r.buf[:]); err == nil {
 				out = append(out, defaultValue{o, slices.Clone(value)})
 			}
 		}
@@ -131,17 +193,12 @@ func (r *optionReader) defaultsOf(k kind) ([]defaultValue, error) {
 }
 
 // read returns the options of a socket that must be set after a restore.
-func (r *optionReader) read(fd int, k kind) (map[string][]byte, error) {
-	defaults, err := r.defaultsOf(k)
+func (r *optionReader) read(s *socket) (map[string][]byte, error) {
+	defaults, err := r.defaultsOf(s.kind)
 	if err != nil {
 		return nil, err
 	}
-	connected := false
-	if k.isTCP() {
-		// A connection that has ended keeps its peer.
-		_, err := getOption(fd, unix.SOL_SOCKET, unix.SO_PEERNAME, r.buf[:1])
-		connected = err == nil
-	}
+	connected := s.isConnection()
 	out := map[string][]byte{}
 	for _, d := range defaults {
 		if d.scope == unconnected && connected {
@@ -150,7 +207,7 @@ func (r *optionReader) read(fd int, k kind) (map[string][]byte, error) {
 		if d.scope == tcpConnection && !connected {
 			continue
 		}
-		value, err := getOption(fd, d.level, d.number, r.buf[:])
+		value, err := s.get(d.option, r.buf[:])
 		if err == unix.ENOPROTOOPT || err == unix.EOPNOTSUPP { // a ping socket has fewer options than UDP
 			continue
 		}
@@ -162,6 +219,16 @@ func (r *optionReader) read(fd int, k kind) (map[string][]byte, error) {
 		}
 	}
 	return out, nil
+}
+
+// chosenCPU returns SO_INCOMING_CPU of a TCP connection if the program has set it, and otherwise 0. Each segment
+// overwrites the option with the CPU that has handled it, so only the number of no CPU is certainly a setting.
+func (s *socket) chosenCPU() int {
+	cpu, _ := unix.GetsockoptInt(s.fd, unix.SOL_SOCKET, unix.SO_INCOMING_CPU)
+	if cpu < runtime.NumCPU() || !s.isConnection() {
+		return 0
+	}
+	return cpu
 }
 
 func (o interfaceOption) order() binary.ByteOrder {

@@ -31,3 +31,20 @@ func TestMulticastInterfaceIsKept(t *testing.T) {
 		t.Errorf("the restored socket has %v: %v", got, err)
 	}
 }
+
+// The search is given numbers that this kernel has, as a newer kernel has some of those that vzcluster does not know.
+func TestUnknownOptionsAreFound(t *testing.T) {
+	k := kind{family: unix.AF_INET, socketType: unix.SOCK_DGRAM}
+	fd, err := k.create()
+	testenv.Must(t, err)
+	defer unix.Close(fd)
+	search := optionSearch{ranges: []numbers{{unix.SOL_SOCKET, unix.SO_COOKIE, unix.SO_ZEROCOPY}}}
+	if found := search.changed(fd, k); len(found) > 0 {
+		t.Errorf("a new socket has the settings %v", found)
+	}
+
+	testenv.Must(t, unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_ZEROCOPY, 1))
+	if found := search.changed(fd, k); len(found) != 1 || found[0].number != unix.SO_ZEROCOPY {
+		t.Errorf("the socket has the settings %v, want SO_ZEROCOPY", found)
+	}
+}

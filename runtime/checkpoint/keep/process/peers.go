@@ -24,6 +24,7 @@ type peerWriter struct {
 	want      map[uint32]identity // by the inode number of the restored socket
 	listeners map[string]listener // temporary ones, by socket type, identity and network namespace
 	watches   map[string][]watch  // by the link of the watched socket; nil until needed
+	borrowed  []holder            // the epoll sets in transit, for as long as sockets are replaced
 }
 
 type listener struct {
@@ -59,7 +60,15 @@ func restorePeers(in *inventory, rs *remotes, s *state) error {
 			return fmt.Errorf("process %d: restore the peer credentials of descriptor %d: %w", h.inner, h.fd, err)
 		}
 	}
-	return w.restoreUnaccepted(s) // last, because a client gets the credentials of its listener
+	if err := w.restoreUnaccepted(s); err != nil { // last, because a client gets the credentials of its listener
+		return err
+	}
+	for _, h := range w.borrowed {
+		if err := rs.attached[h.inner].close(uintptr(h.fd)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (w *peerWriter) restore(s *unixSocket) error {
@@ -99,6 +108,9 @@ func (w *peerWriter) verify(fd int, want identity) error {
 	have, err := w.peerOf(fd)
 	if err != nil {
 		return err
+	}
+	if have != nil { // the former pid may not be available
+		want.FormerPID = have.FormerPID
 	}
 	if have == nil || !have.equal(want) {
 		return errWrongPeer
@@ -237,7 +249,10 @@ func (w *peerWriter) replace(ends []*unixSocket, a, b identity) error {
 func (w *peerWriter) swap(ends []*unixSocket, fresh []int) error {
 	if w.watches == nil {
 		var err error
-		if w.watches, err = w.socketWatches(); err != nil {
+		if w.borrowed, err = w.borrowQueuedEpolls(); err != nil {
+			return err
+		}
+		if w.watches, err = w.socketWatches(w.borrowed); err != nil {
 			return err
 		}
 	}

@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/netfilter"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
@@ -34,6 +35,28 @@ func (c *checker) checkPending(t *task, d proc.Descriptor, fd int) error {
 		}
 		c.failures[d.Target] = p.Failure
 	}
+	return nil
+}
+
+// checkNetfilter finds what is bound to a netfilter socket and cannot be kept. It records the rest for Capture.
+func (c *checker) checkNetfilter(t *task, d proc.Descriptor, fd int) error {
+	if c.info == nil { // checkProcesses has reported that
+		return nil
+	}
+	s, err := netfilter.Inspect(fd)
+	switch {
+	case err != nil:
+		return err
+	case s.Obstacle != "":
+		c.lasting(t, s.Obstacle, offline)
+	case s.Unread && c.frozen: // the scan of a running container reports it for every protocol
+		c.transient(t, "it has unread messages on a netlink socket")
+	}
+	c.datagrams += s.Packets
+	if c.bindings == nil {
+		c.bindings = map[string]netfilter.Bindings{}
+	}
+	c.bindings[d.Target] = s.Bindings
 	return nil
 }
 

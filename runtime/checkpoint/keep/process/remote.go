@@ -46,8 +46,8 @@ type channel struct {
 type remotes struct {
 	byInner  map[int]*task
 	attached map[int]*remote // by the pid in the container
-	standIn  *remote         // a temporary process that acts for those that have exited
-	pid      int             // of standIn, in the container
+	standIns map[int]*remote // temporary processes that act for those that have exited; likewise
+	sparePID int             // of the stand-in for those whose pid is not available; 0 until it exists
 }
 
 // spareDescriptors is more than the calls in one process have open at a time.
@@ -77,7 +77,7 @@ func (rs *remotes) as(id identity) (r *remote, err error) {
 	if t := rs.byInner[id.PID]; t != nil {
 		r, err = rs.of(t)
 	} else {
-		r, err = rs.exited()
+		r, err = rs.exited(id.FormerPID)
 	}
 	if err != nil {
 		return nil, err
@@ -85,17 +85,16 @@ func (rs *remotes) as(id identity) (r *remote, err error) {
 	return r, r.become(credentials{uid: id.UID, gid: id.GID, groups: id.Groups})
 }
 
-// exited returns a process that will have exited before the container runs.
-func (rs *remotes) exited() (*remote, error) {
-	if rs.standIn != nil {
-		return rs.standIn, nil
+// exited returns a process that will have exited before the container runs. It has the former pid if that is available.
+func (rs *remotes) exited(former int) (*remote, error) {
+	r, err := rs.standIn(former)
+	inUse := errors.Is(err, unix.EEXIST)
+	outOfRange := errors.Is(err, unix.EINVAL)
+	if !inUse && !outOfRange {
+		return r, err
 	}
-	parent, err := rs.of(rs.byInner[1])
-	if err == nil {
-		err = parent.become(credentials{}) // choosing a pid takes a capability
-	}
-	if err != nil {
-		return nil, err
+	if rs.sparePID != 0 {
+		return rs.standIn(rs.sparePID)
 	}
 	// The kernel counts on from the highest pid, so a free one below that is not reused soon. Nor is a very high one.
 	const highPID = 32000
@@ -107,24 +106,38 @@ func (rs *remotes) exited() (*remote, error) {
 		if rs.byInner[pid] != nil {
 			continue
 		}
-		child, err := parent.Fork(pid)
-		if err == unix.EEXIST { // a thread or a zombie has it
-			continue
+		if r, err := rs.standIn(pid); !errors.Is(err, unix.EEXIST) { // otherwise a thread or a zombie has it
+			rs.sparePID = pid
+			return r, err
 		}
-		if err != nil {
-			return nil, fmt.Errorf("failed to create a temporary process: %w", err)
-		}
-		parent.switched = true // they share the flag "dumpable"
-		rs.standIn = &remote{Thread: child, task: parent.task}
-		rs.pid = pid
-		return rs.standIn, nil
 	}
+}
+
+// standIn returns the temporary process with a pid, and creates it if necessary.
+func (rs *remotes) standIn(pid int) (*remote, error) {
+	if r := rs.standIns[pid]; r != nil {
+		return r, nil
+	}
+	parent, err := rs.of(rs.byInner[1])
+	if err == nil {
+		err = parent.become(credentials{}) // choosing a pid takes a capability
+	}
+	if err != nil {
+		return nil, err
+	}
+	child, err := parent.Fork(pid)
+	if err != nil {
+		return nil, fmt.Errorf("failed to create a temporary process: %w", err)
+	}
+	parent.switched = true // they share the flag "dumpable"
+	rs.standIns[pid] = &remote{Thread: child, task: parent.task}
+	return rs.standIns[pid], nil
 }
 
 // release undoes what was done for the calls, and lets the processes return to CRIU's code.
 func (rs *remotes) release() error {
-	if s := rs.standIn; s != nil {
-		if err := errors.Join(s.closeChannel(), rs.attached[1].Reap(s.Thread, rs.pid)); err != nil {
+	for pid, s := range rs.standIns {
+		if err := errors.Join(s.closeChannel(), rs.attached[1].Reap(s.Thread, pid)); err != nil {
 			return err
 		}
 	}
@@ -281,8 +294,8 @@ func (r *remote) closeChannel() error {
 
 // abandon closes our descriptors after an error. The processes die with the OS thread that is attached to them.
 func (rs *remotes) abandon() {
-	for _, r := range append(slices.Collect(maps.Values(rs.attached)), rs.standIn) {
-		if r != nil && r.channel != nil {
+	for _, r := range slices.AppendSeq(slices.Collect(maps.Values(rs.attached)), maps.Values(rs.standIns)) {
+		if r.channel != nil {
 			unix.Close(r.channel.ours)
 		}
 	}

@@ -8,9 +8,11 @@ package process
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/netfilter"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
@@ -58,6 +60,8 @@ type process struct {
 	NextWatches  map[int]int `json:"next_watches,omitempty"` // by the descriptor of inotify
 	hidden
 	pending
+
+	host int // its pid on this host, once Apply has found it
 }
 
 // file is a socket or a pipe. One that several descriptors share is listed once.
@@ -68,12 +72,17 @@ type file struct {
 	Options    map[string][]byte `json:"options,omitempty"`    // by name; values as getsockopt returns them
 	Interfaces map[string]string `json:"interfaces,omitempty"` // options whose value is a network interface
 	Groups     []membership      `json:"groups,omitempty"`
+	Portless   netip.Addr        `json:"portless,omitzero"` // the peer of an IP socket, if its port is 0
 	Peer       *identity         `json:"peer,omitempty"`
 	Failure    tcp.Failure       `json:"failure,omitempty"` // pending on a TCP socket
 	Reset      bool              `json:"reset,omitempty"`   // ECONNRESET is pending on a unix socket
 	Locks      queuedLocks       `json:"locks,omitempty"`
 
 	Unaccepted []waitingConnection `json:"unaccepted,omitempty"` // of a unix listener
+
+	// Finish sets these.
+	IncomingCPU int                `json:"incoming_cpu,omitempty"` // SO_INCOMING_CPU of a TCP connection
+	Netfilter   netfilter.Bindings `json:"netfilter,omitzero"`
 }
 
 func (s *state) save(images string) error {

@@ -47,8 +47,8 @@ func Inspect(fd int) (p Pending, err error) {
 			p.Failure = failureOf(failure)
 		case tcpState == unix.BPF_TCP_LISTEN && sendsCookies(v, at):
 			p.Obstacle = "its listener is overloaded and answers with SYN cookies, which another host cannot verify"
-		case tcpState != unix.BPF_TCP_LISTEN && hasUrgentData(v.Load("tcp_sock", at)):
-			p.Obstacle = "it has a TCP connection with urgent data that was not read or not delivered yet"
+		case tcpState != unix.BPF_TCP_LISTEN:
+			p.Obstacle = connectionObstacle(v.Load("tcp_sock", at))
 		}
 		if reports > 0 {
 			p.Obstacle = "it has not read the error queue of a TCP socket"
@@ -66,8 +66,8 @@ func Inspect(fd int) (p Pending, err error) {
 			p.Obstacle = "it has written a part of a datagram with UDP_CORK or MSG_MORE"
 		}
 	}
-	if o.Get("sock.sk_zckey") != 0 {
-		p.Obstacle = "it has sent with MSG_ZEROCOPY, and the numbers of its notifications would start again"
+	if what := lastingObstacle(fd, v, at, o); what != "" {
+		p.Obstacle = what
 		p.Lasting = true
 	}
 	if group := o.Get("sock.sk_reuseport_cb"); group != 0 && v.Follow(group, "sock_reuseport.prog") != 0 {
@@ -85,6 +85,16 @@ func sendsCookies(v *taskinfo.View, listener uint64) bool {
 		last = v.Follow(group, "sock_reuseport.synq_overflow_ts")
 	}
 	return last != 0 && v.Since(uint32(last)) < 2*time.Second
+}
+
+func connectionObstacle(o taskinfo.Object) string {
+	switch {
+	case hasUrgentData(o):
+		return "it has a TCP connection with urgent data that was not read or not delivered yet"
+	case o.Get("tcp_sock.saved_syn") != 0:
+		return "it has not read the SYN that TCP_SAVE_SYN has recorded for a connection"
+	}
+	return ""
 }
 
 func hasUrgentData(o taskinfo.Object) bool {

@@ -27,6 +27,7 @@ func TestSandboxesAreKept(t *testing.T) {
 	must(t, h.Lifecycle.Start(t.Context(), s))
 	h.run(serviceFunction + `mount --make-rshared /; mkdir -p /in/a /in/b /incoming /gone/tmp /private /later
 		group=$(ls -d /sys/fs/cgroup/systemd || echo /sys/fs/cgroup)/unit; mkdir $group
+		mkdir /pool /part; mount -t tmpfs tmpfs /pool; mkdir /pool/a /pool/b
 		for name in a b; do
 			service $name '-muin --propagation slave' "hostname $name; ip addr add ::1/128 dev lo; ip link set lo up
 				touch /procs; mount -o bind $group/cgroup.procs /procs
@@ -34,6 +35,7 @@ func TestSandboxesAreKept(t *testing.T) {
 				mount -o bind /gone/tmp /private; mount -o bind /etc /etc; mount -o remount,bind,ro,nodev /etc
 				mount -o bind /root /root; mount -o remount,bind,nodev,nosymfollow /root
 				mount -o bind /in/$name /incoming; httpd -p 127.0.0.1:80 -h /in/$name
+				mount -o bind /pool/$name /part; umount /pool
 				echo deleted >/incoming/f; exec 3</incoming/f; rm /incoming/f"
 			echo $name >/in/$name/index.html
 		done

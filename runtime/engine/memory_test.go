@@ -106,11 +106,24 @@ func TestSharedMemoryIsTakenFromTheStage(t *testing.T) {
 	ask()
 	for range 2 {
 		began, hasStage := h.moveMemory(s, ask)
+		if !hasStage && kernelMovesPages(t) {
+			t.Error("CRIU has no stage, although the kernel supports it")
+		}
 		ask()
 		if birth := sharedMemoryBirth(h); birth.IsZero() || hasStage && birth.After(began) {
 			t.Errorf("the shared memory was created %v after the restore began", birth.Sub(began))
 		}
 	}
+}
+
+// kernelMovesPages reports whether the kernel has UFFDIO_MOVE, which came with Linux 6.8, and the page size of a stage.
+func kernelMovesPages(t *testing.T) bool {
+	release, err := os.ReadFile("/proc/sys/kernel/osrelease")
+	must(t, err)
+	var major, minor int
+	_, err = fmt.Sscanf(string(release), "%d.%d", &major, &minor)
+	must(t, err)
+	return 100*major+minor >= 608 && os.Getpagesize() == 4096
 }
 
 // sharedMemoryBirth returns when the container's anonymous shared memory was created, or zero if it has none.

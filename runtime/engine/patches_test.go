@@ -30,10 +30,25 @@ func TestStatesThatPlainCRIULosesAreKept(t *testing.T) {
 				}
 				s.Nesting = true
 			}
-			h.enterState(s, state)
+			root := h.enterState(s, state)
+			if state == "terminals" {
+				h.dumpAndThaw(s, root)
+			}
 			h.checkStateAfterRestores(s)
 		})
 	}
+}
+
+// dumpAndThaw lets the container run on after a dump, as a migration does that rolls back.
+func (h *host) dumpAndThaw(s runtime.Spec, root string) {
+	t := h.T
+	t.Helper()
+	images := filepath.Join(h.dir, "images")
+	must(t, os.Mkdir(images, 0o755))
+	must(t, h.Checkpointer.Freeze(t.Context(), s.ID))
+	must(t, errorOf(h.Migration.Checkpoint(s, root, images, nil, nil)))
+	must(t, h.Migration.WaitForCRIU(t.Context(), images))
+	must(t, h.Checkpointer.Thaw(t.Context(), s))
 }
 
 // TestDumpAvoidsCostlyCalls counts the system calls that CRIU makes while the container is frozen.

@@ -20,6 +20,7 @@
 #include <sys/ioctl.h>
 #include <sys/mman.h>
 #include <sys/mount.h>
+#include <sys/sem.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/un.h>
@@ -477,6 +478,7 @@ static void grown_mapping(void) {
 
 // Has the states whose dump is costly without our patches for CRIU.
 static void costly(void) {
+	CHECK(semget(IPC_PRIVATE, 1, 0600) >= 0); // CRIU then saves the namespaces itself
 	CHECK(pwrite(memfd_create("code", 0), "data", 4, 2L << 40) == 4);
 	for (int i = 0; i < 20; i++) connect_to_self();
 	if (!fork()) {

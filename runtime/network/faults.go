@@ -21,7 +21,7 @@ func (*ports) Faults(pid int, nics []runtime.NIC) (faults []string, err error) {
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("failed to inspect the network of process %d: %w", pid, err)
+		return nil, fmt.Errorf("failed to inspect the network of the container: %w", err)
 	}
 	return faults, nil
 }

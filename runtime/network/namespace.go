@@ -15,18 +15,19 @@ import (
 	keepnet "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
 	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
 	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // InNamespace runs f on a dedicated thread in the network namespace of a process.
 func InNamespace(pid int, f func() error) error {
 	ns, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", pid))
 	if err != nil {
-		return fmt.Errorf("cannot open the network namespace of process %d: %w", pid, err)
+		return fmt.Errorf("cannot open the network namespace of process %s: %w", proc.Guest(pid), err)
 	}
 	defer ns.Close()
 	return osthread.Run(func() error {
 		if err := unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err != nil {
-			return fmt.Errorf("cannot enter the network namespace of process %d: %w", pid, err)
+			return fmt.Errorf("cannot enter the network namespace of process %s: %w", proc.Guest(pid), err)
 		}
 		return f()
 	})

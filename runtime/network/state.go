@@ -49,7 +49,7 @@ func (*transfer) Settings(pid int) (b []byte, err error) {
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("failed to read the network sysctls of process %d: %w", pid, err)
+		return nil, fmt.Errorf("failed to read the network sysctls of the container: %w", err)
 	}
 	return b, nil
 }
@@ -87,7 +87,7 @@ func (t *transfer) SaveState(id, pid int, nics []runtime.NIC) (own runtime.Netwo
 		return l.Read(nics)
 	})
 	if err != nil {
-		return own, fmt.Errorf("failed to read the network state of process %d: %w", pid, err)
+		return own, fmt.Errorf("failed to read the network state of the container: %w", err)
 	}
 	own.Version = formatversion.First
 	if len(l.Tunnels(time.Time{})) > 0 {
@@ -187,7 +187,7 @@ func (*transfer) Immovable(id, pid int) (found []string, err error) {
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("failed to inspect the network of process %d: %w", pid, err)
+		return nil, fmt.Errorf("failed to inspect the network of the container: %w", err)
 	}
 	return found, nil
 }
@@ -202,7 +202,7 @@ func (*transfer) KernelNeeds(pid int) (needs []string, err error) {
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("failed to list the interfaces of process %d: %w", pid, err)
+		return nil, fmt.Errorf("failed to list the interfaces of the container: %w", err)
 	}
 	return needs, nil
 }

@@ -26,12 +26,12 @@ const enteredNamespaces = unix.CLONE_NEWNET | unix.CLONE_NEWUTS | unix.CLONE_NEW
 func enter(pid int, f func() error) error {
 	process, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
-		return fmt.Errorf("failed to enter the namespaces of process %d: %w", pid, err)
+		return fmt.Errorf("failed to enter the namespaces of the container: %w", err)
 	}
 	defer unix.Close(process)
 	return osthread.Run(func() error {
 		if err := unix.Setns(process, enteredNamespaces); err != nil {
-			return fmt.Errorf("failed to enter the namespaces of process %d: %w", pid, err)
+			return fmt.Errorf("failed to enter the namespaces of the container: %w", err)
 		}
 		return f()
 	})

@@ -19,7 +19,7 @@ import (
 // Signal sends a signal to a process and waits until it exits.
 func Signal(ctx context.Context, pid int, sig unix.Signal) error {
 	if err := unix.Kill(pid, sig); err != nil && err != unix.ESRCH {
-		return fmt.Errorf("failed to signal process %d: %w", pid, err)
+		return fmt.Errorf("failed to signal process %s: %w", proc.Guest(pid), err)
 	}
 	return Wait(ctx, pid)
 }
@@ -58,7 +58,7 @@ func awaitExit(ctx context.Context, pid int, exited func(pidfd syscall.RawConn))
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("failed to watch process %d: %w", pid, err)
+		return fmt.Errorf("failed to watch process %s: %w", proc.Guest(pid), err)
 	}
 	f := os.NewFile(uintptr(fd), "pidfd")
 	defer f.Close()
@@ -66,7 +66,7 @@ func awaitExit(ctx context.Context, pid int, exited func(pidfd syscall.RawConn))
 	defer stop()
 	conn, err := f.SyscallConn()
 	if err != nil {
-		return fmt.Errorf("failed to watch process %d: %w", pid, err)
+		return fmt.Errorf("failed to watch process %s: %w", proc.Guest(pid), err)
 	}
 	err = conn.Read(func(fd uintptr) bool { // the runtime's poller wakes us when the pidfd becomes readable
 		n, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
@@ -76,7 +76,7 @@ func awaitExit(ctx context.Context, pid int, exited func(pidfd syscall.RawConn))
 		return ctx.Err()
 	}
 	if err != nil {
-		return fmt.Errorf("failed to watch process %d: %w", pid, err)
+		return fmt.Errorf("failed to watch process %s: %w", proc.Guest(pid), err)
 	}
 	exited(conn)
 	return nil

@@ -135,7 +135,7 @@ func openProcess(pid int) (process, error) {
 		return process{}, runtime.ErrNoSession
 	}
 	if err != nil {
-		return process{}, fmt.Errorf("failed to watch process %d: %w", pid, err)
+		return process{}, fmt.Errorf("failed to watch process %s: %w", proc.Guest(pid), err)
 	}
 	return process{pid, os.NewFile(uintptr(fd), "pidfd")}, nil
 }
@@ -156,7 +156,7 @@ func (p process) with(f func(pidfd int) error) error {
 func (p process) signal(sig unix.Signal) error {
 	err := p.with(func(pidfd int) error { return unix.PidfdSendSignal(pidfd, sig, nil, 0) })
 	if err != nil && !errors.Is(err, unix.ESRCH) {
-		return fmt.Errorf("failed to signal process %d: %w", p.pid, err)
+		return fmt.Errorf("failed to signal process %s: %w", proc.Guest(p.pid), err)
 	}
 	return nil
 }

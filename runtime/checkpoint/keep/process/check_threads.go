@@ -107,10 +107,10 @@ func (c *checker) checkRelations(t *task, first taskinfo.Thread, owners map[uint
 	}
 	init, _ := c.firstThread(c.init())
 	if first.Namespaces.PIDOfChildren != init.Namespaces.PIDOfChildren {
-		c.lost(t, "its children start in another PID namespace")
+		c.lost(t, "it has chosen another pid namespace for its children")
 	}
 	if first.Namespaces.TimeOfChildren != first.Namespaces.Time {
-		c.lost(t, "its children start in another time namespace")
+		c.lost(t, "it has chosen another time namespace for its children")
 	}
 	for _, object := range []struct {
 		name    string

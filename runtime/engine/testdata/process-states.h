@@ -53,7 +53,7 @@ static void process_settings(void) {
 	int ended = open("/ended", O_RDONLY | O_NONBLOCK), epoll = epoll_create(1);
 	close(open("/ended", O_WRONLY));
 	struct epoll_event event = {EPOLLIN};
-	CHECK(epoll_ctl(epoll, EPOLL_CTL_ADD, quiet, &event) == 0);
+	CHECK(epoll_ctl(epoll, EPOLL_CTL_ADD, quiet, &event) == 0 && flock(quiet, LOCK_EX) == 0);
 
 	int inotify = inotify_init(), removed = inotify_add_watch(inotify, "/bin", IN_DELETE_SELF);
 	char buffer[256];
@@ -79,6 +79,7 @@ static void process_settings(void) {
 	CHECK(prctl(PR_MCE_KILL_GET, 0, 0, 0, 0) == PR_MCE_KILL_DEFAULT);
 	CHECK(events_of(quiet) == 0 && events_of(other) == 0 && events_of(epoll) == 0 && events_of(ended) == POLLHUP);
 	CHECK(fcntl(copy, F_SETFL, 0) == 0 && !(fcntl(quiet, F_GETFL) & O_NONBLOCK) && fcntl(other, F_GETFL) & O_NONBLOCK);
+	CHECK(flock(other, LOCK_SH | LOCK_NB) == -1);
 	CHECK(write(open("/quiet", O_WRONLY), "x", 1) == 1 && events_of(epoll) == POLLIN);
 	CHECK(inotify_add_watch(inotify, "/bin", IN_DELETE_SELF) == removed + 1);
 	CHECK(msgctl(queue, IPC_STAT, &of_queue) == 0 && of_queue.msg_qbytes == 999);

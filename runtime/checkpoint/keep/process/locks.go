@@ -1,6 +1,7 @@
 package process
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -85,8 +86,9 @@ func (t *task) locks() (out []lockLine, err error) {
 	return out, nil
 }
 
-// restoreLocks takes the POSIX locks again that the restore has lost, and fails if any other lock is missing. CRIU
-// closes a descriptor of each mapped file after it has taken the locks, and that releases the POSIX locks on the file.
+// restoreLocks takes the locks again that the restore has lost, and fails if a lease is missing. CRIU closes a
+// descriptor of each mapped file after it has taken the locks, and that releases the POSIX locks on the file. A FIFO
+// that was opened again has lost all its locks.
 func restoreLocks(rs *remotes, t *task, locks []lock) error {
 	held := map[lock]bool{}
 	for i, l := range locks {
@@ -102,19 +104,32 @@ func restoreLocks(rs *remotes, t *task, locks []lock) error {
 		if held[l] {
 			continue
 		}
-		if l.Kind != "POSIX" {
-			return fmt.Errorf("the lock (%.10s) on descriptor %d was not restored", l.Kind, l.FD)
-		}
 		r, err := rs.of(t)
-		if err != nil {
-			return err
+		if err == nil {
+			err = l.take(r)
 		}
-		if err := r.callWith(ptrace.Bytes(l.request()), unix.SYS_FCNTL, uintptr(l.FD), unix.F_SETLK,
-			r.Scratch()); err != nil {
-			return fmt.Errorf("failed to take the lock on descriptor %d: %w", l.FD, err)
+		if err != nil {
+			return fmt.Errorf("failed to take the lock (%.10s) on descriptor %d: %w", l.Kind, l.FD, err)
 		}
 	}
 	return nil
+}
+
+func (l lock) take(r *remote) error {
+	switch l.Kind {
+	case "POSIX":
+		return r.callWith(ptrace.Bytes(l.request()), unix.SYS_FCNTL, uintptr(l.FD), unix.F_SETLK, r.Scratch())
+	case "OFDLCK":
+		return r.callWith(ptrace.Bytes(l.request()), unix.SYS_FCNTL, uintptr(l.FD), unix.F_OFD_SETLK, r.Scratch())
+	case "FLOCK":
+		operation := uintptr(unix.LOCK_SH)
+		if l.Write {
+			operation = unix.LOCK_EX
+		}
+		_, err := r.Call(unix.SYS_FLOCK, uintptr(l.FD), operation|unix.LOCK_NB)
+		return err
+	}
+	return errors.New("CRIU has not restored it")
 }
 
 // mappedFiles returns the mappings of files that are not on the given device.

@@ -173,7 +173,7 @@ func TestAFailedDumpIsExplained(t *testing.T) {
 	runAlone(t) // it asserts a limit on the downtime
 	k := sharedLab(t)
 	c := k.run("undumpable", "busybox")
-	k.startProgram(c, testProgram(t, "holder"), "passed", "/tmp/ready")
+	k.startProgram(c, testProgram(t, "holder"), "twice", "/tmp/ready")
 	k.waitFor("the holder holds", recoveryTimeout, func() error {
 		if got := k.inside("undumpable", "cat /tmp/ready || true"); got != "ready" {
 			return fmt.Errorf("the output is %q", got)
@@ -183,7 +183,7 @@ func TestAFailedDumpIsExplained(t *testing.T) {
 	k.serve(c, "witness :"+port+" /var/log")
 	client, seen := k.count(address(c)+":"+port), k.detectDuplicates(c.ID)
 	r := k.try("migrate", "undumpable")
-	if r.code != 1 || !strings.Contains(r.stderr, "criu: ") || !strings.Contains(r.stderr, "PIDFD_THREAD") ||
+	if r.code != 1 || !strings.Contains(r.stderr, "criu: ") || !strings.Contains(r.stderr, "Multiple MC") ||
 		!strings.Contains(r.stderr, "operation log") {
 		t.Errorf("the migration ended with %v", r)
 	}
@@ -199,11 +199,11 @@ func TestAFailedDumpIsExplained(t *testing.T) {
 	t.Logf("the downtime was %s, including the failed dump", downtime)
 	for _, op := range vzJSON[[]api.Operation](k, "operation", "list") {
 		if op.Container == c.ID {
-			if log := k.supportBundle("host1")["criu/"+op.ID+".log"]; !strings.Contains(log, "PIDFD_THREAD") {
+			if log := k.supportBundle("host1")["criu/"+op.ID+".log"]; !strings.Contains(log, "Multiple MC") {
 				t.Errorf("the support bundle has the CRIU log %q", log)
 			}
 			if log := k.vz("operation", "log", op.ID); !strings.Contains(log, c.Host+": dump.log") ||
-				!strings.Contains(log, "PIDFD_THREAD") {
+				!strings.Contains(log, "Multiple MC") {
 				t.Errorf("its log is %q", log)
 			}
 		}

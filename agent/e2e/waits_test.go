@@ -46,10 +46,10 @@ func TestWaitsDoNotEndEarly(t *testing.T) {
 		}
 	}
 
-	// A descriptor in flight that CRIU cannot dump aborts a migration after CRIU has entered every process.
-	k.startProgram(k.show(name), testProgram(t, "holder"), "passed", "/run/passed")
+	// A socket that CRIU cannot dump aborts a migration after CRIU has entered every process.
+	k.startProgram(k.show(name), testProgram(t, "holder"), "twice", "/run/twice")
 	k.waitFor("the holder holds", recoveryTimeout, func() error {
-		if got := k.inside(name, "cat /run/passed || true"); got != "ready" {
+		if got := k.inside(name, "cat /run/twice || true"); got != "ready" {
 			return fmt.Errorf("the output is %q", got)
 		}
 		return nil

@@ -141,7 +141,7 @@ func kinds() map[string]func(dir string) error {
 		"uts-ns":    func(string) error { return nested(unix.CLONE_NEWUTS) },
 		"ipc-ns":    func(string) error { return nested(unix.CLONE_NEWIPC) },
 		"cgroup-ns": func(string) error { return nested(unix.CLONE_NEWCGROUP) },
-		"passed":    passed,
+		"twice":     twice,
 
 		"packet-pipe":  func(string) error { return unix.Pipe2(make([]int, 2), unix.O_DIRECT) },
 		"stale-fdinfo": staleFdinfo,
@@ -305,21 +305,16 @@ func waiting(string) error {
 	return unix.Connect(client, at)
 }
 
-// passed holds a descriptor that is in flight on a socket, where the preflight cannot see it. CRIU does not support its
-// type.
-func passed(string) error {
-	fd, err := unix.PidfdOpen(os.Getpid(), unix.O_EXCL) // of one thread
-	if err != nil {
-		return err
+// twice holds a packet socket that has joined the same group twice. CRIU cannot dump that, and the preflight does not
+// look for it.
+func twice(string) error {
+	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW, 0)
+	const loopback = 1
+	request := &unix.PacketMreq{Ifindex: loopback, Type: unix.PACKET_MR_ALLMULTI}
+	for i := 0; i < 2 && err == nil; i++ {
+		err = unix.SetsockoptPacketMreq(fd, unix.SOL_PACKET, unix.PACKET_ADD_MEMBERSHIP, request)
 	}
-	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_DGRAM, 0)
-	if err != nil {
-		return err
-	}
-	if err := unix.Sendmsg(pair[0], []byte("x"), unix.UnixRights(fd), nil, 0); err != nil {
-		return err
-	}
-	return unix.Close(fd)
+	return err
 }
 
 func ghost(dir string, size int) error {

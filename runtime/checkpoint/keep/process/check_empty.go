@@ -41,7 +41,7 @@ func readMessageQueue(v *taskinfo.View, fd int) (q messageQueue) {
 func (c *checker) checkEmptyMessages() error {
 	info, err := taskinfo.Open()
 	if err != nil {
-		return nil // checkProcesses reports it
+		return nil // checkThreads reports it
 	}
 	for _, s := range c.unix {
 		holders := c.holders[s.link()]

@@ -57,7 +57,7 @@ func (in *inventory) peerOf(fd int) (*identity, error) {
 		return nil, fmt.Errorf("failed to read SO_PEERGROUPS: %w", err)
 	}
 	id := in.identify(*cred, groups)
-	if kernel, err := taskinfo.Open(); err == nil && id.PID == 0 { // checkProcesses reports the error
+	if kernel, err := taskinfo.Open(); err == nil && id.PID == 0 { // checkThreads reports the error
 		id.FormerPID = kernel.PeerPID(fd, in.init().namespace("pid"))
 	}
 	return &id, nil

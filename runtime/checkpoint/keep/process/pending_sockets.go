@@ -16,7 +16,7 @@ func (k kind) hasQueues() bool { return k.isIP() || k.family == unix.AF_PACKET }
 
 // checkPending finds what is pending on an IP or packet socket and cannot be kept. It records the rest for Capture.
 func (c *checker) checkPending(t *task, d proc.Descriptor, fd int) error {
-	if c.info == nil { // checkProcesses has reported that
+	if c.info == nil { // checkThreads has reported that
 		return nil
 	}
 	p, err := tcp.Inspect(fd)
@@ -40,7 +40,7 @@ func (c *checker) checkPending(t *task, d proc.Descriptor, fd int) error {
 
 // checkNetfilter finds what is bound to a netfilter socket and cannot be kept. It records the rest for Capture.
 func (c *checker) checkNetfilter(t *task, d proc.Descriptor, fd int) error {
-	if c.info == nil { // checkProcesses has reported that
+	if c.info == nil { // checkThreads has reported that
 		return nil
 	}
 	s, err := netfilter.Inspect(fd)

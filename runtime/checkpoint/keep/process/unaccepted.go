@@ -68,7 +68,7 @@ func (c *checker) checkUnaccepted() error {
 		}
 		info, err := taskinfo.Open()
 		if err != nil {
-			return nil // checkProcesses reports it
+			return nil // checkThreads reports it
 		}
 		h := holders[0]
 		r.View = info.View()

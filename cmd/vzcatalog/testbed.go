@@ -92,7 +92,9 @@ func (b *testbed) prepare(ctx context.Context, programs []program) error {
 	if err := b.do(ctx, "template", "import", guestTemplate, archive); err != nil {
 		return err
 	}
-	if _, err := b.create(ctx, clientContainer, clientHost, "--feature", "tun"); err != nil {
+	// With an IPv6 source, the filter also passes the link-local packets of routing protocols.
+	flags := []string{"--feature", "tun", "--allow-source", "2001:db8::2"}
+	if _, err := b.create(ctx, clientContainer, clientHost, flags...); err != nil {
 		return err
 	}
 	if b.packages, err = newPackageCache(ctx, b); err != nil {

@@ -287,6 +287,13 @@ static int send_descriptor(int fd) {
 	return pair[1];
 }
 
+static int receive_descriptor(int queue) {
+	char byte;
+	struct { struct cmsghdr header; int fd; } control;
+	CHECK(recvmsg(queue, &(struct msghdr){NULL, 0, &(struct iovec){&byte, 1}, 1, &control, sizeof control}, 0) == 1);
+	return control.fd;
+}
+
 // The restore replaces the watched socket, to give it the credentials of its peer.
 static void queued_epoll(void) {
 	int pair[2], epoll = epoll_create(1);
@@ -295,17 +302,25 @@ static void queued_epoll(void) {
 	CHECK(epoll_ctl(epoll, EPOLL_CTL_ADD, pair[0], &event) == 0);
 	int queue = send_descriptor(epoll);
 	next_state();
-	struct { struct cmsghdr header; int fd; } control;
-	CHECK(recvmsg(queue, &(struct msghdr){NULL, 0, &(struct iovec){&event, 1}, 1, &control, sizeof control}, 0) == 1);
-	CHECK(write(pair[1], "a", 1) == 1 && epoll_wait(control.fd, &event, 1, 0) == 1);
-	CHECK(epoll_ctl(control.fd, EPOLL_CTL_DEL, pair[0], NULL) == 0);
+	epoll = receive_descriptor(queue);
+	CHECK(write(pair[1], "a", 1) == 1 && epoll_wait(epoll, &event, 1, 0) == 1);
+	CHECK(epoll_ctl(epoll, EPOLL_CTL_DEL, pair[0], NULL) == 0);
+}
+
+static void queued_pipe(void) {
+	int ends[2];
+	struct stat st;
+	CHECK(pipe(ends) == 0 && fchown(ends[0], 7, 8) == 0 && close(ends[1]) == 0);
+	int queue = send_descriptor(ends[0]);
+	next_state();
+	CHECK(fstat(receive_descriptor(queue), &st) == 0 && st.st_uid == 7 && st.st_gid == 8);
 }
 
 static void kept_sockets(void) {
 	CHECK(setrlimit(RLIMIT_NOFILE, &(struct rlimit){2048, 2048}) == 0);
 	remaining_states = (typeof(*remaining_states)[]){
 		hidden_options, default_options, odd_addresses, full_connections, netlink_bindings, exited_peer,
-		queued_epoll, every_option, NULL,
+		queued_epoll, queued_pipe, every_option, NULL,
 	};
 	next_state();
 }

@@ -221,6 +221,9 @@ func (w *writer) applyFile(fd int, f file) error {
 	if err := f.Locks.apply(fd); err != nil {
 		return err
 	}
+	if err := f.Pipes.apply(fd, w.UIDBase); err != nil {
+		return err
+	}
 	if err := applyOptions(fd, f); err != nil {
 		return err
 	}

@@ -247,12 +247,15 @@ func (r *reader) readFile(p *process, d proc.Descriptor, fd int) (err error) {
 		if f.Locks, err = r.checker.readQueuedLocks(fd); err != nil {
 			return err
 		}
+		if f.Pipes, err = r.readQueuedPipes(fd); err != nil {
+			return err
+		}
 	}
 
 	hasCredentials := f.UID != 0 || f.GID != 0 || f.Peer != nil
 	hasOptions := len(f.Options)+len(f.Interfaces)+len(f.Groups) > 0
 	hasBindings := f.Portless.IsValid() || !f.Netfilter.IsZero()
-	hasPending := f.Failure != "" || len(f.Locks) > 0
+	hasPending := f.Failure != "" || len(f.Locks)+len(f.Pipes) > 0
 	if hasCredentials || hasOptions || hasBindings || hasPending {
 		p.Files = append(p.Files, f)
 	}

@@ -86,7 +86,7 @@ func (c *checker) ownedByRoot(fd int) bool {
 }
 
 // checkQueue inspects the unread messages of a unix socket. CRIU sends all of them again from one socket of its choice,
-// which matters if anyone may send. Of the state of files in transit, only queuedLocks is kept.
+// which matters if anyone may send. Of the state of files in transit, only locks and owners are kept.
 func (c *checker) checkQueue(h holder, fd int, anyoneMaySend, namedSender bool) error {
 	info, err := proc.ReadFields("/proc/self/fdinfo/" + strconv.Itoa(fd))
 	if err != nil {

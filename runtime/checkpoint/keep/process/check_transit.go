@@ -23,8 +23,6 @@ func (c *checker) unkeptInTransit(fd int, receiver holder) string {
 		return "a socket"
 	case d.IsPipe() && info.Flags()&unix.O_DIRECT != 0:
 		return "a pipe in packet mode"
-	case d.IsPipe() && len(c.holders[link]) == 0 && !c.ownedByRoot(fd):
-		return "a pipe of a user other than root"
 	case slices.ContainsFunc(ownLocks(fd), lock.isLease):
 		return "a leased file"
 	case link == "anon_inode:[eventfd]" && info.Int("eventfd-semaphore") == 1:

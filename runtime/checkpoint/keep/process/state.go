@@ -77,6 +77,7 @@ type file struct {
 	Failure    tcp.Failure       `json:"failure,omitempty"` // pending on a TCP socket
 	Reset      bool              `json:"reset,omitempty"`   // ECONNRESET is pending on a unix socket
 	Locks      queuedLocks       `json:"locks,omitempty"`
+	Pipes      queuedPipes       `json:"pipes,omitempty"`
 
 	Unaccepted []waitingConnection `json:"unaccepted,omitempty"` // of a unix listener
 

@@ -24,6 +24,10 @@ import (
 // scratchOptions bound what a trial can write. Stubs take no space.
 const scratchOptions = "size=1g,mode=0700"
 
+// overlayOptions let a file get a new name or owner without a copy of its data. The other features are off, because
+// the kernel would log a line about them at each mount.
+const overlayOptions = "metacopy=on,redirect_dir=on,index=off,nfs_export=off,xino=off"
+
 // View is the directory of one trial. It has the layout of a container's directory.
 type View struct{ Dir string }
 
@@ -179,8 +183,7 @@ func (o overlay) mountOver(files []openFile) error {
 	if err := stubWritten(o.lower, o.upper, files); err != nil {
 		return err
 	}
-	// With metacopy, a new name or owner of a file does not copy its data.
-	options := fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s,index=off,nfs_export=off,redirect_dir=on,metacopy=on",
+	options := fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s,"+overlayOptions,
 		escape(o.lower), escape(o.upper), escape(o.work))
 	return unix.Mount("overlay", o.at, "overlay", 0, options)
 }

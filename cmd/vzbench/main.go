@@ -62,6 +62,7 @@ func benchmarks() []benchmark {
 		{name: "leader-loss", set: "ha", runs: 20, run: leaderLoss},
 		{name: "backup", set: "backup", runs: 5, run: backup},
 		{name: "wake", set: "sleep", runs: 50, run: wake},
+		{name: "sleep-and-wake", set: "sleep", runs: 20, run: sleepAndWake},
 		{name: "wake-random", set: "sleep", runs: 1000, run: wakeAtRandom},
 		{name: "density", set: "sleep", runs: 1, run: density},
 		{name: "drain-limited", set: "downtime", runs: 10, run: drainCase{"drain-limited", "2G", 0}.compare},

@@ -92,8 +92,11 @@ type visit struct {
 }
 
 // get requests the page of a container once.
-func (s *sites) get(c api.Container) (v visit, err error) {
-	pid, err := s.lab.InitPID(lab.Outside)
+func (s *sites) get(c api.Container) (visit, error) { return getPage(s.lab, c) }
+
+// getPage requests the page of a container in a lab once, from outside.
+func getPage(l *lab.Lab, c api.Container) (v visit, err error) {
+	pid, err := l.InitPID(lab.Outside)
 	var conn net.Conn
 	var begin time.Time
 	if err == nil {
@@ -297,4 +300,45 @@ func usedMemory() (kib float64) {
 		kib += mib * 1024
 	}
 	return kib
+}
+
+// sleepAndWake compares the builds by the time in which an idle Debian falls asleep, and by its first byte after that.
+func sleepAndWake(ctx context.Context, b *bench, pairs int) ([]result, error) {
+	builds, err := b.builds(ctx, 1)
+	if err != nil {
+		return nil, err
+	}
+	for _, v := range builds {
+		if err := v.importTemplate(ctx, "nginx"); err != nil {
+			return nil, err
+		}
+		if err := v.do(ctx, "run", "site", "--template", "nginx", "--wait"); err != nil {
+			return nil, err
+		}
+	}
+
+	sleeps := samples{}
+	wakes := samples{}
+	err = alternate(builds, pairs, func(v *build) error {
+		l, err := lab.Open(v.labName())
+		if err != nil {
+			return err
+		}
+		var c api.Container
+		if err := v.decode(ctx, &c, "show", "site"); err != nil {
+			return err
+		}
+		took, err := v.timed(ctx, "sleep", "site")
+		if err != nil {
+			return err
+		}
+		sleeps.add(v, took)
+		if err := wait.Sleep(ctx, time.Second); err != nil { // the kernel frees the namespaces in the background
+			return err
+		}
+		first, err := getPage(l, c)
+		wakes.add(v, first.ms)
+		return errors.Join(err, wait.Sleep(ctx, time.Second)) // for the end of the connection and of the wake
+	})
+	return []result{sleeps.compare("falling-asleep"), wakes.compare("first-byte")}, err
 }

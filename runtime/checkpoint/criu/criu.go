@@ -222,7 +222,7 @@ func withLogCause(err error, log string) error {
 	if line == "" {
 		return err
 	}
-	return fmt.Errorf("criu: %s (%w)", line, err)
+	return fmt.Errorf("criu: %s (%w)", strings.ReplaceAll(line, "\t", ""), err)
 }
 
 // Scan implements runtime.Checkpointer.

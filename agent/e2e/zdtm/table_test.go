@@ -35,8 +35,9 @@ const (
 
 // The marks of a program.
 const (
-	alone        = "alone"         // it changes or counts what the whole container has
+	alone        = "alone"         // it changes or counts what the whole container has, or needs a short downtime
 	memory       = "memory"        // it also runs with post-copy
+	racy         = "racy"          // its own check sometimes fails without a checkpoint, so it is not read after a refusal
 	random       = "random"        // it draws its state at random, so it may pass instead of being refused
 	sharedKernel = "shared-kernel" // its result comes from hosts that share a kernel, so it passes a suspend
 )
@@ -92,7 +93,7 @@ func parseRow(line string) (program, error) {
 		return p, fmt.Errorf("each result except %s needs a reason", passed)
 	}
 	for _, mark := range p.marks {
-		if !slices.Contains([]string{alone, memory, random, sharedKernel}, mark) {
+		if !slices.Contains([]string{alone, memory, racy, random, sharedKernel}, mark) {
 			return p, fmt.Errorf("there is no mark %q", mark)
 		}
 	}

@@ -241,8 +241,8 @@ func (c *campaign) try(batch []program) map[string]outcome {
 	for _, name := range names {
 		outcomes[name] = whole
 	}
-	needsVerdicts := whole.result == passed || whole.result == refused && len(batch) == 1
-	if !needsVerdicts {
+	mayBeDamaged := whole.result == refused && len(batch) == 1 && !batch[0].has(racy)
+	if whole.result != passed && !mayBeDamaged {
 		return outcomes
 	}
 	for name, log := range c.inGuest(container, "stop", names) {

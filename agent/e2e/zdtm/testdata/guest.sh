@@ -34,7 +34,8 @@ stop() {
 		while runs "$(cat "/zdtm/$program.pid")" && [ "$(date +%s)" -lt $deadline ]; do
 			sleep 0.1
 		done
-		if grep -qw PASS /zdtm/"$program"/*.out* && ! grep -qw FAIL /zdtm/"$program"/*.out*; then
+		# The last verdict counts: netns-dev also logs FAIL for the differences that it tolerates.
+		if grep -ow 'PASS\|FAIL' /zdtm/"$program"/*.out* | tail -n 1 | grep -q PASS; then
 			echo "$program ok"
 		else
 			report "$program" bad

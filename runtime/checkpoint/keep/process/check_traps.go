@@ -6,8 +6,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
-// checkDumpable finds the threads that CRIU refuses to dump.
-func (c *checker) checkDumpable() error {
+// checkTraps finds the threads with a pending SIGTRAP, which CRIU refuses to dump.
+func (c *checker) checkTraps() error {
 	for _, t := range c.tasks {
 		tids, _ := proc.Threads(t.pid) // it may have exited
 		for _, tid := range tids {

@@ -61,10 +61,22 @@ func skipUnlessTestable(t *testing.T, p *patch) {
 	if p.list("Test")[0] == benchmarks {
 		t.Skip("only a benchmark shows the effect of this patch")
 	}
-	kernel := p.fields["Kernel"]
-	if kernel != "" && !strings.HasPrefix(readText(t, "/proc/sys/kernel/osrelease"), kernel+".") {
-		t.Skipf("only Linux %s needs this patch", kernel)
+	if only := p.fields["Only"]; only != "" && !hostHas(t, only) {
+		t.Skipf("only %s needs this patch", only)
 	}
+}
+
+// hostHas reports whether the host fits the field Only of a patch.
+func hostHas(t *testing.T, only string) bool {
+	t.Helper()
+	if release, isKernel := strings.CutPrefix(only, "Linux "); isKernel {
+		return strings.HasPrefix(readText(t, "/proc/sys/kernel/osrelease"), release+".")
+	}
+	if only != "cgroup v2" {
+		t.Fatalf(`"Only: %s" is neither "Linux X.Y" nor "cgroup v2"`, only)
+	}
+	_, err := os.Stat("/sys/fs/cgroup/cgroup.controllers")
+	return err == nil
 }
 
 func withDependents(p *patch, all []*patch) []*patch {

@@ -20,7 +20,7 @@ const firstExtension = 50
 
 var (
 	patchName   = regexp.MustCompile(`^(\d\d)-([a-z]+(?:-[a-z0-9]+)*)\.patch$`)
-	headerField = regexp.MustCompile(`(?m)^(Subject|Test|Files|Needs|Kernel|SPDX-License-Identifier): (.+)$`)
+	headerField = regexp.MustCompile(`(?m)^(Subject|Test|Files|Needs|Only|SPDX-License-Identifier): (.+)$`)
 	hunkStart   = regexp.MustCompile(`^@@ -\d+(?:,\d+)? \+(\d+)`)
 )
 

@@ -22,7 +22,7 @@
 #   Test: ./PACKAGE TestNAME    the test that fails without the patch
 #   Files: vz-FILE...           the vz-* files that belong to it, if any
 #   Needs: NAME-PURPOSE...      the earlier patches whose code it uses, if any
-#   Kernel: VERSION             the only release of Linux on which the test fails, if there is one
+#   Only: HOSTS                 "Linux X.Y" or "cgroup v2", if the test fails only there
 #
 # docs/internals/criu-fork.md has the details. "go test ./runtime/checkpoint/criu -run Patch" checks the rules.
 #

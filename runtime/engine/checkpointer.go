@@ -292,9 +292,6 @@ func (c *Checkpointer) BeginCheckpoint(s runtime.Spec, root, images string, page
 	if err != nil {
 		return err
 	}
-	if err := c.saveSysctls(pid, images); err != nil {
-		return err
-	}
 	if err := c.identities.save(s, images, false); err != nil {
 		return err
 	}
@@ -303,7 +300,10 @@ func (c *Checkpointer) BeginCheckpoint(s runtime.Spec, root, images string, page
 		return err
 	}
 	c.watched.Store(s.ID, c.criu.Watching(pids))
-	return c.criu.Begin(ct, pid, images)
+	if err := c.criu.Begin(ct, pid, images); err != nil {
+		return err
+	}
+	return c.saveSysctls(pid, images) // last, because a change between this and the freeze is lost
 }
 
 func (c *Checkpointer) dump(

@@ -172,10 +172,11 @@ func TestNetworkStateIsRestored(t *testing.T) {
 			ip nexthop add id 3 group 7/8 type resilient buckets 8; ip nexthop add id 6 via fe80::1 dev eth0
 			for i in 2 3 4 6 8; do ip route add 198.51.100.$i nhid $i; done; ip route add fd02::/64 nhid 6`},
 		"tables": {show: "ip addrlabel | sort; ip neighbour show nud all | grep ^192 | sort;" +
-			"ip xfrm policy getdefault;" +
+			"ip xfrm policy getdefault; ip maddress | grep 239;" +
 			routing, set: `ip addrlabel add prefix 2001:db8:7::/48 dev eth0 label 77; ip addrlabel del prefix fc00::/7 label 5
 			ip neighbour add 192.0.2.9 lladdr 02:00:00:00:00:09 dev eth0 nud noarp
 			ip neighbour add 192.0.2.8 lladdr 02:00:00:00:00:08 dev eth0 nud stale extern_learn proto zebra
+			ip address add 239.1.1.7/32 dev eth0 autojoin
 			ip xfrm policy setdefault fwd block; ip rule add pref 78 uidrange 5-9 table 77
 			ip rule add pref 79 ipproto tcp dport 80 table 77; ip address add 192.0.2.77/32 dev eth0 valid_lft 600 preferred_lft 0`},
 		"routing": {show: routing, set: `sysctl -w net.ipv6.conf.eth0.disable_ipv6=0

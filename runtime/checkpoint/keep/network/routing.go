@@ -155,7 +155,9 @@ func normalizeAddress(head []byte, a *attributes) bool {
 	}
 	head[2] = 0
 	if b := a.get(unix.IFA_FLAGS); len(b) == 4 {
-		flags := native(b) & (unix.IFA_F_NOPREFIXROUTE | unix.IFA_F_MANAGETEMPADDR | unix.IFA_F_HOMEADDRESS)
+		const kept = unix.IFA_F_NOPREFIXROUTE | unix.IFA_F_MANAGETEMPADDR | unix.IFA_F_HOMEADDRESS |
+			unix.IFA_F_MCAUTOJOIN
+		flags := native(b) & kept
 		if head[0] == unix.AF_INET6 {
 			flags |= unix.IFA_F_NODAD // sockets bind to it immediately
 		}

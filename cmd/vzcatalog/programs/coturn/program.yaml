@@ -1,0 +1,4 @@
+title: coturn, one relay thread
+packages: [coturn]
+units: [coturn]
+state: none

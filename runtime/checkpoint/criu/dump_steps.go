@@ -102,7 +102,7 @@ func (d *dump) saveDescriptors() error { return descriptors.Save(d.pids, d.image
 
 func (d *dump) saveCgroups() error { return cgroups.Save(d.ct, d.images) }
 
-func (d *dump) saveNamespaces() error { return namespaces.Save(d.init, d.images) }
+func (d *dump) saveNamespaces() error { return namespaces.Save(d.init, d.images, d.namespaces == nil) }
 
 func (d *dump) inspectProcesses() error {
 	d.capture.Begin(process.Container{PIDs: d.pids, UIDBase: d.ct.UID, CPUs: d.ct.CPUs, Shared: d.ct.Shared})
@@ -136,7 +136,7 @@ func (d *dump) editImages() error {
 		return err
 	}
 	if d.namespaces == nil {
-		return nil
+		return liftIPCLimits(d.images)
 	}
 	return d.namespaces.write(d.images)
 }

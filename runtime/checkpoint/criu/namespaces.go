@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -146,4 +147,35 @@ func (s *nsSettings) write(images string) error {
 		return fmt.Errorf("failed to write the namespace settings: %w", err)
 	}
 	return nil
+}
+
+// liftIPCLimits edits the image of init's IPC namespace. CRIU sets the limits before it creates the objects, which may
+// be older than a lower limit. With shm_rmid_forced, it would also lose each segment that it has filled and detached.
+// Package namespaces sets the container's own values afterwards.
+func liftIPCLimits(images string) error {
+	const (
+		semaphores, messageSize, queueSize, queues         = 1, 2, 3, 4 // the fields of ipc_var_entry
+		segmentSize, segmentPages, segments, forcedRemoval = 6, 7, 8, 9
+		maxObjects                                         = 1 << 15
+	)
+	ids, err := imagefile.IDs.ReadOne(filepath.Join(images, "ids-1.img"))
+	if err != nil {
+		return err
+	}
+	file := filepath.Join(images, fmt.Sprintf("ipcns-var-%d.img", ids.Varint(ipcID)))
+	limits, err := imagefile.IPC.ReadOne(file)
+	if err != nil {
+		return err
+	}
+	limits = limits.Without(semaphores)
+	for _, limit := range []uint64{math.MaxInt32, math.MaxInt32, math.MaxInt32, maxObjects} {
+		limits = append(limits, imagefile.VarintField(semaphores, limit)...)
+	}
+	for field, limit := range map[imagefile.Field]uint64{
+		messageSize: math.MaxInt32, queueSize: math.MaxInt32, queues: maxObjects,
+		segmentSize: math.MaxInt64, segmentPages: math.MaxInt64, segments: maxObjects, forcedRemoval: 0,
+	} {
+		limits = limits.WithVarint(field, limit)
+	}
+	return imagefile.IPC.Write(file, limits)
 }

@@ -160,7 +160,7 @@ func (r *restore) listProcesses() (err error) {
 	return err
 }
 
-func (r *restore) applyNamespaces() error { return r.namespaces.Apply(r.initPID()) }
+func (r *restore) applyNamespaces() error { return r.namespaces.Apply(r.initPID(), r.ct.UID) }
 
 // applyFirewall leaves the firewall to applyConnections if something is in flight.
 func (r *restore) applyFirewall() error {

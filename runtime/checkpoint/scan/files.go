@@ -236,10 +236,19 @@ func (s *reader) holds(protocol string) bool {
 // unreadNetlink returns the link targets of the netlink sockets that have pending messages.
 func (s *reader) unreadNetlink() map[string]bool {
 	out := map[string]bool{}
-	for _, pid := range s.networks {
+	for link := range unreadNetlinkProtocols(s.networks) {
+		out[link] = true
+	}
+	return out
+}
+
+// unreadNetlinkProtocols returns the protocol of each such socket in the network namespaces of some processes.
+func unreadNetlinkProtocols(pids []int) map[string]int {
+	out := map[string]int{}
+	for _, pid := range pids {
 		for line := range strings.Lines(proc.Read(pid, "net/netlink")) {
 			if f := strings.Fields(line); len(f) >= 10 && f[4] != "0" && f[4] != "Rmem" {
-				out["socket:["+f[9]+"]"] = true
+				out["socket:["+f[9]+"]"], _ = strconv.Atoi(f[1])
 			}
 		}
 	}

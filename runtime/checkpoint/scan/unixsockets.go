@@ -20,7 +20,13 @@ func (Scanner) Unsettled(init int, pids []int) (bool, error) {
 	if process.InVfork(pids) || systemd.MayBeComparing(pids) {
 		return true, nil
 	}
-	unread, err := process.UnreadUnixSockets(networks(init, pids)...)
+	members := networks(init, pids)
+	for _, protocol := range unreadNetlinkProtocols(members) { // as when a routing daemon is told of a change
+		if protocol != unix.NETLINK_NETFILTER { // logged packets can arrive at any time, and do not stop a dump
+			return true, nil
+		}
+	}
+	unread, err := process.UnreadUnixSockets(members...)
 	if err != nil {
 		return false, fmt.Errorf("failed to list the sockets of the container: %w", err)
 	}

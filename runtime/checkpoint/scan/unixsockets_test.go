@@ -1,6 +1,7 @@
 package scan
 
 import (
+	"fmt"
 	"net"
 	"os"
 	"path/filepath"
@@ -8,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/testenv"
@@ -38,6 +40,14 @@ func connecting(t *testing.T, thread int) {
 		}
 	}
 	expect(false, "without a socket")
+	routing, err := netlink.Dial(unix.NETLINK_ROUTE, nil)
+	if err == nil {
+		defer routing.Close()
+		_, err = routing.Send(netlink.Message{Header: netlink.Header{Flags: netlink.Request | netlink.Acknowledge}})
+	}
+	expect(true, fmt.Sprint("with an unread netlink message: ", err))
+	_, err = routing.Receive()
+	expect(false, fmt.Sprint("after reading it: ", err))
 	dir := t.TempDir()
 	for n := range 40 { // as many as a container has
 		other, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: filepath.Join(dir, strings.Repeat("n", n+1))})

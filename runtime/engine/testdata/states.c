@@ -21,6 +21,8 @@
 #include <sys/mman.h>
 #include <sys/mount.h>
 #include <sys/sem.h>
+#include <sys/msg.h>
+#include <sys/shm.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/un.h>
@@ -503,6 +505,22 @@ static void sparse_memfd(void) {
 #include "family.h"
 #include "sockets.h"
 
+// System V objects are older than limits that would refuse or remove them.
+static void ipc_limits(void) {
+	struct { long type; char text[100]; } message = {1, "kept"};
+	int queue = msgget(IPC_PRIVATE, 0600), set = semget(IPC_PRIVATE, 9, 0600);
+	char *memory = shmat(shmget(IPC_PRIVATE, 1 << 14, 0600), NULL, 0);
+	CHECK(memory != MAP_FAILED && !msgsnd(queue, &message, sizeof(message.text), 0));
+	*memory = 'm';
+	// Older kernels do not let a container write them.
+	CHECK(!system("cd /proc/sys/kernel; echo 1 >shm_rmid_forced; echo 4096 >shmmax; echo 0 >msgmni; "
+		"echo 2 2 2 2 >sem; cat shm* msg* sem* >/limits"));
+	await_checkpoints();
+	CHECK(!system("cd /proc/sys/kernel && cat shm* msg* sem* | cmp - /limits"));
+	CHECK(*memory == 'm' && semctl(set, 8, GETVAL) == 0);
+	CHECK(msgrcv(queue, &message, sizeof(message.text), 0, IPC_NOWAIT) == sizeof(message.text));
+}
+
 int main(int argc, char **argv) {
 	if (!strcmp(argv[1], "families")) in_families((void (*[])(void)){relatives, unaccepted, hidden_files}, 3);
 	if (!strcmp(argv[1], "unrestorable")) in_families((void (*[])(void)){unrestorable}, 1);
@@ -510,6 +528,7 @@ int main(int argc, char **argv) {
 	if (!strcmp(argv[1], "process-settings")) process_settings();
 	if (!strcmp(argv[1], "lost-settings")) lost_settings();
 	if (!strcmp(argv[1], "shared-code")) shared_code();
+	if (!strcmp(argv[1], "ipc-limits")) ipc_limits();
 	if (!strcmp(argv[1], "workers")) workers();
 	if (!strcmp(argv[1], "sparse-memfd")) sparse_memfd();
 	if (!strcmp(argv[1], "counters")) counters();

@@ -2,12 +2,15 @@ package namespaces
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"strconv"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 	"github.com/vzcluster/vzcluster/runtime/sys/taskinfo"
 )
 
@@ -107,18 +110,53 @@ func (k ipcKind) removeObject(id uintptr) error {
 	return nil
 }
 
-// requestIPCIDs must follow CRIU, which uses these sysctls for the objects that it restores.
-func (s State) requestIPCIDs(init int) error {
-	for i, kind := range ipcKinds() {
-		if s.IPC[i].Requested == nil {
-			continue
+// ipcLimits returns the files in /proc/sys/kernel that can prevent or undo the creation of an object.
+func ipcLimits() []string {
+	return []string{"sem", "msgmax", "msgmnb", "msgmni", "shmmax", "shmall", "shmmni", "shm_rmid_forced"}
+}
+
+func readIPCLimits(init int) (map[string]string, error) {
+	all := map[string]string{}
+	err := inNamespace(init, unix.CLONE_NEWIPC, func() error {
+		for _, name := range ipcLimits() {
+			value, err := os.ReadFile("/proc/sys/kernel/" + name)
+			if err != nil {
+				return err
+			}
+			all[name] = string(value)
 		}
-		err := inNamespace(init, unix.CLONE_NEWIPC, func() error {
-			return os.WriteFile("/proc/sys/kernel/"+kind.name+"_next_id", []byte(strconv.Itoa(*s.IPC[i].Requested)), 0)
-		})
-		if err != nil {
-			return fmt.Errorf("failed to restore the next ID of %sget: %w", kind.name, err)
+		return nil
+	})
+	return all, err
+}
+
+// writeIPCSysctls must follow CRIU, which requests the IDs of its own objects through the same sysctls.
+func (s State) writeIPCSysctls(init int, root uint32) error {
+	all := map[string]string{}
+	for _, name := range ipcLimits() {
+		if value, saved := s.IPCLimits[name]; saved {
+			all[name] = value
 		}
 	}
-	return nil
+	for i, kind := range ipcKinds() {
+		if id := s.IPC[i].Requested; id != nil {
+			all[kind.name+"_next_id"] = strconv.Itoa(*id)
+		}
+	}
+	if len(all) == 0 {
+		return nil
+	}
+	write := func() error {
+		for name, value := range all {
+			if err := os.WriteFile("/proc/sys/kernel/"+name, []byte(value), 0); err != nil {
+				return fmt.Errorf("failed to restore an IPC sysctl: %w", err)
+			}
+		}
+		return nil
+	}
+	err := osthread.RunAsUser(root, func() error { return enterAndRun(init, unix.CLONE_NEWIPC, write) })
+	if errors.Is(err, fs.ErrPermission) { // in older kernels, the files belong to the host's root
+		return inNamespace(init, unix.CLONE_NEWIPC, write)
+	}
+	return err
 }

@@ -30,6 +30,8 @@ type State struct {
 	PIDLimit int `json:"pid_limit,omitempty"`
 	// IPC is in the order of ipcKinds.
 	IPC [3]ipcCounter `json:"ipc"`
+	// IPCLimits holds the sysctls that ipcLimits names, if CRIU restores IPC objects.
+	IPCLimits map[string]string `json:"ipc_limits,omitempty"`
 }
 
 // From Linux 6.14 on, each PID namespace has its own limit.
@@ -39,8 +41,9 @@ const (
 )
 
 // Save adds the state of the namespaces of process init to the checkpoint in the directory images. It reads the
-// kernel's structures, because /proc/sys shows only the namespaces of the reader.
-func Save(init int, images string) error {
+// kernel's structures, because /proc/sys shows only the namespaces of the reader. Set withIPCLimits if CRIU's image of
+// the IPC namespace will not have the container's own limits.
+func Save(init int, images string, withIPCLimits bool) error {
 	kernel, err := taskinfo.Open()
 	if err != nil {
 		return err
@@ -56,16 +59,21 @@ func Save(init int, images string) error {
 	if v.Err != nil {
 		return fmt.Errorf("failed to read the namespaces of the container: %w", v.Err)
 	}
+	if withIPCLimits {
+		if s.IPCLimits, err = readIPCLimits(init); err != nil {
+			return fmt.Errorf("failed to read the IPC limits of the container: %w", err)
+		}
+	}
 	return stateImage.Write(images, s)
 }
 
 // Load reads the state from the checkpoint in the directory images.
 func Load(images string) (State, error) { return stateImage.Read(images) }
 
-// Apply sets the last PID, its limit, and the IDs that were requested for the next IPC objects. CRIU must have created
-// all processes and IPC objects.
-func (s State) Apply(init int) error {
-	if err := s.requestIPCIDs(init); err != nil {
+// Apply sets the last PID, the limits, and the IDs that were requested for the next IPC objects. CRIU must have created
+// all processes, and attached their shared memory. root is the host's ID of the container's root user.
+func (s State) Apply(init int, root uint32) error {
+	if err := s.writeIPCSysctls(init, root); err != nil {
 		return err
 	}
 	script, err := s.pidScript()
@@ -104,15 +112,17 @@ func (s State) pidScript() (string, error) {
 
 // inNamespace runs f on a thread that has entered a namespace of a process.
 func inNamespace(pid, kind int, f func() error) error {
+	return osthread.Run(func() error { return enterAndRun(pid, kind, f) })
+}
+
+func enterAndRun(pid, kind int, f func() error) error {
 	process, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(process)
-	return osthread.Run(func() error {
-		if err := unix.Setns(process, kind); err != nil {
-			return err
-		}
-		return f()
-	})
+	if err := unix.Setns(process, kind); err != nil {
+		return err
+	}
+	return f()
 }

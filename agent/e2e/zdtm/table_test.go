@@ -38,7 +38,6 @@ const (
 	alone        = "alone"         // it changes or counts what the whole container has, or needs a short downtime
 	memory       = "memory"        // it also runs with post-copy
 	racy         = "racy"          // its own check sometimes fails without a checkpoint, so it is not read after a refusal
-	random       = "random"        // it draws its state at random, so it may pass instead of being refused
 	sharedKernel = "shared-kernel" // its result comes from hosts that share a kernel, so it passes a suspend
 )
 
@@ -54,9 +53,6 @@ func (p program) has(mark string) bool { return slices.Contains(p.marks, mark) }
 
 // expects reports whether the table allows an outcome.
 func (p program) expects(o outcome) bool {
-	if o.result == passed && p.has(random) {
-		return true
-	}
 	return o.result == p.result && (o.result != refused || strings.Contains(o.said, p.reason))
 }
 
@@ -93,7 +89,7 @@ func parseRow(line string) (program, error) {
 		return p, fmt.Errorf("each result except %s needs a reason", passed)
 	}
 	for _, mark := range p.marks {
-		if !slices.Contains([]string{alone, memory, racy, random, sharedKernel}, mark) {
+		if !slices.Contains([]string{alone, memory, racy, sharedKernel}, mark) {
 			return p, fmt.Errorf("there is no mark %q", mark)
 		}
 	}

@@ -60,7 +60,7 @@ func checkOnce(container Container) ([]Obstacle, error) {
 	defer in.close()
 	c := &checker{inventory: in}
 	err = c.run(c.checkThreads, c.checkUnixSockets, c.checkStoredNamespaces, c.checkLeases, c.checkIPC, c.checkRest,
-		c.checkSessions, c.checkTraps)
+		c.checkCopies, c.checkSessions, c.checkTraps)
 	return c.found, err
 }
 

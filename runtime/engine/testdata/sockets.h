@@ -167,7 +167,9 @@ static void default_options(void) {
 	int usual = get_int(chooser, SOL_TCP, TCP_KEEPIDLE);
 	CHECK(set_int(chooser, SOL_TCP, TCP_KEEPIDLE, usual) == 0);
 	set_keepalive_time(77);
+	int reserves = set_int(socket(AF_INET, SOCK_STREAM, 0), SOL_SOCKET, SO_RESERVE_MEM, 1);
 	next_state();
+	CHECK(set_int(socket(AF_INET, SOCK_STREAM, 0), SOL_SOCKET, SO_RESERVE_MEM, 1) == reserves);
 	set_keepalive_time(88);
 	CHECK(get_int(follower, SOL_TCP, TCP_KEEPIDLE) == 88 && get_int(chooser, SOL_TCP, TCP_KEEPIDLE) == usual);
 }

@@ -338,7 +338,9 @@ func applyOptions(fd int, f file) error {
 		if err == unix.ENOENT && o.name == "TCP_CONGESTION" {
 			return fmt.Errorf("this kernel has no TCP congestion control %q; load its module", value)
 		}
-		if err != nil {
+		// A reservation only saves time, and a host with cgroup v1 may have no account for it.
+		withoutAccount := err == unix.EOPNOTSUPP && o.name == "SO_RESERVE_MEM"
+		if err != nil && !withoutAccount {
 			return fmt.Errorf("failed to set %s: %w", o.name, err)
 		}
 	}

@@ -289,9 +289,6 @@ type NetworkState struct {
 	Settings []byte // sysctls
 	Layout   []byte // interfaces, addresses, routing and anchors
 	Firewall []byte // nftables, iptables, ipsets and conntrack entries
-
-	// Version is the lowest format version of a checkpoint that can hold the state. Only SaveState sets it.
-	Version int
 }
 
 // BufferedPackets is a bounded buffer of the frames that arrive for a container during its downtime.

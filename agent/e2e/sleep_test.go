@@ -397,7 +397,7 @@ func TestNewerDataIsKept(t *testing.T) {
 		t.Fatalf("the memory has changed, or the detail is %q", c.Detail)
 	}
 
-	restart(formatversion.Checkpoint, memory, formatversion.First)
+	restart(formatversion.Checkpoint, memory, formatversion.Checkpoint.Newest())
 	k.must(k.lab.Start(t.Context(), "host1"))
 	k.leader()
 	k.waitForPing(s.ip)

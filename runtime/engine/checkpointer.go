@@ -115,8 +115,8 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 // the container as suspended.
 func (c *Checkpointer) MemoryDir(id int) string { return filepath.Join(c.dir.saved(id), memory) }
 
-// CheckRestore returns formatversion.ErrNewer for a checkpoint of a newer version, and a runtime.WrongHostError unless
-// its processes can continue on this host. It returns nil if there is no such checkpoint.
+// CheckRestore returns the errors of formatversion.CheckCheckpoint, and a runtime.WrongHostError unless the saved
+// processes can continue on this host. It returns nil if there is no such checkpoint.
 func (c *Checkpointer) CheckRestore(images string) error {
 	if !exists(images) {
 		return nil
@@ -131,7 +131,7 @@ type machine struct {
 }
 
 func (m machine) checkRestore(images string) error {
-	if err := formatversion.Checkpoint.CheckDir(images); err != nil {
+	if err := formatversion.CheckCheckpoint(images); err != nil {
 		return err
 	}
 	if err := checkpoint.CheckKernel(images, m.kernelLacks); err != nil {
@@ -345,7 +345,7 @@ func (c *Checkpointer) saveEnvironment(s runtime.Spec, pid int, images string) e
 	if err := checkpoint.CPUClass.Write(images, c.machine.cpu); err != nil {
 		return err
 	}
-	return formatversion.Checkpoint.RaiseNoSync(images, formatversion.First)
+	return formatversion.Checkpoint.RaiseNoSync(images, formatversion.Checkpoint.Newest())
 }
 
 // describeRunning returns the description of a running container for CRIU, and the pid of its init.

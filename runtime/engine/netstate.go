@@ -3,7 +3,6 @@ package engine
 import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
-	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 )
 
 // maxImageFile is the usual limit of a file that the engine adds to a checkpoint, in bytes.
@@ -47,9 +46,6 @@ func (c *Checkpointer) saveNetworkState(s runtime.Spec, pid int, images string) 
 	}
 	own, err := c.network.SaveState(s.ID, pid, s.NICs)
 	if err != nil {
-		return err
-	}
-	if err := formatversion.Checkpoint.RaiseNoSync(images, own.Version); err != nil {
 		return err
 	}
 	if err := layoutImage.Write(images, own.Layout); err != nil {

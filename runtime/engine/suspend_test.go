@@ -278,6 +278,12 @@ func TestResumeOfUnusableMemory(t *testing.T) {
 		}
 	}
 
+	must(t, os.WriteFile(marker, []byte("2\n"), 0o600))
+	err = h.Lifecycle.Start(ctx, s)
+	if !errors.Is(err, formatversion.ErrOlder) || h.suspension() != runtime.Suspended {
+		t.Errorf("the restore returns %v; its memory is %q", err, h.suspension())
+	}
+
 	must(t, os.WriteFile(marker, own, 0o600))
 	must(t, h.Lifecycle.Start(ctx, s))
 	if h.run("hostname") != "remembered" {

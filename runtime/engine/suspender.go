@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 )
 
 // Suspender suspends containers to disk and resumes them.
@@ -98,7 +99,8 @@ func (su *Suspender) resume(ctx context.Context, s runtime.Spec) error {
 	}
 	if err != nil {
 		failed := runtime.ResumeError{Err: err}
-		if errors.As(err, new(runtime.ChangedFilesError)) || errors.As(err, new(runtime.WrongHostError)) {
+		unusable := errors.As(err, new(runtime.WrongHostError)) || errors.Is(err, formatversion.ErrOlder)
+		if unusable || errors.As(err, new(runtime.ChangedFilesError)) {
 			failed.Remedy = fmt.Sprintf("discard the memory with 'vzcluster stop --force %d'", s.ID)
 		}
 		return failed

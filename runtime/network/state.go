@@ -14,7 +14,6 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
 	"github.com/vzcluster/vzcluster/runtime/network/kernel/flows"
 	"github.com/vzcluster/vzcluster/runtime/network/kernel/wireguard"
-	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 )
 
 // transfer implements runtime.NetworkTransfer.
@@ -88,10 +87,6 @@ func (t *transfer) SaveState(id, pid int, nics []runtime.NIC) (own runtime.Netwo
 	})
 	if err != nil {
 		return own, fmt.Errorf("failed to read the network state of the container: %w", err)
-	}
-	own.Version = formatversion.First
-	if len(l.Tunnels(time.Time{})) > 0 {
-		own.Version = formatversion.CheckpointWithWireGuard
 	}
 	if own.Layout, err = json.Marshal(l); err == nil {
 		own.Firewall, err = json.Marshal(f)

@@ -19,7 +19,6 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	keepnet "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
 	"github.com/vzcluster/vzcluster/runtime/network/kernel/wireguard"
-	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -126,9 +125,6 @@ func TestOwnWireGuardIsRestored(t *testing.T) {
 		"; ip link show wg0; nft list ruleset; cat /proc/sys/net/ipv4/conf/all/src_valid_mark"
 	was, devices := a.sh(t, show), a.wireGuardDevices(t)
 	saved := a.networkState(t, n)
-	if saved.Version != formatversion.CheckpointWithWireGuard {
-		t.Errorf("the state has format version %d, whose readers know no WireGuard", saved.Version)
-	}
 	succeed(t, b.restoreState(n, saved, true))
 	if info, err := os.Stat(n.tunnels.path(101)); err != nil || info.Mode() != 0o600 {
 		t.Errorf("the file with the keys is %v, %v", info, err)

@@ -16,6 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -337,6 +338,9 @@ func (ss *SleepSteps) bootInstead(ctx context.Context, c *cluster.Container, was
 		return err
 	}
 	fault := cluster.WakeLostMemory + runtime.Explain(why, rc.Host)
+	if errors.Is(why, formatversion.ErrOlder) { // that happens only once, so it may go on sleeping
+		fault = "restarted from disk: its memory was " + formatversion.ErrOlder.Error()
+	}
 	if err := ss.boot.launch(ctx, c, "", applied.Unreported{Pending: true, Fault: fault}); err != nil {
 		return err
 	}

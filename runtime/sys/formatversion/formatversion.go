@@ -21,13 +21,12 @@ import (
 // ErrNewer matches the errors about data that only a later version of vzcluster can read.
 var ErrNewer = errors.New("written by a newer version")
 
+// ErrOlder matches the errors about saved memory that only an earlier version of vzcluster can restore.
+var ErrOlder = errors.New("saved by an earlier version of vzcluster")
+
 // First is the version of every format in release 0.1, and of a directory that records no version. A writer states the
 // lowest version that can hold its data, not the newest one that it knows.
 const First = 1
-
-// CheckpointWithWireGuard is the version of a checkpoint that has WireGuard interfaces. A reader of version 1 would
-// resume the container without them, and their traffic would take other routes unencrypted.
-const CheckpointWithWireGuard = 2
 
 // Kind is a kind of stored data that has a version of its own.
 type Kind struct {
@@ -43,7 +42,7 @@ var (
 	DataDir    = Kind{newest: 1, file: "format"}        // data_dir, and its directory of containers
 	RunDir     = Kind{newest: 1, file: "format"}        // run_dir
 	Standby    = Kind{newest: 1, file: "format"}        // a standby copy
-	Checkpoint = Kind{newest: 2, file: "vz-format.img"} // a migration sends only files that end in .img
+	Checkpoint = Kind{newest: 3, file: "vz-format.img"} // a migration sends only files that end in .img
 )
 
 // Newest returns the highest version that this build reads.
@@ -76,6 +75,18 @@ func (k Kind) Check(what string, version int) error {
 func (k Kind) CheckDir(dir string) error {
 	version, err := k.recorded(dir)
 	return cmp.Or(err, k.Check(dir, version))
+}
+
+// CheckCheckpoint is CheckDir for a complete checkpoint. It also returns ErrOlder, because a build restores only the
+// version that it writes.
+func CheckCheckpoint(dir string) error {
+	version, err := Checkpoint.recorded(dir)
+	if err != nil || version >= Checkpoint.newest {
+		return cmp.Or(err, Checkpoint.Check(dir, version))
+	}
+	return fmt.Errorf("the memory was %w, in format version %d instead of %d; "+
+		"restore it with that version, or start the container from its disk",
+		ErrOlder, max(version, First), Checkpoint.newest)
 }
 
 // recorded returns 0 if dir records no version.

@@ -90,7 +90,7 @@ func Check(scan runtime.Scan, dirs ...runtime.DirMount) []cluster.Blocker {
 	for _, what := range scan.Network {
 		out = append(out, cluster.Blocker{
 			What:   "its network has " + what + ", which would be lost",
-			Remedy: "remove it before the migration, or migrate the container with --offline",
+			Remedy: "undo that before the migration, or migrate the container with --offline",
 		})
 	}
 	for _, name := range scan.Queues {

@@ -249,6 +249,7 @@ func TestUnmigratableStateIsReported(t *testing.T) {
 		"ipsets":      "for i in 1 2 3 4 5; do ipset create s$i hash:ip hashsize 1048576; done",
 		"association": "ip xfrm state allocspi src 192.0.2.1 dst 192.0.2.2 proto esp",
 		"encap":       "ip route add 192.0.2.0/24 encap ip id 1 dst 192.0.2.1 dev lo",
+		"down":        "ip link set eth0 down",
 		"token":       "ip token set ::7 dev eth0",
 		"multicast entry": "ip link add br0 up type bridge; ip link set eth0 master br0; " +
 			"bridge mdb add dev br0 port eth0 grp 239.1.1.1 permanent",

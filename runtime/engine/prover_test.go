@@ -132,3 +132,16 @@ func TestTrialTakesLittleMemoryAndCanBeInterrupted(t *testing.T) {
 	must(t, h.Lifecycle.Kill(t.Context(), s.ID))
 	h.expectNoTrial()
 }
+
+// A snapshot and a refused suspend let the dumped processes run on.
+func TestDumpLeavesSIGTRAPIgnored(t *testing.T) {
+	h, s := newHost(t)
+	h.atTrialEnd(func() error { return errors.New("refused") })
+	h.enterState(s, "ignored-trap")
+	if err := h.Suspender.Suspend(t.Context(), s); !errors.Is(err, runtime.ErrTrialFailed) {
+		t.Fatalf("the suspend returns %v", err)
+	}
+	if got := h.run("touch /check; while pidof states >/dev/null; do usleep 10000; done; cat /result"); got != "ok" {
+		t.Errorf("this does not hold: %s", got)
+	}
+}

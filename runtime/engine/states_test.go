@@ -62,6 +62,7 @@ func (h *host) checkStateAfterRestores(s runtime.Spec) {
 func TestStatesOfCommonServicesAreKept(t *testing.T) {
 	states := []string{
 		"shared-code", "watches", "locks-in-datagrams", "locks-in-stream", "renamed-sockets", "workers", "sparse-memfd",
+		"ignored-trap",
 		"ipc-limits",
 	}
 	for _, state := range states {

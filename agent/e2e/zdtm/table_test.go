@@ -37,7 +37,7 @@ const (
 const (
 	alone        = "alone"         // it changes or counts what the whole container has, or needs a short downtime
 	memory       = "memory"        // it also runs with post-copy
-	racy         = "racy"          // its own check sometimes fails without a checkpoint, so it is not read after a refusal
+	racy         = "racy"          // its check can fail without a checkpoint, so it is not read after a refusal
 	sharedKernel = "shared-kernel" // its result comes from hosts that share a kernel, so it passes a suspend
 )
 

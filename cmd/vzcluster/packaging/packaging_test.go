@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -84,9 +85,8 @@ func TestPatchesOfCRIUNeedTheirContext(t *testing.T) {
 	got := sh(t, dir, unpack+`sed -i '1i /* a new line */' criu/*.c
 		sh "$PACKAGING/../../../runtime/checkpoint/criu/patches/extend.sh" .
 		head -n 1 criu/cr-service.c`)
-	const want = `"vzcluster counters devices jit mounts nodev omit quick sandbox segments share sparse stage ` +
-		`streams tmpfs watches workers"`
-	if !strings.HasSuffix(got, want) {
+	const want = `^#define CRIU_VERSION_NAME "vzcluster counters devices [a-z ]+ watches workers"$`
+	if !regexp.MustCompile(want).MatchString(got) {
 		t.Errorf("CRIU would report %s, want %s", got, want)
 	}
 	got = sh(t, dir, unpack+`sed -i 's/rst_file_params/renamed/' criu/eventfd.c

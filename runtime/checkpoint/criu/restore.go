@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tmpfs"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/scan"
 )
 
 // restore holds what the steps of one restore share.
@@ -88,6 +89,10 @@ func (r *restore) end(err error) error {
 	}
 	if r.deleted != nil {
 		err = errors.Join(err, r.deleted.Finish(err == nil))
+	}
+	if err == nil && r.deleted.Any() {
+		// The queues were empty at the dump, so they report only the renames of Finish.
+		err = scan.DiscardEvents(r.pids)
 	}
 	if r.dir != nil {
 		unbind(r.images)

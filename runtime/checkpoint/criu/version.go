@@ -21,7 +21,7 @@ type version struct {
 func (v version) checkExtensions() error {
 	required := []string{
 		"counters", "devices", "hidden", "jit", "jobs", "mounts", "nodev", "orphans", "pkeys", "sandbox", "sockets",
-		"stage", "streams", "tmpfs", "unaccepted", "watches",
+		"stage", "streams", "tmpfs", "traps", "unaccepted", "watches",
 	}
 	missing := slices.DeleteFunc(required, func(name string) bool { return slices.Contains(v.extensions, name) })
 	if len(missing) > 0 {

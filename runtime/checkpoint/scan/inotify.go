@@ -39,6 +39,16 @@ func inotifyQueues(pids []int) (all []Queue) {
 	return all
 }
 
+// DiscardEvents empties the inotify queues of frozen processes.
+func DiscardEvents(pids []int) error {
+	for _, q := range inotifyQueues(pids) {
+		if err := q.discard(); err != nil {
+			return fmt.Errorf("failed to empty an inotify queue of process %s: %w", proc.Guest(q.PID), err)
+		}
+	}
+	return nil
+}
+
 // CheckQueues fails if one of the queues has unread events.
 func CheckQueues(queues []Queue) error {
 	for _, q := range queues {
@@ -55,6 +65,20 @@ func CheckQueues(queues []Queue) error {
 type Queue struct{ PID, FD int }
 
 func (q Queue) unread() bool { return !q.empty() }
+
+func (q Queue) discard() error {
+	fd, err := proc.Dup(q.PID, q.FD)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	queued, err := unix.IoctlGetUint32(fd, unix.TIOCINQ) // FIONREAD
+	if err != nil || queued == 0 {                       // a read could block
+		return err
+	}
+	_, err = unix.Read(fd, make([]byte, queued))
+	return err
+}
 
 // empty reports whether the queue is empty or gone.
 func (q Queue) empty() bool {

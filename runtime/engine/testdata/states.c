@@ -138,13 +138,37 @@ static void shared_code(void) {
 	CHECK(strcmp(code, "old new") == 0);
 }
 
+// The restore gives a deleted file its old name for a moment, which a watch must not report.
+static int watch_deleted_files(void) {
+	CHECK(mkdir("/spool", 0755) == 0 && creat("/spool/old", 0644) >= 0 && creat("/spool/replaced", 0644) >= 0);
+	CHECK(unlink("/spool/old") == 0 && unlink("/spool/replaced") == 0 && close(creat("/spool/replaced", 0644)) == 0);
+	int queue = inotify_init1(IN_NONBLOCK);
+	CHECK(inotify_add_watch(queue, "/spool", IN_MOVE | IN_CREATE | IN_DELETE) > 0);
+	return queue;
+}
+
+static void *pause_forever(void *unused) {
+	for (;;) pause();
+}
+
+// CRIU runs into a trap in each thread.
+static void ignored_trap(void) {
+	pthread_t thread;
+	CHECK(signal(SIGTRAP, SIG_IGN) != SIG_ERR && pthread_create(&thread, NULL, pause_forever, NULL) == 0);
+	await_checkpoints();
+	CHECK(signal(SIGTRAP, SIG_DFL) == SIG_IGN);
+}
+
 static void watches(void) {
+	int quiet = watch_deleted_files();
 	const char *links[] = {"/absolute", "/tmp/dangling", "/bin/vi"}; // the last one is in the template
 	CHECK(mount("tmpfs", "/tmp", "tmpfs", 0, NULL) == 0); // its file handles do not survive a restore
 	CHECK(symlink("/etc/passwd", links[0]) == 0 && symlink("nothing", links[1]) == 0);
 	int queue = inotify_init1(IN_NONBLOCK);
 	for (int i = 0; i < 3; i++) CHECK(inotify_add_watch(queue, links[i], IN_ATTRIB | IN_DONT_FOLLOW | IN_ONESHOT) > 0);
 	await_checkpoints();
+	char unexpected[4096];
+	CHECK(read(quiet, unexpected, sizeof unexpected) < 0);
 	for (int i = 0; i < 3; i++) {
 		struct inotify_event event;
 		CHECK(lchown(links[i], 1, 1) == 0);
@@ -543,6 +567,7 @@ int main(int argc, char **argv) {
 	if (!strcmp(argv[1], "refused-sockets")) refused_sockets();
 	if (!strcmp(argv[1], "tmpfs")) in_tmpfs();
 	if (!strcmp(argv[1], "listing")) listing();
+	if (!strcmp(argv[1], "ignored-trap")) ignored_trap();
 	if (!strcmp(argv[1], "watches")) watches();
 	if (!strcmp(argv[1], "locks-in-datagrams")) queued_locks(SOCK_DGRAM);
 	if (!strcmp(argv[1], "locks-in-stream")) queued_locks(SOCK_STREAM);

@@ -61,8 +61,8 @@ func memoryTracking(c Config, f Facts) Finding {
 // criuExtensionNames lists what our build adds to CRIU.
 func criuExtensionNames() []string {
 	return []string{
-		"counters", "devices", "jit", "mounts", "nodev", "omit", "pkeys", "quick", "sandbox",
-		"share", "stage", "streams", "tmpfs", "watches",
+		"counters", "devices", "hidden", "jit", "jobs", "mounts", "nodev", "omit", "orphans", "pkeys", "quick",
+		"sandbox", "share", "sockets", "stage", "streams", "tmpfs", "traps", "unaccepted", "watches",
 	}
 }
 

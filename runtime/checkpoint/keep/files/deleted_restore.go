@@ -244,6 +244,9 @@ func (r *Deleted) setAttributes(dir tree, name string, f deletedFile) error {
 	return unix.UtimesNano(self, []unix.Timespec{unix.NsecToTimespec(f.Atime), unix.NsecToTimespec(f.Mtime)})
 }
 
+// Any reports whether the checkpoint has deleted files.
+func (r *Deleted) Any() bool { return len(r.files) > 0 }
+
 // Finish deletes the files again and verifies that every path that it has touched refers to the same file as before.
 // Opened says that restored processes use the files. The error wraps runtime.ErrFilesChanged.
 func (r *Deleted) Finish(opened bool) error {

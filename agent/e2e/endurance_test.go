@@ -38,8 +38,8 @@ func TestEndurance(t *testing.T) {
 	testenv.NeedLong(t)
 	const operations, warmUp = 200, 40 // multiples of four, after which the container is on host1 again
 	k := ownLab(t, "endurance", 2)
-	k.ensureTemplate(debian)
-	c := k.run("db", debian, "--ram", "1G", "--host", "host1")
+	k.ensureTemplate(workloads)
+	c := k.run("db", workloads, "--ram", "1G", "--host", "host1")
 	k.waitForSystemd(c.Name)
 	startPostgres(k, c).finish()
 	sql := func(query string) string {

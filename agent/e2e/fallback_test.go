@@ -11,8 +11,8 @@ import (
 
 // Scripts that make a checkpoint fail although the preflight passes.
 const (
-	// breakDump gives a process a descriptor that is in flight on a socket.
-	breakDump = "rm -f /tmp/ready; setsid /bin/holder passed /tmp/ready </dev/null >/dev/null 2>&1 &"
+	// breakDump gives a process a packet socket that has joined one group twice.
+	breakDump = "rm -f /tmp/ready; setsid /bin/holder twice /tmp/ready </dev/null >/dev/null 2>&1 &"
 	// breakRestore gives a process a file in /proc that does not exist any more.
 	breakRestore = "rm -f /tmp/ready; setsid /bin/holder stale-fdinfo /tmp/ready </dev/null >/dev/null 2>&1 &"
 )
@@ -62,6 +62,7 @@ func TestAFailedCheckpointIsRemembered(t *testing.T) {
 	k.breakCheckpoint(c.Name, breakRestore)
 	k.mustFail(1, []string{"the restore failed"}, "migrate", c.Name)
 	hasFailed("restore")
+	k.mustFail(exitRefused, []string{"trial restore", "fdinfo"}, "suspend", c.Name)
 	k.inside(c.Name, "killall holder")
 	k.migrate(c.Name)
 	isMovable("a live migration")

@@ -59,7 +59,9 @@ func TestCheckpointThatCannotBeRestoredIsRefused(t *testing.T) {
 	h, s := newHost(t)
 	ctx := t.Context()
 	data := filepath.Join(h.dir, "data")
-	must(t, os.Mkdir(data, 0o755))
+	must(t, os.Mkdir(data, 0o755), unix.Mount(data, data, "", unix.MS_BIND, ""))
+	t.Cleanup(func() { _ = unix.Unmount(data, unix.MNT_DETACH) })
+	must(t, unix.Mount("", data, "", unix.MS_BIND|unix.MS_REMOUNT|unix.MS_NOATIME|unix.MS_NODIRATIME, ""))
 	s.Mounts = []runtime.DirMount{{Source: data, Path: "/data"}, {Source: "volume", Path: "/volume", Size: 2 << 30}}
 	h.atTrialEnd(func() error { return errors.New("no preflight knows this") })
 	must(t, h.Lifecycle.Start(ctx, s))

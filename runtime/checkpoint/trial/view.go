@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -164,15 +165,25 @@ func (o overlay) mountStore(m *mountinfo.Info, files []openFile, uid uint32) err
 	if err != nil {
 		return err
 	}
+	return unix.MountSetattr(unix.AT_FDCWD, o.at, 0, attributesOf(m))
+}
 
-	var attr unix.MountAttr
-	for option := range strings.SplitSeq(m.Options, ",") {
-		attr.Attr_set |= map[string]uint64{
-			"ro": unix.MOUNT_ATTR_RDONLY, "nosuid": unix.MOUNT_ATTR_NOSUID,
-			"nodev": unix.MOUNT_ATTR_NODEV, "noexec": unix.MOUNT_ATTR_NOEXEC,
-		}[option]
+// attributesOf returns the flags of a mount. A trial needs the same, because a user namespace cannot change most.
+func attributesOf(m *mountinfo.Info) *unix.MountAttr {
+	flags := map[string]uint64{
+		"ro": unix.MOUNT_ATTR_RDONLY, "nosuid": unix.MOUNT_ATTR_NOSUID, "nodev": unix.MOUNT_ATTR_NODEV,
+		"noexec": unix.MOUNT_ATTR_NOEXEC, "nosymfollow": unix.MOUNT_ATTR_NOSYMFOLLOW,
+		"noatime": unix.MOUNT_ATTR_NOATIME, "nodiratime": unix.MOUNT_ATTR_NODIRATIME,
 	}
-	return unix.MountSetattr(unix.AT_FDCWD, o.at, 0, &attr)
+	attr := &unix.MountAttr{Attr_clr: unix.MOUNT_ATTR__ATIME}
+	options := strings.Split(m.Options, ",")
+	for _, option := range options {
+		attr.Attr_set |= flags[option]
+	}
+	if !slices.Contains(options, "noatime") && !slices.Contains(options, "relatime") {
+		attr.Attr_set |= unix.MOUNT_ATTR_STRICTATIME
+	}
+	return attr
 }
 
 // mountOver mounts the overlay. Files that the restore would copy to upper get stubs first.

@@ -105,6 +105,13 @@ static int is_no_setting(int level, int option) {
 	       (level == SOL_SOCKET && (option == SO_BINDTODEVICE || option == SO_BINDTOIFINDEX || option == peer_pidfd));
 }
 
+// Before Linux 6.16, IP and packet sockets accept these options, which do nothing there.
+static int has_no_effect(int fd, int level, int option) {
+	if (level != SOL_SOCKET || (option != SO_PASSCRED && option != SO_PASSSEC)) return 0;
+	long family = get_int(fd, SOL_SOCKET, SO_DOMAIN);
+	return family != AF_UNIX && family != AF_NETLINK;
+}
+
 // Sets every option that this kernel has, each on its own socket.
 static void every_option(void) {
 	static struct { int kind, fd, level, option; long value; } set[2000];
@@ -115,7 +122,8 @@ static void every_option(void) {
 		int other = -1, fd = socket_of_kind(kind, &other);
 		for (int i = 0; i < 8 * 128; i++) {
 			int level = levels[i / 128], option = i % 128;
-			long first = is_no_setting(level, option) ? -1L << 32 : get_int(fd, level, option);
+			int skipped = is_no_setting(level, option) || has_no_effect(fd, level, option);
+			long first = skipped ? -1L << 32 : get_int(fd, level, option);
 			for (int j = 0; j < 5 && first != -1L << 32; j++) {
 				if (set_int(fd, level, option, values[j]) || get_int(fd, level, option) == first) continue;
 				set[count++] = (typeof(*set)){kind, fd, level, option, get_int(fd, level, option)};

@@ -176,7 +176,7 @@ func findUnmigratable(ends []uint32) (found []string, err error) {
 	for _, i := range all {
 		record(i.createdInside() && !i.migratable(), fmt.Sprintf("the interface %s (%s)", i.Name, i.Kind))
 		record(i.IsNIC && !slices.Contains(ends, i.Link), "the interface "+i.Name+" with a peer in another namespace")
-		record(i.IsNIC && i.Flags&unix.IFF_UP == 0, "the state down of the interface "+i.Name)
+		record(i.IsNIC && i.Flags&unix.IFF_UP == 0, "the interface "+i.Name+" set to down")
 		record(i.hasToken, "an IPv6 token on the interface "+i.Name)
 		if i.Kind == wireGuardKind {
 			obstacle, unread := wireGuardObstacle(i)

@@ -176,7 +176,7 @@ func (a *Agent) finishInit(ctx context.Context, s *store.Store, first state.Init
 		_, err = s.Commit(ctx, state.SetPolicy{Policy: cluster.NewPolicy()})
 	}
 	if err == nil { // an agent of a lower level stops at this entry
-		_, err = s.Commit(ctx, state.RaiseLevel{Level: cluster.OldestLevel})
+		_, err = s.Commit(ctx, state.RaiseLevel{Level: a.deps.Level})
 	}
 	if err != nil {
 		return fmt.Errorf("failed to commit the cluster's settings: %w", err)

@@ -18,7 +18,7 @@ const (
 	// OldestLevel is the level of release 0.1. It understands all that has no mark. Lower hosts are refused.
 	OldestLevel Level = 2
 	// CurrentLevel is the level of this build. The first addition after a release raises it by one.
-	CurrentLevel Level = 2
+	CurrentLevel Level = 3
 )
 
 // OrFirst returns l, or FirstLevel if l is not set.

@@ -139,13 +139,14 @@ func rules() []rule {
 		{"runtime", nil, "the contracts of a host are a leaf: they know nothing of the cluster"},
 		{"runtime/testenv/...", []string{"runtime/testenv"}, "the tests of every package may import it"},
 		{"runtime/sys/atomicfile", nil, everywhere},
+		{"runtime/sys/budget", nil, everywhere},
 		{"runtime/sys/formatversion/...", nil, everywhere},
 		{"runtime/sys/stall", nil, everywhere},
 		{"runtime/sys/wait", nil, everywhere},
 		{"runtime/sys/inherited", nil, onHosts},
 		{"runtime/sys/kernel", nil, onHosts},
 		{"runtime/sys/osthread", nil, onHosts},
-		{"runtime/sys/proc", nil, onHosts},
+		{"runtime/sys/proc", []string{"runtime/sys/budget"}, onHosts},
 		{"runtime/sys/socketpair", nil, onHosts},
 		{"runtime/sys/...", system, library},
 		{
@@ -381,12 +382,12 @@ func withinAny(pkg string, patterns []string) bool {
 // portableLeaves may be imported by every package. They import only each other.
 func portableLeaves() []string {
 	return []string{
-		"runtime/sys/atomicfile", "runtime/sys/compression", "runtime/sys/formatversion", "runtime/sys/stall",
-		"runtime/sys/wait",
+		"runtime/sys/atomicfile", "runtime/sys/budget", "runtime/sys/compression", "runtime/sys/formatversion",
+		"runtime/sys/stall", "runtime/sys/wait",
 	}
 }
 
-// hostLeaves may be imported by the packages that run on a host. They import nothing of ours, and need Linux.
+// hostLeaves may be imported by the packages that run on a host. They do not import each other, and need Linux.
 func hostLeaves() []string {
 	return []string{
 		"runtime/sys/inherited", "runtime/sys/kernel", "runtime/sys/osthread", "runtime/sys/proc",

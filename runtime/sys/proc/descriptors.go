@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 )
 
 // Targets of the links in /proc/PID/fd.
@@ -33,34 +35,55 @@ func (d Descriptor) IsPidfd() bool {
 	return d.Target == "anon_inode:[pidfd]" || strings.HasPrefix(d.Target, "pidfd:")
 }
 
-// Descriptors lists the open files of a process in ascending order. It leaves out those that are closed meanwhile.
-func Descriptors(pid int) (all []Descriptor, err error) {
+// descriptorCost is the memory of a Descriptor without its target, in bytes.
+const descriptorCost = 32
+
+// Descriptors is DescriptorsWithin a budget of its own.
+func Descriptors(pid int) ([]Descriptor, error) { return DescriptorsWithin(budget.New(), pid) }
+
+// DescriptorsWithin returns what EachDescriptor finds, and charges it to b.
+func DescriptorsWithin(b *budget.Budget, pid int) (all []Descriptor, err error) {
+	err = EachDescriptor(pid, func(d Descriptor) error {
+		all = append(all, d)
+		return b.Spend("the open files", descriptorCost+len(d.Target))
+	})
+	if err != nil {
+		return nil, err
+	}
+	return all, nil
+}
+
+// EachDescriptor calls use for the open files of a process in ascending order, until use returns an error. It leaves
+// out those that are closed meanwhile.
+func EachDescriptor(pid int, use func(Descriptor) error) error {
 	path := Path(pid, "fd")
 	dir, err := open(path, unix.O_DIRECTORY)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer unix.Close(dir)
 
-	names, err := listNames(dir, path)
-	if err != nil {
-		return nil, err
-	}
-
 	var buf [unix.PathMax]byte
-	for _, name := range names {
-		fd, _ := strconv.Atoi(name)
+	for name, err := range names(dir, path) {
+		if err != nil {
+			return err
+		}
+		d := Descriptor{Target: "/"}
+		d.FD, _ = strconv.Atoi(name)
 		switch size, err := unix.Readlinkat(dir, name, buf[:]); err {
 		case nil:
-			all = append(all, Descriptor{fd, string(buf[:size])})
+			d.Target = string(buf[:size])
 		case unix.ENAMETOOLONG:
-			all = append(all, Descriptor{fd, "/"})
 		case unix.ENOENT:
+			continue
 		default:
-			return nil, &fs.PathError{Op: "readlink", Path: path + "/" + name, Err: err}
+			return &fs.PathError{Op: "readlink", Path: path + "/" + name, Err: err}
+		}
+		if err := use(d); err != nil {
+			return err
 		}
 	}
-	return all, nil
+	return nil
 }
 
 // OwnLink returns the target of a descriptor of this process.

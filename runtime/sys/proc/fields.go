@@ -32,6 +32,13 @@ func FDInfo(pid, fd int) Fields {
 	return info
 }
 
+// FDInfoHead returns the start of FDInfo. It has every field but the lists of locks, epoll entries and watches, whose
+// length the process chooses.
+func FDInfoHead(pid, fd int) Fields {
+	head, _ := ReadHead(Path(pid, "fdinfo/"+strconv.Itoa(fd)), bufferSize)
+	return Fields(head)
+}
+
 // Meminfo returns a size from /proc/meminfo, such as MemAvailable, in bytes.
 func Meminfo(key string) (int64, error) {
 	info, err := ReadFields("/proc/meminfo")

@@ -3,10 +3,13 @@ package proc
 import (
 	"bytes"
 	"runtime"
+	"slices"
+	"strings"
 	"sync"
-	"unique"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 )
 
 // Layouts holds the mappings of several processes, by PID and in the kernel's order. A process that has exited has
@@ -16,20 +19,34 @@ type Layouts map[int][]*Mapping
 // maxReaders limits the cores that one container's processes can occupy in the agent.
 const maxReaders = 4
 
-// ReadLayouts reads /proc/PID/maps of the processes concurrently. The kernel needs about a microsecond per mapping, and
-// a server with many workers has 100,000, so callers should share the result.
-func ReadLayouts(pids []int) Layouts {
+// ReadLayouts is ReadLayoutsWithin no budget.
+func ReadLayouts(pids []int) Layouts { return ReadLayoutsWithin(nil, pids) }
+
+// ReadLayoutsWithin reads /proc/PID/maps of the processes concurrently, and charges the result to b. The kernel needs
+// about a microsecond per mapping, and a server with many workers has 100,000, so callers should share the result.
+func ReadLayoutsWithin(b *budget.Budget, pids []int) Layouts {
 	layouts := make(Layouts, len(pids))
-	known := knownMappings{}
+	known := newKnownMappings()
 	var mu sync.Mutex // guards layouts and known
 	Each(pids, func(pid int) {
-		buffer := textBuffers.Get().(*[]byte)
-		defer textBuffers.Put(buffer)
-		*buffer, _ = appendFile((*buffer)[:0], Path(pid, "maps")) // the process may have exited
+		var all []*Mapping
+		err := Lines(Path(pid, "maps"), func(line []byte) error {
+			mu.Lock()
+			m, cost := known.lookUp(bytes.TrimSuffix(line, []byte("\n")))
+			mu.Unlock()
+			if m != nil {
+				all = append(all, m)
+			}
+			return b.Spend("the memory mappings", cost)
+		})
+		b.Note(err)
+		if err != nil { // the process may have exited
+			all = nil
+		}
 
 		mu.Lock()
 		defer mu.Unlock()
-		layouts[pid] = known.parse(*buffer)
+		layouts[pid] = slices.Clone(all) // without spare capacity
 	})
 	return layouts
 }
@@ -47,37 +64,55 @@ func Each[P any](processes []P, read func(P)) {
 	_ = readers.Wait() // no call fails
 }
 
-var textBuffers = sync.Pool{New: func() any { return new([]byte) }}
+// The memory that a layout needs, in bytes.
+const (
+	pointerCost = 8
+	mappingCost = 80
+	textCost    = 64 // in addition to its length
+)
 
-// knownMappings holds the mappings that were parsed, by their line up to the name.
-type knownMappings map[string]*Mapping
+// maxKnown limits the mappings that are remembered for sharing. Unrelated processes have none in common.
+const maxKnown = 1 << 14
 
-// parse returns the mappings in the text of a maps file.
-func (k knownMappings) parse(text []byte) []*Mapping {
-	all := make([]*Mapping, 0, bytes.Count(text, []byte("\n")))
-	for line := range bytes.Lines(text) {
-		if m := k.lookUp(bytes.TrimSuffix(line, []byte("\n"))); m != nil {
-			all = append(all, m)
-		}
-	}
-	return all
+// knownMappings stores equal mappings and equal texts once. A name can have 4 KiB, which is far more than a mapping
+// costs its container.
+type knownMappings struct {
+	byHead map[string]*Mapping // by the line up to the name
+	texts  map[string]string
 }
 
-// lookUp returns nil for an invalid line. Equal names are stored once: a name can have 4 KiB, which is far more than a
-// mapping costs its container.
-func (k knownMappings) lookUp(line []byte) *Mapping {
+func newKnownMappings() knownMappings {
+	return knownMappings{byHead: map[string]*Mapping{}, texts: map[string]string{}}
+}
+
+// lookUp returns the mapping of a line, or nil for an invalid line, and the bytes that it adds to the layouts.
+func (k knownMappings) lookUp(line []byte) (_ *Mapping, cost int) {
 	head, name := cutName(line)
-	if m := k[string(head)]; m != nil && m.Name == string(name) {
-		return m
+	if m := k.byHead[string(head)]; m != nil && m.Name == string(name) {
+		return m, pointerCost
 	}
 	key := string(head)
 	m, ok := ParseMapping(key)
 	if !ok {
-		return nil
+		return nil, 0
 	}
-	m.Name = unique.Make(string(name)).Value()
-	k[key] = &m
-	return &m
+
+	m.Name = string(name)
+	cost = pointerCost + mappingCost
+	for _, text := range []*string{&m.Permissions, &m.Device, &m.Inode, &m.Name} {
+		stored, known := k.texts[*text]
+		if !known {
+			stored = strings.Clone(*text)
+			k.texts[stored] = stored
+			cost += textCost + len(stored)
+		}
+		*text = stored
+	}
+	if len(k.byHead) == maxKnown {
+		clear(k.byHead)
+	}
+	k.byHead[key] = &m
+	return &m, cost
 }
 
 // cutName divides a line of a maps file after its five fixed fields.

@@ -2,13 +2,22 @@ package proc
 
 import (
 	"os"
+	"strings"
 	"testing"
 )
 
 func TestEqualMappingsAreParsedOnce(t *testing.T) {
-	known := knownMappings{}
-	first := known.parse([]byte("a0-b0 r--p 10 08:1f 7    /a  b\nb0-c0 rw-p 00 00:00 0 \ninvalid\n"))
-	second := known.parse([]byte("a0-b0 r--p 10 08:1f 7    /a  b (deleted)\nb0-c0 rw-p 00 00:00 0 \n"))
+	known := newKnownMappings()
+	parse := func(text string) (all []*Mapping) {
+		for line := range strings.SplitSeq(text, "\n") {
+			if m, _ := known.lookUp([]byte(line)); m != nil {
+				all = append(all, m)
+			}
+		}
+		return all
+	}
+	first := parse("a0-b0 r--p 10 08:1f 7    /a  b\nb0-c0 rw-p 00 00:00 0 \ninvalid\n")
+	second := parse("a0-b0 r--p 10 08:1f 7    /a  b (deleted)\nb0-c0 rw-p 00 00:00 0 \n")
 	if len(first) != 2 || len(second) != 2 {
 		t.Fatalf("got %d and %d mappings, want two each", len(first), len(second))
 	}

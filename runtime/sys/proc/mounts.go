@@ -1,8 +1,8 @@
 package proc
 
 import (
+	"bufio"
 	"bytes"
-	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -10,6 +10,8 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 )
 
 // Mount is a mount in the mount namespace of a process.
@@ -18,17 +20,48 @@ type Mount struct {
 	pid int
 }
 
-// Mounts returns the mounts of a process. Those of a process in a chroot are incomplete, and relative to the chroot.
-func Mounts(pid int) (mounts []Mount, err error) {
-	b, err := ReadFile(Path(pid, "mountinfo"))
-	infos, invalid := mountinfo.GetMountsFromReader(bytes.NewReader(b), nil)
-	if err := cmp.Or(err, invalid); err != nil {
+const (
+	maxMountTable = 4 << 20 // bytes of one mountinfo file: about 20,000 usual mounts
+	mountCost     = 224     // bytes of a Mount without its line
+)
+
+// Mounts is MountsWithin a budget of its own.
+func Mounts(pid int) ([]Mount, error) { return MountsWithin(budget.New(), pid) }
+
+// MountsWithin returns the mounts of a process, and charges them to b. Those of a process in a chroot are incomplete,
+// and relative to the chroot.
+func MountsWithin(b *budget.Budget, pid int) (mounts []Mount, err error) {
+	infos, err := readMountTable(b, pid)
+	if err != nil {
+		b.Note(err)
 		return nil, fmt.Errorf("failed to read the mounts of process %s: %w", Guest(pid), err)
 	}
 	for _, info := range infos {
 		mounts = append(mounts, Mount{info, pid})
 	}
 	return mounts, nil
+}
+
+func readMountTable(b *budget.Budget, pid int) ([]*mountinfo.Info, error) {
+	if err := b.Spend("the mounts", 0); err != nil {
+		return nil, err
+	}
+	text, err := appendHead(nil, Path(pid, "mountinfo"), maxMountTable+1)
+	if err != nil {
+		return nil, err
+	}
+	if len(text) > maxMountTable {
+		return nil, budget.Exceeded("the mounts of one mount namespace", maxMountTable)
+	}
+	if err := b.Spend("the mounts", len(text)+mountCost*bytes.Count(text, []byte("\n"))); err != nil {
+		return nil, err
+	}
+
+	infos, err := mountinfo.GetMountsFromReader(bytes.NewReader(text), nil)
+	if errors.Is(err, bufio.ErrTooLong) {
+		return nil, budget.Exceeded("the paths of one mount", bufio.MaxScanTokenSize)
+	}
+	return infos, err
 }
 
 // Device returns the device number in the kernel's internal encoding, which fdinfo and CRIU's images use.

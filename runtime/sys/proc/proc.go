@@ -2,6 +2,9 @@
 // mappings and mounts. It changes nothing. It avoids system calls and allocations, because a migration reads these
 // files for every thread of a frozen container.
 //
+// A process chooses the size of many of these files. Each function therefore streams, or has a limit and fails with
+// budget.ErrExceeded.
+//
 // The one rule for callers: a process can exit at any moment. A function without an error result then returns an empty
 // value.
 package proc

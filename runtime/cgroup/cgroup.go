@@ -99,7 +99,8 @@ func New(c Config) (*Manager, error) {
 func (m *Manager) Path(id int) string { return "/" + m.parent + "/" + strconv.Itoa(id) }
 
 // Create creates the cgroup in every hierarchy, sets its limits and delegates it to uid:uid. If the cgroup exists,
-// Create updates it. On error, a newly created cgroup is removed.
+// Create updates it. On error, a newly created cgroup is removed. On cgroup v1, only Update limits the socket buffers,
+// because a restore can need more for the same queues than their source did.
 func (m *Manager) Create(id int, l runtime.Limits, uid uint32) (err error) {
 	path := m.Path(id)
 	isNew := !m.tree.Exists(path)
@@ -113,6 +114,9 @@ func (m *Manager) Create(id int, l runtime.Limits, uid uint32) (err error) {
 	}
 	if err := m.setLimits(id, l); err != nil {
 		return fmt.Errorf("cannot set the limits of cgroup %s: %w", path, err)
+	}
+	if err := m.limitSockets(path, 0); err != nil {
+		return err
 	}
 	if m.created != nil {
 		m.created()
@@ -130,7 +134,7 @@ func (m *Manager) Update(id int, l runtime.Limits) error {
 	if err := m.setLimits(id, l); err != nil {
 		return fmt.Errorf("cannot change the limits of cgroup %s: %w", path, err)
 	}
-	return nil
+	return m.limitSockets(path, l.RAM/socketShare)
 }
 
 func (m *Manager) setLimits(id int, l runtime.Limits) error {

@@ -66,3 +66,29 @@ func TestStatesOfSocketsThatWouldBeLostAreRefused(t *testing.T) {
 		t.Log(found)
 	}
 }
+
+func TestSocketBuffersAreLimitedOnCgroupV1(t *testing.T) {
+	if _, err := os.Stat("/sys/fs/cgroup/memory/memory.kmem.tcp.limit_in_bytes"); err != nil {
+		t.Skip("the host has cgroup v2")
+	}
+	h, s := newHost(t)
+	read := func(file string) int64 {
+		n, err := strconv.ParseInt(h.run("cat /sys/fs/cgroup/memory/memory.kmem.tcp."+file), 10, 64)
+		must(t, err)
+		return n
+	}
+	s.Limits.RAM = 32 << 20
+	h.enterState(s, "full-queues")
+	must(t, h.Suspender.Suspend(t.Context(), s))
+	must(t, h.Lifecycle.Start(t.Context(), s))
+	if used, limit := read("usage_in_bytes"), read("limit_in_bytes"); used < 8<<20 || limit > s.Limits.RAM {
+		t.Errorf("after a restore, %d of %d bytes are used", used, limit)
+	}
+	h.checkStateAfterRestores(s)
+
+	s.Limits.RAM = 48 << 20
+	must(t, h.Updater.Update(s.ID, s.Limits))
+	if limit := read("limit_in_bytes"); limit != s.Limits.RAM/2 {
+		t.Errorf("after a resize, the limit is %d", limit)
+	}
+}

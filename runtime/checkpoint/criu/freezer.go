@@ -36,7 +36,7 @@ const (
 // freezeAfterRestore makes CRIU freeze the restored processes before it detaches. It is idempotent, because a restore
 // may be retried.
 func freezeAfterRestore(ct runtime.Checkpoint, images string) error {
-	change := stripFreezerOwner
+	change := editV1Properties
 	if checkpoint.Unified(ct) {
 		change = withFreezer
 		dir := filepath.Join(yardOf(images), freezerName, freezerGroup)
@@ -60,19 +60,25 @@ func freezeAfterRestore(ct runtime.Checkpoint, images string) error {
 	return nil
 }
 
-// stripFreezerOwner reduces the entry of a v1 freezer to the state FROZEN. CRIU 4.2 adds an owner and a mode from
-// uninitialized memory. If it cannot apply them, it skips the freeze and lets the processes run.
-func stripFreezerOwner(message imagefile.Message) imagefile.Message {
+// editV1Properties replaces two properties of the container's own v1 cgroups:
+//   - It reduces the freezer's to the state FROZEN. CRIU 4.2 adds an owner and a mode from uninitialized memory. If it
+//     cannot apply them, it skips the freeze and lets the processes run.
+//   - It lifts the limit of the socket buffers, which the kernel would refuse if the restored queues exceed it. The
+//     host sets that limit afterwards.
+func editV1Properties(message imagefile.Message) imagefile.Message {
 	const controllers, dirs, properties = 2, 2, 3
-	name := imagefile.BytesField(1, freezerFile)
+	values := map[string]string{freezerFile: "FROZEN", "memory.kmem.tcp.limit_in_bytes": "-1"}
+	edit := func(property imagefile.Message) imagefile.Message {
+		for file, value := range values {
+			if name := imagefile.BytesField(1, file); bytes.HasPrefix(property, name) {
+				return slices.Concat(name, imagefile.BytesField(2, value))
+			}
+		}
+		return property
+	}
 	return message.Within(controllers, func(controller imagefile.Message) imagefile.Message {
 		return controller.Within(dirs, func(dir imagefile.Message) imagefile.Message {
-			return dir.Within(properties, func(property imagefile.Message) imagefile.Message {
-				if !bytes.HasPrefix(property, name) {
-					return property
-				}
-				return slices.Concat(name, imagefile.BytesField(2, "FROZEN"))
-			})
+			return dir.Within(properties, edit)
 		})
 	})
 }

@@ -376,3 +376,23 @@ static void refused_sockets(void) {
 	for (int i = 0; i < 5; i++) send_descriptor(kept[i]);
 	await_checkpoints();
 }
+
+// The senders fill their queues until the kernel refuses. Without a limit, that takes about 90 MiB.
+static void full_queues(void) {
+	enum { connections = 24 };
+	static char chunk[1 << 16];
+	int listener = listening(ip("127.0.0.1", 0)), receivers[connections];
+	long queued[connections] = {0}, all = 0, n;
+	for (int i = 0; i < connections; i++) {
+		int sender = at_ip(connect, socket(AF_INET, SOCK_STREAM, 0), name_of(listener));
+		receivers[i] = accept(listener, NULL, NULL);
+		while ((n = send(sender, chunk, sizeof chunk, MSG_DONTWAIT)) > 0) queued[i] += n;
+		all += queued[i];
+	}
+	CHECK(all > 8 << 20 && all < 24 << 20);
+	await_checkpoints();
+	for (int i = 0; i < connections; i++) {
+		while (queued[i] > 0 && (n = read(receivers[i], chunk, sizeof chunk)) > 0) queued[i] -= n;
+		CHECK(queued[i] == 0);
+	}
+}

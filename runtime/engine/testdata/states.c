@@ -564,6 +564,7 @@ int main(int argc, char **argv) {
 	if (!strcmp(argv[1], "grown-mapping")) grown_mapping();
 	if (!strcmp(argv[1], "costly")) costly();
 	if (!strcmp(argv[1], "kept-sockets")) kept_sockets();
+	if (!strcmp(argv[1], "full-queues")) full_queues();
 	if (!strcmp(argv[1], "refused-sockets")) refused_sockets();
 	if (!strcmp(argv[1], "tmpfs")) in_tmpfs();
 	if (!strcmp(argv[1], "listing")) listing();

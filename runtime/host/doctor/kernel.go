@@ -149,6 +149,7 @@ func limits() []limit {
 		},
 		{"kernel.keys.maxkeys", 20000, "many containers: each service has a session keyring"},
 		{"kernel.keys.maxbytes", 2000000, "many containers: each service has a session keyring"},
+		{"fs.aio-max-nr", 2147483647, "databases: one container can use up the default of 65536 AIO events"},
 		{"fs.pipe-max-size", 4194304, "post-copy migration from this host"},
 		{"fs.pipe-user-pages-soft", 0, "post-copy migration from this host"},
 		{"net.ipv4.neigh.default.gc_thresh2", 65536, neighbors},

@@ -12,11 +12,34 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// textFunc generates a file for a process, and returns the CTID of that process, or 0 for one of the host.
-type textFunc func(path string, pid int) (text string, container int)
+// server holds what all files share.
+type server struct {
+	// text generates a file for a process, and returns the CTID of that process, or 0 for one of the host.
+	text    func(path string, pid int) (text string, container int)
+	find    func(pid int) (container int, err error)
+	budgets budgets
+	texts   quota // bytes that are cached for partial reads
+	handles quota // open files
+}
+
+// What the server keeps for one container.
+const (
+	maxCached  = 4 << 20
+	maxHandles = 1 << 16
+)
+
+func newServer(source Source) *server {
+	cpus := func(id int) int { return len(source.CPUStats(id).CPUTimes) }
+	return &server{
+		find:    source.Find,
+		budgets: budgets{cpus: cpus, of: map[int]*account{}},
+		texts:   quota{limit: maxCached, used: map[int]int{}},
+		handles: quota{limit: maxHandles, used: map[int]int{}},
+	}
+}
 
 // buildTree creates the directories and files.
-func buildTree(ctx context.Context, root *fs.Inode, quota *cacheQuota, text textFunc) {
+func buildTree(ctx context.Context, root *fs.Inode, s *server) {
 	for path := range files {
 		in := root
 		dir, name := filepath.Split(path)
@@ -26,7 +49,7 @@ func buildTree(ctx context.Context, root *fs.Inode, quota *cacheQuota, text text
 			}
 			in = in.GetChild(part)
 		}
-		f := &file{quota: quota, path: path, text: text}
+		f := &file{server: s, path: path}
 		in.AddChild(name, in.NewPersistentInode(ctx, f, fs.StableAttr{Mode: unix.S_IFREG}), false)
 	}
 }
@@ -42,9 +65,8 @@ const (
 // file is a file that all containers share.
 type file struct {
 	fs.Inode
-	quota *cacheQuota
-	path  string
-	text  textFunc
+	*server
+	path string
 }
 
 func (f *file) Getattr(_ context.Context, _ fs.FileHandle, out *fuse.AttrOut) syscall.Errno {
@@ -54,13 +76,25 @@ func (f *file) Getattr(_ context.Context, _ fs.FileHandle, out *fuse.AttrOut) sy
 	return 0
 }
 
-func (f *file) Open(context.Context, uint32) (fs.FileHandle, uint32, syscall.Errno) {
-	return &handle{file: f}, fuse.FOPEN_DIRECT_IO | fuse.FOPEN_NOFLUSH, 0
+func (f *file) Open(ctx context.Context, _ uint32) (fs.FileHandle, uint32, syscall.Errno) {
+	o := &handle{file: f}
+	f.budgets.spend(func() int {
+		if caller, known := fuse.FromContext(ctx); known {
+			o.opener, _ = f.find(int(caller.Pid)) // 0 for a process of the host
+		}
+		return o.opener
+	})
+	if !f.handles.change(o.opener, 1) {
+		return nil, 0, unix.ENFILE
+	}
+	o.container = o.opener
+	return o, fuse.FOPEN_DIRECT_IO | fuse.FOPEN_NOFLUSH, 0
 }
 
 // handle is an open file. Its text is regenerated on each read at offset 0.
 type handle struct {
 	*file
+	opener int // whose quota has the handle
 
 	mu        sync.Mutex
 	cached    string // empty: not cached
@@ -68,16 +102,27 @@ type handle struct {
 }
 
 func (o *handle) Read(ctx context.Context, dest []byte, off int64) (fuse.ReadResult, syscall.Errno) {
+	var length int
+	o.budgets.spend(func() int {
+		text, container := o.textFor(ctx, off)
+		length = copy(dest, textAt(text, off, len(dest)))
+		return container
+	})
+	return fuse.ReadResultData(dest[:length]), 0
+}
+
+// textFor returns the whole text for a read at an offset, and the container that it was generated for.
+func (o *handle) textFor(ctx context.Context, off int64) (text string, container int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	text := o.cached
+	text = o.cached
 	needsText := off == 0 || text == ""
 	if caller, known := fuse.FromContext(ctx); known && needsText {
 		o.cache("")
 		text, o.container = o.text(o.path, int(caller.Pid))
 		o.cache(text)
 	}
-	return fuse.ReadResultData([]byte(textAt(text, off, len(dest)))), 0
+	return text, o.container
 }
 
 // textAt returns the part of text at an offset. The end of the text also appears tailSize bytes before the end of the
@@ -94,37 +139,38 @@ func (o *handle) Release(context.Context) syscall.Errno {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.cache("")
+	o.handles.change(o.opener, -1)
 	return 0
 }
 
 func (o *handle) cache(text string) {
-	if !o.quota.change(o.container, len(text)-len(o.cached)) {
-		o.quota.change(o.container, -len(o.cached))
+	if !o.texts.change(o.container, len(text)-len(o.cached)) {
+		o.texts.change(o.container, -len(o.cached))
 		text = ""
 	}
 	o.cached = text
 }
 
-// cacheQuota limits the text that is cached for partial reads, because a container can open any number of files.
-type cacheQuota struct {
-	mu    sync.Mutex
-	bytes map[int]int // by CTID
+// quota limits an amount for each container.
+type quota struct {
+	limit int
+
+	mu   sync.Mutex
+	used map[int]int // by CTID
 }
 
-const maxCached = 4 << 20
-
-// change adjusts a container's cached bytes and reports whether the quota allows it.
-func (k *cacheQuota) change(container, by int) bool {
+// change adjusts the amount of a container and reports whether the quota allows it.
+func (k *quota) change(container, by int) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	now := k.bytes[container] + by
+	now := k.used[container] + by
 	switch {
-	case by > 0 && now > maxCached:
+	case by > 0 && now > k.limit:
 		return false
 	case now == 0:
-		delete(k.bytes, container)
+		delete(k.used, container)
 	default:
-		k.bytes[container] = now
+		k.used[container] = now
 	}
 	return true
 }

@@ -46,13 +46,15 @@ type loads struct {
 func (ls *loads) read(id int) load {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	if ls.of[id] == nil {
+	l := ls.of[id]
+	if l == nil {
+		l = &load{read: time.Now()}
+		ls.of[id] = l // so that concurrent readers do not each visit all threads
 		ls.mu.Unlock()
 		n, _ := ls.tasks(id)
 		ls.mu.Lock()
-		ls.of[id] = &load{now: n}
+		l.now = n
 	}
-	l := ls.of[id]
 	l.read = time.Now()
 	return *l
 }

@@ -148,8 +148,8 @@ func TestPartsOfAFile(t *testing.T) {
 }
 
 func TestTextsTakeBoundedMemory(t *testing.T) {
-	k := &cacheQuota{bytes: map[int]int{}}
-	f := &file{quota: k}
+	f := &file{server: newServer(noContainers{})}
+	k := &f.texts
 	greedy, other := []*handle{}, &handle{file: f, container: 102}
 	for range 2 * maxCached / mib {
 		o := &handle{file: f, container: 101}
@@ -157,13 +157,13 @@ func TestTextsTakeBoundedMemory(t *testing.T) {
 		greedy = append(greedy, o)
 	}
 	other.cache("text")
-	if k.bytes[101] != maxCached || other.cached == "" {
-		t.Errorf("%v bytes are kept, for another one %q", k.bytes, other.cached)
+	if k.used[101] != maxCached || other.cached == "" {
+		t.Errorf("%v bytes are kept, for another one %q", k.used, other.cached)
 	}
 	for _, o := range append(greedy, other) {
 		o.Release(t.Context())
 	}
-	if len(k.bytes) != 0 {
-		t.Errorf("when all are closed %v are kept", k.bytes)
+	if len(k.used) != 0 {
+		t.Errorf("when all are closed %v are kept", k.used)
 	}
 }

@@ -71,7 +71,8 @@ const maxRead = 16 << 10
 func Serve(dir string, source Source) error {
 	all := &loads{tasks: source.Tasks, of: map[int]*load{}}
 	var recent recentMeminfo
-	text := func(path string, pid int) (string, int) {
+	s := newServer(source)
+	s.text = func(path string, pid int) (string, int) {
 		id, err := source.Find(pid)
 		generate := func() string {
 			host, _ := proc.ReadText(path) // empty if the kernel lacks the file
@@ -91,12 +92,10 @@ func Serve(dir string, source Source) error {
 	nodes := fs.NewNodeFS(root, &fs.Options{
 		// 32-bit programs cannot handle large inode numbers
 		EntryTimeout: &unchanged, AttrTimeout: &unchanged, FirstAutomaticIno: 2,
-		OnAdd: func(ctx context.Context) {
-			buildTree(ctx, root, &cacheQuota{bytes: map[int]int{}}, text)
-		},
+		OnAdd: func(ctx context.Context) { buildTree(ctx, root, s) },
 	})
 	name := strings.TrimPrefix(runtime.ProcFSType, "fuse.")
-	server, err := fuse.NewServer(uncached{nodes, source}, dir, &fuse.MountOptions{
+	mounted, err := fuse.NewServer(uncached{nodes, s}, dir, &fuse.MountOptions{
 		AllowOther: true, FsName: name, Name: name, DisableXAttrs: true, MaxWrite: maxRead,
 		DisableSplice: true, // or go-fuse prepares a pipe for each answer, although the text is in memory
 		// Unless the file system is read-only, each read makes the kernel ask for the access time again.
@@ -106,7 +105,7 @@ func Serve(dir string, source Source) error {
 		return fmt.Errorf("failed to mount procfs on %s: %w", dir, err)
 	}
 	go all.run(context.Background())
-	server.Serve()
+	mounted.Serve()
 	return nil
 }
 
@@ -115,14 +114,19 @@ func Serve(dir string, source Source) error {
 // to find a build id and would be killed by a refusal, so it gets zeros.
 type uncached struct {
 	fuse.RawFileSystem
-	source Source
+	server *server
 }
 
 func (u uncached) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
 	if in.ReadFlags&fuse.READ_LOCKOWNER != 0 { // set only for a direct read
 		return u.RawFileSystem.Read(cancel, in, buf)
 	}
-	if _, err := u.source.Find(int(in.Pid)); err == nil {
+	var container int
+	u.server.budgets.spend(func() int {
+		container, _ = u.server.find(int(in.Pid)) // 0 for a process of the host
+		return container
+	})
+	if container != 0 {
 		return nil, fuse.EINVAL
 	}
 	return fuse.ReadResultData(make([]byte, in.Size)), fuse.OK

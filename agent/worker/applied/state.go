@@ -69,17 +69,35 @@ type Backoff struct {
 	Delay   time.Duration `json:"delay,omitempty"`   // after the last exit; 0: there was none
 	Due     time.Duration `json:"due,omitempty"`     // when the delay ends; 0: the current run has not ended
 	Clean   bool          `json:"clean,omitempty"`   // the run ended without a failure
+	Reboot  bool          `json:"reboot,omitempty"`  // the run ended with a reboot from inside
+	Reboots int           `json:"reboots,omitempty"` // from inside, since the back-off began
 }
 
 // Ended returns the back-off after the current run has ended at now. first is the shortest delay.
 func (b Backoff) Ended(now, first time.Duration, clean bool) Backoff {
 	if now-b.Started >= maxBackoff*first {
-		b.Delay = 0
+		b = Backoff{Started: b.Started}
 	}
 	b.Delay = min(max(2*b.Delay, first), maxBackoff*first)
 	b.Due = now + b.Delay
 	b.Clean = clean
+	b.Reboot = false
 	return b
+}
+
+// promptReboots is the number of reboots in a row that have no delay. The set-up of a guest may need several.
+const promptReboots = 3
+
+// Rebooted is Ended for a run that has ended with a reboot from inside.
+func (b Backoff) Rebooted(now, first time.Duration) Backoff {
+	next := b.Ended(now, first, true)
+	next.Reboot = true
+	next.Reboots++
+	if next.Reboots <= promptReboots {
+		next.Delay = min(b.Delay, next.Delay)
+		next.Due = now
+	}
+	return next
 }
 
 // Unreported describes a start without a leader, until it is reported. The zero value is no such start.

@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -59,11 +60,11 @@ func (lr LeaderlessRestart) restart(ctx context.Context, s *state.State, c *clus
 		if err := lr.Boot.gather(ctx, &e); err != nil || !lr.Boot.leaderless() {
 			return err
 		}
-		if how.Fault != "" {
+		if how.Fault != "" && a.Detail != "" { // a reboot has no detail, and does not count
 			how.Earlier++
 		}
 		how.Pending = true
-		how.Fault = a.Detail
+		how.Fault = cmp.Or(a.Detail, how.Fault)
 		lr.Boot.begin()
 		return lr.Boot.launchIfSafe(ctx, e, c, l, how)
 	}

@@ -11,14 +11,15 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// backoffAfterStart returns the back-off for a start that ended at now with the outcome done. A restart by policy keeps
-// the delay, and is retried if it fails. Any other start begins anew.
+// backoffAfterStart returns the back-off for a start that ended at now with the outcome done. A restart by policy or
+// after a reboot keeps the delay, and is retried if it fails. Any other start begins anew.
 func backoffAfterStart(before, done applied.State, now, first time.Duration) applied.Backoff {
 	b := applied.Backoff{Started: now}
 	if before.Backoff.Due == 0 || before.Generation != done.Generation || before.Epoch != done.Epoch {
 		return b
 	}
 	b.Delay = before.Backoff.Delay
+	b.Reboots = before.Backoff.Reboots
 	if done.Failed != "" && done.Fault == "" {
 		return b.Ended(now, first, false)
 	}
@@ -30,11 +31,14 @@ func backoffAfterStart(before, done applied.State, now, first time.Duration) app
 func afterExit(c *cluster.Container, l observedState) action {
 	b := l.Applied.Backoff
 	why := l.Applied.Failed
+	ends := !b.Reboot && !c.Restart.Restarts(b.Clean)
 	switch {
-	case !c.Restart.Restarts(b.Clean) && b.Clean:
+	case ends && b.Clean:
 		return action{Do: doHalt, State: cluster.Stopped, Detail: why}
-	case !c.Restart.Restarts(b.Clean):
+	case ends:
 		return report(c, cluster.Failed, why)
+	case l.Uptime >= b.Due && b.Reboot:
+		return action{Do: doStart}
 	case l.Uptime >= b.Due:
 		return action{Do: doStart, Detail: "restarted by its restart policy: " + why}
 	}

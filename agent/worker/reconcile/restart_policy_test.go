@@ -122,3 +122,29 @@ func TestFailedResumeBacksOff(t *testing.T) {
 	h.Act("web", "start", api.ActionRequest{})
 	h.WaitForState("web", cluster.Running, 0)
 }
+
+// The delay of these agents is an hour.
+func TestRebootLoopBacksOff(t *testing.T) {
+	t.Parallel()
+	h, c := agenttest.OneHost(t)
+	setRestart(h, "web", cluster.RestartNo)
+	h.Engine.With(func(e *agenttest.Engine) { e.ExitReason = runtime.Rebooted })
+	for range 2 { // a requested start begins anew
+		for range 3 {
+			starts := h.Engine.StartCount()
+			h.Engine.Exit(c.ID)
+			agenttest.Eventually(t, "it is started again", func() error {
+				if h.Engine.StartCount() == starts || !h.Engine.Runs(c.ID) {
+					return errors.New("it does not run")
+				}
+				return nil
+			})
+			h.WaitForState("web", cluster.Running, 0)
+		}
+		h.Engine.Exit(c.ID)
+		if c = h.WaitForState("web", cluster.Failed, 0); !strings.Contains(c.Detail, "1h0m0s: it was rebooted") {
+			t.Errorf("its detail is %q", c.Detail)
+		}
+		h.Act("web", "start", api.ActionRequest{})
+	}
+}

@@ -53,3 +53,36 @@ func TestRestartPolicy(t *testing.T) {
 		}
 	}
 }
+
+// A guest cannot end its back-off by alternating between reboots and crashes.
+func TestRebootsShareTheBackoff(t *testing.T) {
+	const s = time.Second
+	var b applied.Backoff
+	var now time.Duration
+	for i, run := range []struct {
+		length, want time.Duration
+		crash        bool
+	}{
+		{s, 0, false},
+		{s, s, true},
+		{s, 0, false},
+		{s, 0, false},
+		{s, 2 * s, false},
+		{s, 4 * s, true},
+		{s, 8 * s, false},
+		{60 * s, 0, false},
+		{s, 2 * s, true},
+	} {
+		now += run.length
+		if run.crash {
+			b = b.Ended(now, s, false)
+		} else {
+			b = b.Rebooted(now, s)
+		}
+		if b.Due-now != run.want || b.Reboot == run.crash {
+			t.Errorf("run %d ends with %+v at %s, want a delay of %s", i, b, now, run.want)
+		}
+		now = b.Due
+		b = backoffAfterStart(applied.State{Backoff: b}, applied.State{}, now, s)
+	}
+}

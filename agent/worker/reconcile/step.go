@@ -462,8 +462,8 @@ func (rc *Reconciler) startOnBoot(ctx context.Context, c *cluster.Container) err
 	return err
 }
 
-// handleExit tears down a container whose init exited, and records why. A container that rebooted is started again.
-// For any other, the restart policy decides.
+// handleExit tears down a container whose init exited, and records why. A container that rebooted is started again,
+// after a delay if it keeps rebooting. For any other, the restart policy decides.
 func (rc *Reconciler) handleExit(ctx context.Context, c *cluster.Container) error {
 	end := rc.exits.take(ctx, c.ID)
 	if end == "" || end == runtime.Finished {
@@ -480,7 +480,8 @@ func (rc *Reconciler) handleExit(ctx context.Context, c *cluster.Container) erro
 	a := rc.Applied.Get(c.ID).State
 	if end == runtime.Rebooted {
 		rc.Log.Info("a container rebooted", "container", c.ID)
-		a.Epoch--
+		a.Failed = "it was rebooted from inside"
+		a.Backoff = a.Backoff.Rebooted(uptime(), rc.Timing.Restart)
 		return rc.Applied.Record(c.ID, a)
 	}
 	a.Failed = describeExit(c.Name, end, len(rc.Store.State().ApplicationOf(c).Args()) > 0, oomKilled)

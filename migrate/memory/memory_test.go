@@ -318,7 +318,7 @@ func TestNewPagesMoveNothing(t *testing.T) {
 	s.Begin(&wire, false)
 	must(t, c.round(s))
 	must(t, store.Receive(&wire, false))
-	before := maps.Clone(store.files[space].slots.regions)
+	before := maps.Clone(store.files[space].slots.leaves)
 	for _, at := range []uint64{1001, 1003, 5001, 9001} {
 		c[space][at] = page(7, byte(at))
 	}
@@ -332,7 +332,7 @@ func TestNewPagesMoveNothing(t *testing.T) {
 	c.same(t, dir)
 	moved := 0
 	store.files[space].slots.all(func(page uint64, at uint32) {
-		if r := before[page/regionPages]; r != nil && r[page%regionPages] != 0 && r[page%regionPages] != at {
+		if r := before[page/leafPages]; r != nil && r[page%leafPages] != 0 && r[page%leafPages] != at {
 			moved++
 		}
 	})
@@ -421,10 +421,10 @@ func TestInvalidStream(t *testing.T) {
 // all calls f for every page that has a value, in ascending order.
 func (t *table[V]) all(f func(page uint64, v V)) {
 	var none V
-	for _, at := range slices.Sorted(maps.Keys(t.regions)) {
-		for i, v := range t.regions[at] {
+	for _, at := range slices.Sorted(maps.Keys(t.leaves)) {
+		for i, v := range t.leaves[at] {
 			if v != none {
-				f(at*regionPages+uint64(i), v)
+				f(at*leafPages+uint64(i), v)
 			}
 		}
 	}

@@ -7,7 +7,7 @@ import "github.com/zeebo/xxh3"
 const (
 	partSize = 1024
 	allParts = 1<<(PageSize/partSize) - 1
-	maxParts = 4096 // regions, with 16 KiB of hashes each; further memory is sent as whole pages
+	maxParts = 10_000 // leaves, with 1 KiB of hashes each; further memory is sent as whole pages
 )
 
 // partHashes are the hashes of the target's version of a page. The zero value means unknown.
@@ -16,7 +16,7 @@ type partHashes [PageSize / partSize]uint64
 // parts holds the partHashes of the pages that were sent.
 type parts struct {
 	of     map[Space]*table[partHashes]
-	left   int // regions that may still be added
+	left   int // leaves that may still be added
 	picked []byte
 }
 

@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
-	"slices"
 	"unsafe"
 )
 
@@ -185,7 +183,7 @@ func (p *pass) finish() error {
 		return nil
 	}
 	for space, f := range p.files {
-		for _, region := range slices.Sorted(maps.Keys(f.slots.regions)) {
+		for _, region := range f.slots.regions() {
 			if !p.stage.wants(space, f, region) {
 				continue
 			}
@@ -243,15 +241,15 @@ func appendSlotRun(list []slotRun, e slotRun) []slotRun {
 	return append(list, e)
 }
 
-// allocate appends slots for new pages of one region and returns the first.
+// allocate appends slots for consecutive new pages and returns the first.
 func (p *pass) allocate(page uint64, n uint32) (uint32, error) {
 	f := p.file
 	cost := int64(n) * PageSize
 	if f.end > maxSlot-n {
 		return 0, fmt.Errorf("%w: a space has too many pages", ErrProtocol)
 	}
-	if f.slots.regions[page/regionPages] == nil {
-		cost += int64(unsafe.Sizeof([regionPages]uint32{}))
+	if f.slots.from(page) == nil {
+		cost += int64(unsafe.Sizeof([leafPages]uint32{}))
 	}
 	if err := p.charge(cost); err != nil {
 		return 0, err

@@ -21,19 +21,20 @@ import (
 // Reader reads the memory of running processes for one migration. With write tracking, later rounds and the last pass
 // read only the private pages that have changed.
 type Reader struct {
-	tracer     Tracer // nil without write tracking
-	canProtect bool
-	softDirty  bool
-	rounds     int
-	processes  map[Space]*running
-	segments   map[Space]*segment // those that are mapped
+	tracer      Tracer // nil without write tracking
+	canProtect  bool
+	softDirty   bool
+	skipsUnused bool // see proc.CanSkipUnused
+	rounds      int
+	processes   map[Space]*running
+	segments    map[Space]*segment // those that are mapped
 }
 
 // NewReader returns a new Reader. With a tracer, it tracks writes where the kernel supports that, and must be closed.
 func NewReader(tracer Tracer) *Reader {
 	return &Reader{
 		tracer: tracer, canProtect: tracer != nil && canProtect(), softDirty: tracer != nil && hasSoftDirty(),
-		segments: map[Space]*segment{},
+		skipsUnused: proc.CanSkipUnused(), segments: map[Space]*segment{},
 	}
 }
 
@@ -111,6 +112,9 @@ func (r *Reader) find(pids []int) (all []*running, err error) {
 		}
 		p.size = size
 		p.regions = regionsOf(layouts[pid])
+		if !r.skipsUnused && p.isSparse() {
+			p.leaveToDump()
+		}
 		found[p.space] = p
 		all = append(all, p)
 	}
@@ -121,6 +125,25 @@ func (r *Reader) find(pids []int) (all []*running, err error) {
 	}
 	r.processes = found
 	return all, nil
+}
+
+// isSparse reports whether the pagemap of a process is large, and longer than its memory.
+func (p *running) isSparse() bool {
+	const small, bytesPerEntry = 8 << 20, 8
+	var length uint64
+	for _, r := range p.regions {
+		if !r.shared && !r.skip {
+			length += (r.end - r.start) / PageSize * bytesPerEntry
+		}
+	}
+	return length > max(small, uint64(p.size))
+}
+
+// leaveToDump makes the round ignore the private memory of a process.
+func (p *running) leaveToDump() {
+	p.stopTracking()
+	p.size = 0
+	p.regions = slices.DeleteFunc(p.regions, func(r region) bool { return !r.shared })
 }
 
 func (p *running) tracked() bool { return p != nil && p.tracker != nil }
@@ -257,14 +280,15 @@ func (p *running) read(ctx context.Context, settled bool, buf []byte, visit Visi
 	return nil
 }
 
-// ownPages returns the private pages that exist in e.
+// ownPages returns the private pages that exist in e, except those that were only read.
 func ownPages(pagemap *proc.PageWindow, e extent) (found extents, _ error) {
-	for page := e.first; page < e.end; page++ {
+	zero := zeroFrame()
+	for page := e.first; page < e.end; page = proc.SkipUnused(pagemap.File, page+1, e.end) {
 		entry, err := pagemap.Entry(page)
 		if err != nil {
 			return nil, err
 		}
-		if own(entry) {
+		if own(entry) && entry&pmFrame != zero {
 			found.add(extent{page, page + 1})
 		}
 	}
@@ -359,11 +383,13 @@ const (
 // own reports whether a pagemap entry is a private page of the process.
 func own(entry uint64) bool { return entry&(pmPresent|pmSwapped) != 0 && entry&(pmGuard|pmFile) == 0 }
 
-// entries calls f for every page in e. Mappings are many and mostly small, so the buffer is on the stack.
+// entries calls f for the pages in e. It may leave out pages that do not exist. Mappings are many and mostly small, so
+// the buffer is on the stack.
 func entries(pagemap *os.File, e extent, f func(page, entry uint64)) error {
-	var buf [512 * 8]byte
-	for page := e.first; page < e.end; {
-		n, err := unix.Pread(int(pagemap.Fd()), buf[:min(uint64(len(buf)), (e.end-page)*8)], int64(page*8))
+	var buf [regionPages * 8]byte
+	for page := e.first; page < e.end; page = proc.SkipUnused(pagemap, page, e.end) {
+		count := min(regionPages-page%regionPages, e.end-page)
+		n, err := unix.Pread(int(pagemap.Fd()), buf[:count*8], int64(page*8))
 		if err != nil {
 			return err
 		}

@@ -20,14 +20,15 @@ type Sender struct {
 		space  Space
 		listed extents
 	}
-	stats Stats
-	twin  twins
-	parts *parts // if nil, whole pages are sent
+	allowance int // bytes that further hashes may take
+	stats     Stats
+	twin      twins
+	parts     *parts // if nil, whole pages are sent
 }
 
 // NewSender returns a Sender for a target that has no pages yet.
 func NewSender() *Sender {
-	s := &Sender{seed: rand.Uint64(), known: map[Space]*table[xxh3.Uint128]{}}
+	s := &Sender{seed: rand.Uint64(), known: map[Space]*table[xxh3.Uint128]{}, allowance: firstHashes}
 	s.zero = s.hash(make([]byte, PageSize))
 	return s
 }
@@ -87,7 +88,29 @@ func (s *Sender) Pages(space Space, first uint64, data []byte, flags byte) error
 		s.now.listed.add(extent{first, first + uint64(len(data)/PageSize)})
 	}
 	t := s.sent(space)
-	return s.runs(t, s.parts, space, first, data, flags, func(page uint64, h xxh3.Uint128) { t.set(page, h) })
+	return s.runs(t, s.parts, space, first, data, flags, func(r record, h xxh3.Uint128) { s.remember(t, r, h) })
+}
+
+// The hashes may take firstHashes bytes, and twice the size of a hash for each new page that is no copy.
+const (
+	firstHashes = 8 << 20
+	hashSize    = 16
+)
+
+// remember stores the hash of a page that the target has, unless the hashes take too much memory: pages may be widely
+// scattered, or be shared by thousands of processes. A page without a hash is sent again whenever it is read.
+func (s *Sender) remember(t *table[xxh3.Uint128], r record, h xxh3.Uint128) {
+	hashes := t.from(r.page)
+	isNew := hashes == nil || hashes[0] == xxh3.Uint128{}
+	if isNew && r.kind != recCopy {
+		s.allowance += 2 * hashSize
+	}
+	if hashes != nil {
+		hashes[0] = h
+	} else if s.allowance > 0 {
+		s.allowance -= leafPages * hashSize
+		t.set(r.page, h)
+	}
 }
 
 // Reply writes records for requested pages of a frozen process. The target must not have modified the pages from the
@@ -99,13 +122,13 @@ func (s *Sender) Reply(w io.Writer, space Space, first uint64, data []byte) erro
 	if t == nil {
 		t = newTable[xxh3.Uint128]()
 	}
-	return s.runs(t, nil, space, first, data, pePresent, func(uint64, xxh3.Uint128) {})
+	return s.runs(t, nil, space, first, data, pePresent, func(record, xxh3.Uint128) {})
 }
 
 // runs sends consecutive pages in as few records as possible. It calls note with the hash of each page.
 func (s *Sender) runs(
 	t *table[xxh3.Uint128], parts *parts, space Space, first uint64, data []byte, flags byte,
-	note func(uint64, xxh3.Uint128),
+	note func(record, xxh3.Uint128),
 ) error {
 	n := len(data) / PageSize
 	s.stats.Pages += n
@@ -136,7 +159,7 @@ func (s *Sender) runs(
 		if r.parts != 0 {
 			r.kind = recPart
 		}
-		note(r.page, h)
+		note(r, h)
 		sameEncoding := run.kind == r.kind && run.from == r.from && run.parts == r.parts
 		if sameEncoding && run.n > 0 && run.n < maxRun {
 			run.n++

@@ -113,8 +113,7 @@ func (s *stager) wants(space Space, f *pagesFile, region uint64) bool {
 		return false
 	}
 	in := s.space(space)
-	slots := f.slots.regions[region]
-	if _, staged := in.offsets[region]; staged || slots == nil || in.copied[region] {
+	if _, staged := in.offsets[region]; staged || in.copied[region] {
 		return false
 	}
 	if space.Shared() {
@@ -125,9 +124,11 @@ func (s *stager) wants(space Space, f *pagesFile, region uint64) bool {
 	}
 
 	n := 0
-	for _, at := range slots {
-		if at != 0 {
-			n++
+	for page := region * regionPages; page < (region+1)*regionPages; page += leafPages {
+		for _, at := range f.slots.from(page) {
+			if at != 0 {
+				n++
+			}
 		}
 	}
 	return n >= minStaged

@@ -120,16 +120,20 @@ func (f *pagesFile) close() error {
 // locate returns the slot of a page, counted from one, and how many of at most limit pages follow it in consecutive
 // slots. If the slot is 0, the file lacks all of these pages.
 func (f *pagesFile) locate(page uint64, limit uint32) (at, n uint32) {
-	limit = min(limit, uint32(regionPages-page%regionPages))
-	region := f.slots.regions[page/regionPages]
-	if region == nil {
-		return 0, limit
-	}
-	slots := region[page%regionPages:][:limit]
-	at = slots[0]
-	step := min(slots[0], 1)
-	for n = 1; n < limit && slots[n] == at+n*step; {
-		n++
+	at = f.slots.get(page)
+	step := min(at, 1)
+	var absent [leafPages]uint32
+	for n < limit {
+		slots := f.slots.from(page + uint64(n))
+		if slots == nil {
+			slots = absent[(page+uint64(n))%leafPages:]
+		}
+		for _, slot := range slots {
+			if n == limit || slot != at+n*step {
+				return at, n
+			}
+			n++
+		}
 	}
 	return at, n
 }
@@ -138,7 +142,7 @@ func (f *pagesFile) locate(page uint64, limit uint32) (at, n uint32) {
 func (f *pagesFile) assign(page uint64, at, n uint32) {
 	for n > 0 {
 		f.slots.set(page, at+1)
-		slots := f.slots.regions[page/regionPages][page%regionPages:]
+		slots := f.slots.from(page)
 		k := min(n, uint32(len(slots)))
 		for i := range k {
 			slots[i] = at + i + 1

@@ -1,41 +1,64 @@
 package memory
 
+import "slices"
+
 // table maps the pages of a space to values. The zero value of V means absent.
 type table[V comparable] struct {
-	regions map[uint64]*[regionPages]V
+	leaves map[uint64]*[leafPages]V
 }
 
-// regionPages is how many consecutive pages share one allocation.
+// leafPages is how many consecutive pages share one allocation. It is small, because a process may use few pages of a
+// region.
+const leafPages = 32
+
+// regionPages is how many pages one page table describes.
 const regionPages = 512
 
-func newTable[V comparable]() *table[V] { return &table[V]{map[uint64]*[regionPages]V{}} }
+func newTable[V comparable]() *table[V] { return &table[V]{map[uint64]*[leafPages]V{}} }
 
 func (t *table[V]) get(page uint64) (v V) {
-	if r := t.regions[page/regionPages]; r != nil {
-		return r[page%regionPages]
+	if leaf := t.leaves[page/leafPages]; leaf != nil {
+		return leaf[page%leafPages]
 	}
 	return v
 }
 
-// set stores a value and reports whether it allocated a new region.
-func (t *table[V]) set(page uint64, v V) (grown bool) {
-	r := t.regions[page/regionPages]
-	if r == nil {
-		r = new([regionPages]V)
-		grown = true
-		t.regions[page/regionPages] = r
+// from returns the values from a page to the end of its leaf, or nil if it has no leaf.
+func (t *table[V]) from(page uint64) []V {
+	if leaf := t.leaves[page/leafPages]; leaf != nil {
+		return leaf[page%leafPages:]
 	}
-	r[page%regionPages] = v
+	return nil
+}
+
+// set stores a value and reports whether it allocated a new leaf.
+func (t *table[V]) set(page uint64, v V) (grown bool) {
+	leaf := t.leaves[page/leafPages]
+	if leaf == nil {
+		leaf = new([leafPages]V)
+		grown = true
+		t.leaves[page/leafPages] = leaf
+	}
+	leaf[page%leafPages] = v
 	return grown
+}
+
+// regions returns the numbers of the regions that have a leaf, in ascending order.
+func (t *table[V]) regions() (all []uint64) {
+	for at := range t.leaves {
+		all = append(all, at*leafPages/regionPages)
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
 }
 
 // keep removes the values of all pages that are not in s.
 func (t *table[V]) keep(s extents) {
-	for at, r := range t.regions {
-		first := at * regionPages
-		s.cut(extent{first, first + regionPages}, func(e extent, inside bool) {
+	for at, leaf := range t.leaves {
+		first := at * leafPages
+		s.cut(extent{first, first + leafPages}, func(e extent, inside bool) {
 			if !inside {
-				clear(r[e.first-first : e.end-first])
+				clear(leaf[e.first-first : e.end-first])
 			}
 		})
 	}

@@ -194,7 +194,7 @@ func (c *pageCount) add(s, parent *addressSpace) {
 		if parent != nil {
 			inherited = parent.inheritedEnd(m, c.overlaps) / size
 		}
-		for page := m.Start / size; page < m.End/size; page++ {
+		for page := m.Start / size; page < m.End/size; page = proc.SkipUnused(own.File, page+1, m.End/size) {
 			entry, err := own.Entry(page)
 			if err != nil { // the process has exited, or the mapping is [vsyscall]
 				return

@@ -3,6 +3,8 @@ package proc
 import (
 	"encoding/binary"
 	"os"
+	"sync"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -37,4 +39,51 @@ func (w *PageWindow) fill(page uint64) error {
 		return unix.ESRCH
 	}
 	return err
+}
+
+// SkipUnused returns the next page from page on that may be in RAM or in swap, or end. A loop over a pagemap calls it
+// for each page, and then takes no time for unused address space. It searches only at the start of a page table, and
+// only if CanSkipUnused.
+func SkipUnused(pagemap *os.File, page, end uint64) uint64 {
+	worthSearching := page%windowPages == 0 && page+windowPages < end
+	if !worthSearching || !CanSkipUnused() {
+		return page
+	}
+	const present, swapped = 1 << 3, 1 << 4
+	next, err := FindPage(pagemap, page, end, present|swapped)
+	if err != nil { // the caller's read reports a lasting error
+		return page
+	}
+	return next
+}
+
+// CanSkipUnused reports whether the kernel has PAGEMAP_SCAN, which Linux 6.7 added.
+var CanSkipUnused = sync.OnceValue(func() bool {
+	pagemap, err := os.Open("/proc/self/pagemap")
+	if err != nil {
+		return false
+	}
+	defer pagemap.Close()
+	_, err = FindPage(pagemap, 0, 0, 0)
+	return err == nil
+})
+
+// FindPage returns the first page from page on that is in any of these categories of PAGEMAP_SCAN, or end.
+func FindPage(pagemap *os.File, page, end, categories uint64) (uint64, error) {
+	const pagemapScan = 0xc0606610
+	size := uint64(os.Getpagesize())
+	arg := struct { // struct pm_scan_arg
+		size, _, start, end, _          uint64
+		region                          *[3]uint64
+		count, maxPages, _, _, anyOf, _ uint64
+	}{start: page * size, end: end * size, region: new([3]uint64), count: 1, maxPages: 1, anyOf: categories}
+	arg.size = uint64(unsafe.Sizeof(arg))
+	found, _, errno := unix.Syscall(unix.SYS_IOCTL, pagemap.Fd(), pagemapScan, uintptr(unsafe.Pointer(&arg)))
+	if errno != 0 {
+		return 0, errno
+	}
+	if found == 0 {
+		return end, nil
+	}
+	return arg.region[0] / size, nil
 }

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -160,18 +159,13 @@ func hasGuards() bool {
 
 // usesGuards asks PAGEMAP_SCAN for the first guard page. CRIU saves none on a kernel that refuses the question.
 func usesGuards(_ *taskinfo.Reader, pid int) (bool, error) {
-	const pagemapScan, pageIsGuard, userEnd = 0xc0606610, 1 << 8, 1<<47 - 1<<16
+	const pageIsGuard, userEnd = 1 << 8, 1<<47 - 1<<16
 	pagemap, err := os.Open(proc.Path(pid, "pagemap"))
 	if err != nil {
 		return false, nil // it has no memory any more
 	}
 	defer pagemap.Close()
-	arg := struct { // struct pm_scan_arg
-		size, _, _, end, _                        uint64
-		regions                                   *[3]uint64
-		count, maxPages, _, required, _, returned uint64
-	}{end: userEnd, regions: new([3]uint64), count: 1, maxPages: 1, required: pageIsGuard, returned: pageIsGuard}
-	arg.size = uint64(unsafe.Sizeof(arg))
-	found, _, errno := unix.Syscall(unix.SYS_IOCTL, pagemap.Fd(), pagemapScan, uintptr(unsafe.Pointer(&arg)))
-	return errno == 0 && found > 0, nil
+	end := userEnd / uint64(os.Getpagesize())
+	first, err := proc.FindPage(pagemap, 0, end, pageIsGuard)
+	return err == nil && first < end, nil
 }

@@ -13,3 +13,10 @@ type DeviceNode struct {
 	Block        bool
 	Major, Minor uint32
 }
+
+// The limits of the cgroups below that of a container, in each hierarchy. They keep one container from taking all of
+// the kernel's 65,535 memory cgroups. The kernel's memory for a cgroup also grows with its depth.
+const (
+	MaxCgroups     = 4096
+	MaxCgroupDepth = 64
+)

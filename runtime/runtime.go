@@ -245,6 +245,9 @@ type Cgroups interface {
 	Update(id int, l Limits) error
 	// Delegate gives the subtree that the container's systemd manages to uid:uid.
 	Delegate(id int, uid uint32) error
+	// LimitNesting stands in for MaxCgroups and MaxCgroupDepth on cgroup v1, which has no such limits. It makes a
+	// hierarchy that exceeds one unchangeable for the container, and reports whether this call has done so.
+	LimitNesting(id int) (reached bool)
 	// CPUs lists the CPUs that the container may use now, sorted.
 	CPUs(id int) ([]int, error)
 	// KillAll sends SIGKILL to every process of the container, frozen or not, and waits until they have exited.

@@ -509,6 +509,9 @@ func (e *Engine) SetOOMLevel(int, int) error { return nil }
 // KillFirst does nothing.
 func (e *Engine) KillFirst(int) (string, error) { return "", nil }
 
+// LimitCgroups does nothing.
+func (e *Engine) LimitCgroups(int) bool { return false }
+
 // ProtectInit does nothing.
 func (e *Engine) ProtectInit(int) error { return nil }
 

@@ -95,6 +95,8 @@ type Updater interface {
 	SetOOMLevel(id, level int) error
 	// KillFirst kills the process that the OOM killer would choose, except init, and returns its name or "".
 	KillFirst(id int) (name string, err error)
+	// LimitCgroups is runtime.Cgroups.LimitNesting. It must be called periodically.
+	LimitCgroups(id int) (reached bool)
 	// SetHostname sets the hostname to that of spec.
 	SetHostname(ctx context.Context, spec runtime.Spec) error
 }

@@ -54,6 +54,7 @@ func fakeHybrid(t *testing.T, hybrid bool) *Manager {
 	}
 	if hybrid {
 		files["unified/cgroup.procs"], files["unified/vz/101/cgroup.procs"] = "", ""
+		files["unified/vz/101/cgroup.max.descendants"], files["unified/vz/101/cgroup.max.depth"] = "max", "max"
 	}
 	writeFiles(t, root, files)
 	m, err := New(Config{Root: root, Disk: t.TempDir()})
@@ -69,9 +70,9 @@ func fullV2(t *testing.T) *Manager {
 	writeFiles(t, m.tree.root, map[string]string{
 		"vz/memory.min": "0", "vz/101/memory.min": "0", "vz/102/memory.min": "1000", "vz/101/memory.high": "max",
 		"vz/101/pids.max": "max", "vz/101/io.weight": "default 100", "vz/101/io.max": "", "vz/101/cpuset.cpus": "\n",
-		"vz/101/cgroup.max.descendants": "max",
-		"vz/101/cpuset.mems":            "\n",
-		"vz/cpuset.cpus.effective":      "0-7", "vz/cpuset.mems.effective": "0-1",
+		"vz/101/cgroup.max.descendants": "max", "vz/101/cgroup.max.depth": "max",
+		"vz/101/cpuset.mems":       "\n",
+		"vz/cpuset.cpus.effective": "0-7", "vz/cpuset.mems.effective": "0-1",
 	})
 	m.disk = t.TempDir()
 	return m
@@ -104,8 +105,8 @@ func TestEveryLimit(t *testing.T) {
 	two := map[string]string{
 		"memory.max": "67108864", "memory.swap.max": "33554432", "memory.min": "16777216", "memory.high": "50331648",
 		"cpu.weight": "200", "cpu.max": "150000 100000", "pids.max": "77", "cpuset.cpus": "1,4-5", "cpuset.mems": "1",
-		"cgroup.max.descendants": "4096",
-		"io.weight":              "default 300", "io.max": disk + " rbps=1048576 wbps=2097152 riops=100 wiops=200",
+		"cgroup.max.descendants": "4096", "cgroup.max.depth": "64",
+		"io.weight": "default 300", "io.max": disk + " rbps=1048576 wbps=2097152 riops=100 wiops=200",
 	}
 	for name, c := range map[string]struct {
 		m    *Manager

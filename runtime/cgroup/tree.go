@@ -14,6 +14,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // DefaultRoot is where cgroups are mounted.
@@ -135,21 +137,21 @@ func (t Tree) Add(path string, pid int) error {
 // Procs lists the processes in the cgroup and below it, in the pid namespace of the caller.
 func (t Tree) Procs(path string) ([]int, error) { return procsBelow(filepath.Join(t.main(), path)) }
 
-func procsBelow(top string) ([]int, error) {
-	var pids []int
-	for _, dir := range subtree(top) {
+func procsBelow(top string) (pids []int, _ error) {
+	w := walk{enter: func(dir string) error {
 		b, err := os.ReadFile(filepath.Join(dir, "cgroup.procs"))
 		if gone(err) || errors.Is(err, syscall.EOPNOTSUPP) { // a threaded cgroup: its processes are listed above it
-			continue
-		}
-		if err != nil {
-			return nil, fmt.Errorf("cannot list processes: %w", err)
+			return nil
 		}
 		for s := bufio.NewScanner(bytes.NewReader(b)); s.Scan(); {
 			if pid, err := strconv.Atoi(s.Text()); err == nil && pid > 0 { // 0 is a process of another PID namespace
 				pids = append(pids, pid)
 			}
 		}
+		return err
+	}}
+	if err := w.run(top); err != nil {
+		return nil, fmt.Errorf("cannot list the processes of cgroup %s: %w", top, err)
 	}
 	return pids, nil
 }
@@ -157,48 +159,45 @@ func procsBelow(top string) ([]int, error) {
 // Remove deletes the cgroup and its descendants from every hierarchy. It is idempotent. It retries for a short time,
 // because exiting processes keep a cgroup busy.
 func (t Tree) Remove(ctx context.Context, path string) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
 	var errs []error
 	for _, dir := range t.dirs {
-		dirs := subtree(filepath.Join(dir, path))
-		slices.Reverse(dirs)
-		for _, d := range dirs {
-			if err := removeDir(ctx, d); err != nil {
-				errs = append(errs, fmt.Errorf("cannot remove cgroup %s: %w", d, err))
-				break
-			}
+		top := filepath.Join(dir, path)
+		if err := removeTree(ctx, top); err != nil {
+			errs = append(errs, fmt.Errorf("cannot remove cgroup %s: %w", top, err))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-func removeDir(ctx context.Context, dir string) error {
-	var p backoff
-	for {
-		err := syscall.Rmdir(dir)
-		if err == nil || gone(err) {
-			return nil
-		}
-		if !errors.Is(err, syscall.EBUSY) || p.wait(ctx) != nil {
+// busyTimeout is how long the removal of cgroups may make no progress.
+const busyTimeout = 2 * time.Second
+
+// removeTree repeats a walk until the top is gone, because a cgroup may be busy.
+func removeTree(ctx context.Context, top string) error {
+	progress := time.Now()
+	var busy error
+	w := walk{leave: func(parent int, name string) error {
+		err := unix.Unlinkat(parent, name, unix.AT_REMOVEDIR)
+		switch {
+		case errors.Is(err, unix.EBUSY):
+			busy = err
+		case err == nil:
+			progress = time.Now()
+		case !gone(err):
 			return err
 		}
-	}
-}
-
-// subtree lists a directory and its descendants, parents first. It returns nil if the directory does not exist.
-func subtree(top string) []string {
-	var dirs []string
-	_ = filepath.WalkDir(top, func(p string, d fs.DirEntry, err error) error {
-		if err != nil {
-			return nil // removed meanwhile
-		}
-		if d.IsDir() {
-			dirs = append(dirs, p)
-		}
 		return nil
-	})
-	return dirs
+	}}
+	var p backoff
+	for {
+		busy = nil
+		if err := w.run(top); err != nil || busy == nil {
+			return err
+		}
+		if time.Since(progress) > busyTimeout || p.wait(ctx) != nil {
+			return busy
+		}
+	}
 }
 
 // gone reports whether err means that a cgroup was removed.
@@ -262,9 +261,11 @@ func (t Tree) thawAll(path string) {
 		name = "cgroup.freeze"
 		state = "0"
 	}
-	for _, dir := range subtree(filepath.Join(t.main(), path)) {
+	w := walk{enter: func(dir string) error {
 		_ = os.WriteFile(filepath.Join(dir, name), []byte(state), 0) // the cgroup may be gone
-	}
+		return nil
+	}}
+	_ = w.run(filepath.Join(t.main(), path)) // the caller repeats it
 }
 
 // allProcs lists the processes of every hierarchy, because a partly created cgroup has them in only some.

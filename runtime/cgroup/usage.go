@@ -49,9 +49,11 @@ func (v2) cpuTime(text string) (int64, error) { return keyIn(text, "usage_usec")
 // oomKillsBelow adds up the OOM kills of a v1 memory cgroup and its descendants. The kernel counts a kill only in the
 // cgroup of the victim, and forgets it with that cgroup.
 func oomKillsBelow(top string) (kills int64) {
-	for _, dir := range subtree(top) {
+	w := walk{enter: func(dir string) error {
 		kills += keyOrZero(dir, "memory.oom_control", "oom_kill")
-	}
+		return nil
+	}}
+	_ = w.run(top) // a part is better than none
 	return kills
 }
 

@@ -77,6 +77,7 @@ func (c v1) settings(path string, l runtime.Limits, on hardware) ([]setting, err
 		setting{file: at("cpuset", "cpuset.cpus"), value: cpus, none: on.optional(cpus), resource: "the set of CPUs"},
 		setting{file: at("cpuset", "cpuset.mems"), value: nodes, none: nodes, resource: "the set of memory nodes"},
 	)
+	ss = append(ss, nestingLimits(at("unified", "."))...) // a container can mount the cgroup2 of a hybrid host
 	return append(ss, c.io(path, l, on)...), nil
 }
 

@@ -52,9 +52,6 @@ func (c v2) prepare(path string) error {
 	return m.ToggleControllers(enable, cgroup2.Enable)
 }
 
-// maxDescendants keeps one container from taking all of the kernel's 65,535 memory cgroups.
-const maxDescendants = "4096"
-
 func (c v2) settings(path string, l runtime.Limits, on hardware) ([]setting, error) {
 	at := func(file string) string { return filepath.Join(c.root, path, file) }
 	swap := "max"
@@ -79,8 +76,8 @@ func (c v2) settings(path string, l runtime.Limits, on hardware) ([]setting, err
 		{file: at("cpuset.cpus"), value: on.cpus, none: on.optional(on.cpus), resource: "the set of CPUs"},
 		{file: at("cpuset.mems"), value: on.nodes, none: "", resource: "the set of memory nodes"},
 		{file: at("pids.max"), value: orMax(l.PIDs), none: "max", resource: "the number of processes"},
-		{file: at("cgroup.max.descendants"), value: maxDescendants, none: maxDescendants},
 	}
+	ss = append(ss, nestingLimits(at("."))...)
 	weight := setting{
 		file: at("io.weight"), key: "default", value: number(ioWeight(l)), none: "100", resource: "the I/O weight",
 	}

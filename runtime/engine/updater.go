@@ -123,3 +123,6 @@ func setHostname(pid int, name string) error {
 	}
 	return unix.Sethostname([]byte(name))
 }
+
+// LimitCgroups keeps a container with too many cgroups from creating more, and reports whether it has just done so.
+func (u *Updater) LimitCgroups(id int) bool { return u.cgroups.LimitNesting(id) }

@@ -104,6 +104,10 @@ func (lw *LimitWatcher) poll(now time.Time) {
 		if c.Operation == "" {           // an operation may be copying the layer
 			_ = lw.Execer.TrimLog(c.ID) // the container can make it fail, and then only fills its own disk
 		}
+		if lw.Updater.LimitCgroups(c.ID) {
+			lw.record(c, "cgroups", fmt.Sprintf("exceeded the limit of %d cgroups or %d levels of them, "+
+				"and can create no more until it is restarted", runtime.MaxCgroups, runtime.MaxCgroupDepth), 1)
+		}
 		if beans, err := lw.Stats.Beans(c.ID); err == nil {
 			lw.compare(c, beans, now)
 			seen := lw.seen[c.ID]

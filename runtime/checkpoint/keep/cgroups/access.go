@@ -28,6 +28,16 @@ type owner struct {
 	GID uint32 `json:"gid"`
 }
 
+// size estimates the memory of a, in bytes.
+func (a cgroupAccess) size() int {
+	const perEntry = 64
+	size := perEntry * (len(a.Owners) + len(a.Modes) + len(a.Xattrs))
+	for name, value := range a.Xattrs {
+		size += len(name) + len(value)
+	}
+	return size
+}
+
 // readAccess reads the owners, modes and attributes of one cgroup.
 func readAccess(path string) (cgroupAccess, error) {
 	a := cgroupAccess{Owners: map[string]owner{}, Modes: map[string]uint32{}, Xattrs: map[string][]byte{}}
@@ -107,7 +117,7 @@ func eachCgroupFile(dir *os.File, visit func(dir int, name string) error) error 
 	if err := visit(fd, "."); err != nil {
 		return err
 	}
-	for e := range proc.DirEntries(fd, make([]byte, 4<<10)) {
+	for e := range proc.DirEntries(fd, make([]byte, 2*unix.PathMax)) {
 		if e.Kind != unix.DT_REG {
 			continue
 		}

@@ -14,8 +14,12 @@ import (
 	"strconv"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // subCgroupsImage lists the cgroups below the container's, with their owners and limits. CRIU recreates only those that
@@ -51,8 +55,11 @@ func limits() map[string]string {
 
 const controllersFile = "cgroup.subtree_control"
 
-// maxSubCgroups is the upper bound for a container's cgroups, far above what systemd creates.
-const maxSubCgroups = 4096
+// maxSubCgroups is the upper bound for a container's cgroups in all hierarchies, far above what systemd creates.
+const maxSubCgroups = runtime.MaxCgroups
+
+// maxDescriptions limits the names, owners and attributes of all cgroups, in bytes.
+const maxDescriptions = 8 << 20
 
 // managedCgroups returns the container's cgroup in each hierarchy that the container manages, by the name of the
 // hierarchy. On a host with cgroup v2 only, that name is empty.
@@ -72,35 +79,61 @@ func managedCgroups(ct runtime.Checkpoint) map[string]string {
 
 // Save adds the cgroups of a container to the checkpoint in the directory images.
 func Save(ct runtime.Checkpoint, images string) error {
-	var cgroups []subCgroup
+	l := lister{room: budget.Of(maxDescriptions, 0)}
 	for hierarchy, top := range managedCgroups(ct) {
-		err := filepath.WalkDir(top, func(path string, d fs.DirEntry, err error) error {
-			if err != nil || !d.IsDir() {
-				return err
-			}
-			if hierarchy != "" && path == top { // on cgroup v1 the container's own cgroup has nothing to keep
-				return nil
-			}
-			if len(cgroups) > maxSubCgroups {
-				return fmt.Errorf("there are more than %d", maxSubCgroups)
-			}
-			rel, err := filepath.Rel(top, path)
-			if err != nil {
-				return err
-			}
-			f, err := describeSubCgroup(path, subCgroup{Name: rel, Hierarchy: hierarchy})
-			cgroups = append(cgroups, f)
-			return err
-		})
-		if err != nil {
+		if err := l.add(top, subCgroup{Name: ".", Hierarchy: hierarchy}); err != nil {
 			return fmt.Errorf("failed to list the container's cgroups: %w", err)
 		}
 	}
-	if len(cgroups) == 0 {
+	if len(l.found) == 0 {
 		return nil
 	}
-	if err := subCgroupsImage.Write(images, cgroups); err != nil {
+	if err := subCgroupsImage.Write(images, l.found); err != nil {
 		return fmt.Errorf("failed to record the container's cgroups: %w", err)
+	}
+	return nil
+}
+
+// lister collects cgroups, parents first.
+type lister struct {
+	found []subCgroup
+	room  *budget.Budget
+}
+
+// add adds a cgroup and its descendants.
+func (l *lister) add(top string, c subCgroup) error {
+	const maxPath = unix.PathMax / 2 // leaves space for the path of top and for the names of files
+	if len(l.found) > maxSubCgroups {
+		return fmt.Errorf("there are more than %d; remove some, or restart the container", maxSubCgroups)
+	}
+	if len(c.Name) > maxPath || strings.Count(c.Name, "/") >= runtime.MaxCgroupDepth {
+		return fmt.Errorf("the path of %.60s is longer than %d bytes or %d levels; remove it, or restart the container",
+			c.Name, maxPath, runtime.MaxCgroupDepth)
+	}
+	path := filepath.Join(top, c.Name)
+	if c.Hierarchy == "" || c.Name != "." { // on cgroup v1 the container's own cgroup has nothing to keep
+		described, err := describeSubCgroup(path, c)
+		if err != nil {
+			return err
+		}
+		if err := l.room.Spend("their attributes", len(c.Name)+described.Access.size()); err != nil {
+			return err
+		}
+		l.found = append(l.found, described)
+	}
+
+	dir, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	for e := range proc.DirEntries(int(dir.Fd()), make([]byte, 2*unix.PathMax)) {
+		if e.Kind != unix.DT_DIR {
+			continue
+		}
+		if err := l.add(top, subCgroup{Name: filepath.Join(c.Name, e.Name), Hierarchy: c.Hierarchy}); err != nil {
+			return err
+		}
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -215,6 +216,20 @@ func TestInnerMemoryLimitsAreReported(t *testing.T) {
 		must(t, subCgroupsImage.Write(images, list))
 		if got, _, err := Restore(host(t), images); err != nil || got != want {
 			t.Errorf("%s: %v, %v", file, got, err)
+		}
+	}
+}
+
+func TestLongPathsAreRefusedWithTheReason(t *testing.T) {
+	for _, path := range []string{
+		strings.Repeat("a/", runtime.MaxCgroupDepth+1), strings.Repeat(strings.Repeat("a", 200)+"/", 11),
+	} {
+		from := host(t)
+		if err := os.MkdirAll(filepath.Join(from.Freezer, path), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := Save(from, t.TempDir()); err == nil || !strings.Contains(err.Error(), "is longer than") {
+			t.Errorf("a path of %d bytes: %v", len(path), err)
 		}
 	}
 }

@@ -1,6 +1,9 @@
 package cluster
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // SleepSettings says when a container sleeps.
 type SleepSettings struct {
@@ -62,6 +65,8 @@ type SleepStatus struct {
 	ReservedPercent int64 `json:"reserved_percent,omitempty"`
 	// what would have woken it, if its host lacks the memory for that
 	WantedBy string `json:"wanted_by,omitempty"`
+	// what its saved memory counts in the disk quota: its memory limits while it falls asleep, and then the real size
+	Bytes int64 `json:"bytes,omitzero" since:"3"`
 
 	Wakes int64 `json:"wakes,omitempty"`
 	Last  Wake  `json:"last_wake,omitzero"`
@@ -80,6 +85,9 @@ func (s *Status) ShouldRun() bool { return s.Desired == WantRunning && s.State !
 // everything, because a failover boots it. So does one that needs memory to wake, so that a target must have it.
 func (c *Container) UpdateSleep(p Policy) {
 	c.Sleep.ReservedPercent = 0
+	if !slices.Contains([]ContainerState{Running, Sleeping, Migrating}, c.State) {
+		c.Sleep.Bytes = 0
+	}
 	if c.State != Sleeping {
 		c.Sleep.Since = time.Time{}
 		c.Sleep.WantedBy = ""

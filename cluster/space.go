@@ -12,10 +12,10 @@ func (c *Container) LayerSpace() int64 {
 	return space
 }
 
-// memorySpace returns the bytes that the memory of a container counts in the disk quota while it is suspended.
+// memorySpace returns the bytes that the memory of a container counts in the disk quota while it is saved.
 func (c *Container) memorySpace() int64 {
 	if c.Desired != WantSuspended && c.State != Suspended && c.SavedMemory == 0 {
-		return 0
+		return Charge(c.Sleep.Bytes)
 	}
 	return max(Charge(c.Limits.RAM)+Charge(c.Limits.Swap), Charge(c.SavedMemory))
 }

@@ -1,7 +1,9 @@
 package server_test
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -146,4 +148,36 @@ func TestDiskLimitCannotHideData(t *testing.T) {
 	hosts[1].Stop()
 	_, err = acme.Set(ctx, "web", api.SetRequest{"disk": 256 << 20})
 	agenttest.WantError(t, err, api.CodeQuota)
+}
+
+func TestSleepsAtTheSameTimeStayWithinTheDiskQuota(t *testing.T) {
+	t.Parallel()
+	_, hosts := agenttest.NewCluster(t, 2)
+	const disk, ram = 64 << 20, 8 << 20
+	ctx, acme := t.Context(), inProject(hosts[0], "acme", cluster.QuotaChange{Disk: new(int64(2*disk + ram))})
+	names := []string{"host1", "host2"}
+	for _, name := range names {
+		_, err := acme.Create(ctx, api.CreateRequest{
+			Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: ram, Disk: disk}},
+			Host: name, Start: true,
+		})
+		agenttest.Must(t, err)
+	}
+	results := make([]error, len(names))
+	var sleeps sync.WaitGroup
+	for i, name := range names {
+		sleeps.Go(func() { _, results[i] = acme.Action(ctx, name, "sleep", api.ActionRequest{}) })
+	}
+	sleeps.Wait()
+	refused := slices.IndexFunc(results, func(err error) bool { return err != nil })
+	if refused < 0 {
+		t.Fatal("both containers sleep")
+	}
+	agenttest.WantError(t, results[refused], api.CodeQuota)
+	_, err := acme.Action(ctx, names[1-refused], "start", api.ActionRequest{})
+	agenttest.Must(t, errors.Join(results[1-refused], err))
+	agenttest.Eventually(t, "a sleep after the wake", func() error {
+		_, err := acme.Action(ctx, names[refused], "sleep", api.ActionRequest{})
+		return err
+	})
 }

@@ -159,6 +159,8 @@ func hostCommand(s *state.State, host string, c state.Command) (result any, allo
 		return &cluster.Container{}, c.Host == host
 	case state.ReportSleep:
 		return &cluster.Container{}, c.Host == host
+	case state.ReserveSleep:
+		return &struct{}{}, c.Host == host
 	case state.ReportRestart:
 		return &struct{}{}, c.Host == host
 	case state.ReportHostNetwork:

@@ -22,15 +22,56 @@ func (b Backups) Active() (ops []*cluster.Operation) {
 }
 
 // HasTurn reports whether an operation may use its repository. Backups and restores share it; a prune or a verification
-// needs it alone. Operations get it in the order in which they began, and keep it until they end.
+// needs it alone. Operations get it in the order in which they began, and keep it until they end. YieldTurn
+// changes that order.
 func (b Backups) HasTurn(op *cluster.Operation) bool {
-	alone := func(o *cluster.Operation) bool { return o.Kind == cluster.OpPrune || o.Kind == cluster.OpVerify }
 	return !slices.ContainsFunc(b.Active(), func(o *cluster.Operation) bool {
 		ahead := o.Backup.Target == op.Backup.Target && o.Backup.Serial < op.Backup.Serial
-		usesRepository := o.Status == cluster.OpRunning && !o.HasItems()
 		exclusive := alone(o) || alone(op)
-		return ahead && usesRepository && exclusive
+		return ahead && usesRepository(o) && exclusive
 	})
+}
+
+func alone(o *cluster.Operation) bool { return o.Kind == cluster.OpPrune || o.Kind == cluster.OpVerify }
+
+func usesRepository(o *cluster.Operation) bool { return o.Status == cluster.OpRunning && !o.HasItems() }
+
+// HoldsUpOthers reports whether an operation is a prune or a verification that waits for its turn, while a backup or a
+// restore waits behind it.
+func (b Backups) HoldsUpOthers(op *cluster.Operation) bool {
+	if op.Final() || !alone(op) || b.HasTurn(op) {
+		return false
+	}
+	return slices.ContainsFunc(b.Active(), func(o *cluster.Operation) bool {
+		behind := o.Backup.Target == op.Backup.Target && o.Backup.Serial > op.Backup.Serial
+		return behind && usesRepository(o) && !alone(o)
+	})
+}
+
+// YieldTurn moves an operation behind all others, if Backups.HoldsUpOthers is true for it.
+type YieldTurn struct {
+	Operation string `json:"operation"`
+}
+
+// Since implements cluster.Leveled.
+func (YieldTurn) Since() cluster.Level { return 3 }
+
+func (c YieldTurn) apply(s *State) (any, error) {
+	old, err := s.mustOperation(c.Operation, cluster.OpVerify, cluster.OpPrune)
+	if err != nil || !s.Backups().HoldsUpOthers(old) {
+		return nil, err
+	}
+	op := editOperation(old)
+	op.Backup.Serial = s.Backups().nextSerial()
+	put(s, &s.operations, op.ID, op)
+	return nil, nil
+}
+
+func (b Backups) nextSerial() uint64 {
+	if active := b.Active(); len(active) > 0 {
+		return active[len(active)-1].Backup.Serial + 1
+	}
+	return 1
 }
 
 // editOperation returns a copy of an operation whose job and items may be changed.
@@ -62,10 +103,7 @@ func (b Backups) prepare(given *cluster.Operation, kinds ...cluster.OperationKin
 	if op.Kind.Local() {
 		op.Task = &cluster.Task{}
 	}
-	op.Backup.Serial = 1
-	if active := b.Active(); len(active) > 0 {
-		op.Backup.Serial += active[len(active)-1].Backup.Serial
-	}
+	op.Backup.Serial = b.nextSerial()
 	if op.Parent != "" {
 		_, err := b.waitingItem(op.Parent, op.Backup.Item)
 		return op, err

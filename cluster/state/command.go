@@ -175,6 +175,9 @@ var commandTypes = map[Kind]reflect.Type{
 	148: reflect.TypeFor[ReportSleep](),
 	149: reflect.TypeFor[ReportHostNetwork](),
 
+	270: reflect.TypeFor[ReserveSleep](),
+	271: reflect.TypeFor[YieldTurn](),
+
 	195: reflect.TypeFor[ReportRestart](),
 
 	150: reflect.TypeFor[PutNotificationTarget](),

@@ -73,6 +73,8 @@ func recordsFact(c Command) bool {
 		return true
 	case SetContainer:
 		return c.Rollback
+	case ReportSleep:
+		return c.Bytes > 0
 	}
 	return false
 }

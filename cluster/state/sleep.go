@@ -19,8 +19,9 @@ type ReportSleep struct {
 	Woke *cluster.Wake `json:"woke,omitempty"` // nil: it sleeps, as the other fields describe
 
 	Since    time.Time `json:"since,omitzero"`
-	WantedBy string    `json:"wanted_by,omitempty"` // as in cluster.SleepStatus
-	CPUClass string    `json:"cpu_class,omitempty"` // of its saved memory
+	WantedBy string    `json:"wanted_by,omitempty"`      // as in cluster.SleepStatus
+	CPUClass string    `json:"cpu_class,omitempty"`      // of its saved memory
+	Bytes    int64     `json:"bytes,omitzero" since:"3"` // that its saved memory takes on the disk; 0: unknown
 }
 
 func (c ReportSleep) apply(s *State) (any, error) {
@@ -41,6 +42,9 @@ func (c ReportSleep) apply(s *State) (any, error) {
 		ct.Preflight = nil
 		ct.SavedCPUClass = cluster.Shorten(c.CPUClass)
 		ct.Sleep.WantedBy = cluster.Shorten(c.WantedBy)
+		if c.Bytes > 0 {
+			ct.Sleep.Bytes = c.Bytes
+		}
 		if old.State != cluster.Sleeping {
 			ct.Sleep.Since = c.Since
 		}
@@ -49,11 +53,38 @@ func (c ReportSleep) apply(s *State) (any, error) {
 	default:
 		ct.State = cluster.Running
 		ct.SavedCPUClass = ""
+		ct.Sleep.Bytes = 0
 		ct.Sleep.Wakes++
 		ct.Sleep.Last = cluster.Wake{Cause: cluster.Shorten(c.Woke.Cause), MS: c.Woke.MS}
 	}
 	s.putContainer(&ct)
 	return &ct, nil
+}
+
+// ReserveSleep reserves disk quota for the saved memory of a running container that is about to sleep. It fails with
+// ErrQuota, with ErrStale if Host or Generation is not the owner's, and with ErrLocked unless the container runs.
+type ReserveSleep struct {
+	ID         int    `json:"id"`
+	Host       string `json:"host"`
+	Generation uint64 `json:"generation"`
+	Bytes      int64  `json:"bytes"` // 0 releases the reservation
+}
+
+// Since implements cluster.Leveled.
+func (ReserveSleep) Since() cluster.Level { return 3 }
+
+func (c ReserveSleep) apply(s *State) (any, error) {
+	old, err := s.owned(c.ID, c.Host, c.Generation)
+	if err != nil {
+		return nil, err
+	}
+	if old.State != cluster.Running {
+		return nil, cluster.Refuse(cluster.ErrLocked, "%s is %s; try again when it runs", old.Ref(), old.State)
+	}
+	ct := *old
+	ct.Sleep.Bytes = max(c.Bytes, 0)
+	s.putContainer(&ct)
+	return nil, nil
 }
 
 // sleepEvent describes a change from old to c in which a container fell asleep or woke.

@@ -31,3 +31,30 @@ func TestASleepingContainerReservesItsShare(t *testing.T) {
 		t.Errorf("it is %s with %+v", now.State, now.Sleep)
 	}
 }
+
+func TestSavedMemoryOfASleepCountsAgainstTheQuota(t *testing.T) {
+	s := withQuota(t, 11*gib)
+	base := s.Usage("acme").Disk
+	reserve := func(bytes int64) Command { return ReserveSleep{ID: 101, Host: "h1", Generation: 1, Bytes: bytes} }
+	asleep := ReportSleep{ID: 101, Host: "h1", Generation: 1, Epoch: s.Container(101).Epoch, Bytes: 3 * gib}
+	woke := asleep
+	woke.Woke, woke.Bytes = &cluster.Wake{}, 0
+	refuses(t, s, reserve(gib+1), cluster.ErrQuota)
+	refuses(t, must(t, s, asleep), reserve(0), cluster.ErrLocked)
+	for i, step := range []struct {
+		command Command
+		counted int64
+	}{
+		{reserve(gib), gib},
+		{reserve(0), 0},
+		{reserve(gib), gib},
+		{asleep, 3 * gib},
+		{woke, 0},
+		{asleep, 3 * gib},
+		{reportOf(cluster.Stopped), 0},
+	} {
+		if s = must(t, s, step.command); s.Usage("acme").Disk-base != step.counted {
+			t.Errorf("after step %d, it counts %d bytes", i, s.Usage("acme").Disk-base)
+		}
+	}
+}

@@ -57,6 +57,7 @@ func due(s *state.State, p *cluster.BackupSchedule, now time.Time) (commands []s
 	}
 	running := map[int]bool{}
 	earlierRun := false
+	pruneWaits := false
 	for _, o := range s.Backups().Active() {
 		switch {
 		case o.Kind == cluster.OpRestoreCluster:
@@ -64,6 +65,8 @@ func due(s *state.State, p *cluster.BackupSchedule, now time.Time) (commands []s
 		case o.Backup.Schedule != p.Name:
 		case o.Kind == cluster.OpBackup:
 			running[o.Container] = true
+		case o.Kind == cluster.OpPrune && !s.Backups().HasTurn(o):
+			pruneWaits = true
 		case o.Kind == cluster.OpPrune, !overran(p, now),
 			slices.ContainsFunc(o.Backup.Items, func(i cluster.BackupItem) bool { return i.Status == "" }):
 			return commands
@@ -73,8 +76,9 @@ func due(s *state.State, p *cluster.BackupSchedule, now time.Time) (commands []s
 	}
 	job := cluster.BackupJob{Target: p.Target, Schedule: p.Name}
 	var op cluster.Operation
+	pruneDue := p.Status.PruneDue && p.Keep != (cluster.Retention{})
 	switch {
-	case p.Status.PruneDue && p.Keep != (cluster.Retention{}) && !earlierRun: // the next run would wait for both
+	case pruneDue && !pruneWaits && !earlierRun: // it would wait for the earlier run
 		op = newOperation(cluster.OpPrune, job)
 	case now.Before(p.Next()):
 		return commands
@@ -143,8 +147,21 @@ func (d *Duty) advance(ctx context.Context, op *cluster.Operation, now time.Time
 		d.spawn(ctx, op, d.startRestores)
 	case s.Backups().HasTurn(op):
 		d.spawn(ctx, op, d.run)
+	case yields(s, op, now):
+		_, err = d.Store.Commit(ctx, state.YieldTurn{Operation: op.ID})
 	}
 	return err
+}
+
+// A prune or a verification that waits lets later backups pass. After each yieldTime, it holds them back for
+// insistTime, so that it also gets its turn on a target that is never idle.
+const yieldTime, insistTime = time.Hour, 5 * time.Minute
+
+// yields reports whether an operation must let later ones pass now.
+func yields(s *state.State, op *cluster.Operation, now time.Time) bool {
+	insists := now.Sub(op.Started)%(yieldTime+insistTime) >= yieldTime
+	supported := s.Level() >= state.YieldTurn{}.Since()
+	return supported && !insists && s.Backups().HoldsUpOthers(op)
 }
 
 // spawn calls run in a goroutine, unless one is running for the operation. Its context ends with the operation.
@@ -169,24 +186,30 @@ func (d *Duty) spawn(ctx context.Context, op *cluster.Operation, run func(contex
 // startsPerTick limits the commits of one Tick for one operation, so that the other duties are not delayed.
 const startsPerTick = 8
 
-// backupsPerHost limits the backups to one target that a host runs for operations on many. Each of those runs one at a
-// time, so that a slow backup delays no other operation.
-const backupsPerHost = 3
+// Limits of the backups to one target that a host runs for operations on many. Each of those operations runs one at a
+// time, so that a slow backup delays no other operation. After slowBackup, it also starts those of other projects.
+const (
+	backupsPerProject = 3
+	projectsPerHost   = 4
+	slowBackup        = time.Minute
+)
 
 // queue decides on the waiting items of an operation on many containers.
 type queue struct {
 	s       *state.State
 	parent  *cluster.Operation
 	hosts   liveness
-	overran bool                       // the next run of its schedule is due
-	load    map[string]int             // by host; backupsPerHost if it runs an item of parent
-	running map[int]*cluster.Operation // the backups, by CTID; 0: of the cluster's state, for the same schedule
+	overran bool // the next run of its schedule is due
+	now     time.Time
+	load    map[string][]*cluster.Operation // the backups to the parent's target, by host
+	running map[int]*cluster.Operation      // the backups, by CTID; 0: of the cluster's state, for the same schedule
 }
 
 func newQueue(s *state.State, parent *cluster.Operation, now time.Time, hosts liveness) *queue {
 	q := &queue{
 		s, parent, hosts, overran(s.Backups().Schedule(parent.Backup.Schedule), now),
-		map[string]int{},
+		now,
+		map[string][]*cluster.Operation{},
 		map[int]*cluster.Operation{},
 	}
 	for _, op := range s.Backups().Active() {
@@ -197,10 +220,8 @@ func newQueue(s *state.State, parent *cluster.Operation, now time.Time, hosts li
 			continue
 		}
 		q.running[op.Container] = op
-		if op.Parent == parent.ID {
-			q.load[op.From] = backupsPerHost
-		} else if op.Backup.Target == parent.Backup.Target {
-			q.load[op.From]++
+		if op.Backup.Target == parent.Backup.Target {
+			q.load[op.From] = append(q.load[op.From], op)
 		}
 	}
 	return q
@@ -232,13 +253,32 @@ func (q *queue) next(item cluster.BackupItem) (start bool, failure, note string)
 		obstacle = "operation " + ct.Operation + " locked it"
 	case !q.hosts.alive(ct.Host):
 		obstacle = "its host did not respond"
-	case q.load[ct.Host] >= backupsPerHost:
+	case !q.admits(ct):
 		obstacle = "its host was busy with other backups"
 	default:
-		q.load[ct.Host] = backupsPerHost
+		q.load[ct.Host] = append(q.load[ct.Host], &cluster.Operation{
+			Parent: q.parent.ID, Started: q.now, Backup: &cluster.BackupJob{Project: cluster.ProjectName(ct.Project)},
+		})
 		return true, "", ""
 	}
 	return false, q.expire(obstacle), ""
+}
+
+// admits reports whether the host of a container may run another backup for the parent.
+func (q *queue) admits(ct *cluster.Container) bool {
+	project := cluster.ProjectName(ct.Project)
+	byProject := map[string]int{}
+	for _, op := range q.load[ct.Host] {
+		passable := op.Backup.Project != project && q.now.Sub(op.Started) >= slowBackup
+		if op.Parent == q.parent.ID && !passable {
+			return false
+		}
+		byProject[op.Backup.Project]++
+	}
+	if own := byProject[project]; own > 0 {
+		return own < backupsPerProject
+	}
+	return len(byProject) < projectsPerHost
 }
 
 // expire returns the error of an item that cannot start now, or "" if it may still wait.

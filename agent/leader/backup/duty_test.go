@@ -120,3 +120,72 @@ func TestRestoreKeepsTheOriginalIfItsOwnHostDies(t *testing.T) {
 		t.Errorf("the operation is %+v", f.s.Operation(op.ID))
 	}
 }
+
+// begin starts an operation on the target, for a container unless id is 0.
+func (f *fixture) begin(kind cluster.OperationKind, id int, job cluster.BackupJob) *cluster.Operation {
+	job.Target = "nas"
+	op := backupOf(f.s.Container(id), job)
+	op.Kind, op.Started = kind, minute(0)
+	f.apply(state.BeginBackup{Operation: op})
+	return f.s.Operation(op.ID)
+}
+
+func TestAWaitingPruneLetsLaterBackupsPass(t *testing.T) {
+	f := newFixture(t)
+	f.apply(state.UpdateHost{Name: "host1", Level: 3}, state.RaiseLevel{Level: 3})
+	slow := f.begin(cluster.OpBackup, 101, cluster.BackupJob{})
+	prune := f.begin(cluster.OpPrune, 0, cluster.BackupJob{})
+	if yields(f.s, prune, minute(1)) {
+		t.Error("it yields although nothing waits for it")
+	}
+	other := f.begin(cluster.OpBackup, 102, cluster.BackupJob{})
+	if !yields(f.s, prune, minute(1)) || yields(f.s, prune, minute(61)) || !yields(f.s, prune, minute(66)) {
+		t.Error("it must yield, except for a short time after an hour")
+	}
+	hasTurn := func(op *cluster.Operation) bool { return f.s.Backups().HasTurn(f.s.Operation(op.ID)) }
+	f.apply(state.YieldTurn{Operation: prune.ID}, state.EndBackup{Operation: slow.ID})
+	if !hasTurn(other) || hasTurn(prune) {
+		t.Error("the later backup does not have the target to itself")
+	}
+	f.apply(state.EndBackup{Operation: other.ID})
+	last := f.begin(cluster.OpBackup, 103, cluster.BackupJob{})
+	if f.apply(state.YieldTurn{Operation: prune.ID}); hasTurn(last) || !hasTurn(prune) {
+		t.Error("a prune that runs has lost its turn")
+	}
+}
+
+func TestAWaitingPruneDoesNotDelayTheNextRun(t *testing.T) {
+	f := newFixture(t)
+	f.apply(state.AddBackupSchedule{Schedule: cluster.BackupSchedule{Schedule: cluster.Schedule{
+		Name: "s", EveryMS: 600_000, Keep: cluster.Retention{Last: 1}, Created: minute(0),
+	}}})
+	f.begin(cluster.OpBackup, 101, cluster.BackupJob{})
+	f.begin(cluster.OpPrune, 0, cluster.BackupJob{Schedule: "s"})
+	commands := due(f.s, f.s.Backups().Schedule("s"), minute(10))
+	if len(commands) != 1 || commands[0].(state.BeginBackup).Operation.Kind != cluster.OpBackupMany {
+		t.Errorf("these commands are due: %+v", commands)
+	}
+}
+
+func TestSlowBackupsDelayOnlyTheirOwnProject(t *testing.T) {
+	running := func(parent, project string, started int) *cluster.Operation {
+		return &cluster.Operation{Parent: parent, Started: minute(started), Backup: &cluster.BackupJob{Project: project}}
+	}
+	own, other := running("", "acme", 0), running("", "other", 0)
+	for name, tc := range map[string]struct {
+		load []*cluster.Operation
+		want bool
+	}{
+		"a slow item of another project":  {[]*cluster.Operation{running("run", "other", 0)}, true},
+		"a new item of another project":   {[]*cluster.Operation{running("run", "other", 5)}, false},
+		"a slow item of the project":      {[]*cluster.Operation{running("run", "acme", 0)}, false},
+		"many backups of another project": {[]*cluster.Operation{other, other, other, other}, true},
+		"many backups of the project":     {[]*cluster.Operation{own, own, own}, false},
+		"many projects":                   {[]*cluster.Operation{other, running("", "b", 0), running("", "c", 0), running("", "d", 0)}, false},
+	} {
+		q := queue{parent: &cluster.Operation{ID: "run"}, now: minute(5), load: map[string][]*cluster.Operation{"": tc.load}}
+		if got := q.admits(&cluster.Container{Project: "acme"}); got != tc.want {
+			t.Errorf("%s: got %v", name, got)
+		}
+	}
+}

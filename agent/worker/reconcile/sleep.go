@@ -93,7 +93,7 @@ func (ss *SleepSteps) Sleep(ctx context.Context, id int, idle func(runtime.Activ
 		if err := rc.Guard.Check(c, ownership.Everything); err != nil {
 			return err
 		}
-		// The saved memory does not count in the disk quota, so it gets no more than the memory quota has granted.
+		// Only the memory limits are reserved in the disk quota, so the excess must stay small.
 		want.MaxSavedMemory = min(want.MaxSavedMemory, 2*(c.Limits.RAM+c.Limits.Swap))
 		a := l.Applied
 		err = rc.Sleeper.Sleep(ctx, want, c.Epoch, idle)

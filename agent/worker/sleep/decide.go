@@ -47,7 +47,8 @@ func decide(now time.Time, c *cluster.Container, a applied.State) action {
 		return action{do: doSleepIfIdle}
 	}
 	wakeUnreported := c.State == cluster.Sleeping
-	if sleepsByItself || wakeUnreported {
+	reservesSpace := c.Sleep.Bytes > 0
+	if sleepsByItself || wakeUnreported || reservesSpace {
 		return action{do: doWatch}
 	}
 	return action{do: doIgnore}

@@ -22,6 +22,7 @@ type entry struct {
 	restPlanned bool      // that wake was planned, so it delays no client
 	held        time.Time // until which no transition begins, because a migration is about to
 	reporting   bool
+	releasing   bool // the end of its reservation of disk quota is being committed
 }
 
 // Reasons for which a container is awake.
@@ -39,7 +40,9 @@ func (e *entry) awake(now time.Time, s cluster.SleepSettings, idle time.Duration
 func (e *entry) inTransition() bool { return e.falling || e.waking != nil }
 
 // mayBeginSleep reports whether neither a transition nor a migration comes before a sleep.
-func (e *entry) mayBeginSleep(now time.Time) bool { return !e.inTransition() && now.After(e.held) }
+func (e *entry) mayBeginSleep(now time.Time) bool {
+	return !e.inTransition() && !e.releasing && now.After(e.held)
+}
 
 // mayBeginWake reports whether no wake is in progress, and none has failed just now.
 func (e *entry) mayBeginWake(now time.Time, planned bool) bool {

@@ -152,6 +152,8 @@ func (k *Manager) handleSleep(r *http.Request) (any, error) {
 		switch {
 		case err == nil:
 			return nil, nil
+		case errors.Is(err, cluster.ErrQuota):
+			return nil, api.Errorf(api.CodeQuota, "it is still running", "%s cannot sleep: %v", c.Ref(), err)
 		case !passes:
 			return nil, api.Errorf(api.CodeRefused, "it is still running", "%s cannot sleep: %s", c.Ref(),
 				runtime.Explain(err, k.Host))

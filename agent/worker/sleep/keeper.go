@@ -19,6 +19,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
+	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -132,6 +133,7 @@ func (k *Manager) pass(now time.Time) (poll bool) {
 			k.wake(c.ID, next.cause, next.planned)
 		}
 		k.report(c)
+		k.releaseSpace(c)
 		poll = true
 	}
 	for _, w := range planWakes(now, sleepers) {
@@ -221,7 +223,7 @@ func (k *Manager) sleep(ctx context.Context, c *cluster.Container, requested boo
 	attempt, interrupt := context.WithCancelCause(ctx)
 	defer interrupt(nil)
 	k.with(c.ID, func(e *entry) { e.interrupt = interrupt })
-	err := k.checkpoint(attempt, c.ID, requested, idle)
+	err := k.checkpoint(attempt, c, requested, idle)
 	interrupted := errors.Is(err, context.Canceled) && ctx.Err() == nil
 	if interrupted || errors.Is(err, runtime.ErrWanted) {
 		err = activeError(runtime.ErrWanted.Error() + " while it was falling asleep")
@@ -244,7 +246,10 @@ func (k *Manager) sleep(ctx context.Context, c *cluster.Container, requested boo
 	return err
 }
 
-func (k *Manager) checkpoint(ctx context.Context, id int, requested bool, idle func(runtime.Activity) error) error {
+func (k *Manager) checkpoint(
+	ctx context.Context, c *cluster.Container, requested bool, idle func(runtime.Activity) error,
+) error {
+	id := c.ID
 	if why, err := k.Blocker(ctx, id); err != nil {
 		return errors.Join(worker.ErrBusy, err) // it may have stopped
 	} else if why != "" {
@@ -258,6 +263,9 @@ func (k *Manager) checkpoint(ctx context.Context, id int, requested bool, idle f
 		k.with(id, func(e *entry) { e.observe(time.Now(), a) })
 	}
 	if err := idle(a); err != nil {
+		return err
+	}
+	if err := reserveSpace(ctx, k.Store, c); err != nil {
 		return err
 	}
 	return k.Steps.Sleep(ctx, id, idle)
@@ -281,6 +289,9 @@ func (k *Manager) report(c *cluster.Container) {
 		defer cancel()
 		class, _ := checkpoint.CPUClass.Read(k.MemoryDir(c.ID)) // the scheduler can do without it
 		r.CPUClass = class.Name()
+		if r.Woke == nil && k.Store.State().Level() >= (state.ReserveSleep{}).Since() {
+			r.Bytes, _ = blockcopy.Occupied(k.MemoryDir(c.ID)) // without it, the reservation counts
+		}
 		if _, err := k.Store.Commit(ctx, r); err != nil {
 			k.Log.Debug("failed to report the sleep of a container", "container", c.ID, "error", err)
 		}

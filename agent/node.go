@@ -271,6 +271,7 @@ func (a *Agent) runNode(n *node, key string) {
 	a.spawn("memory gauge", afterReplay(n.gauge.Run))
 	a.spawn("space gauge", afterReplay(n.space.Run))
 	a.spawn("relief", n.relief.Run)
+	a.spawn("OOM killer", n.relief.Killer.Run)
 	a.spawn("meter", n.meter.Run)
 	a.spawn("samples", n.sampler.Run)
 	a.spawn("migrations", n.migrator.Runner.Run)

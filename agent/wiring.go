@@ -308,10 +308,14 @@ func (a *Agent) wireSleep(n *node) {
 
 func (a *Agent) wireRelief(n *node) {
 	rt := a.deps.Runtime
+	killer := &relief.Killer{
+		Host: a.cfg.Name, Store: n.store, Gauge: n.gauge, Victim: rt.Updater.Victim, NoteKill: n.limits.NoteKill,
+		Kernel: rt.Pressure, Log: a.log, Demand: n.usage.Demand,
+	}
 	n.relief = &relief.Reliever{
 		Host: a.cfg.Name, State: n.store.State, Reading: n.gauge.Reading, Measured: wait.NewBell(), Log: a.log,
-		Kernel: rt.Pressure, SetOOMLevel: rt.Updater.SetOOMLevel, SleepEarly: n.sleep.SleepEarly,
-		Record: n.events.Record, NoteThrottle: n.limits.NoteThrottle, KillFirst: rt.Updater.KillFirst,
+		Kernel: rt.Pressure, Killer: killer, SleepEarly: n.sleep.SleepEarly,
+		Record: n.events.Record, NoteThrottle: n.limits.NoteThrottle,
 	}
 	n.gauge.Bells = append(n.gauge.Bells, n.relief.Measured)
 }
@@ -328,7 +332,6 @@ func (a *Agent) wireMonitor(n *node) {
 	}
 	n.limits = &monitor.LimitWatcher{
 		Runtime: rt, Host: host, Store: n.store, Timing: timing, Applied: n.applied, Record: n.events.Record,
-		HostRanOut: n.gauge.RanOut,
 	}
 	n.limits.Open()
 	n.softLimits = &monitor.SoftLimitWatcher{

@@ -2,8 +2,13 @@ package runtime
 
 // MemoryUse is the memory that is charged to a cgroup, in bytes.
 type MemoryUse struct {
-	Used  int64 // what the kernel cannot drop
+	Used  int64 // what the kernel cannot drop, including the cache that a guarantee protects
 	Cache int64 // what it can drop
+	// Refaulted counts what was read again after the kernel had dropped it. Reactivated is the part that it had
+	// dropped only just before.
+	Refaulted, Reactivated int64
+	// LimitHits rises whenever a container reaches its own limit, or one of an inner cgroup.
+	LimitHits int64
 }
 
 // HostMemory is the memory of all containers of a host together.
@@ -11,10 +16,22 @@ type HostMemory struct {
 	MemoryUse
 	// Available is how many more bytes they can use. Both the machine's memory and their common limit bound it.
 	Available int64
-	// Refaults counts the pages that were read again after the kernel had dropped them.
-	Refaults int64
-	// OOMs rises whenever the kernel has to kill because of their common limit.
-	OOMs int64
+	// OnMachine is the bound of the machine alone.
+	OnMachine int64
+}
+
+// OOMKill is a process that the kernel has killed for lack of memory.
+type OOMKill struct {
+	Process string
+	UID     uint32 // on the host
+	ByHost  bool   // the host has run out of memory, and not a container
+}
+
+// Victim is the process that a container loses first for lack of memory. The zero value is none.
+type Victim struct {
+	PID    int
+	Name   string
+	IsInit bool
 }
 
 // Occupancy is the space that disks take on their host, in bytes.
@@ -30,7 +47,3 @@ type Throttle struct {
 	// MilliCPU is the CPU limit that cgroup v1 gets instead.
 	MilliCPU int64
 }
-
-// MaxOOMLevel is the level of the containers that the OOM killer chooses first. Each level outweighs about a tenth of
-// the host's memory.
-const MaxOOMLevel = 8

@@ -503,11 +503,8 @@ func (e *Engine) Sessions() (n int) {
 
 func (e *Engine) TrimLog(int) error { return nil }
 
-// SetOOMLevel does nothing.
-func (e *Engine) SetOOMLevel(int, int) error { return nil }
-
-// KillFirst does nothing.
-func (e *Engine) KillFirst(int) (string, error) { return "", nil }
+// Victim finds none.
+func (e *Engine) Victim(int) (runtime.Victim, error) { return runtime.Victim{}, nil }
 
 // LimitCgroups does nothing.
 func (e *Engine) LimitCgroups(int) bool { return false }

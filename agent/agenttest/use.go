@@ -1,6 +1,7 @@
 package agenttest
 
 import (
+	"context"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -74,6 +75,15 @@ func (fakeMemory) Confine(int64) error                  { return nil }
 func (fakeMemory) Throttle(int, runtime.Throttle) error { return nil }
 func (fakeMemory) Reclaim(int, int64) error             { return nil }
 
+func (fakeMemory) Kill(int, int, func()) error             { return nil }
+func (fakeMemory) LoggedKills() ([]runtime.OOMKill, error) { return nil, nil }
+func (fakeMemory) CountLoggedKill(int)                     {}
+
+func (fakeMemory) OnOOM(ctx context.Context, _ func() bool) error {
+	<-ctx.Done()
+	return nil
+}
+
 func (f fakeMemory) HostMemory() (h runtime.HostMemory, err error) {
 	f.e.With(func(e *Engine) {
 		for id, c := range e.cts {
@@ -82,6 +92,7 @@ func (f fakeMemory) HostMemory() (h runtime.HostMemory, err error) {
 			}
 		}
 		h.Available = remaining(e.use.memoryTop, h.Used)
+		h.OnMachine = h.Available
 	})
 	return h, nil
 }

@@ -167,37 +167,27 @@ func TestHostThatCannotBeRelieved(t *testing.T) {
 	t.Log(k.vz("events", "--type", "limit"))
 }
 
-// A host runs out of memory at once, with no other host to help. The kernel kills in the container with the lowest
-// priority, although its process is the smallest, and an event blames the host.
+// hold has a container fill a buffer at once. dd then waits for a reader that never reads.
+func (k *kit) hold(name string, mib int) {
+	k.t.Helper()
+	k.inside(name, fmt.Sprintf(`setsid sh -c 'dd if=/dev/zero bs=%dM count=1 | (head -c 1; : >/root/full; sleep 999)' \
+		</dev/null >/dev/null 2>&1 & until [ -e /root/full ]; do sleep 0.05; done`, mib))
+}
+
+// A host runs out of memory at once, with no other host to help. The container with the lowest priority loses its
+// process, although that is the smallest, and an event blames the host.
 func TestLowestPrioritySuffersFirst(t *testing.T) {
 	k := ownLab(t, "oom", 1, func(o *lab.Options) { o.RAM = 256 << 20 })
 	k.vz("settings", "set", "--ram-percent", "400")
 	k.run("safe", "busybox", "--ram", "128M", "--guarantee", "100M", "--cpus", "0")
 	k.run("usual", "busybox", "--ram", "200M", "--cpus", "0")
 	k.run("low", "busybox", "--ram", "128M", "--priority", "-5", "--cpus", "0")
-	waitForScore := func(name, want string) {
-		t.Helper()
-		k.waitFor("the OOM score of "+name, recoveryTimeout, func() error {
-			if got := k.inside(name, "cat /proc/1/oom_score_adj"); got != want {
-				return fmt.Errorf("it is %s, want %s", got, want)
-			}
-			return nil
-		})
-	}
-	// dd fills one buffer, and then waits for a reader that never reads.
-	hold := func(name string, mib int) {
-		t.Helper()
-		k.inside(name, fmt.Sprintf(`setsid sh -c 'dd if=/dev/zero bs=%dM count=1 | (head -c 1; : >/root/full; sleep 999)' \
-			</dev/null >/dev/null 2>&1 & until [ -e /root/full ]; do sleep 0.05; done`, mib))
-	}
-	waitForScore("low", "776")
-	waitForScore("usual", "485")
-	hold("safe", 85)
-	hold("low", 60)
-	hold("usual", 125)
+	k.hold("safe", 85)
+	k.hold("low", 60)
+	k.hold("usual", 125)
 
 	k.waitFor("an event about the kill", recoveryTimeout, func() error {
-		events := k.eventsSaying(cluster.TypeLimitHit, "its host ran out of memory")
+		events := k.eventsSaying(cluster.TypeLimitHit, `its host ran out of memory: "dd"`)
 		if len(events) != 1 || events[0].Name != "low" {
 			return fmt.Errorf("got %+v", events)
 		}
@@ -205,6 +195,4 @@ func TestLowestPrioritySuffersFirst(t *testing.T) {
 	})
 	k.inside("safe", "pidof dd")
 	k.inside("usual", "pidof dd")
-	k.vz("settings", "set", "--relief=false")
-	waitForScore("usual", "0")
 }

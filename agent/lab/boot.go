@@ -151,7 +151,7 @@ func (l *Lab) boot(ctx context.Context, m *machine) error {
 		return err
 	}
 	home := filepath.Join(l.dir, m.Name)
-	conf := initConfig{Role: roleHost, Name: m.Name, Home: home, Labs: l.state.Root}
+	conf := initConfig{Role: roleHost, Name: m.Name, Home: home, Labs: l.state.Root, Group: l.group(m.Name)}
 	if m.Name != Outside {
 		conf.RAM = l.state.RAM
 		conf.Agent = l.state.Agent

@@ -17,6 +17,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
 	"github.com/vzcluster/vzcluster/runtime/sys/inherited"
+	"github.com/vzcluster/vzcluster/runtime/sys/oomlog"
 )
 
 // Roles of a lab-init process.
@@ -29,8 +30,9 @@ const (
 type initConfig struct {
 	Role  string   `json:"role"`
 	Name  string   `json:"name"`
-	Home  string   `json:"home"` // the machine's directory on the real machine
-	Labs  string   `json:"labs"` // the directory of all labs, which is hidden inside the machine
+	Home  string   `json:"home"`            // the machine's directory on the real machine
+	Labs  string   `json:"labs"`            // the directory of all labs, which is hidden inside the machine
+	Group string   `json:"group,omitempty"` // the machine's cgroup on the real machine
 	Agent []string `json:"agent"`
 	RAM   int64    `json:"ram,omitempty"` // limit of all containers of the machine together, in bytes; 0: none
 	Net   string   `json:"net,omitempty"` // a path of the real machine's network namespace
@@ -83,6 +85,9 @@ func execRole(conf []byte, ready io.Closer) error {
 		select {} // until the lab is removed
 	}
 	if err := isolate(c); err != nil {
+		return err
+	}
+	if err := os.Setenv(oomlog.RootVariable, c.Group); err != nil {
 		return err
 	}
 	// No other exec may come earlier or later. During one, the lab can fail to find the namespaces of this process.

@@ -91,10 +91,8 @@ type Updater interface {
 	Connect(id int, nics []runtime.NIC) error
 	// ProtectInit makes the OOM killer choose init last. It must be called periodically.
 	ProtectInit(id int) error
-	// SetOOMLevel makes the OOM killer choose the container before those of lower levels; see runtime.MaxOOMLevel.
-	SetOOMLevel(id, level int) error
-	// KillFirst kills the process that the OOM killer would choose, except init, and returns its name or "".
-	KillFirst(id int) (name string, err error)
+	// Victim returns the process that the OOM killer would choose, and init only if there is no other.
+	Victim(id int) (runtime.Victim, error)
 	// LimitCgroups is runtime.Cgroups.LimitNesting. It must be called periodically.
 	LimitCgroups(id int) (reached bool)
 	// SetHostname sets the hostname to that of spec.
@@ -281,6 +279,9 @@ type Memory interface {
 	Memory(id int) (runtime.MemoryUse, error)
 	// HostMemory measures all containers together. It is about as cheap as Memory.
 	HostMemory() (runtime.HostMemory, error)
+	// LoggedKills returns the kernel's OOM kills since its last call. Pass the container of each to CountLoggedKill.
+	LoggedKills() ([]runtime.OOMKill, error)
+	CountLoggedKill(id int)
 }
 
 // Pressure keeps a host from running out of memory. Its methods need no lock of a container.
@@ -291,6 +292,11 @@ type Pressure interface {
 	Throttle(id int, t runtime.Throttle) error
 	// Reclaim drops about so many bytes of a container's caches.
 	Reclaim(id int, bytes int64) error
+	// OnOOM calls free whenever the host has run out of memory, until ctx is done. The kernel chooses a victim only if
+	// free returns false or takes seconds.
+	OnOOM(ctx context.Context, free func() bool) error
+	// Kill calls announce, kills a process of a container, and counts that as an OOM kill.
+	Kill(id, pid int, announce func()) error
 }
 
 // DiskHealth finds failing disks.

@@ -91,7 +91,7 @@ func (c v1) beans(path string) []runtime.Bean {
 			"memory.memsw.limit_in_bytes", pageSize, count("memory.memsw.failcnt")),
 		phys,
 		guaranteed(phys, readCounter(mem, "memory.soft_limit_in_bytes", pageSize, -1),
-			oomKillsBelow(mem)),
+			oomKills(mem, oomKillsBelow(mem))),
 		processes(filepath.Join(c.root, "pids", path)),
 		throttled(filepath.Join(c.root, "cpu", path)),
 	}
@@ -113,7 +113,8 @@ func (c v2) beans(path string) []runtime.Bean {
 		bean("swappages", dir, "memory.swap.current", "memory.swap.peak", "memory.swap.max", pageSize,
 			keyOrZero(dir, "memory.swap.events", "fail")),
 		phys,
-		guaranteed(phys, readCounter(dir, "memory.min", pageSize, -1), keyOrZero(dir, "memory.events", "oom_kill")),
+		guaranteed(phys, readCounter(dir, "memory.min", pageSize, -1),
+			oomKills(dir, keyOrZero(dir, "memory.events", "oom_kill"))),
 		processes(dir),
 		throttled(dir),
 	}

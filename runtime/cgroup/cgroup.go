@@ -41,7 +41,7 @@ type Manager struct {
 	created   func()
 	times     fdCache // open CPU time files
 	memory    memoryFiles
-	ooms      oomEvents
+	killLog   killLog
 	throttles throttles
 	control
 

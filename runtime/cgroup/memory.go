@@ -1,15 +1,11 @@
 package cgroup
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"sync"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
@@ -19,21 +15,22 @@ import (
 type memoryFiles struct {
 	top          string // where the hierarchy is mounted
 	usage, limit string
-	refaults     string   // key of memory.stat
+	kills        string   // has the key oom_kill
+	total        string   // prefix of the keys of memory.stat that include inner cgroups
 	caches       []string // keys of memory.stat
 }
 
 func memoryFilesOf(t Tree) memoryFiles {
 	if t.v2 {
 		return memoryFiles{
-			top: t.root, usage: "memory.current", limit: "memory.max", refaults: "workingset_refault_file",
+			top: t.root, usage: "memory.current", limit: "memory.max", kills: "memory.events",
 			caches: []string{"active_file", "inactive_file", "slab_reclaimable"},
 		}
 	}
 	return memoryFiles{
 		top: filepath.Join(t.root, "memory"), usage: "memory.usage_in_bytes", limit: "memory.limit_in_bytes",
-		refaults: "total_workingset_refault_file",
-		caches:   []string{"total_active_file", "total_inactive_file"}, // v1 does not tell which slabs are reclaimable
+		kills: "memory.oom_control", total: "total_",
+		caches: []string{"total_active_file", "total_inactive_file"}, // v1 does not tell which slabs are reclaimable
 	}
 }
 
@@ -54,46 +51,93 @@ func (f memoryFiles) use(path string) (u runtime.MemoryUse, err error) {
 		return u, err
 	}
 
+	value := func(key string) int64 { n, _ := keyIn(stat, key); return n } // a kernel may lack a key
 	for _, key := range f.caches {
-		bytes, _ := keyIn(stat, key) // a kernel without the key has no such cache
-		u.Cache += bytes
+		u.Cache += value(key)
 	}
 	u.Used = max(min(before, after)-u.Cache, 0)
+	u.Refaulted = value(f.total+"workingset_refault_file") * int64(os.Getpagesize())
+	u.Reactivated = value(f.total+"workingset_activate_file") * int64(os.Getpagesize())
 	return u, nil
+}
+
+// guarantee returns the bytes that the kernel does not reclaim from a cgroup. Only cgroup v2 has any.
+func (f memoryFiles) guarantee(path string) int64 {
+	return readCounter(f.at(path, ""), "memory.min", 1, 0)
+}
+
+// protected returns the part of the cache that a guarantee protects.
+func protected(u runtime.MemoryUse, guarantee int64) int64 {
+	return min(u.Cache, max(guarantee-u.Used, 0))
+}
+
+// withProtected counts protected cache as used.
+func withProtected(u runtime.MemoryUse, cache int64) runtime.MemoryUse {
+	cache = min(cache, u.Cache)
+	u.Used += cache
+	u.Cache -= cache
+	return u
 }
 
 // Memory returns the memory of a container, or runtime.ErrNotFound if it has no cgroup.
 func (m *Manager) Memory(id int) (runtime.MemoryUse, error) {
-	use, err := m.memory.use(m.Path(id))
+	path := m.Path(id)
+	use, err := m.memory.use(path)
 	if err != nil {
 		return use, fmt.Errorf("cannot read the memory of container %d: %w", id, notFound(err))
 	}
-	return use, nil
+	if use.Refaulted > 0 { // nothing else needs the hits
+		use.LimitHits = m.limitHits(m.memory.at(path, ""))
+	}
+	return withProtected(use, protected(use, m.memory.guarantee(path))), nil
 }
 
-// HostMemory implements runtime.Cgroups. Its cost does not depend on the number of idle containers.
+func (m *Manager) limitHits(top string) (hits int64) {
+	if m.tree.v2 {
+		return keyOrZero(top, "memory.events", "max") + keyOrZero(top, "memory.events", "high")
+	}
+	w := walk{enter: func(dir string) error {
+		hits += readCounter(dir, "memory.failcnt", 1, 0) + readCounter(dir, "memory.memsw.failcnt", 1, 0)
+		return nil
+	}}
+	_ = w.run(top) // a part is better than none
+	return hits
+}
+
+// HostMemory implements runtime.Cgroups. It reads single containers only if some have guarantees on cgroup v2.
 func (m *Manager) HostMemory() (h runtime.HostMemory, err error) {
-	if h.Available, err = proc.Meminfo("MemAvailable"); err != nil {
+	if h.OnMachine, err = proc.Meminfo("MemAvailable"); err != nil {
 		return h, fmt.Errorf("cannot read the available memory: %w", err)
 	}
 	h.MemoryUse, err = m.memory.use(m.parent)
-	if errors.Is(err, fs.ErrNotExist) { // no container has run yet
-		return h, nil
-	}
-	if err != nil {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // it exists once a container has run
 		return h, fmt.Errorf("cannot read the memory of the containers: %w", err)
 	}
 
+	cache := m.protectedCache()
+	h.MemoryUse = withProtected(h.MemoryUse, cache)
+	h.OnMachine = max(h.OnMachine-cache, 0)
+	h.Available = h.OnMachine
 	if limit, err := readNumber(m.memory.at(m.parent, m.memory.limit)); err == nil {
 		h.Available = min(h.Available, max(limit-h.Used, 0))
 	}
-	h.Refaults = keyOrZero(m.memory.at(m.parent, ""), "memory.stat", m.memory.refaults)
-	if m.tree.v2 {
-		h.OOMs = keyOrZero(m.memory.at(m.parent, ""), "memory.events.local", "oom")
-	} else {
-		h.OOMs = m.ooms.count(m.memory.at(m.parent, ""))
-	}
 	return h, nil
+}
+
+// protectedCache returns the cache that the guarantees of all containers protect.
+func (m *Manager) protectedCache() (bytes int64) {
+	if m.memory.guarantee(m.parent) == 0 {
+		return 0
+	}
+	entries, _ := os.ReadDir(m.memory.at(m.parent, ""))
+	for _, e := range entries {
+		path := filepath.Join(m.parent, e.Name())
+		if guarantee := m.memory.guarantee(path); guarantee > 0 {
+			use, _ := m.memory.use(path) // it may have been removed
+			bytes += protected(use, guarantee)
+		}
+	}
+	return bytes
 }
 
 // SetHostLimit limits the memory of all containers together, in bytes, until the next boot.
@@ -113,45 +157,4 @@ func (m *Manager) createParent() error {
 		return err
 	}
 	return m.prepare("/" + m.parent)
-}
-
-// oomEvents counts how often a v1 cgroup ran out of memory. No file has that number, but the kernel signals an eventfd.
-type oomEvents struct {
-	mu    sync.Mutex
-	fd    int // 0: not registered
-	total int64
-}
-
-// count returns the number of events since its first call.
-func (e *oomEvents) count(dir string) int64 {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if e.fd == 0 && e.register(dir) != nil {
-		return 0
-	}
-
-	var events [8]byte
-	if _, err := unix.Read(e.fd, events[:]); err == nil {
-		e.total += int64(binary.NativeEndian.Uint64(events[:]))
-	}
-	return e.total
-}
-
-func (e *oomEvents) register(dir string) error {
-	control, err := os.Open(filepath.Join(dir, "memory.oom_control"))
-	if err != nil {
-		return err
-	}
-	defer control.Close()
-	fd, err := unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
-	if err != nil {
-		return err
-	}
-
-	request := fmt.Appendf(nil, "%d %d", fd, control.Fd())
-	if err := os.WriteFile(filepath.Join(dir, "cgroup.event_control"), request, 0); err != nil {
-		return errors.Join(err, unix.Close(fd))
-	}
-	e.fd = fd
-	return nil
 }

@@ -61,7 +61,7 @@ func (c v1) usage(path string) (u runtime.Usage) {
 	mem := filepath.Join(c.root, "memory", path)
 	u = memoryInUse(mem, "memory.usage_in_bytes", "total_inactive_file", "total_rss", "total_shmem")
 	u.Limit = max(0, readCounter(mem, "memory.limit_in_bytes", 1, 0))
-	u.OOMKills = oomKillsBelow(mem)
+	u.OOMKills = oomKills(mem, oomKillsBelow(mem))
 	u.PIDs = readCounter(filepath.Join(c.root, "pids", path), "pids.current", 1, 0)
 	addDiskIO(&u, c.disks(path))
 	// Only cgroup v2 reports pressure. Hybrid hosts mount a v2 hierarchy without controllers.
@@ -135,7 +135,7 @@ func (c v2) usage(path string) (u runtime.Usage) {
 	dir := filepath.Join(c.root, path)
 	u = memoryInUse(dir, "memory.current", "inactive_file", "anon", "shmem")
 	u.Limit = max(0, readCounter(dir, "memory.max", 1, 0))
-	u.OOMKills = keyOrZero(dir, "memory.events", "oom_kill")
+	u.OOMKills = oomKills(dir, keyOrZero(dir, "memory.events", "oom_kill"))
 	u.PIDs = readCounter(dir, "pids.current", 1, 0)
 	addDiskIO(&u, c.disks(path))
 	u.Pressure = pressure(dir+"/", ".pressure")

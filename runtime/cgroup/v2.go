@@ -96,18 +96,36 @@ func (c v2) settings(path string, l runtime.Limits, on hardware) ([]setting, err
 }
 
 // reclaim reduces memory usage to a new limit. Like v1, it fails if that is impossible; v2 would kill processes
-// instead.
+// instead. It also fails if the container grows so fast that it would exceed the limit in the time of another reclaim.
 func (c v2) reclaim(path string, ram int64) error {
+	files := memoryFilesOf(Tree{root: c.root, v2: true})
+	limit, err := readNumber(files.at(path, files.limit))
+	if err != nil || ram == 0 || ram >= limit {
+		return nil
+	}
+	before, _ := files.use(path) // the write of the limit reports a missing cgroup
+	if err := shrink(files.at(path, ""), ram); err != nil {
+		return err
+	}
+	after, _ := files.use(path)
+	if growth := max(after.Used-before.Used, 0); after.Used+growth > ram {
+		return fmt.Errorf("%d bytes of memory are in use, and more are being allocated: %w", after.Used, syscall.EBUSY)
+	}
+	return nil
+}
+
+// shrink has the kernel reclaim what a cgroup uses above a number of bytes.
+func shrink(dir string, ram int64) error {
 	exhausted := false
 	for {
-		now, err := readNumber(filepath.Join(c.root, path, "memory.current"))
-		if err != nil || ram == 0 || now <= ram {
+		now, err := readNumber(filepath.Join(dir, "memory.current"))
+		if err != nil || now <= ram {
 			return nil
 		}
 		if exhausted {
 			return fmt.Errorf("%d bytes of memory are in use: %w", now, syscall.EBUSY)
 		}
-		err = requestReclaim(filepath.Join(c.root, path, "memory.reclaim"), now-ram)
+		err = requestReclaim(filepath.Join(dir, "memory.reclaim"), now-ram)
 		if err == nil {
 			return nil // a container that reads files has new caches already, which the limit drops
 		}

@@ -1,8 +1,6 @@
 package engine
 
 import (
-	"fmt"
-
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/oomscore"
 )
@@ -19,29 +17,18 @@ func (u *Updater) ProtectInit(id int) error {
 	return oomScores(u.cgroups, id, st.PID).ProtectInit()
 }
 
-// SetOOMLevel makes the OOM killer choose the processes of a running container before those of lower levels.
-func (u *Updater) SetOOMLevel(id, level int) error {
-	st, err := u.oci.Status(id)
-	if err != nil {
-		return err
-	}
-	if !st.Running {
-		return fmt.Errorf("container %d: %w", id, runtime.ErrNotRunning)
-	}
-	u.scores.Lock()
-	defer u.scores.Unlock()
-	scores := oomscore.Container{Init: st.PID, PIDs: func() ([]int, error) { return u.cgroups.PIDs(id) }}
-	return scores.SetLevel(level)
-}
-
-// KillFirst kills the process of a container that the OOM killer would choose, but never its init. It returns the name
-// of the process, or "" if there is none.
-func (u *Updater) KillFirst(id int) (name string, err error) {
+// Victim returns the process of a container that the OOM killer would choose, and init only if there is no other.
+func (u *Updater) Victim(id int) (runtime.Victim, error) {
 	st, err := u.oci.Status(id)
 	if err != nil || !st.Running {
-		return "", err
+		return runtime.Victim{}, err
 	}
-	return oomScores(u.cgroups, id, st.PID).KillFirst()
+	scores := oomScores(u.cgroups, id, st.PID)
+	if scores.RAM == 0 {
+		host, _ := u.cgroups.HostMemory() // without it, only the sizes count
+		scores.RAM = host.Used
+	}
+	return scores.Victim()
 }
 
 func oomScores(cgroups runtime.CgroupStats, id, init int) oomscore.Container {

@@ -1,6 +1,7 @@
 package monitor
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -8,7 +9,6 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
-	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
@@ -16,7 +16,6 @@ import (
 const (
 	pollInterval = 500 * time.Millisecond // between readings of the host's total while memory is overcommitted
 	calmInterval = 15 * time.Second       // between readings of the containers while nothing changes
-	oomWindow    = 10 * time.Second       // how long after an OOM of the host a kill is attributed to it
 )
 
 // Replica is the part of store.Store that tells which containers this host has.
@@ -31,10 +30,38 @@ type Reading struct {
 	// Fill omits the copies of containers that another host owns. They arrive or have left, and take Transit bytes.
 	Fill    scheduler.Fill
 	Transit int64
-	// Available and Refaults are those of runtime.HostMemory.
-	Available, Refaults int64
-	Containers          map[int]ContainerMemory // those that this host owns and that have a cgroup
-	Sampled             time.Time               // when Containers was read
+	// Needed is the cache that Fill counts as used. That is all of it while a container Rereads, and otherwise none.
+	Needed int64
+	// Available, OnMachine and Refaulted are those of runtime.HostMemory.
+	Available, OnMachine, Refaulted int64
+	Containers                      map[int]ContainerMemory // those that this host owns and that have a cgroup
+	Sampled                         time.Time               // when Containers was read
+}
+
+// Held returns the memory of all containers that the kernel cannot drop, including the copies in transit.
+func (r Reading) Held() int64 { return r.Fill.Used - r.Needed + r.Transit }
+
+// UsedBy returns the part of Fill that a container uses.
+func (r Reading) UsedBy(id int) int64 {
+	c := r.Containers[id]
+	if r.Needed > 0 {
+		return c.Used + c.Cache
+	}
+	return c.Used
+}
+
+// neededCache returns the value of Needed. The kernel shares the cache among all containers, so a lack of it is not
+// limited to those that notice it.
+func neededCache(containers map[int]ContainerMemory) (bytes int64) {
+	lacking := false
+	for _, c := range containers {
+		bytes += c.Cache
+		lacking = lacking || c.Rereads
+	}
+	if !lacking {
+		return 0
+	}
+	return bytes
 }
 
 // Gauge measures the memory of this host's containers. It polls their total, and reads the single containers only if
@@ -57,8 +84,6 @@ type Gauge struct {
 
 	mu      sync.Mutex
 	reading Reading
-	ooms    *int64 // nil before the first reading
-	lastOOM time.Time
 }
 
 // member is a container of this host. It changes whenever the container's processes or disks may have come or gone.
@@ -100,29 +125,6 @@ func (g *Gauge) Reading() Reading {
 	return g.reading
 }
 
-// RanOut reports whether the containers together have run out of memory in the last seconds.
-func (g *Gauge) RanOut() bool {
-	now := time.Now()
-	_, _ = g.readHost(now) // after an error, the earlier readings decide
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return now.Sub(g.lastOOM) < oomWindow
-}
-
-func (g *Gauge) readHost(now time.Time) (runtime.HostMemory, error) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	total, err := g.Reader.Memory.HostMemory()
-	if err != nil {
-		return total, err
-	}
-	if g.ooms != nil && total.OOMs > *g.ooms {
-		g.lastOOM = now
-	}
-	g.ooms = &total.OOMs
-	return total, nil
-}
-
 // Refresh takes a reading that includes the single containers.
 func (g *Gauge) Refresh() {
 	g.measuring.Lock()
@@ -147,7 +149,7 @@ func (g *Gauge) measure(now time.Time) (watch bool) {
 	}
 	g.follow(s)
 	transit := g.transit()
-	total, err := g.readHost(now)
+	total, err := g.Reader.Memory.HostMemory()
 	if err != nil {
 		return false
 	}
@@ -155,15 +157,19 @@ func (g *Gauge) measure(now time.Time) (watch bool) {
 	r := g.Reading()
 	r.At = now
 	r.Available = total.Available
-	r.Refaults = total.Refaults
+	r.OnMachine = total.OnMachine
+	r.Refaulted = total.Refaulted
 	r.Transit = min(max(transit, g.transit()), total.Used) // a copy may be growing or vanishing
 	r.Fill.Used = total.Used - r.Transit
 	r.Fill.Size = max(min(host.Capacity.RAM-host.Reserve.RAM, total.Used+total.Available), 1)
 	if g.passDue(r.Fill, now) {
 		r.Sampled = now
-		r.Containers, r.Fill.Growth = g.pass(s, now)
+		r.Containers, r.Fill.Growth = g.pass(s, r.Fill.Size, now)
+		r.Needed = neededCache(r.Containers)
 		g.passed = r.Fill
 	}
+	r.Needed = min(r.Needed, max(r.Fill.Size-r.Fill.Used, 0))
+	r.Fill.Used += r.Needed
 
 	g.mu.Lock()
 	g.reading = r
@@ -218,7 +224,7 @@ func (g *Gauge) passDue(fill scheduler.Fill, now time.Time) bool {
 }
 
 // pass reads the containers, and returns their memory and the sum of their growth.
-func (g *Gauge) pass(s *state.State, now time.Time) (all map[int]ContainerMemory, growth int64) {
+func (g *Gauge) pass(s *state.State, size int64, now time.Time) (all map[int]ContainerMemory, growth int64) {
 	start := time.Now()
 	all = map[int]ContainerMemory{}
 	histories := map[int]*history{}
@@ -235,10 +241,12 @@ func (g *Gauge) pass(s *state.State, now time.Time) (all map[int]ContainerMemory
 		h.add(memorySample{MemoryUse: use.value, at: now, cpu: use.cpu})
 
 		memory := h.memory(c.Limits.RAM)
+		disk := cmp.Or(c.Limits.Disk, rememberedSizes*size)
+		memory.Rereads = h.rereads.lasting(memory.Cache, disk)
 		histories[c.ID] = h
 		all[c.ID] = memory
 		growth += memory.Growth
-		g.unsettled = g.unsettled || memory.Rate >= leastGrowth
+		g.unsettled = g.unsettled || memory.Rate >= leastGrowth || memory.Rereads
 	}
 	g.histories = histories
 	pause := samplePause * time.Since(start)

@@ -29,13 +29,15 @@ type LimitWatcher struct {
 	Applied *applied.Records
 	Timing  config.Timing
 	Record  func(cluster.TimelineEvent)
-	// HostRanOut is Gauge.RanOut. It may be nil.
-	HostRanOut func() bool
 
 	inherited map[int]applied.Run // runs found at startup; the previous agent recorded their hits
 
-	pollMu sync.Mutex // guards seen
+	pollMu sync.Mutex // guards this group
 	seen   map[int]counterSample
+	// recordedKills counts by CTID the kills that have an event, and that seen does not include yet.
+	recordedKills map[int]int64
+
+	named namedKills
 
 	throttled sync.Map // CTID -> when relief last throttled it
 
@@ -72,6 +74,7 @@ type counterSample struct {
 func (lw *LimitWatcher) Open() {
 	lw.inherited = lw.Applied.Runs()
 	lw.seen = map[int]counterSample{}
+	lw.recordedKills = map[int]int64{}
 	lw.hits = map[hitKey]Hits{}
 }
 
@@ -85,6 +88,7 @@ func (lw *LimitWatcher) Run(ctx context.Context) error {
 func (lw *LimitWatcher) poll(now time.Time) {
 	lw.pollMu.Lock()
 	defer lw.pollMu.Unlock()
+	lw.recordNamedKills()
 	here := map[int]bool{}
 	for _, c := range lw.Store.State().On(lw.Host) {
 		if c.State != cluster.Running {
@@ -121,6 +125,10 @@ func (lw *LimitWatcher) poll(now time.Time) {
 			lw.throttled.Delete(id)
 		}
 	}
+	maps.DeleteFunc(lw.recordedKills, func(id int, _ int64) bool {
+		_, err := lw.Stats.CPUTime(id)
+		return err != nil // its counter is gone
+	})
 	lw.mu.Lock()
 	defer lw.mu.Unlock()
 	maps.DeleteFunc(lw.hits, func(k hitKey, _ Hits) bool { return lw.Store.State().Container(k.container) == nil })
@@ -141,6 +149,7 @@ func (lw *LimitWatcher) KilledByOOM(c *cluster.Container) (oomKilled bool) {
 		oomKilled = killed() > before
 	}
 	delete(lw.seen, c.ID) // the next run counts from zero
+	delete(lw.recordedKills, c.ID)
 	return oomKilled
 }
 
@@ -198,8 +207,6 @@ func describeHit(b runtime.Bean, held, failures int64) string {
 		return ""
 	case b.Name == runtime.BeanCPU:
 		return "it was throttled by its CPU limit most of the time; raise --cpus"
-	case b.Name == runtime.BeanOOM:
-		return "a process was killed because the container ran out of memory; raise --ram"
 	case b.Name == runtime.BeanSoft:
 		return "it exceeded its soft memory limit and was throttled while memory was reclaimed; raise --ram-soft"
 	case b.Name == beanProcesses:
@@ -212,14 +219,6 @@ func describeHit(b runtime.Bean, held, failures int64) string {
 	return "it hit its limit of " + b.Name
 }
 
-// describeShmem continues the advice after an OOM kill if much of the memory cannot be freed by killing processes.
-func describeShmem(u runtime.Usage) string {
-	if u.Limit == 0 || u.Shmem < u.Limit/4 {
-		return ""
-	}
-	return fmt.Sprintf(", or delete files: shared memory and tmpfs mounts such as /dev/shm hold %d MiB", u.Shmem>>20)
-}
-
 // NoteThrottle says that relief throttles a container. The kernel counts that as hits of the container's own limits.
 func (lw *LimitWatcher) NoteThrottle(id int) { lw.throttled.Store(id, time.Now()) }
 
@@ -229,16 +228,6 @@ func (lw *LimitWatcher) byRelief(id int, resource string, since time.Time) bool 
 	affected := resource == runtime.BeanCPU || resource == runtime.BeanSoft
 	since = since.Add(-calmInterval) // the notes may be that far apart
 	return affected && throttled && at.(time.Time).After(since)
-}
-
-// explainKill completes the description of an OOM kill, or replaces it if the host has run out of memory.
-func (lw *LimitWatcher) explainKill(c *cluster.Container, text string) string {
-	if lw.HostRanOut != nil && lw.HostRanOut() {
-		return "a process was killed because its host ran out of memory; add hosts, overcommit less, " +
-			"or raise --priority or --guarantee"
-	}
-	usage, _ := lw.Stats.Usage(c.ID) // it may have exited
-	return text + describeShmem(usage)
 }
 
 // compare records the failures since the previous sample and reports whether there were any. For an inherited run, the
@@ -269,8 +258,17 @@ func (lw *LimitWatcher) compare(c *cluster.Container, beans []runtime.Bean, now 
 	for _, b := range beans {
 		next.beans[b.Name] = b
 		was := old.beans[b.Name]
-		refused := b.Name == runtime.BeanOOM || b.Name == beanProcesses
-		refusedSinceStart := fresh && refused
+		if b.Name == runtime.BeanOOM {
+			lw.recordNamedKills()
+			rise := b.Failures - was.Failures
+			if !hasBaseline {
+				rise = min(rise, lw.recordedKills[c.ID])
+			}
+			lw.recordOtherKills(c, max(rise, 0))
+			changed = changed || rise > 0
+			continue
+		}
+		refusedSinceStart := fresh && b.Name == beanProcesses
 		if !known && !refusedSinceStart {
 			continue
 		}
@@ -278,9 +276,6 @@ func (lw *LimitWatcher) compare(c *cluster.Container, beans []runtime.Bean, now 
 			continue
 		}
 		if text := describeHit(b, b.Held-was.Held, b.Failures-was.Failures); text != "" {
-			if b.Name == runtime.BeanOOM {
-				text = lw.explainKill(c, text)
-			}
 			addEvent(b.Name, text, b.Failures-was.Failures)
 		}
 	}

@@ -15,7 +15,6 @@ func TestLimitDescriptions(t *testing.T) {
 	}{
 		{"numproc", 1, 0, ""},
 		{"numproc", 1, 1, "limit of 7 processes"},
-		{runtime.BeanOOM, 0, 1, "was killed"},
 		{"physpages", 0, 5, "hit its memory limit"},
 		{runtime.BeanSoft, 0, 5, "raise --ram-soft"},
 		{runtime.BeanCPU, 30, 9, ""},    // seldom

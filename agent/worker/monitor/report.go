@@ -122,7 +122,7 @@ func (ut *UsageTracker) uses(
 			u = usualUse{Use: ut.usualUse(ctx, c, now), created: c.Created, generation: c.Generation}
 		}
 		usual[c.ID] = u
-		u.Memory = inMemory.Used
+		u.Memory = memory.UsedBy(c.ID)
 		u.Growth = inMemory.Growth
 		u.Disk = disk
 		uses[c.ID] = u.Use

@@ -118,6 +118,7 @@ func (ut *UsageTracker) Sample(ctx context.Context, now time.Time) {
 			continue
 		}
 		if u, err := ut.Reader.usage(c, time.Now()); err == nil {
+			u.value.RAM = max(u.value.RAM, ut.Gauge.Reading().Containers[c.ID].workingSet())
 			ut.mu.Lock()
 			t.Record(now, counters(u.value))
 			ut.mu.Unlock()
@@ -150,6 +151,9 @@ func (ut *UsageTracker) Track(id int) *load.Track {
 	}
 	return load.NewTrack()
 }
+
+// Demand returns the measured demand of a container, which is zero if too little is known.
+func (ut *UsageTracker) Demand(id int) cluster.Demand { return ut.Track(id).Demand() }
 
 // loadTrack returns the track of c. If c recently migrated here, it fetches the newer track from the source host.
 func (ut *UsageTracker) loadTrack(ctx context.Context, c *cluster.Container, now time.Time) *trackEntry {

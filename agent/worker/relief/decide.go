@@ -12,15 +12,17 @@ import (
 
 // host is what the decisions know. Sizes are in bytes.
 type host struct {
-	fill       scheduler.Fill // including the copies in transit
-	containers []container    // those that run
+	fill          scheduler.Fill // including the copies in transit, and without any cache that the kernel can drop
+	machineIsFull bool           // the machine has less left than the common limit of the containers
+	containers    []container    // those that run
 }
 
 type container struct {
 	monitor.ContainerMemory
 	id, priority int
 	guarantee    int64
-	leaving      bool // it is migrating, and will free all of its memory
+	demand       int64 // 0: unknown
+	leaving      bool  // it is migrating, and will free all of its memory
 }
 
 func (c container) withinGuarantee() bool { return c.guarantee > 0 && c.Used <= c.guarantee }
@@ -123,48 +125,12 @@ func (b brake) adjust(c container, allowed int64, now time.Time) brake {
 	return b
 }
 
-// oomLevels returns the order in which the kernel must choose its victims, as levels by CTID. Containers within their
-// guarantees have level 0, and the lowest priority has the highest level. If all are equal, all have level 0.
-func oomLevels(h host) map[int]int {
-	var priorities []int
-	var guarantee int64
-	for _, c := range h.containers {
-		if c.withinGuarantee() {
-			guarantee = max(guarantee, c.guarantee)
-		} else {
-			priorities = append(priorities, c.priority)
-		}
-	}
-	slices.Sort(priorities)
-	priorities = slices.Compact(priorities)
-	levels := map[int]int{}
-	if guarantee == 0 && len(priorities) < 2 {
-		return levels
-	}
-
-	// Even the highest priority must outweigh a process that fills its guarantee and has the usual score.
-	least := 0
-	if guarantee > 0 {
-		least = min(int(guarantee*10/h.fill.Size)+2, runtime.MaxOOMLevel-1)
-	}
-	for _, c := range h.containers {
-		if c.withinGuarantee() {
-			continue
-		}
-		rank, _ := slices.BinarySearch(priorities, c.priority)
-		steps := max(len(priorities)-1, 1)
-		below := (rank*(runtime.MaxOOMLevel-least) + steps - 1) / steps // rounded up, so that only the lowest is first
-		levels[c.id] = runtime.MaxOOMLevel - below
-	}
-	return levels
-}
-
 const (
 	// A host thrashes if it has less than thrashPercent and thrashBytes available for thrashTime, and has read
-	// thrashRefaults pages again in that time. After a kill, killPause is enough.
+	// thrashRefaults bytes again in that time. After a kill, killPause is enough.
 	thrashPercent, thrashBytes = 2, 128 << 20
 	thrashTime, killPause      = 5 * time.Second, time.Second
-	thrashRefaults             = 256
+	thrashRefaults             = 1 << 20
 )
 
 // thrashing finds a host that is out of memory while the kernel kills nothing. The kernel can go on for minutes to drop
@@ -183,26 +149,75 @@ func (t *thrashing) lasts(r monitor.Reading, now time.Time) bool {
 	if now.Before(t.due) {
 		return false
 	}
-	thrashed := !t.due.IsZero() && r.Refaults-t.refaults >= thrashRefaults
-	*t = thrashing{due: now.Add(thrashTime), refaults: r.Refaults}
+	thrashed := !t.due.IsZero() && r.Refaulted-t.refaults >= thrashRefaults
+	*t = thrashing{due: now.Add(thrashTime), refaults: r.Refaulted}
 	return thrashed
 }
 
 func (t *thrashing) killed(now time.Time) { t.due = now.Add(killPause) }
 
-// killOrder returns the containers that exceed their guarantees, with the lowest priority and the most memory first.
-// It omits those that are leaving, and the higher priorities, which must not suffer in their place.
-func killOrder(h host) []container {
-	order := slices.DeleteFunc(slices.Clone(h.containers), container.withinGuarantee)
-	slices.SortStableFunc(order, func(a, b container) int {
-		return cmp.Or(cmp.Compare(a.priority, b.priority), cmp.Compare(b.Used-b.guarantee, a.Used-a.guarantee))
-	})
-	first := slices.IndexFunc(order, func(c container) bool { return c.leaving })
-	if first < 0 {
-		return order
+// minorShare divides what counts little for the order of kills, but must still decide if nothing else does.
+const minorShare = 16
+
+// excess returns how far a container is above its demand. The mean stands in for a demand that is not known yet. A rise
+// within the demand counts little, and so does all of it while the container does not grow.
+func (c container) excess() int64 {
+	demand := max(cmp.Or(c.demand, c.Mean), c.guarantee)
+	excess := max(c.Used-demand, 0) + max(c.Used-c.Mean, 0)/minorShare
+	if !c.Growing {
+		return excess / minorShare
 	}
-	highest := order[first].priority
-	return slices.DeleteFunc(order, func(c container) bool { return c.leaving || c.priority > highest })
+	return excess
+}
+
+// notable is the least memory that is worth a container's init, or that can be the cause of a shortage.
+const notable = 16 << 20
+
+// spares reports whether the kill would stop the container and free next to nothing. Files in a tmpfs are freed only
+// with init.
+func (c container) spares(v runtime.Victim) bool { return v.IsInit && c.Used < notable }
+
+// killOrder returns the containers with the lowest priority and the largest excess first, and those within their
+// guarantees last. It returns none if other programs have filled the machine, so that the kernel can choose those.
+func killOrder(h host) []container {
+	if h.machineIsFull && !slices.ContainsFunc(h.containers, func(c container) bool { return c.excess() >= notable }) {
+		return nil
+	}
+	order := slices.Clone(h.containers)
+	slices.SortStableFunc(order, func(a, b container) int {
+		return cmp.Or(
+			cmp.Compare(a.rank(), b.rank()), cmp.Compare(a.priority, b.priority),
+			cmp.Compare(b.excess(), a.excess()), cmp.Compare(b.Used, a.Used),
+		)
+	})
+	return order
+}
+
+func (c container) rank() int {
+	if c.withinGuarantee() {
+		return 1
+	}
+	return 0
+}
+
+// The containers leave the machine a share of the host's size, within bounds in bytes.
+const marginShare, leastMargin, mostMargin = 32, 32 << 20, 256 << 20
+
+// commonLimit returns the limit of all containers together, given what the host offers and the present limit. They
+// reach it before the machine runs out, so the agent still has memory then. It does not fall so far that it kills.
+func commonLimit(r monitor.Reading, offered, present int64) int64 {
+	margin := min(max(offered/marginShare, leastMargin), mostMargin)
+	limit := min(offered, r.Held()+r.OnMachine-margin)
+	safe := r.Held() / ceilingPercent * 100
+	if present > 0 {
+		safe = min(safe, present)
+	}
+	limit = max(limit, safe, leastMargin)
+	similar := present > 0 && max(limit-present, present-limit) < margin/4
+	if similar && limit != offered {
+		return present
+	}
+	return limit
 }
 
 // idleMilliCPU is the use up to which a container can do without its caches.
@@ -211,7 +226,7 @@ const idleMilliCPU = 20
 // reclaimOrder returns the idle containers without a guarantee, with the lowest priority and the most cache first.
 func reclaimOrder(h host) []container {
 	idle := slices.DeleteFunc(slices.Clone(h.containers), func(c container) bool {
-		return c.guarantee > 0 || c.MilliCPU > idleMilliCPU
+		return c.guarantee > 0 || c.MilliCPU > idleMilliCPU || c.Rereads
 	})
 	slices.SortStableFunc(idle, func(a, b container) int {
 		return cmp.Or(cmp.Compare(a.priority, b.priority), cmp.Compare(b.Cache, a.Cache))

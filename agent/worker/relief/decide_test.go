@@ -1,8 +1,6 @@
 package relief
 
 import (
-	"maps"
-	"slices"
 	"testing"
 	"time"
 
@@ -95,29 +93,6 @@ func TestThrottleEnds(t *testing.T) {
 	}
 }
 
-func TestOOMLevels(t *testing.T) {
-	with := func(id, priority int, guarantee int64) container {
-		c := using(id, 100, 0)
-		c.priority = priority
-		c.guarantee = guarantee * mib
-		return c
-	}
-	for name, c := range map[string]struct {
-		host host
-		want map[int]int
-	}{
-		"all equal":            {hostWith(with(1, 3, 0), with(2, 3, 0)), nil},
-		"above the guarantee":  {hostWith(with(1, 0, 50), with(2, 0, 0)), nil},
-		"within the guarantee": {hostWith(with(1, -9, 200), with(2, 9, 0)), map[int]int{2: 8}},
-		"priorities":           {hostWith(with(1, -1, 0), with(2, 0, 0), with(3, 9, 0)), map[int]int{1: 8, 2: 4, 3: 0}},
-		"both":                 {hostWith(with(1, 0, 300), with(2, 0, 0), with(3, 9, 0)), map[int]int{2: 8, 3: 5}},
-	} {
-		if got := oomLevels(c.host); !maps.Equal(got, c.want) {
-			t.Errorf("%s: got %v, want %v", name, got, c.want)
-		}
-	}
-}
-
 func TestThrashing(t *testing.T) {
 	for name, c := range map[string]struct {
 		available, refaults int64 // MiB, and pages per second
@@ -127,7 +102,7 @@ func TestThrashing(t *testing.T) {
 		got := -1
 		for second := 0; second < 600 && got < 0; second++ {
 			r := monitor.Reading{Fill: hostWith().fill, Available: c.available * mib}
-			r.Refaults = c.refaults * int64(second)
+			r.Refaulted = c.refaults * 4096 * int64(second)
 			if watch.lasts(r, time.Unix(int64(second), 0)) {
 				got = second
 			}
@@ -138,24 +113,74 @@ func TestThrashing(t *testing.T) {
 	}
 }
 
-func TestKillOrder(t *testing.T) {
-	h := hostWith(using(1, 300, 0), using(2, 100, 0), using(3, 10, 0), using(4, 500, 0))
-	h.containers[2].priority = -1
-	h.containers[3].guarantee = 500 * mib
-	var got []int
-	for _, c := range killOrder(h) {
-		got = append(got, c.id)
+// condition describes a container for the order of kills. Sizes are in MiB.
+type condition struct {
+	used, mean, demand, guarantee int64
+	priority                      int
+	growing                       bool
+}
+
+func hostIn(conditions ...condition) host {
+	var containers []container
+	for id, is := range conditions {
+		c := using(id, is.used, 0)
+		c.Mean = is.mean * mib
+		c.Growing = is.growing
+		c.demand = is.demand * mib
+		c.guarantee = is.guarantee * mib
+		c.priority = is.priority
+		containers = append(containers, c)
 	}
-	if !slices.Equal(got, []int{3, 1, 2}) {
-		t.Errorf("the order is %v", got)
+	return hostWith(containers...)
+}
+
+func TestKillOrder(t *testing.T) {
+	grower := condition{used: 300, mean: 5, growing: true}
+	for name, c := range map[string]struct{ spared, victim condition }{
+		"a larger idle one":                {condition{used: 700, mean: 690}, grower},
+		"an idle one that has just filled": {condition{used: 700, mean: 100}, grower},
+		"a larger busy one":                {condition{used: 700, mean: 650, demand: 720, growing: true}, grower},
+		"growth within the demand": {
+			condition{used: 20, mean: 19, demand: 32}, condition{used: 900, mean: 400, demand: 999, growing: true},
+		},
+		"a slow leak": {
+			condition{used: 400, mean: 397, demand: 420, growing: true}, condition{used: 600, mean: 590, demand: 300},
+		},
+		"further above its demand": {
+			condition{used: 600, mean: 9, demand: 500, growing: true},
+			condition{used: 400, mean: 9, demand: 100, growing: true},
+		},
+		"a lower priority": {grower, condition{used: 20, mean: 20, priority: -1}},
+		"a guarantee":      {condition{used: 700, guarantee: 700, priority: -1, growing: true}, grower},
+	} {
+		if order := killOrder(hostIn(c.spared, c.victim)); len(order) != 2 || order[0].id != 1 {
+			t.Errorf("%s: the order is %+v", name, order)
+		}
 	}
 }
 
-func TestHigherPriorityIsSparedWhileALowerOneLeaves(t *testing.T) {
-	h := hostWith(using(1, 300, 0), using(2, 100, 0), using(3, 10, 0))
-	h.containers[0].priority = 1
-	h.containers[1].leaving = true
-	if order := killOrder(h); len(order) != 1 || order[0].id != 3 {
-		t.Errorf("the order is %+v", order)
+func TestKernelChoosesIfOtherProgramsFillTheMachine(t *testing.T) {
+	for _, growing := range []bool{false, true} {
+		h := hostIn(condition{used: 300, mean: 200, growing: growing})
+		h.machineIsFull = true
+		if order := killOrder(h); (len(order) > 0) != growing {
+			t.Errorf("with growing=%t, the order is %+v", growing, order)
+		}
+	}
+}
+
+func TestCommonLimit(t *testing.T) {
+	for name, c := range map[string]struct{ used, onMachine, present, want int64 }{
+		"the machine has enough":          {100, 5000, 0, 1024},
+		"the machine has less":            {100, 500, 1024, 568},
+		"a small change":                  {100, 503, 568, 568},
+		"it would kill":                   {950, 0, 1024, 1000},
+		"the containers are at the limit": {600, 0, 600, 600},
+		"the machine has more again":      {600, 300, 600, 868},
+	} {
+		r := monitor.Reading{Fill: scheduler.Fill{Used: c.used * mib}, OnMachine: c.onMachine * mib}
+		if got := commonLimit(r, 1024*mib, c.present*mib); got/mib != c.want {
+			t.Errorf("%s: the limit is %d MiB, want %d", name, got/mib, c.want)
+		}
 	}
 }

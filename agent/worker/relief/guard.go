@@ -1,6 +1,6 @@
 // Package relief is what a host with overcommitted memory does when it runs short: it drops caches, puts idle
 // containers to sleep, and slows the growing ones down until the leader has migrated containers away. It also keeps the
-// containers from taking the memory of the agent, and tells the kernel whose processes to kill first.
+// containers from taking the memory of the agent, and chooses the process that is killed if nothing helps.
 //
 // The one rule for callers: run the guard also while relief is off, because it undoes what an earlier agent or another
 // host has set.
@@ -35,9 +35,7 @@ type Reliever struct {
 	// Measured rings after each reading.
 	Measured wait.Bell
 	Kernel   worker.Pressure
-	// SetOOMLevel and KillFirst are those of worker.Updater.
-	KillFirst   func(id int) (name string, err error)
-	SetOOMLevel func(id, level int) error
+	Killer   *Killer
 	// SleepEarly puts one idle container to sleep, and reports whether it found one.
 	SleepEarly func(context.Context) bool
 	// NoteThrottle is that of monitor.LimitWatcher.
@@ -45,7 +43,9 @@ type Reliever struct {
 	Record       func(cluster.TimelineEvent)
 	Log          *slog.Logger
 
-	limit     *int64 // what Confine has set; nil: unknown
+	limit     int64 // what Confine has set last
+	confined  bool  // the kernel is known to have that limit
+	failing   bool  // the last call of Confine has failed
 	sampled   time.Time
 	thrashing thrashing
 	runs      map[int]run
@@ -53,10 +53,11 @@ type Reliever struct {
 	announced map[int]time.Time
 }
 
-// run is what the guard has set for one run of a container.
+// run is one run of a container.
 type run struct {
 	generation, epoch uint64
-	oomLevel          int
+	throttle          runtime.Throttle // what the kernel has accepted
+	known             bool             // otherwise it may have the throttle of an earlier agent
 }
 
 // Run guards the host until ctx is done, and then ends all throttles.
@@ -78,11 +79,12 @@ func (g *Reliever) Run(ctx context.Context) error {
 	}
 }
 
-// observe returns the host as of a reading, and whether relief is on.
-func (g *Reliever) observe(s *state.State, r monitor.Reading) (h host, on bool) {
+// observe returns a host as of a reading.
+func observe(s *state.State, name string, r monitor.Reading) (h host) {
 	h.fill = r.Fill
-	h.fill.Used += r.Transit
-	for _, c := range s.On(g.Host) {
+	h.fill.Used = r.Held()
+	h.machineIsFull = r.OnMachine == r.Available && r.OnMachine < thrashBytes
+	for _, c := range s.On(name) {
 		if memory, runs := r.Containers[c.ID]; runs {
 			h.containers = append(h.containers, container{
 				ContainerMemory: memory, id: c.ID, priority: c.Rules.Priority, guarantee: c.Rules.Guarantee,
@@ -90,7 +92,7 @@ func (g *Reliever) observe(s *state.State, r monitor.Reading) (h host, on bool) 
 			})
 		}
 	}
-	return h, s.Automation().Relieves(s.Policy())
+	return h
 }
 
 // step acts on the latest reading, and reports whether memory must be freed.
@@ -103,111 +105,77 @@ func (g *Reliever) step(now time.Time) (short bool) {
 	}
 	g.sampled = r.Sampled
 
-	h, on := g.observe(s, r)
-	var levels map[int]int
-	if on {
-		levels = oomLevels(h)
-	}
-	g.applyLevels(s, h, levels)
-	if !on {
+	h := observe(s, g.Host, r)
+	g.followRuns(s, h)
+	if !s.Automation().Relieves(s.Policy()) {
 		g.applyBrakes(nil)
 		return false
 	}
-	if g.thrashing.lasts(r, now) {
-		g.kill(s, h)
+	if g.thrashing.lasts(r, now) && g.Killer.kill(true) {
+		g.thrashing.killed(time.Now())
 	}
 	brakes := nextBrakes(h, g.brakes, now)
 	g.announce(s, h, brakes, now)
 	g.applyBrakes(brakes)
-	return h.fill.Soon().Short()
+	return h.fill.Soon().Short() || r.Fill.Short()
 }
 
-// kill kills one process, in the first container of the order that has one.
-func (g *Reliever) kill(s *state.State, h host) {
-	for _, victim := range killOrder(h) {
-		c := s.Container(victim.id)
-		name, err := g.KillFirst(c.ID)
-		if err != nil || name == "" {
-			continue
-		}
-
-		message := fmt.Sprintf("its process %q was killed because its host ran out of memory; add hosts, "+
-			"overcommit less, or raise --priority or --guarantee", name)
-		e := c.NewEvent(cluster.TypeLimitHit, message, fmt.Sprintf("%s used %s", g.Host, h.fill))
-		e.Resource = runtime.BeanOOM
-		e.Count = 1
-		g.Record(e)
-		g.thrashing.killed(time.Now())
-		return
-	}
-}
-
-// confine limits the containers together to what the host offers. The rest of the machine's memory then stays with the
-// agent and its migrations, and the kernel looks for victims only among the containers.
+// confine limits the containers together. The rest of the machine's memory then stays with the agent and its
+// migrations. After a failure, the next reading tries again.
 func (g *Reliever) confine(s *state.State, r monitor.Reading) {
 	var limit int64
 	if h := s.Host(g.Host); h != nil && s.Automation().Relieves(s.Policy()) {
-		limit = max(h.Capacity.RAM-h.Reserve.RAM, 0)
+		limit = commonLimit(r, h.Capacity.RAM-h.Reserve.RAM, g.limit)
 	}
-	if g.limit != nil && *g.limit == limit {
+	if g.confined && g.limit == limit {
 		return
 	}
-	raises := g.limit != nil && *g.limit > 0 && limit > *g.limit
-	wouldKill := limit > 0 && r.Fill.Used+r.Transit > limit/100*ceilingPercent
-	if wouldKill && !raises {
-		return
-	}
-
-	g.limit = &limit
-	if err := g.Kernel.Confine(limit); err != nil {
+	err := g.Kernel.Confine(limit)
+	if err != nil && !g.failing {
 		g.Log.Warn("failed to set the memory limit of all containers", "error", err)
+	}
+	g.failing = err != nil
+	g.confined = err == nil
+	if err == nil {
+		g.limit = limit
 	}
 }
 
-// applyLevels sets the OOM levels that differ. In a run that is new to the guard, it also ends an inherited throttle.
-func (g *Reliever) applyLevels(s *state.State, h host, levels map[int]int) {
+// followRuns forgets the throttles and brakes of the runs that have ended.
+func (g *Reliever) followRuns(s *state.State, h host) {
 	runs := map[int]run{}
 	for _, running := range h.containers {
 		c := s.Container(running.id)
-		want := run{generation: c.Generation, epoch: c.Epoch, oomLevel: levels[c.ID]}
-		had, known := g.runs[c.ID]
-		if !known || had.generation != want.generation || had.epoch != want.epoch {
-			g.throttle(c.ID, runtime.Throttle{})
+		r, seen := g.runs[c.ID]
+		if !seen || r.generation != c.Generation || r.epoch != c.Epoch {
+			r = run{generation: c.Generation, epoch: c.Epoch}
 			delete(g.brakes, c.ID)
-			had = run{generation: c.Generation, epoch: c.Epoch, oomLevel: -1}
 		}
-		runs[c.ID] = had
-		if had == want || c.State != cluster.Running {
-			continue
-		}
-		if err := g.SetOOMLevel(c.ID, want.oomLevel); err != nil {
-			g.Log.Debug("failed to set the OOM level of a container", "container", c.ID, "error", err)
-			continue
-		}
-		runs[c.ID] = want
+		runs[c.ID] = r
 	}
 	g.runs = runs
 }
 
+// applyBrakes sets the throttles that differ from what the kernel has. After a failure, the next call tries again.
 func (g *Reliever) applyBrakes(brakes map[int]brake) {
-	for id := range g.brakes {
-		g.NoteThrottle(id)
-		if _, stays := brakes[id]; !stays {
-			g.throttle(id, runtime.Throttle{})
-		}
-	}
-	for id, b := range brakes {
-		g.NoteThrottle(id)
-		if b.Throttle != g.brakes[id].Throttle {
-			g.throttle(id, b.Throttle)
-		}
-	}
 	g.brakes = brakes
-}
-
-func (g *Reliever) throttle(id int, t runtime.Throttle) {
-	if err := g.Kernel.Throttle(id, t); err != nil {
-		g.Log.Warn("failed to change the throttle of a container", "container", id, "error", err)
+	for id, r := range g.runs {
+		want := brakes[id].Throttle
+		if want != (runtime.Throttle{}) || r.throttle != (runtime.Throttle{}) {
+			g.NoteThrottle(id)
+			g.Killer.suspect(id)
+		}
+		if r.known && r.throttle == want {
+			continue
+		}
+		err := g.Kernel.Throttle(id, want)
+		r.known = err == nil
+		if err == nil {
+			r.throttle = want
+		} else {
+			g.Log.Warn("failed to change the throttle of a container", "container", id, "error", err)
+		}
+		g.runs[id] = r
 	}
 }
 
@@ -243,8 +211,8 @@ func (g *Reliever) free(ctx context.Context, short wait.Bell) {
 		}
 		now := time.Now()
 		maps.DeleteFunc(reclaimed, func(_ int, at time.Time) bool { return now.Sub(at) >= reclaimInterval })
-		h, _ := g.observe(g.State(), g.Reading())
-		if h.fill.Short() {
+		r := g.Reading()
+		if h := observe(g.State(), g.Host, r); h.fill.Short() || r.Fill.Short() {
 			g.reclaim(h, reclaimed, now)
 		}
 		g.SleepEarly(ctx)

@@ -1,7 +1,6 @@
 // Package oomscore makes the OOM killer choose a container's init last. The kernel kills the process with the most
 // memory, and adds a thousandth of the memory limit for each point of its oom_score_adj. Init keeps the score 0, and
-// all other processes get a higher one. A level adds the same offset to all of them, so that the kernel chooses this
-// container before others when the host runs out of memory.
+// all other processes get a higher one.
 //
 // The one rule for callers: never give a container a negative score, which would protect it at the expense of the host.
 package oomscore
@@ -16,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
@@ -54,82 +54,59 @@ func (c Container) ProtectInit() error {
 	if err != nil {
 		return err
 	}
+	if err := c.removeOffset(pids); err != nil {
+		return err
+	}
 	return c.raise(pids, c.lowest())
 }
 
-// levelStep is the offset of one level. The score of init records the offset, so it follows the container to other
-// hosts. No multiple of this step is a score that people choose.
-const levelStep = 97
+// offsetStep is the unit of an offset that agents of feature level 2 have added to all scores of a container. Saved
+// memory can still have it. The score of init is the offset.
+const offsetStep = 97
 
-// offset returns what SetLevel has added to the scores.
-func (c Container) offset() int {
-	if score, ok := scoreOf(c.Init); ok && score > 0 && score%levelStep == 0 {
-		return score
-	}
-	return 0
-}
-
-// SetLevel replaces the offset of all scores. Level 0 has none, and the highest level is 10. A score that would exceed
-// the kernel's maximum is cut, and is lower than before once the offset is gone.
-func (c Container) SetLevel(level int) error {
-	had := c.offset()
-	want := level * levelStep
-	if had == want {
+func (c Container) removeOffset(pids []int) error {
+	offset, _ := scoreOf(c.Init)
+	if offset <= 0 || offset%offsetStep != 0 {
 		return nil
 	}
-	pids, err := c.PIDs()
-	if err != nil {
-		return err
-	}
-
-	pids = slices.DeleteFunc(pids, func(pid int) bool { return pid == c.Init })
 	for some := range slices.Chunk(pids, maxOpen) {
-		if err := c.change(some, func(score int) int { return withOffset(score, had) - had + want }); err != nil {
+		if err := c.change(some, func(score int) int { return max(score-offset, 0) }); err != nil {
 			return err
 		}
 	}
-	return c.change([]int{c.Init}, func(int) int { return want })
+	return nil
 }
 
-// KillFirst kills the process that the OOM killer would choose, but never init. It returns the name of the process, or
-// "" if there is none.
-func (c Container) KillFirst() (name string, err error) {
+// Victim returns the process that the OOM killer would choose, and init only if there is no other. It omits processes
+// that are being killed.
+func (c Container) Victim() (runtime.Victim, error) {
 	pids, err := c.PIDs()
 	if err != nil {
-		return "", err
+		return runtime.Victim{}, err
 	}
 	victim := 0
-	var most int64
+	most := int64(-1)
 	for _, pid := range pids {
+		status := proc.Status(pid)
+		size := status.Bytes("VmRSS") + status.Bytes("VmSwap") + status.Bytes("VmPTE")
+		pending, _ := strconv.ParseUint(status.Word("ShdPnd"), 16, 64)
+		if size == 0 || pending&(1<<(unix.SIGKILL-1)) != 0 {
+			continue
+		}
 		score, _ := scoreOf(pid)
-		size := proc.Status(pid).Bytes("VmRSS")
-		badness := size + int64(score)*c.RAM/1000
-		if pid != c.Init && size > 0 && badness > most {
+		badness := size + int64(max(score, 0))*(c.RAM/1000)
+		if pid == c.Init {
+			badness = 0
+		}
+		if badness > most {
 			victim = pid
 			most = badness
 		}
 	}
 	if victim == 0 {
-		return "", nil
+		return runtime.Victim{}, nil
 	}
-
-	process, err := os.FindProcess(victim) // holds a pidfd, so the second list proves that the pid was not reused
-	if err != nil {
-		return "", err
-	}
-	defer process.Release()
-	if pids, err = c.PIDs(); err != nil || !slices.Contains(pids, victim) {
-		return "", err
-	}
-	return proc.Name(victim), process.Kill()
-}
-
-// withOffset adds an offset to a score that cannot have it yet, such as the one that systemd gives a new service.
-func withOffset(score, offset int) int {
-	if score < offset {
-		return score + offset
-	}
-	return score
+	return runtime.Victim{PID: victim, Name: proc.Name(victim), IsInit: victim == c.Init}, nil
 }
 
 // AddCommand gives a process that was started from outside the score of the container's own processes.
@@ -151,19 +128,17 @@ func (c Container) lowest() int {
 // maxOpen is the most processes that one call of change changes. The next call of ProtectInit continues.
 const maxOpen = 512
 
-// raise gives processes other than init the offset, and at least a score above it.
+// raise gives processes other than init at least a score.
 func (c Container) raise(pids []int, least int) error {
-	offset := c.offset()
 	pids = slices.DeleteFunc(slices.Clone(pids), func(pid int) bool { return pid == c.Init })
-	return c.change(pids, func(score int) int { return max(withOffset(score, offset), least+offset) })
+	return c.change(pids, func(score int) int { return max(score, least) })
 }
 
 // change replaces the scores of processes. It skips those that exit meanwhile.
 func (c Container) change(pids []int, replace func(score int) int) error {
-	const kernelMax = 1000
 	next := func(pid int) (score int, differs bool) {
 		old, ok := scoreOf(pid)
-		score = min(replace(old), kernelMax)
+		score = replace(old)
 		return score, ok && score != old
 	}
 	files := map[int]*os.File{}

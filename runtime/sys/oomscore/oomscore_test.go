@@ -3,6 +3,7 @@ package oomscore
 import (
 	"os/exec"
 	"slices"
+	"syscall"
 	"testing"
 )
 
@@ -54,25 +55,43 @@ func TestOnlyMembersAreChanged(t *testing.T) {
 	}
 }
 
-// A level shifts all scores alike, also that of a service which starts later, and level 0 restores them.
-func TestLevels(t *testing.T) {
+// The offset of an earlier agent is removed, and a score that a process has chosen stays.
+func TestScoresOfProcessesStay(t *testing.T) {
 	pids := threeProcesses(t)
 	if score(pids[0]) != 0 {
 		t.Skip("this process has a score already")
 	}
-	members := pids[:2]
-	c := Container{Init: pids[0], PIDs: func() ([]int, error) { return slices.Clone(members), nil }}
-	want := func(err error, scores ...int) {
-		t.Helper()
-		if got := []int{score(pids[0]), score(pids[1]), score(pids[2])}; err != nil || !slices.Equal(got, scores) {
-			t.Fatalf("the scores are %v, want %v: %v", got, scores, err)
+	c := Container{Init: pids[0], PIDs: func() ([]int, error) { return slices.Clone(pids), nil }}
+	for i, n := range []int{194, 394, 1000} {
+		if err := c.change(pids[i:i+1], func(int) int { return n }); err != nil {
+			t.Fatal(err)
 		}
 	}
+	for range 2 {
+		err := c.ProtectInit()
+		got := []int{score(pids[0]), score(pids[1]), score(pids[2])}
+		if err != nil || !slices.Equal(got, []int{0, 200, 806}) {
+			t.Fatalf("the scores are %v: %v", got, err)
+		}
+	}
+}
 
-	want(c.raise(members, 200), 0, 200, 0)
-	want(c.SetLevel(8), 776, 976, 0)
-	members = pids
-	want(c.ProtectInit(), 776, 976, 777)
-	want(c.SetLevel(2), 194, 394, 195)
-	want(c.SetLevel(0), 0, 200, 1)
+func TestInitIsTheLastVictim(t *testing.T) {
+	pids := threeProcesses(t)
+	c := Container{Init: pids[0], RAM: 1 << 30, PIDs: func() ([]int, error) { return pids, nil }}
+	if score(pids[0]) != 0 {
+		t.Skip("this process has a score already")
+	}
+	if err := c.change([]int{pids[0], pids[2]}, func(int) int { return 500 }); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []int{pids[2], pids[1], pids[0]} {
+		victim, err := c.Victim()
+		if err != nil || victim.PID != want || victim.IsInit != (want == c.Init) {
+			t.Fatalf("the victim among %v is %+v, want %d: %v", pids, victim, want, err)
+		}
+		if err := syscall.Kill(want, syscall.SIGKILL); err != nil {
+			t.Fatal(err)
+		}
+	}
 }

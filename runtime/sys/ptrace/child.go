@@ -56,3 +56,18 @@ func (t *Thread) Suspend() error {
 	}
 	return nil
 }
+
+// HoldExit waits until the child of WithChild is killed, and calls held. The child keeps its memory and does not exit
+// until held returns. It calls ready once a kill would be noticed.
+func (t *Thread) HoldExit(ready, held func()) error {
+	if err := unix.PtraceSetOptions(t.tid, unix.PTRACE_O_EXITKILL|unix.PTRACE_O_TRACEEXIT); err != nil {
+		return fmt.Errorf("failed to set the options of a traced process: %w", err)
+	}
+	ready()
+	_, err := t.wait()
+	held()
+	if err != nil {
+		return err
+	}
+	return unix.PtraceCont(t.tid, 0)
+}

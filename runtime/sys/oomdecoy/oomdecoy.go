@@ -1,0 +1,172 @@
+// Package oomdecoy makes the OOM killer wait for this process. A decoy is a stopped child that the kernel kills first.
+// The kernel chooses no other victim until the decoy has exited, or for two seconds. Allocations wait meanwhile, and do
+// not fail. A decoy exits only when it is replaced, or with this process.
+//
+// The one rule for callers: free memory whenever you are called, or say that you cannot.
+package oomdecoy
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+	"github.com/vzcluster/vzcluster/runtime/sys/ptrace"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
+)
+
+// Name is the name of a decoy, also in the kernel's log.
+const Name = "vz-oom-decoy"
+
+const (
+	// decoys is how many wait. The kernel takes the second one while the first is being replaced.
+	decoys = 2
+	// A decoy has the highest score, and maps the same memory many times. The kernel counts each mapping, so the decoy
+	// also outweighs processes of up to 256 MiB that have the highest score.
+	weightBytes, weightMappings = 8 << 20, 32
+	// kernelsTurn is how long there are no decoys after the caller could not free memory.
+	kernelsTurn = time.Second
+)
+
+// Trap keeps decoys in a memory cgroup. They are chosen when any cgroup above it, or the machine, runs out of memory.
+type Trap struct {
+	// Enter moves a process into the cgroup, and Kills returns the number of OOM kills in it.
+	Enter func(pid int) error
+	Kills func() int64
+	// Free is called while the kernel waits. It reports whether it has freed memory.
+	Free func() bool
+
+	killed wait.Bell
+	decoys []*decoy
+}
+
+// Run keeps the decoys until ctx is done, or until it cannot start one.
+func (t *Trap) Run(ctx context.Context) error {
+	t.killed = wait.NewBell()
+	defer t.endAll()
+	handled := t.Kills()
+	for ctx.Err() == nil {
+		if err := t.replenish(); err != nil {
+			return fmt.Errorf("failed to start a decoy for the OOM killer: %w", err)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-t.killed:
+		}
+		if t.Kills() == handled {
+			continue // another program has killed it
+		}
+		if !t.Free() {
+			t.endAll()
+			_ = wait.Sleep(ctx, kernelsTurn)
+		}
+		handled = t.Kills()
+	}
+	return nil
+}
+
+// replenish ends the killed decoys only after it has started new ones, so that the kernel always finds one.
+func (t *Trap) replenish() error {
+	var spent []*decoy
+	defer func() { end(spent) }()
+	t.decoys = slices.DeleteFunc(t.decoys, func(d *decoy) bool {
+		killed := d.killed.Load()
+		if killed {
+			spent = append(spent, d)
+		}
+		return killed
+	})
+	for len(t.decoys) < decoys {
+		d, err := t.start()
+		if err != nil {
+			return err
+		}
+		t.decoys = append(t.decoys, d)
+	}
+	return nil
+}
+
+func (t *Trap) endAll() {
+	end(t.decoys)
+	t.decoys = nil
+}
+
+type decoy struct {
+	process *os.Process
+	killed  atomic.Bool
+	release chan struct{}
+	exited  chan error
+}
+
+func end(decoys []*decoy) {
+	for _, d := range decoys {
+		_ = d.process.Kill() // it may have been killed already
+		close(d.release)
+		<-d.exited
+		_ = d.process.Release()
+	}
+}
+
+func (t *Trap) start() (*decoy, error) {
+	d := &decoy{release: make(chan struct{}), exited: make(chan error, 1)}
+	ready := make(chan struct{})
+	held := func() {
+		d.killed.Store(true)
+		t.killed.Ring()
+		<-d.release
+	}
+	go func() {
+		d.exited <- ptrace.WithChild(func(child *ptrace.Thread, pid int) (err error) {
+			if err := prepare(child); err != nil {
+				return err
+			}
+			if d.process, err = os.FindProcess(pid); err != nil {
+				return err
+			}
+			return child.HoldExit(func() { close(ready) }, held)
+		})
+	}()
+	select {
+	case err := <-d.exited:
+		return nil, err
+	case <-ready:
+	}
+
+	err := t.Enter(d.process.Pid)
+	if err == nil {
+		err = os.WriteFile(proc.Path(d.process.Pid, "oom_score_adj"), []byte("1000"), 0)
+	}
+	if err != nil {
+		end([]*decoy{d})
+		return nil, err
+	}
+	return d, nil
+}
+
+// prepare gives a decoy its name and its weight. The memory stays charged to the cgroup of this process.
+func prepare(child *ptrace.Thread) error {
+	if err := child.Write([]byte(Name + "\x00")); err != nil {
+		return err
+	}
+	if _, err := child.Call(unix.SYS_PRCTL, unix.PR_SET_NAME, child.Scratch()); err != nil {
+		return os.NewSyscallError("prctl", err)
+	}
+	const flags = unix.MAP_SHARED | unix.MAP_ANONYMOUS | unix.MAP_LOCKED
+	weight, err := child.Call(unix.SYS_MMAP, 0, weightBytes, unix.PROT_READ, flags)
+	if err != nil {
+		return os.NewSyscallError("mmap", err)
+	}
+	for range weightMappings - 1 {
+		// An old size of 0 maps the same pages again.
+		if _, err := child.Call(unix.SYS_MREMAP, weight, 0, weightBytes, unix.MREMAP_MAYMOVE); err != nil {
+			return os.NewSyscallError("mremap", err)
+		}
+	}
+	return nil
+}

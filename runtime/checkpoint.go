@@ -176,7 +176,7 @@ type Process struct {
 	Unit       string            // systemd unit inside, "" if unknown
 	Foreign    bool              // started by exec: its parent is outside of the container
 	Namespaces map[string]string // kind -> identity
-	Files      []File            // open file descriptors
+	Files      []File            // open file descriptors; one may stand for others of its kind
 	Mapped     []string          // sources of its mappings, other than regular files
 	Databases  []Database        // SQLite databases that it has open or mapped
 	TmpfsFiles []TmpfsFile       // the one with the highest inode number in each tmpfs

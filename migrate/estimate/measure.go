@@ -1,12 +1,10 @@
 package estimate
 
 import (
-	"fmt"
 	"os"
 	"runtime"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -19,7 +17,6 @@ import (
 // have exited.
 func Measure(pids []int) Container {
 	c := Container{Slowness: recentSlowness()}
-	layouts := proc.ReadLayouts(pids)
 	seen := map[string]bool{}
 	isFirstIn := func(pid int, kind string) bool {
 		namespace := proc.Link(pid, "ns/"+kind)
@@ -35,9 +32,9 @@ func Measure(pids []int) Container {
 		c.Processes++
 		c.Threads += threads
 		c.Files += entries(pid, "fd")
-		c.Mappings += len(layouts[pid])
+		c.Mappings += lines(pid, "maps")
 		if isFirstIn(pid, "mnt") {
-			c.Mounts += strings.Count(proc.Read(pid, "mountinfo"), "\n")
+			c.Mounts += lines(pid, "mountinfo")
 		}
 		if isFirstIn(pid, "net") {
 			c.Connections += socketsInUse(pid, "sockstat", "TCP") + socketsInUse(pid, "sockstat6", "TCP6")
@@ -56,14 +53,24 @@ func socketsInUse(pid int, file, protocol string) int {
 	return n
 }
 
-func entries(pid int, dir string) int {
-	f, err := os.Open(fmt.Sprintf("/proc/%d/%s", pid, dir))
+func lines(pid int, file string) (n int) {
+	_ = proc.Lines(proc.Path(pid, file), func([]byte) error { // the process may exit meanwhile
+		n++
+		return nil
+	})
+	return n
+}
+
+func entries(pid int, dir string) (n int) {
+	f, err := os.Open(proc.Path(pid, dir))
 	if err != nil {
 		return 0
 	}
 	defer f.Close()
-	names, _ := f.Readdirnames(0) // the process may exit meanwhile
-	return len(names)
+	for range proc.DirEntries(int(f.Fd()), make([]byte, 4<<10)) {
+		n++
+	}
+	return n
 }
 
 // referenceProbe is the CPU time of probe on the reference machine.

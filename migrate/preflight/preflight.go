@@ -7,12 +7,18 @@
 package preflight
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -30,18 +36,62 @@ func Run(
 ) ([]cluster.Blocker, error) {
 	for started := time.Now(); ; {
 		s, err := scan()
+		if errors.Is(err, budget.ErrExceeded) || errors.Is(err, stall.ErrStalled) {
+			return []cluster.Blocker{unreadable(err)}, nil
+		}
 		if err != nil {
 			return nil, err
 		}
 		s.Processes = keeps.Filter(s.Processes, want.Mounts)
 		found := allBlockers(s, want)
 		if len(found) == 0 || len(allBlockers(withoutNew(s), want)) > 0 || time.Since(started) >= rescanTimeout {
-			return found, nil
+			return shorten(found), nil
 		}
 		if wait.Sleep(ctx, rescanInterval) != nil {
 			return nil, ctx.Err()
 		}
 	}
+}
+
+// unreadable returns the blocker of a container that is too large for a scan, or that blocks it.
+func unreadable(err error) cluster.Blocker {
+	what, remedy, _ := strings.Cut(err.Error(), "; ")
+	return cluster.Blocker{
+		What:   "it cannot be checked: " + what,
+		Remedy: cmp.Or(remedy, "reduce their number or the length of their paths") + ", or migrate it with --offline",
+	}
+}
+
+// Limits of a result, which a container could otherwise make as large as a scan.
+const (
+	maxListed = 100     // blockers
+	maxText   = 1 << 10 // bytes of one field
+)
+
+// shorten applies those limits. A last blocker stands for the omitted ones.
+func shorten(found []cluster.Blocker) []cluster.Blocker {
+	listed := slices.Clone(found[:min(len(found), maxListed)])
+	for i, b := range listed {
+		listed[i].What = shortenText(b.What)
+		listed[i].Remedy = shortenText(b.Remedy)
+	}
+	omitted := found[len(listed):]
+	if len(omitted) == 0 {
+		return listed
+	}
+	return append(listed, cluster.Blocker{
+		What:    fmt.Sprintf("it has %d more blockers", len(omitted)),
+		Remedy:  "remove the listed ones and check again, or migrate the container with --offline",
+		Session: !slices.ContainsFunc(omitted, func(b cluster.Blocker) bool { return !b.Session }),
+	})
+}
+
+// shortenText cuts out the middle of a long text, which is a path.
+func shortenText(text string) string {
+	if len(text) <= maxText {
+		return text
+	}
+	return strings.ToValidUTF8(text[:maxText/2]+"..."+text[len(text)-maxText/4:], "")
 }
 
 // Passes reports whether Run would find no blocker in a scan.

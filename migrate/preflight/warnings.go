@@ -11,7 +11,8 @@ import (
 // Warnings names what can migrate, but may depend on something that a restore changes. It names only the first of a
 // program's workers.
 func Warnings(scan runtime.Scan) (warnings []string) {
-	for _, point := range scan.Renumbered {
+	for _, point := range scan.Renumbered[:min(len(scan.Renumbered), cluster.MaxBlockers)] {
+		point = shortenText(point)
 		warnings = append(warnings, "the newer files in "+point+" get other inode numbers, because theirs are too high")
 	}
 	var seen [][2]string
@@ -25,7 +26,7 @@ func Warnings(scan runtime.Scan) (warnings []string) {
 
 		const remedy = "check or restart it afterwards, or migrate the container with --offline"
 		for _, what := range found {
-			warnings = append(warnings, "process "+blockerOf(p, "it uses "+what, remedy).String())
+			warnings = append(warnings, "process "+blockerOf(p, "it uses "+shortenText(what), remedy).String())
 		}
 		if len(warnings) >= cluster.MaxBlockers {
 			return warnings[:cluster.MaxBlockers]

@@ -2,9 +2,7 @@ package engine
 
 import (
 	"fmt"
-	"io"
 	"io/fs"
-	"os"
 	"strings"
 	"time"
 
@@ -65,13 +63,8 @@ func cronJob(root fs.FS, d activity.CronDaemon) runtime.CronJob {
 // readList returns at least one string of a file in /proc that separates them with null bytes.
 func readList(pid int, name string) []string {
 	const limit = 32 << 10
-	f, err := os.Open(proc.Path(pid, name))
-	if err != nil {
-		return []string{""} // it has exited
-	}
-	defer f.Close()
-	b, _ := io.ReadAll(io.LimitReader(f, limit))
-	return strings.Split(string(b), "\x00")
+	text, _ := proc.ReadHead(proc.Path(pid, name), limit) // it may have exited
+	return strings.Split(text, "\x00")
 }
 
 // interruptCron makes the cron daemons among the processes read the clock. After a wake they would first finish a sleep

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -15,7 +14,9 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // Execer runs commands in containers and reads their process lists and boot logs.
@@ -26,6 +27,7 @@ type Execer struct {
 	disks    Disks
 	guests   *guestReader
 	sessions *session.Manager
+	stalls   stall.Tracker // of the readers of processes
 }
 
 // Exec runs a command in a container and returns its exit code; see session.Manager.Exec.
@@ -99,14 +101,27 @@ func (e *Execer) Processes(id int) ([]runtime.ProcessInfo, error) {
 	if err != nil {
 		return nil, err
 	}
-	var out []runtime.ProcessInfo
-	for _, pid := range pids {
-		if p, ok := readProcess(pid); ok {
-			out = append(out, p)
+	return stall.RunAlone(&e.stalls, id, stall.Timeout, func() (out []runtime.ProcessInfo, _ error) {
+		b := budget.Of(budget.Memory, stall.Timeout)
+		commandLimit := min(maxCommand, maxCommands/max(len(pids), 1))
+		for _, pid := range pids {
+			if err := b.Spend("the processes", listedProcessCost); err != nil {
+				return nil, fmt.Errorf("failed to list the processes of container %d: %w", id, err)
+			}
+			if p, ok := readProcess(pid, commandLimit); ok {
+				out = append(out, p)
+			}
 		}
-	}
-	return out, nil
+		return out, nil
+	})
 }
+
+// Limits of a list of processes, in bytes. Its JSON can be six times as large as the commands.
+const (
+	maxCommand        = 32 << 10
+	maxCommands       = 1 << 20 // of all processes
+	listedProcessCost = 1 << 10
+)
 
 // FindProcess returns the container of this host that a process belongs to. The id is 0 if there is none.
 func (e *Execer) FindProcess(pid int) (id int, p runtime.ProcessInfo, err error) {
@@ -124,16 +139,20 @@ func (e *Execer) FindProcess(pid int) (id int, p runtime.ProcessInfo, err error)
 		}
 		for _, other := range pids {
 			if other == pid {
-				p, _ = readProcess(pid)
-				return id, p, nil
+				p, err = stall.Run(&e.stalls, id, stall.Timeout, func() (runtime.ProcessInfo, error) {
+					found, _ := readProcess(pid, maxCommand)
+					return found, nil
+				})
+				return id, p, err
 			}
 		}
 	}
 	return 0, p, nil
 }
 
-// readProcess reads a process from /proc. It returns false if the process has exited.
-func readProcess(pid int) (p runtime.ProcessInfo, ok bool) {
+// readProcess reads a process from /proc, and at most commandLimit bytes of its command line. It returns false if the
+// process has exited.
+func readProcess(pid, commandLimit int) (p runtime.ProcessInfo, ok bool) {
 	stat, err := proc.ReadStat(pid)
 	if err != nil {
 		return p, false
@@ -145,8 +164,12 @@ func readProcess(pid int) (p runtime.ProcessInfo, ok bool) {
 
 	p = processInfo(stat, status)
 	p.PID = pid
-	if command, err := proc.ReadFile(proc.Path(pid, "cmdline")); err == nil && len(command) > 0 {
-		p.Command = printable(string(bytes.TrimRight(bytes.ReplaceAll(command, []byte{0}, []byte{' '}), " ")))
+	command, _ := proc.ReadHead(proc.Path(pid, "cmdline"), commandLimit+1) // without it, the name stays
+	if len(command) > commandLimit {
+		command = command[:commandLimit] + "..."
+	}
+	if command != "" {
+		p.Command = printable(strings.TrimRight(strings.ReplaceAll(command, "\x00", " "), " "))
 	}
 	return p, true
 }

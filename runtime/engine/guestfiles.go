@@ -77,14 +77,18 @@ type guestReader struct {
 }
 
 func readGuest[T any](r *guestReader, id int, timeout time.Duration, read func(fs.FS) T) (T, error) {
-	return stall.Run(&r.stalls, id, timeout, func() (none T, err error) {
+	return stall.Run(&r.stalls, id, timeout, withGuestFiles(r, id, read))
+}
+
+func withGuestFiles[T any](r *guestReader, id int, read func(fs.FS) T) func() (T, error) {
+	return func() (none T, err error) {
 		files, err := openGuestFiles(r.oci, r.disks, id)
 		if err != nil {
 			return none, err
 		}
 		defer files.dir.Close()
 		return read(files), nil
-	})
+	}
 }
 
 // relaxedUnits calls guest.RelaxedUnits for a container.
@@ -101,10 +105,11 @@ func (r *guestReader) initMessages(id int, cursor uint64) (text []byte, next uin
 		text []byte
 		next uint64
 	}
-	found, err := readGuest(r, id, timeout, func(files fs.FS) (m messages) {
+	read := withGuestFiles(r, id, func(files fs.FS) (m messages) {
 		m.text, m.next = journal.Read(files, cursor)
 		return m
 	})
+	found, err := stall.RunAlone(&r.stalls, id, timeout, read) // a large journal takes megabytes
 	if err != nil {
 		return nil, cursor
 	}

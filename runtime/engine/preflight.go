@@ -16,6 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // Preflight collects the facts that decide whether a container can migrate between two hosts.
@@ -68,7 +69,7 @@ func (p *Preflight) Requirements(s runtime.Spec, volumes ...string) (n runtime.R
 		}
 		n.Disk += size
 	}
-	scan, _, err := p.scanner.processes(id, exact, p.scanner.criu.Inventory)
+	scan, err := p.scanner.inventory(id)
 	if errors.Is(err, runtime.ErrNotRunning) {
 		images := filepath.Join(p.dir.saved(id), memory)
 		if saved, err := checkpoint.CPUClass.Read(images); err == nil {
@@ -97,7 +98,7 @@ func (p *Preflight) Requirements(s runtime.Spec, volumes ...string) (n runtime.R
 			n.FileSystems = append(n.FileSystems, kind)
 		}
 	}
-	n.KernelNeeds, _ = p.scanner.kernelNeeds(id) // only a live migration depends on it, and its scan reports an error
+	n.KernelNeeds = scan.KernelNeeds
 	identity, err := p.identities.read(s)
 	if err != nil {
 		return n, err
@@ -118,18 +119,32 @@ func (p *Preflight) deviceFiles(id int, visit func(path, device string)) error {
 		return err
 	}
 	defer top.Close()
-	layer := fmt.Sprintf("/proc/self/fd/%d", top.Fd())
-	return filepath.WalkDir(layer+"/.", func(path string, d fs.DirEntry, err error) error {
+	visitDevices(int(top.Fd()), "", visit)
+	return nil
+}
+
+// maxDeviceDepth is the number of directories below which device files are not searched. A container cannot create
+// device files, only move them.
+const maxDeviceDepth = 64
+
+// visitDevices calls visit for each device file below a directory. It skips what is deleted meanwhile.
+func visitDevices(parent int, path string, visit func(path, device string)) {
+	dir, err := proc.OpenAt(parent, filepath.Base(path), unix.O_RDONLY|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return
+	}
+	defer unix.Close(dir)
+
+	for e := range proc.DirEntries(dir, make([]byte, 8<<10)) {
+		if e.Kind == unix.DT_DIR && strings.Count(path, "/") < maxDeviceDepth {
+			visitDevices(dir, path+"/"+e.Name, visit)
+		}
 		var st unix.Stat_t
-		isDevice := err == nil && d.Type()&fs.ModeDevice != 0
-		if isDevice && unix.Lstat(path, &st) == nil && st.Rdev != 0 { // 0 is a whiteout
-			visit(strings.TrimPrefix(path, layer), deviceName(st.Mode&unix.S_IFMT == unix.S_IFBLK, st.Rdev))
+		isDevice := e.Kind == unix.DT_CHR || e.Kind == unix.DT_BLK
+		if isDevice && unix.Fstatat(dir, e.Name, &st, unix.AT_SYMLINK_NOFOLLOW) == nil && st.Rdev != 0 { // 0: whiteout
+			visit(path+"/"+e.Name, deviceName(e.Kind == unix.DT_BLK, st.Rdev))
 		}
-		if errors.Is(err, fs.ErrNotExist) { // it was deleted meanwhile
-			return nil
-		}
-		return err
-	})
+	}
 }
 
 // CheckIdentity returns why this host could not provide an identity now. It checks the template only if that is here.

@@ -1,23 +1,77 @@
 package engine
 
 import (
+	"errors"
 	"fmt"
 	"math"
+	"sync"
+	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // scanner inspects the processes of a container before a checkpoint.
 type scanner struct {
-	oci     runtime.OCI
-	cgroups runtime.CgroupStats
-	network runtime.NetworkTransfer
-	criu    runtime.ProcessScanner
+	oci      runtime.OCI
+	cgroups  runtime.CgroupStats
+	network  runtime.NetworkTransfer
+	criu     runtime.ProcessScanner
+	stalls   stall.Tracker
+	refusals sync.Map // by CTID: the latest refusal, if no scan has passed since
+}
+
+// scanTimeout ends the wait for a scan that a container blocks. The budget of a scan ends one that is only slow.
+const scanTimeout = 2 * time.Minute
+
+// refusal is the error of a scan that has exceeded its budget.
+type refusal struct {
+	err error
+	at  time.Time
+}
+
+// alone runs one scan of a container at a time. If the scan that it has waited for exceeds its budget, it returns that
+// error, and does not spend the same time again.
+func (s *scanner) alone(id int, read func() (runtime.Scan, error)) (runtime.Scan, error) {
+	requested := time.Now()
+	return stall.RunAlone(&s.stalls, id, scanTimeout, func() (runtime.Scan, error) {
+		if last, refused := s.refusals.Load(id); refused && last.(refusal).at.After(requested) {
+			return runtime.Scan{}, last.(refusal).err
+		}
+		s.refusals.Delete(id)
+		scan, err := read()
+		if errors.Is(err, budget.ErrExceeded) {
+			s.refusals.Store(id, refusal{err, time.Now()})
+		}
+		return scan, err
+	})
 }
 
 // Scan reads the state of a running container that a checkpoint has to save. Mounts are those of its spec.
 func (s *scanner) Scan(id int, mounts ...runtime.DirMount) (runtime.Scan, error) {
+	return s.alone(id, func() (runtime.Scan, error) { return s.scan(id, mounts) })
+}
+
+// inventory returns runtime.ProcessScanner.Inventory of a running container, with its KernelNeeds. If the container is
+// too large or blocks the scan, the result is incomplete: that must not prevent a migration that stops the container,
+// and Scan refuses the others.
+func (s *scanner) inventory(id int) (runtime.Scan, error) {
+	scan, err := s.alone(id, func() (runtime.Scan, error) {
+		scan, _, err := s.processes(id, exact, s.criu.Inventory)
+		if err == nil {
+			scan.KernelNeeds, _ = s.kernelNeeds(id) // Scan reports an error
+		}
+		return scan, err
+	})
+	if errors.Is(err, budget.ErrExceeded) || errors.Is(err, stall.ErrStalled) {
+		return scan, nil
+	}
+	return scan, err
+}
+
+func (s *scanner) scan(id int, mounts []runtime.DirMount) (runtime.Scan, error) {
 	scan, init, err := s.processes(id, bounded, func(r runtime.ScanRequest) (runtime.Scan, error) {
 		r.Shared = runtime.SharedPaths(mounts)
 		return s.criu.Scan(r)

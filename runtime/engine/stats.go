@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -60,18 +61,24 @@ func (s *Stats) Pressure() *runtime.Pressure { return s.cgroups.Pressure() }
 // Beans returns the usage of each resource and how often the container hit its limit.
 func (s *Stats) Beans(id int) ([]runtime.Bean, error) { return s.cgroups.Beans(id) }
 
-// OpenFiles counts the file descriptors of a container's processes, and the distinct sockets among them.
+// OpenFiles counts the file descriptors of a container's processes, and the distinct sockets among them. If the budget
+// ends first, the counts are lower bounds.
 func (s *Stats) OpenFiles(id int) (files, sockets int64, err error) {
+	const entryCost = 32 // bytes
 	pids, err := s.cgroups.PIDs(id)
-	seen := map[string]bool{}
+	b := budget.Of(budget.Memory/4, budget.Time)
+	seen := map[uint64]uint64{} // a bit set of inode numbers, 64 in each entry
 	for _, pid := range pids {
-		fds, _ := proc.Descriptors(pid) // the process may have exited
-		files += int64(len(fds))
-		for _, fd := range fds {
-			if fd.IsSocket() {
-				seen[fd.Target] = true
+		_ = proc.EachDescriptor(pid, func(fd proc.Descriptor) error { // the process may have exited
+			files++
+			before := len(seen)
+			inode, isSocket := fd.SocketInode()
+			if bit := uint64(1) << (inode % 64); isSocket && seen[inode/64]&bit == 0 {
+				seen[inode/64] |= bit
+				sockets++
 			}
-		}
+			return b.Spend("the sockets", entryCost*(len(seen)-before))
+		})
 	}
-	return files, int64(len(seen)), err
+	return files, sockets, err
 }

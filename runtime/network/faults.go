@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"slices"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
@@ -34,7 +34,7 @@ func findFaults(nics []runtime.NIC) (faults []string, err error) {
 		return nil, err
 	}
 	defer h.Close()
-	have, err := h.AddrList(nil, netlink.FAMILY_ALL)
+	lost, err := lostAddresses(nics)
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +50,7 @@ func findFaults(nics []runtime.NIC) (faults []string, err error) {
 		}
 		before := len(faults)
 		for _, p := range nic.Addresses {
-			if !slices.ContainsFunc(have, func(a netlink.Addr) bool { return a.IP.Equal(p.Addr().AsSlice()) }) {
+			if lost[p.Addr()] {
 				faults = append(faults, fmt.Sprintf("%s has lost the address %s", name, p))
 			}
 		}
@@ -64,6 +64,29 @@ func findFaults(nics []runtime.NIC) (faults []string, err error) {
 		}
 	}
 	return faults, nil
+}
+
+// lostAddresses returns those addresses of nics that no interface has. It keeps no others, because the container
+// chooses their number.
+func lostAddresses(nics []runtime.NIC) (map[netip.Addr]bool, error) {
+	lost := map[netip.Addr]bool{}
+	for _, nic := range nics {
+		for _, p := range nic.Addresses {
+			lost[p.Addr()] = true
+		}
+	}
+	request := nl.NewNetlinkRequest(unix.RTM_GETADDR, unix.NLM_F_DUMP)
+	request.AddData(nl.NewIfAddrmsg(unix.AF_UNSPEC))
+	return lost, request.ExecuteIter(unix.NETLINK_ROUTE, unix.RTM_NEWADDR, func(message []byte) bool {
+		attributes, _ := nl.ParseRouteAttrAsMap(message[unix.SizeofIfAddrmsg:]) // the kernel has made it
+		local, found := attributes[unix.IFA_LOCAL]
+		if !found {
+			local = attributes[unix.IFA_ADDRESS]
+		}
+		address, _ := netip.AddrFromSlice(local.Value)
+		delete(lost, address)
+		return true
+	})
 }
 
 // lacksDefaultRoute looks up a reserved address that no other route covers. Listing the routes would take long in a

@@ -12,6 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -28,11 +29,13 @@ type PreflightChecker struct {
 	Preflight Preflight
 	Kernel    *KernelReporter
 
-	states map[int]*checkState
+	states map[int]*checked
+	loop   stall.Loop
 }
 
 // Run checks due containers until ctx is done. Each pass visits every container, so passes are minInterval apart.
 func (pc *PreflightChecker) Run(ctx context.Context) error {
+	defer pc.loop.Wait()
 	for {
 		changed := pc.Store.Changed()
 		next := time.NewTimer(pc.checkDue(ctx))
@@ -44,8 +47,7 @@ func (pc *PreflightChecker) Run(ctx context.Context) error {
 		case id := <-pc.Host.Recheck:
 			for ; id != 0; id = pc.nextUrgent() {
 				if l := pc.states[id]; l != nil {
-					l.due = earlier(l.due, time.Now().Add(pc.minInterval()))
-					l.last = time.Time{}
+					l.urgent = true
 				}
 			}
 		}
@@ -70,29 +72,50 @@ func (mh *Host) checkSoon(id int) {
 func (pc *PreflightChecker) checkDue(ctx context.Context) time.Duration {
 	start := time.Now()
 	next := start.Add(pc.confirmDelay())
-	eligible := make(map[int]*checkState, len(pc.states))
+	eligible := make(map[int]*checked, len(pc.states))
 	for _, c := range pc.Store.State().On(pc.Host.Config.Name) {
 		if c.State != cluster.Running || c.Operation != "" {
 			continue
 		}
 		l := pc.states[c.ID]
 		if l == nil {
-			l = &checkState{}
+			l = &checked{}
 			if c.Sleep.Wakes > 0 { // it was checked before it slept, and a client is waiting
 				l.due = next
 			}
 		}
 		eligible[c.ID] = l
-		if !start.Before(l.due) {
-			delay := pc.check(ctx, c, l)
-			l.due = time.Now().Add(delay)
+		if l.urgent && !l.slow.Running() {
+			l.urgent = false
+			l.due = start
+			l.last = time.Time{}
 		}
-		if l.last.IsZero() {
+		if !start.Before(l.due) { // also while a slow check runs
+			pc.poll(ctx, c, l)
+		}
+		if l.urgent {
+			next = start
+		}
+		if l.last.IsZero() || l.slow.Running() {
 			next = earlier(next, l.due)
 		}
 	}
 	pc.states = eligible
 	return time.Until(next)
+}
+
+// poll begins the check of a container, or takes its result. A slow check does not delay the other containers.
+func (pc *PreflightChecker) poll(ctx context.Context, c *cluster.Container, l *checked) {
+	updated := l.checkState
+	result, done := l.slow.Poll(&pc.loop, func() checkState {
+		began := time.Now()
+		delay := pc.check(ctx, c, &updated)
+		updated.due = time.Now().Add(max(delay, stall.Pause(time.Since(began))))
+		return updated
+	})
+	if done {
+		l.checkState = result
+	}
 }
 
 // check scans one container and returns the delay until its next check, with jitter to spread the load.
@@ -171,6 +194,13 @@ func (pc *PreflightChecker) nextUrgent() int {
 	default:
 		return 0
 	}
+}
+
+// checked is a container of the PreflightChecker.
+type checked struct {
+	checkState
+	slow   stall.Check[checkState]
+	urgent bool // another check is due after the one that may be running
 }
 
 // checkState holds the results of a container's previous checks.

@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -31,6 +32,8 @@ type LimitWatcher struct {
 	Record  func(cluster.TimelineEvent)
 
 	inherited map[int]applied.Run // runs found at startup; the previous agent recorded their hits
+
+	trims stall.Tracker
 
 	pollMu sync.Mutex // guards this group
 	seen   map[int]counterSample
@@ -106,7 +109,9 @@ func (lw *LimitWatcher) poll(now time.Time) {
 		}
 		_ = lw.Updater.ProtectInit(c.ID) // the next poll tries again
 		if c.Operation == "" {           // an operation may be copying the layer
-			_ = lw.Execer.TrimLog(c.ID) // the container can make it fail, and then only fills its own disk
+			// The container can make it fail or wait, and then only fills its own disk.
+			trim := func() (any, error) { return nil, lw.Execer.TrimLog(c.ID) }
+			_, _ = stall.Run(&lw.trims, c.ID, stall.Patience, trim)
 		}
 		if lw.Updater.LimitCgroups(c.ID) {
 			lw.record(c, "cgroups", fmt.Sprintf("exceeded the limit of %d cgroups or %d levels of them, "+

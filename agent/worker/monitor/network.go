@@ -1,6 +1,7 @@
 package monitor
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -34,9 +36,17 @@ type networkCheck struct {
 	reported time.Time          // when a fault was last reported
 }
 
+// watchedNetwork is a container of the NetworkWatcher.
+type watchedNetwork struct {
+	last  networkCheck
+	check stall.Check[networkCheck]
+}
+
 // Run checks the containers until ctx is done.
 func (nw *NetworkWatcher) Run(ctx context.Context) error {
-	checks := map[int]networkCheck{}
+	var loop stall.Loop
+	defer loop.Wait()
+	checks := map[int]*watchedNetwork{}
 	for took := time.Duration(0); ; {
 		if wait.Sleep(ctx, wait.Aligned(max(nw.Timing.Survey/30, 50*time.Millisecond,
 			min(networkIdleFactor*took, nw.Timing.Survey)))) != nil {
@@ -44,11 +54,17 @@ func (nw *NetworkWatcher) Run(ctx context.Context) error {
 		}
 		s := nw.Store.State()
 		start := time.Now()
-		last := checks
-		checks = make(map[int]networkCheck, len(last))
+		earlier := checks
+		checks = make(map[int]*watchedNetwork, len(earlier))
 		for _, c := range s.On(nw.Host) {
-			if c.State == cluster.Running && c.Operation == "" && ctx.Err() == nil {
-				checks[c.ID] = nw.check(ctx, s, c, last[c.ID])
+			if c.State != cluster.Running || c.Operation != "" || ctx.Err() != nil {
+				continue
+			}
+			w := cmp.Or(earlier[c.ID], &watchedNetwork{})
+			checks[c.ID] = w
+			last := w.last
+			if now, done := w.check.Poll(&loop, func() networkCheck { return nw.check(ctx, s, c, last) }); done {
+				w.last = now
 			}
 		}
 		took = time.Since(start)

@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -30,6 +31,7 @@ type SoftLimitWatcher struct {
 	Timing    config.Timing
 	Limits    *LimitWatcher // records the events
 
+	slow stall.Tracker
 	mu   sync.Mutex
 	seen map[softKey]runtime.Bean
 }
@@ -48,7 +50,8 @@ func (sw *SoftLimitWatcher) Run(ctx context.Context) error {
 		start := time.Now()
 		for _, c := range s.On(sw.Host) {
 			if c.State == cluster.Running && c.Operation == "" && ctx.Err() == nil {
-				sw.check(c, false)
+				// A slow check continues, and records its own events.
+				_, _ = stall.Run(&sw.slow, c.ID, time.Second, func() (any, error) { return sw.check(c, false), nil })
 			}
 		}
 		took = time.Since(start)

@@ -2,10 +2,13 @@ package sleep
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // entry is what the keeper knows of one container. Manager.mu guards it.
@@ -22,7 +25,8 @@ type entry struct {
 	restPlanned bool      // that wake was planned, so it delays no client
 	held        time.Time // until which no transition begins, because a migration is about to
 	reporting   bool
-	releasing   bool // the end of its reservation of disk quota is being committed
+	releasing   bool      // the end of its reservation of disk quota is being committed
+	nextSample  time.Time // before which no sample is taken, because the last one was slow or too large
 }
 
 // Reasons for which a container is awake.
@@ -34,6 +38,18 @@ func (e *entry) awake(now time.Time, s cluster.SleepSettings, idle time.Duration
 		return openSession
 	}
 	return e.watch.awake(now, s, idle)
+}
+
+// addSample takes the result of a periodic sample. A container that is too large for one stays awake.
+func (e *entry) addSample(began, now time.Time, a runtime.Activity, err error) {
+	e.nextSample = now.Add(stall.Pause(now.Sub(began)))
+	switch {
+	case errors.Is(err, budget.ErrExceeded):
+		e.unreadable = "its activity cannot be checked: " + err.Error()
+		e.nextSample = later(e.nextSample, now.Add(firstRetry))
+	case err == nil && !e.inTransition(): // a transition takes its own samples
+		e.observe(now, a)
+	}
 }
 
 // inTransition reports whether the container is falling asleep or waking.

@@ -57,6 +57,7 @@ type watch struct {
 	debt            debt
 	timer           time.Time // for which it was woken
 
+	unreadable  string        // why the latest sample has failed
 	shortSleeps int           // in a row
 	failure     string        // of the last checkpoint
 	delay       time.Duration // after that failure
@@ -99,6 +100,7 @@ func (w *watch) observe(now time.Time, a runtime.Activity) {
 	w.jobs.observe(now, a.Tasks, w.timer)
 	w.last = a
 	w.sampled = now
+	w.unreadable = ""
 }
 
 // compare records the activity between two samples.
@@ -177,6 +179,8 @@ func (w *watch) awake(now time.Time, s cluster.SleepSettings, idle time.Duration
 // busy is awake without the reasons that give way to the client of another container.
 func (w *watch) busy(now time.Time, s cluster.SleepSettings, idle time.Duration) string {
 	switch {
+	case w.unreadable != "":
+		return w.unreadable
 	case w.sampled.IsZero():
 		return "it has just begun to run"
 	case w.last.Peer.IsValid():

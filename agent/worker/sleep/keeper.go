@@ -20,6 +20,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -51,7 +53,8 @@ type Manager struct {
 	bell        wait.Bell     // starts a pass
 	checkpoints chan struct{} // a semaphore for the containers that fall asleep by themselves
 
-	turns turns
+	turns       turns
+	slowSamples stall.Tracker
 
 	mu      sync.Mutex
 	entries map[int]*entry
@@ -152,22 +155,29 @@ func (k *Manager) pass(now time.Time) (poll bool) {
 	return poll
 }
 
-// sample observes a running container, unless its last sample is younger than age.
-func (k *Manager) sample(id int, age time.Duration) (err error) {
+// sample observes a running container, unless its last sample is younger than age. A sample that takes longer than
+// patience continues, so that it does not delay other containers, and starts a pass at its end.
+func (k *Manager) sample(id int, age, patience time.Duration) (err error) {
 	var due bool
 	last := runtime.NoActivity()
 	k.with(id, func(e *entry) {
-		due = time.Since(e.sampled) >= age && !e.inTransition()
+		due = time.Since(e.sampled) >= age && !e.inTransition() && !time.Now().Before(e.nextSample)
 		if due && !e.sampled.IsZero() {
 			last = new(e.last)
 		}
 	})
-	if due {
-		var a runtime.Activity
-		if a, err = k.Sleeper.Activity(id, last); err == nil {
-			k.with(id, func(e *entry) { e.observe(time.Now(), a) })
-		}
+	if !due {
+		return nil
 	}
+	_, err = stall.Run(&k.slowSamples, id, patience, func() (any, error) {
+		began := time.Now()
+		a, err := k.Sleeper.Activity(id, last)
+		k.with(id, func(e *entry) { e.addSample(began, time.Now(), a, err) })
+		if err == nil && time.Since(began) >= patience {
+			k.bell.Ring()
+		}
+		return nil, err
+	})
 	return err
 }
 
@@ -175,7 +185,7 @@ func (k *Manager) sleepIfIdle(now time.Time, c *cluster.Container) {
 	const jitter = 100 * time.Millisecond
 	var interval time.Duration
 	k.with(c.ID, func(e *entry) { interval = e.interval(now, c.SleepSettings) })
-	if k.sample(c.ID, interval-jitter) != nil {
+	if k.sample(c.ID, interval-jitter, stall.Patience) != nil {
 		return
 	}
 	idle := func(e *entry) bool { return e.awake(now, c.SleepSettings, e.idleTime(c.SleepSettings)) == "" }
@@ -256,6 +266,9 @@ func (k *Manager) checkpoint(
 		return runtime.UnsupportedError(why)
 	}
 	a, err := k.Sleeper.Activity(id, nil)
+	if errors.Is(err, budget.ErrExceeded) {
+		return err
+	}
 	if err != nil {
 		return errors.Join(worker.ErrBusy, err)
 	}

@@ -269,7 +269,7 @@ func (k *Manager) sleepNeighbour(ctx context.Context, s *state.State, forClient 
 // sleepEarly puts a container to sleep if it has been idle for earlyIdle, and reports whether it has. A yielding one
 // also sleeps while it waits for a timer or in a job.
 func (k *Manager) sleepEarly(ctx context.Context, c *cluster.Container, yielding bool) bool {
-	if k.sample(c.ID, earlyIdle) != nil {
+	if k.sample(c.ID, earlyIdle, time.Second) != nil {
 		return false
 	}
 	idle := func(e *entry) bool {

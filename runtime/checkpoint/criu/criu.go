@@ -30,7 +30,6 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/waits"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/scan"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
-	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -51,8 +50,6 @@ type Criu struct {
 
 	// By images directory, from the first round of runtime.TmpfsCopier to the dump or the restore.
 	savers, builders sync.Map
-
-	stalls stall.Tracker
 }
 
 // failpoint runs the failpoint of a named step.
@@ -227,18 +224,17 @@ func withLogCause(err error, log string) error {
 
 // Scan implements runtime.Checkpointer.
 func (c *Criu) Scan(r runtime.ScanRequest) (runtime.Scan, error) {
-	const timeout = 2 * time.Minute // a container may have a million descriptors
-	found, err := stall.Run(&c.stalls, r.Init, timeout, func() (runtime.Scan, error) {
-		found, err := scan.Full(r, c.HasExtension)
-		files.BlockUnreachable(&found, r.PIDs)
+	found, err := scan.Full(r, c.HasExtension)
+	if err != nil {
 		return found, err
-	})
+	}
+	files.BlockUnreachable(&found, r.PIDs)
 	if unusable := c.checkBuild(); unusable != nil {
 		scan.Block(&found, r.Init, runtime.Obstacle{
 			What: unusable.Error(), Remedy: "install the current vzcluster package on its host",
 		})
 	}
-	return found, err
+	return found, nil
 }
 
 // Inventory implements runtime.Checkpointer.
@@ -248,7 +244,7 @@ func (c *Criu) Inventory(r runtime.ScanRequest) (runtime.Scan, error) {
 
 // Recheck implements runtime.Checkpointer.
 func (c *Criu) Recheck(r runtime.ScanRequest) (runtime.Scan, error) {
-	return scan.Recheck(r, c.HasExtension), nil
+	return scan.Recheck(r, c.HasExtension)
 }
 
 // Quiesce implements runtime.Checkpointer.

@@ -2,6 +2,7 @@ package scan
 
 import (
 	"fmt"
+	"iter"
 	"slices"
 	"strconv"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -18,7 +20,7 @@ type mountTree struct {
 	children map[int][]proc.Mount // by the ID of the parent
 }
 
-func readMountTree(pids []int) mountTree {
+func readMountTree(tables *mountTables, pids []int) mountTree {
 	t := mountTree{byID: map[int]proc.Mount{}, children: map[int][]proc.Mount{}}
 	seen := map[string]bool{}
 	for _, pid := range pids {
@@ -27,7 +29,10 @@ func readMountTree(pids []int) mountTree {
 			continue
 		}
 		seen[namespace] = true
-		mounts, _ := proc.Mounts(pid) // the process may have exited
+		mounts, _ := tables.of(pid) // the process may have exited
+		if tables.budget.Spend("the mounts", entryCost*len(mounts)) != nil {
+			break
+		}
 		for _, m := range mounts {
 			t.byID[m.ID] = m
 			t.children[m.Parent] = append(t.children[m.Parent], m)
@@ -59,12 +64,16 @@ func (t mountTree) cover(mount int, path string) string {
 
 // coveredFiles finds the processes that use a file which a later mount hides, and which a restore cannot reach.
 func (s *reader) coveredFiles() {
-	mounts := readMountTree(s.pids)
+	mounts := readMountTree(s.tables, s.pids)
 	mapped := map[mappedFile]bool{}
 	for i := range s.scan.Processes {
 		p := &s.scan.Processes[i]
-		for _, link := range fileLinks(p.PID, s.layouts[p.PID], mapped) {
+		for link := range fileLinks(s.budget, p.PID, s.layouts[p.PID], mapped) {
+			if s.budget.Spend("the open files", 0) != nil {
+				return
+			}
 			if path, cover := mounts.coverOfLink(p.PID, link); cover != "" {
+				_ = keep(s.budget, "the hidden files", path+cover+cover) // the budget keeps the error
 				p.Obstacles = append(p.Obstacles, runtime.Obstacle{
 					What:   fmt.Sprintf("it uses %s, which the mount on %s hides", path, cover),
 					Remedy: "restart it, unmount " + cover + ", or migrate the container with --offline",
@@ -111,25 +120,33 @@ func (t mountTree) isReachable(m proc.Mount, path string, mode uint16) bool {
 // mappedFile identifies a file in a mount namespace.
 type mappedFile struct{ namespace, device, inode string }
 
-// fileLinks returns the links in /proc/PID to the files that a process uses. It skips the mapped files in seen, and
-// adds the others.
-func fileLinks(pid int, maps []*proc.Mapping, seen map[mappedFile]bool) []string {
-	links := []string{"cwd", "root"}
-	fds, _ := proc.Descriptors(pid) // the process may have exited
-	for _, d := range fds {
-		if strings.HasPrefix(d.Target, "/") {
-			links = append(links, "fd/"+strconv.Itoa(d.FD))
+// fileLinks yields the links in /proc/PID to the files that a process uses. It skips the mapped files in seen, and adds
+// the others.
+func fileLinks(b *budget.Budget, pid int, maps []*proc.Mapping, seen map[mappedFile]bool) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		if !yield("cwd") || !yield("root") {
+			return
 		}
-	}
-	namespace := proc.Link(pid, "ns/mnt")
-	for _, m := range maps {
-		if !strings.HasPrefix(m.Name, "/") {
-			continue
+		err := proc.EachDescriptor(pid, func(d proc.Descriptor) error {
+			if strings.HasPrefix(d.Target, "/") && !yield("fd/"+strconv.Itoa(d.FD)) {
+				return errEnough
+			}
+			return nil
+		})
+		if err != nil { // the process may also have exited
+			return
 		}
-		if key := (mappedFile{namespace, m.Device, m.Inode}); !seen[key] {
+
+		namespace := proc.Link(pid, "ns/mnt")
+		for _, m := range maps {
+			key := mappedFile{namespace, m.Device, m.Inode}
+			if !strings.HasPrefix(m.Name, "/") || seen[key] {
+				continue
+			}
 			seen[key] = true
-			links = append(links, fmt.Sprintf("map_files/%x-%x", m.Start, m.End))
+			if b.Spend("the mapped files", entryCost) != nil || !yield(fmt.Sprintf("map_files/%x-%x", m.Start, m.End)) {
+				return
+			}
 		}
 	}
-	return links
 }

@@ -2,7 +2,6 @@ package scan
 
 import (
 	"os"
-	"strconv"
 
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
@@ -24,13 +23,13 @@ func atFileLimit(pid int) bool {
 		uint64(info.Size())+parasiteDescriptors <= limit.Cur {
 		return false
 	}
-	fds, _ := os.ReadDir(dir) // an error means that it has exited, which the status shows
 	free := limit.Cur
-	for _, fd := range fds {
-		if n, err := strconv.ParseUint(fd.Name(), 10, 64); err == nil && n < limit.Cur {
+	_ = proc.EachDescriptor(pid, func(d proc.Descriptor) error { // the status shows whether it has exited
+		if uint64(d.FD) < limit.Cur {
 			free--
 		}
-	}
+		return nil
+	})
 	if free >= parasiteDescriptors {
 		return false
 	}

@@ -1,8 +1,9 @@
 package scan
 
 import (
+	"errors"
 	"fmt"
-	"os"
+	"iter"
 	"regexp"
 	"slices"
 	"strconv"
@@ -11,83 +12,82 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
-// readMounts adds the mounts of a process's mount namespace. Init comes first, and the others add only file systems
-// that it lacks.
-func (s *reader) readMounts(pid int) error {
-	s.seen[proc.Link(pid, "ns/mnt")] = true
-	mounts, err := proc.Mounts(pid)
-	if err != nil {
-		return err
-	}
-	fresh := pid != s.scan.Init && isNew(pid)
-	for _, m := range mounts {
-		s.mounts[m.ID] = m.FSType
-		device := [2]int{m.Major, m.Minor}
-		if pid == s.scan.Init {
-			s.initDevices[device] = true
-		} else if s.initDevices[device] {
-			continue // a service's bind of a volume would be taken for another host directory
+// files reads a process's descriptors. Of those that differ only in their targets and cannot block a checkpoint by
+// them, it lists the first.
+func (s *reader) files(pid int) (out []runtime.File, err error) {
+	seen := map[runtime.File]bool{}
+	err = proc.EachDescriptor(pid, func(d proc.Descriptor) error {
+		if err := s.countDescriptor(d); err != nil {
+			return err
 		}
-		if nested.IsMount(m.Info) { // it is a part of the layer, but would be taken for a host directory
-			continue
+		f := s.inspect(pid, d)
+		kind := kindOf(f)
+		if seen[kind] {
+			return s.budget.Spend("the open files", 0)
 		}
-		i := slices.IndexFunc(s.scan.Mounts,
-			func(o runtime.Mount) bool { return o.Path == m.Mountpoint && o.Type == m.FSType })
-		if i < 0 {
-			s.scan.Mounts = append(s.scan.Mounts, runtime.Mount{Path: m.Mountpoint, Type: m.FSType, New: fresh})
-		} else {
-			s.scan.Mounts[i].New = s.scan.Mounts[i].New && fresh
-		}
-	}
-	return nil
-}
-
-// files reads a process's descriptors. Descriptors of the same file are listed once.
-func (s *reader) files(pid int) ([]runtime.File, error) {
-	fds, err := os.ReadDir(proc.Path(pid, "fd"))
-	if err != nil {
-		return nil, err
-	}
-	var out []runtime.File
-	seen := map[string]bool{}
-	for _, fd := range fds {
-		n, _ := strconv.Atoi(fd.Name())
-		at := proc.Path(pid, "fd/"+fd.Name())
-		target, err := os.Readlink(at)
-		if err != nil || seen[target] {
-			continue
-		}
-		f := runtime.File{Target: target}
-		switch {
-		case strings.HasPrefix(target, "socket:"):
-			f.Protocol = protocol(at)
-			if strings.HasPrefix(f.Protocol, "UDP") {
-				s.udpGroups.add(pid, n, target)
-			}
-		case strings.HasPrefix(target, "/"):
-			s.inspectNamed(&f, at, proc.FDInfo(pid, n))
-			seen[target] = !strings.HasSuffix(target, proc.Deleted) // that name is not unique
-		case target == "anon_inode:[eventfd]":
-			f.Counting = proc.FDInfo(pid, n).Int("eventfd-semaphore") == 1
-		case proc.Descriptor{Target: target}.IsPidfd():
-			f.Outside = s.unrestorablePidfd(proc.FDInfo(pid, n))
-		case target == proc.Inotify || target == proc.Fanotify:
-			// Reading fdinfo encodes file handles, which can make overlayfs copy a watched directory up. Trigger that
-			// now: during the dump, the final sync of the private layer could miss it.
-			proc.FDInfo(pid, n)
-			f.Events = !Queue{pid, n}.empty()
-		case strings.HasPrefix(target, "pipe:"): // only the write end shows the mode
-			f.Packets = proc.FDInfo(pid, n).Flags()&unix.O_DIRECT != 0
-		default:
-			seen[target] = strings.HasPrefix(target, "anon_inode:")
+		if !mayBeUnread(f) { // there may be 100,000, and few have several descriptors
+			seen[kind] = true
 		}
 		out = append(out, f)
+		return keep(s.budget, "the open files", f.Target)
+	})
+	return out, err
+}
+
+// countDescriptor ends a scan early if the checks that keep all descriptors are certain to exceed their budget.
+func (s *reader) countDescriptor(d proc.Descriptor) error {
+	s.descriptorBytes += d.Cost()
+	if s.descriptorBytes > budget.Memory {
+		s.budget.Note(budget.Exceeded("the open files", budget.Memory))
 	}
-	return out, nil
+	return s.budget.Err()
+}
+
+// mayBeUnread reports whether a scan looks for unread messages in a socket.
+func mayBeUnread(f runtime.File) bool {
+	return strings.HasPrefix(f.Protocol, "UNIX") || f.Protocol == "NETLINK"
+}
+
+// kindOf removes the parts of a file's target that do not affect a checkpoint.
+func kindOf(f runtime.File) runtime.File {
+	d := proc.Descriptor{Target: f.Target}
+	switch {
+	case d.IsSocket(), d.IsPipe():
+		f.Target, _, _ = strings.Cut(f.Target, ":")
+	case strings.HasPrefix(f.Target, "/") && !strings.HasPrefix(f.Target, "/dev/"):
+		f.Target = "/"
+	}
+	return f
+}
+
+func (s *reader) inspect(pid int, d proc.Descriptor) runtime.File {
+	at := proc.Path(pid, "fd/"+strconv.Itoa(d.FD))
+	f := runtime.File{Target: d.Target}
+	switch {
+	case d.IsSocket():
+		f.Protocol = protocol(at)
+		if strings.HasPrefix(f.Protocol, "UDP") {
+			s.udpGroups.add(s.budget, pid, d)
+		}
+	case strings.HasPrefix(d.Target, "/"):
+		s.inspectNamed(&f, at, proc.FDInfoHead(pid, d.FD))
+	case d.Target == "anon_inode:[eventfd]":
+		f.Counting = proc.FDInfoHead(pid, d.FD).Int("eventfd-semaphore") == 1
+	case d.IsPidfd():
+		f.Outside = s.unrestorablePidfd(proc.FDInfoHead(pid, d.FD))
+	case isQueue(d):
+		// The first read of fdinfo encodes all file handles, which can make overlayfs copy a watched directory up.
+		// Trigger that now: during the dump, the final sync of the private layer could miss it.
+		proc.FDInfoHead(pid, d.FD)
+		f.Events = !Queue{pid, d.FD}.empty()
+	case d.IsPipe(): // only the write end shows the mode
+		f.Packets = proc.FDInfoHead(pid, d.FD).Flags()&unix.O_DIRECT != 0
+	}
+	return f
 }
 
 // protocol returns the kernel's protocol name of a socket.
@@ -106,7 +106,11 @@ func (s *reader) inspectNamed(f *runtime.File, at string, info proc.Fields) {
 	if mount < 0 {
 		return // it was closed
 	}
-	kind, mounted := s.mounts[mount]
+	var kind string
+	m, mounted := s.tables.byID[mount]
+	if mounted {
+		kind = m.FSType
+	}
 	if isRemote(kind) {
 		return // its server may be in the container, and may not answer
 	}
@@ -149,9 +153,9 @@ func isThreadFile(path string) bool {
 }
 
 // messageQueues lists the POSIX message queues that the container's init sees. CRIU dumps none, not even an empty one.
-func messageQueues(init int) (names []string) {
+func (s *reader) messageQueues() (names []string) {
 	const mqueueMagic = 0x19800202
-	for _, name := range filesOfMount(init, "mqueue", mqueueMagic) {
+	for _, name := range s.filesOfMount("mqueue", mqueueMagic) {
 		names = append(names, "/"+name)
 	}
 	return names
@@ -160,7 +164,7 @@ func messageQueues(init int) (names []string) {
 // binaryFormats adds an obstacle if the container has registered a format in binfmt_misc. CRIU restores that
 // file system empty.
 func (s *reader) binaryFormats() {
-	for _, name := range filesOfMount(s.scan.Init, "binfmt_misc", unix.BINFMTFS_MAGIC) {
+	for _, name := range s.filesOfMount("binfmt_misc", unix.BINFMTFS_MAGIC) {
 		if name != "register" && name != "status" {
 			Block(&s.scan, s.scan.Init, runtime.Obstacle{
 				What:   fmt.Sprintf("the container has the format %q in binfmt_misc, which would be lost", name),
@@ -171,9 +175,9 @@ func (s *reader) binaryFormats() {
 	}
 }
 
-// filesOfMount lists the root directory of the first mount of a type.
-func filesOfMount(init int, fsType string, magic int64) (names []string) {
-	mounts, _ := proc.Mounts(init) // readMounts has reported an error already
+// filesOfMount lists the root directory of init's first mount of a type.
+func (s *reader) filesOfMount(fsType string, magic int64) (names []string) {
+	mounts, _ := s.tables.of(s.scan.Init) // readMounts has reported an error already
 	i := slices.IndexFunc(mounts, func(m proc.Mount) bool { return m.FSType == fsType && m.Root == "/" })
 	if i < 0 {
 		return nil
@@ -193,6 +197,9 @@ func filesOfMount(init int, fsType string, magic int64) (names []string) {
 		return nil // another mount covers it
 	}
 	for e := range proc.DirEntries(dir, make([]byte, 4<<10)) {
+		if keep(s.budget, "the files in "+fsType, e.Name) != nil {
+			break
+		}
 		names = append(names, e.Name)
 	}
 	return names
@@ -236,21 +243,37 @@ func (s *reader) holds(protocol string) bool {
 // unreadNetlink returns the link targets of the netlink sockets that have pending messages.
 func (s *reader) unreadNetlink() map[string]bool {
 	out := map[string]bool{}
-	for link := range unreadNetlinkProtocols(s.networks) {
+	for link := range unreadNetlinkSockets(s.networks) {
+		if s.budget.Spend("the sockets", entryCost) != nil {
+			break
+		}
 		out[link] = true
 	}
+	s.budget.Release(entryCost * len(out)) // callers keep it only for a moment
 	return out
 }
 
-// unreadNetlinkProtocols returns the protocol of each such socket in the network namespaces of some processes.
-func unreadNetlinkProtocols(pids []int) map[string]int {
-	out := map[string]int{}
-	for _, pid := range pids {
-		for line := range strings.Lines(proc.Read(pid, "net/netlink")) {
-			if f := strings.Fields(line); len(f) >= 10 && f[4] != "0" && f[4] != "Rmem" {
-				out["socket:["+f[9]+"]"], _ = strconv.Atoi(f[1])
+// unreadNetlinkSockets yields the link and the protocol of each such socket in the network namespaces of processes.
+func unreadNetlinkSockets(pids []int) iter.Seq2[string, int] {
+	return func(yield func(string, int) bool) {
+		for _, pid := range pids {
+			err := proc.Lines(proc.Path(pid, "net/netlink"), func(line []byte) error {
+				f := strings.Fields(string(line))
+				if len(f) < 10 || f[4] == "0" || f[4] == "Rmem" {
+					return nil
+				}
+				protocol, _ := strconv.Atoi(f[1])
+				if !yield("socket:["+f[9]+"]", protocol) {
+					return errEnough
+				}
+				return nil
+			})
+			if err == errEnough { // after another error, the process has exited
+				return
 			}
 		}
 	}
-	return out
 }
+
+// errEnough ends a read early.
+var errEnough = errors.New("enough was read")

@@ -1,13 +1,15 @@
 package scan
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
-	"strings"
+	"strconv"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/sys/taskinfo"
 )
@@ -17,7 +19,7 @@ const queuePolls = 100
 
 // Watching implements runtime.ProcessScanner.
 func (Scanner) Watching(pids []int) (unread func() bool) {
-	all := inotifyQueues(pids)
+	all, _ := inotifyQueues(pids) // the dump fails too if there are too many
 	left := slices.DeleteFunc(slices.Clone(all), Queue.empty)
 	for poll := 1; poll < queuePolls && len(left) > 0; poll++ {
 		time.Sleep(time.Millisecond)
@@ -27,21 +29,39 @@ func (Scanner) Watching(pids []int) (unread func() bool) {
 	return func() bool { return slices.ContainsFunc(read, Queue.unread) }
 }
 
-func inotifyQueues(pids []int) (all []Queue) {
+func isQueue(d proc.Descriptor) bool { return d.Target == proc.Inotify || d.Target == proc.Fanotify }
+
+func inotifyQueues(pids []int) (all []Queue, err error) {
+	const maxQueues = 1 << 14
+	b := budget.Of(maxQueues*entryCost, budget.Time)
 	for _, pid := range pids {
-		fds, _ := proc.Descriptors(pid) // it may have exited
-		for _, f := range fds {
-			if f.Target == proc.Inotify || f.Target == proc.Fanotify {
-				all = append(all, Queue{pid, f.FD})
+		_ = proc.EachDescriptor(pid, func(d proc.Descriptor) error { // it may have exited
+			if !isQueue(d) {
+				return nil
 			}
-		}
+			if err := b.Spend("the inotify descriptors", entryCost); err != nil {
+				return err
+			}
+			all = append(all, Queue{pid, d.FD})
+			return nil
+		})
 	}
-	return all
+	return all, b.Err()
+}
+
+// hasUnreadEvents reports whether a queue of a process is not known to be empty.
+func hasUnreadEvents(pid int) bool {
+	queues, err := inotifyQueues([]int{pid})
+	return err != nil || slices.ContainsFunc(queues, Queue.unread)
 }
 
 // DiscardEvents empties the inotify queues of frozen processes.
 func DiscardEvents(pids []int) error {
-	for _, q := range inotifyQueues(pids) {
+	queues, err := inotifyQueues(pids)
+	if err != nil {
+		return err
+	}
+	for _, q := range queues {
 		if err := q.discard(); err != nil {
 			return fmt.Errorf("failed to empty an inotify queue of process %s: %w", proc.Guest(q.PID), err)
 		}
@@ -107,14 +127,24 @@ func (q Queue) onlyCgroupEvents(fd int) bool {
 	if i < 0 || err != nil {
 		return false
 	}
-	device := fmt.Sprintf(" sdev:%x ", mounts[i].Device())
-	onCgroup := map[int]bool{}
-	for line := range strings.Lines(string(proc.FDInfo(q.PID, q.FD))) {
-		var watch int
-		if _, err := fmt.Sscanf(line, "inotify wd:%x", &watch); err == nil {
-			onCgroup[watch] = strings.Contains(line, device)
-		}
-	}
 	events, err := reader.InotifyEvents(fd)
-	return err == nil && !slices.ContainsFunc(events, func(watch int) bool { return !onCgroup[watch] })
+	if err != nil {
+		return false
+	}
+	others := map[int]bool{} // the watches of the events, unless they are known to be on cgroup v2
+	for _, watch := range events {
+		others[watch] = true
+	}
+	device := fmt.Appendf(nil, " sdev:%x ", mounts[i].Device())
+	err = proc.Lines(proc.Path(q.PID, "fdinfo/"+strconv.Itoa(q.FD)), func(line []byte) error {
+		if !bytes.Contains(line, device) {
+			return nil
+		}
+		var watch int
+		if _, err := fmt.Sscanf(string(line), "inotify wd:%x", &watch); err == nil {
+			delete(others, watch)
+		}
+		return nil
+	})
+	return err == nil && len(others) == 0
 }

@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -14,29 +15,39 @@ import (
 type udpGroups map[netip.AddrPort]*udpGroup
 
 type udpGroup struct {
-	sockets map[string]bool // by their link in /proc/PID/fd
+	first   string // the link of a socket in /proc/PID/fd
+	several bool   // it has another socket
 	pids    map[int]bool
 }
 
-// add records descriptor n of a process, which is a UDP socket.
-func (all udpGroups) add(pid, n int, link string) {
-	address, ok := sharedAddress(pid, n)
+// add records a descriptor of a process that is a UDP socket.
+func (all udpGroups) add(b *budget.Budget, pid int, d proc.Descriptor) {
+	address, ok := sharedAddress(pid, d.FD)
 	answersEachQueryAlone := slices.Contains([]uint16{53, 5353}, address.Port()) // DNS and mDNS
 	if !ok || answersEachQueryAlone {
 		return
 	}
-	if all[address] == nil {
-		all[address] = &udpGroup{sockets: map[string]bool{}, pids: map[int]bool{}}
+	const groupCost = 512 // bytes
+	cost := 0
+	group := all[address]
+	if group == nil {
+		group = &udpGroup{first: d.Target, pids: map[int]bool{}}
+		all[address] = group
+		cost = groupCost
 	}
-	all[address].sockets[link] = true
-	all[address].pids[pid] = true
+	if !group.pids[pid] {
+		cost += entryCost
+	}
+	group.several = group.several || d.Target != group.first
+	group.pids[pid] = true
+	_ = b.Spend("the sockets", cost) // the budget keeps the error
 }
 
 // portOf returns the lowest port on which a process has a socket of a group with several sockets, or 0.
 func (all udpGroups) portOf(pid int) (port uint16) {
 	for address, group := range all {
 		isLowest := port == 0 || address.Port() < port
-		if len(group.sockets) > 1 && group.pids[pid] && isLowest {
+		if group.several && group.pids[pid] && isLowest {
 			port = address.Port()
 		}
 	}

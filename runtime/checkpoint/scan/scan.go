@@ -1,10 +1,13 @@
 // Package scan finds the state of a container's processes that affects a checkpoint: what blocks it, what delays the
 // freeze, and how much memory a restore needs. It changes nothing, and does not decide what the findings mean.
 //
+// A scan has one budget of memory and time. Beyond it, the scan fails with budget.ErrExceeded.
+//
 // The one rule for callers: pass all processes of the container, because any other counts as foreign.
 package scan
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -14,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tmpfs"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
@@ -35,62 +39,80 @@ const transientTimeout = time.Second
 // Full does the work of runtime.ProcessScanner.Scan. It skips processes that exit meanwhile. It avoids the container's
 // FUSE mounts, but an overlay of one can block it.
 func Full(r runtime.ScanRequest, has HasExtension) (runtime.Scan, error) {
-	s, err := readProcesses(r, has)
+	s, err := readProcesses(budget.New(), r, has)
 	if err != nil {
 		return s.scan, err
 	}
-	s.scan.Queues = messageQueues(r.Init)
+	s.scan.Queues = s.messageQueues()
 	s.scan.Renumbered = tmpfs.Renumbered(r.Init)
 	s.networks = networks(r.Init, r.PIDs)
 	s.connections(r.Init)
 	s.waitForTransient()
-	err = s.obstacles(r.Shared)
+	if err := s.budget.Err(); err != nil {
+		return s.scan, err
+	}
+	if err := s.obstacles(r.Shared); err != nil {
+		return s.scan, err
+	}
 	s.coveredFiles()
 	s.binaryFormats()
 	s.systemdMemory()
-	return s.scan, err
+	return s.scan, s.budget.Err()
 }
 
 // Inventory does the work of runtime.ProcessScanner.Inventory.
 func Inventory(r runtime.ScanRequest, has HasExtension) (runtime.Scan, error) {
-	s, err := readProcesses(r, has)
+	s, err := readProcesses(budget.New(), r, has)
 	return s.scan, err
 }
 
 // Recheck does the work of runtime.ProcessScanner.Recheck.
-func Recheck(r runtime.ScanRequest, has HasExtension) runtime.Scan {
-	layouts := proc.ReadLayouts(r.PIDs)
-	found := runtime.Scan{Init: r.Init, Processes: databaseUsers(r, layouts)}
-	found.Memory.Sharing = sharing(r, layouts, has)
-	return found
+func Recheck(r runtime.ScanRequest, has HasExtension) (runtime.Scan, error) {
+	b := budget.New()
+	layouts := proc.ReadLayoutsWithin(b, r.PIDs)
+	found := runtime.Scan{Init: r.Init, Processes: databaseUsers(b, r, layouts)}
+	found.Memory.Sharing = sharing(b, r, layouts, has)
+	return found, b.Err()
 }
 
-func readProcesses(r runtime.ScanRequest, has HasExtension) (*reader, error) {
-	init := r.Init
-	pids := r.PIDs
-	s := &reader{pids: pids, mounts: map[int]string{}, seen: map[string]bool{}, initDevices: map[[2]int]bool{}}
-	s.udpGroups = udpGroups{}
-	s.layouts = proc.ReadLayouts(pids)
-	s.scan.Memory.Sharing = sharing(r, s.layouts, has)
-	s.scan.Init = init
-	s.databases = newDatabaseFinder(init)
-	if err := s.readMounts(init); err != nil {
+// What a scan charges to its budget, in bytes.
+const (
+	processCost = 1 << 10
+	entryCost   = 64 // of an element of a list or a map, without its text
+	// textCopies is how often a text of the result may be in memory: the blockers quote it, and the caller may still
+	// have the previous scan.
+	textCopies = 3
+)
+
+// keep charges an element of the result that has a text.
+func keep(b *budget.Budget, what, text string) error {
+	return b.Spend(what, entryCost+textCopies*len(text))
+}
+
+func readProcesses(b *budget.Budget, r runtime.ScanRequest, has HasExtension) (*reader, error) {
+	s := &reader{budget: b, pids: r.PIDs, tables: newMountTables(b), udpGroups: udpGroups{}}
+	s.scan.Init = r.Init
+	if err := b.Spend("the processes", processCost*len(r.PIDs)); err != nil {
 		return s, err
 	}
-	for _, pid := range pids {
-		if id := proc.Link(pid, "ns/mnt"); id != "" && !s.seen[id] {
-			_ = s.readMounts(pid) // it may have exited
-		}
+	if err := s.readMounts(); err != nil {
+		return s, cmp.Or(b.Err(), err)
 	}
-	for _, pid := range pids {
-		if p, err := s.process(pid); err == nil { // otherwise it has exited
+	s.layouts = proc.ReadLayoutsWithin(b, r.PIDs)
+	s.scan.Memory.Sharing = sharing(b, r, s.layouts, has)
+	s.databases = newDatabaseFinder(s.tables, r.Init)
+	for _, pid := range r.PIDs {
+		if err := b.Spend("the processes", 0); err != nil {
+			return s, err
+		}
+		if p, err := s.process(pid); err == nil { // otherwise it has exited, or the budget has the error
 			s.scan.Processes = append(s.scan.Processes, p)
 		}
 	}
 	for i, p := range s.scan.Processes {
 		s.scan.Processes[i].SharedUDPPort = s.udpGroups.portOf(p.PID)
 	}
-	return s, nil
+	return s, b.Err()
 }
 
 // ExecProcesses implements runtime.ProcessScanner.
@@ -99,26 +121,32 @@ func (Scanner) ExecProcesses(init int, pids []int) []runtime.Process {
 	for _, pid := range pids {
 		st := proc.Status(pid)
 		if st != "" && pid != init && !slices.Contains(pids, st.Int("PPid")) {
-			out = append(out, runtime.Process{
-				PID: pid, GuestPID: st.GuestPID(), Name: st.Text("Name"), Unit: unit(pid), Foreign: true,
-			})
+			p := identify(pid, st)
+			p.Foreign = true
+			out = append(out, p)
 		}
 	}
 	return out
 }
 
+// identify returns the fields that name a process. They keep no part of the status, which can be large.
+func identify(pid int, status proc.Fields) runtime.Process {
+	name := strings.Clone(status.Text("Name"))
+	return runtime.Process{PID: pid, GuestPID: status.GuestPID(), Name: name, Unit: unit(pid)}
+}
+
 // reader reads one container.
 type reader struct {
 	scan    runtime.Scan
+	budget  *budget.Budget
 	pids    []int
 	layouts proc.Layouts
-	mounts  map[int]string  // file system type by mount ID, for all of the container's mount namespaces
-	seen    map[string]bool // mount namespaces that were read
+	tables  *mountTables
 
-	initDevices map[[2]int]bool // major and minor numbers of the file systems that init has mounted
-	databases   *databaseFinder
-	udpGroups   udpGroups
-	networks    []int // one process for each network namespace
+	descriptorBytes int // the cost of all descriptors so far
+	databases       *databaseFinder
+	udpGroups       udpGroups
+	networks        []int // one process for each network namespace
 }
 
 func (s *reader) process(pid int) (p runtime.Process, err error) {
@@ -126,11 +154,12 @@ func (s *reader) process(pid int) (p runtime.Process, err error) {
 	if st == "" {
 		return p, unix.ESRCH
 	}
-	p = runtime.Process{
-		PID: pid, GuestPID: st.GuestPID(), Name: st.Text("Name"), Unit: unit(pid), Namespaces: map[string]string{},
-		Stuck: isStuck(st), Headless: isHeadless(st),
-		Foreign: pid != s.scan.Init && !slices.Contains(s.pids, st.Int("PPid")), New: pid != s.scan.Init && isNew(pid),
-	}
+	p = identify(pid, st)
+	p.Namespaces = map[string]string{}
+	p.Stuck = isStuck(st)
+	p.Headless = isHeadless(st)
+	p.Foreign = pid != s.scan.Init && !slices.Contains(s.pids, st.Int("PPid"))
+	p.New = pid != s.scan.Init && isNew(pid)
 	s.findTracer(&p)
 	if st.Word("State") == "Z" {
 		return p, nil
@@ -146,7 +175,7 @@ func (s *reader) process(pid int) (p runtime.Process, err error) {
 		return p, err
 	}
 	maps := s.layouts[pid]
-	p.Mapped = mapped(maps)
+	p.Mapped = s.mapped(maps)
 	p.StartTimeLibrary = startTimeLibrary(maps, func() bool { return s.hasChildren(pid) })
 	p.Databases, p.TmpfsFiles = s.databases.find(pid, maps)
 	return p, nil
@@ -193,12 +222,19 @@ func isSpecialMapping(name string) bool {
 	return begins("anon_inode:") || begins("/secretmem") || name == "[uprobes]"
 }
 
+// maxMapped is the number of special files that are listed for a process. One is enough to block a checkpoint.
+const maxMapped = 16
+
 // mapped lists the special files that a process has mapped, which a checkpoint may not support.
-func mapped(maps []*proc.Mapping) (out []string) {
+func (s *reader) mapped(maps []*proc.Mapping) (out []string) {
 	for _, m := range maps {
-		if isSpecialMapping(m.Name) && !slices.Contains(out, m.Name) {
-			out = append(out, m.Name)
+		if !isSpecialMapping(m.Name) || slices.Contains(out, m.Name) {
+			continue
 		}
+		if len(out) == maxMapped || keep(s.budget, "the memory mappings", m.Name) != nil {
+			break
+		}
+		out = append(out, m.Name)
 	}
 	return out
 }
@@ -218,6 +254,9 @@ func (s *reader) waitForTransient() {
 			unread[target] = true
 		}
 		for i := range s.scan.Processes {
+			if s.budget.Spend("the processes", 0) != nil {
+				return
+			}
 			p := &s.scan.Processes[i]
 			p.Held = p.Held && tracerOf(p.PID) != 0
 			p.AtLimit = p.AtLimit && atFileLimit(p.PID)
@@ -227,8 +266,7 @@ func (s *reader) waitForTransient() {
 				p.Headless = p.Headless && isHeadless(st)
 			}
 			for j := range p.Files {
-				p.Files[j].Events = p.Files[j].Events &&
-					slices.ContainsFunc(inotifyQueues([]int{p.PID}), Queue.unread)
+				p.Files[j].Events = p.Files[j].Events && hasUnreadEvents(p.PID)
 				p.Files[j].Unread = p.Files[j].Unread && unread[p.Files[j].Target]
 			}
 		}
@@ -257,7 +295,7 @@ func unit(pid int) string {
 		}
 		for _, part := range slices.Backward(strings.Split(f[2], "/")) {
 			if strings.HasSuffix(part, ".service") || strings.HasSuffix(part, ".scope") {
-				return part
+				return strings.Clone(part[max(0, len(part)-unix.NAME_MAX):])
 			}
 		}
 	}

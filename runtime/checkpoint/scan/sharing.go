@@ -1,6 +1,7 @@
 package scan
 
 import (
+	"bytes"
 	"cmp"
 	"math/bits"
 	"os"
@@ -12,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -23,13 +25,13 @@ import (
 const shareExtension = "share"
 
 // sharing counts the copy-on-write pages of running or frozen processes.
-func sharing(r runtime.ScanRequest, layouts proc.Layouts, hasExtension HasExtension) runtime.Sharing {
+func sharing(b *budget.Budget, r runtime.ScanRequest, layouts proc.Layouts, hasExtension HasExtension) runtime.Sharing {
 	if bound := sharingBound(r.PIDs); bound <= r.Tolerance {
 		return runtime.Sharing{Shared: bound, Copies: bound}
 	}
 	spaces := map[int]*addressSpace{}
 	for pid, maps := range layouts {
-		if s := readAddressSpace(pid, maps); s != nil {
+		if s := readAddressSpace(b, pid, maps); s != nil {
 			spaces[pid] = s
 		}
 	}
@@ -39,7 +41,12 @@ func sharing(r runtime.ScanRequest, layouts proc.Layouts, hasExtension HasExtens
 		if parent != nil && !s.inherits(parent, spaces[parent.parent] == nil) {
 			parent = nil
 		}
+		const frameSetCost = 32 // bytes
+		before := len(count.frames)
 		count.add(s, parent)
+		if b.Spend("the shared pages", frameSetCost*(len(count.frames)-before)) != nil {
+			break
+		}
 	}
 	distinct := int64(0)
 	for _, set := range count.frames {
@@ -100,7 +107,7 @@ func (s *addressSpace) inheritedEnd(m *proc.Mapping, overlaps bool) uint64 {
 const maxSearched = 1 << 30
 
 // readAddressSpace returns nil for a process that has exited.
-func readAddressSpace(pid int, maps []*proc.Mapping) *addressSpace {
+func readAddressSpace(b *budget.Budget, pid int, maps []*proc.Mapping) *addressSpace {
 	stat, err := proc.ReadStat(pid)
 	if err != nil {
 		return nil
@@ -114,7 +121,11 @@ func readAddressSpace(pid int, maps []*proc.Mapping) *addressSpace {
 		}
 	}
 	if size > maxSearched {
-		s.mappings = sharedMappings(proc.Read(pid, "smaps"))
+		s.mappings = sharedMappings(b, pid, s.mappings)
+	}
+	const pointerCost = 8 // bytes
+	if b.Spend("the memory mappings", pointerCost*cap(s.mappings)) != nil {
+		return nil
 	}
 
 	var st unix.Statx_t
@@ -126,30 +137,36 @@ func readAddressSpace(pid int, maps []*proc.Mapping) *addressSpace {
 	return s
 }
 
-// sharedMappings returns the private mappings that have swapped pages, or both shared and anonymous ones.
-func sharedMappings(smaps string) (out []*proc.Mapping) {
-	var candidate *proc.Mapping // nil if the current mapping is shared, or is listed already
+// sharedMappings returns those of the private mappings that have swapped pages, or both shared and anonymous ones.
+func sharedMappings(b *budget.Budget, pid int, private []*proc.Mapping) (out []*proc.Mapping) {
+	var candidate *proc.Mapping // nil if the current mapping is not among them, or is listed already
 	var shared bool
-	for line := range strings.Lines(smaps) {
-		key, _, _ := strings.Cut(line, " ")
-		if !strings.HasSuffix(key, ":") {
+	b.Note(proc.Lines(proc.Path(pid, "smaps"), func(line []byte) error {
+		word, _, _ := bytes.Cut(line, []byte(" "))
+		if !bytes.HasSuffix(word, []byte(":")) {
+			m, _ := proc.ParseMapping(string(line))
+			for len(private) > 0 && private[0].Start < m.Start {
+				private = private[1:]
+			}
 			candidate = nil
 			shared = false
-			if m, ok := proc.ParseMapping(line); ok && !m.Shared() {
-				candidate = &m
+			if len(private) > 0 && private[0].Start == m.Start {
+				candidate = private[0]
 			}
-			continue
+			return b.Spend("the memory mappings", 0)
 		}
-		if candidate == nil || strings.HasSuffix(line, " 0 kB\n") {
-			continue
+		if candidate == nil || bytes.HasSuffix(line, []byte(" 0 kB\n")) {
+			return nil
 		}
+		key := string(word)
 		shared = shared || key == "Shared_Clean:" || key == "Shared_Dirty:" // these lines come before "Anonymous:"
 		sharesAnonymous := shared && key == "Anonymous:"
 		if sharesAnonymous || key == "Swap:" {
 			out = append(out, candidate)
 			candidate = nil
 		}
-	}
+		return nil
+	}))
 	return out
 }
 

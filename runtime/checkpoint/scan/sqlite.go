@@ -2,7 +2,7 @@ package scan
 
 import (
 	"fmt"
-	"os"
+	"hash/maphash"
 	"path"
 	"slices"
 	"strconv"
@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -24,15 +25,15 @@ const (
 )
 
 // databaseUsers returns the processes that use an SQLite database or a runtime.TmpfsFile.
-func databaseUsers(r runtime.ScanRequest, layouts proc.Layouts) []runtime.Process {
-	finder := newDatabaseFinder(r.Init)
+func databaseUsers(b *budget.Budget, r runtime.ScanRequest, layouts proc.Layouts) []runtime.Process {
+	finder := newDatabaseFinder(newMountTables(b), r.Init)
 	var out []runtime.Process
 	for _, pid := range r.PIDs {
 		if found, files := finder.find(pid, layouts[pid]); len(found)+len(files) > 0 {
-			out = append(out, runtime.Process{
-				PID: pid, GuestPID: proc.Guest(pid).PID(), Name: proc.Status(pid).Text("Name"), Unit: unit(pid),
-				Databases: found, TmpfsFiles: files,
-			})
+			p := identify(pid, proc.Status(pid))
+			p.Databases = found
+			p.TmpfsFiles = files
+			out = append(out, p)
 		}
 	}
 	return out
@@ -40,63 +41,65 @@ func databaseUsers(r runtime.ScanRequest, layouts proc.Layouts) []runtime.Proces
 
 // databaseFinder finds the SQLite databases of one container's processes.
 type databaseFinder struct {
+	budget     *budget.Budget
+	tables     *mountTables
 	initMounts []proc.Mount
-	mounts     map[uint64]*mountinfo.Info // by mount id, of all mount namespaces met so far
-	headers    map[fileID]bool            // whether a file that was read starts with sqliteHeader
+	headers    map[fileID]bool // whether a file that was read starts with sqliteHeader
 }
 
 type fileID struct{ mount, inode uint64 }
 
-func newDatabaseFinder(init int) *databaseFinder {
-	f := &databaseFinder{mounts: map[uint64]*mountinfo.Info{}, headers: map[fileID]bool{}}
-	f.initMounts = f.readMounts(init)
+func newDatabaseFinder(tables *mountTables, init int) *databaseFinder {
+	f := &databaseFinder{budget: tables.budget, tables: tables, headers: map[fileID]bool{}}
+	f.initMounts, _ = tables.of(init) // it may have exited
 	return f
-}
-
-func (f *databaseFinder) readMounts(pid int) []proc.Mount {
-	mounts, _ := proc.Mounts(pid) // the process may have exited
-	for _, m := range mounts {
-		f.mounts[uint64(m.ID)] = m.Info
-	}
-	return mounts
 }
 
 // find returns the databases, and the files in a tmpfs, that a process has open or mapped.
 func (f *databaseFinder) find(pid int, maps []*proc.Mapping) (out []runtime.Database, files []runtime.TmpfsFile) {
-	dir := proc.Path(pid, "")
 	linked := hasMapped(maps, "sqlite") || hasMapped(maps, "sqlcipher")
-	seen := map[string]bool{}
-	check := func(link, fdinfo string) {
-		name, err := os.Readlink(link)
+	seed := maphash.MakeSeed()
+	listed := map[uint64]bool{} // whether a name that was seen is in out, by its hash, because a name can have 4 KiB
+	defer func() { f.budget.Release(entryCost * len(listed)) }()
+	check := func(name, link, fdinfo string) error {
 		// SQLite unlinks its temporary databases and does not check their identity.
-		if err != nil || !strings.HasPrefix(name, "/") || strings.HasSuffix(name, proc.Deleted) {
-			return
+		if !strings.HasPrefix(name, "/") || strings.HasSuffix(name, proc.Deleted) {
+			return nil
 		}
-		if fdinfo == "" && seen[name] { // a mapping tells nothing more than a descriptor
-			return
+		hash := maphash.String(seed, name)
+		isListed, seen := listed[hash]
+		repeatedMapping := seen && fdinfo == "" // a mapping tells nothing more than a descriptor
+		if isListed || repeatedMapping {
+			return nil
 		}
-		seen[name] = true
-		if slices.ContainsFunc(out, func(d runtime.Database) bool { return d.Path == name }) {
-			return
-		}
+
 		mount, is := f.isDatabase(pid, link, fdinfo, linked || hasDatabaseSuffix(name))
 		isMailIndex := mount != nil && runtime.IsDovecotLog(name)
-		if is || isMailIndex {
+		listed[hash] = is || isMailIndex
+		cost := 0
+		if !seen {
+			cost = entryCost
+		}
+		if listed[hash] {
 			out = append(out, f.describe(name, link, mount))
+			cost += entryCost + textCopies*len(name)
 		} else if mount != nil && mount.FSType == "tmpfs" {
 			files = f.addTmpfsFile(files, name, link, mount)
 		}
+		return f.budget.Spend("the open files", cost)
 	}
-	fds, _ := os.ReadDir(dir + "fd")
-	for _, fd := range fds {
-		check(dir+"fd/"+fd.Name(), dir+"fdinfo/"+fd.Name())
-	}
+
+	dir := proc.Path(pid, "")
+	err := proc.EachDescriptor(pid, func(d proc.Descriptor) error {
+		return check(d.Target, dir+"fd/"+strconv.Itoa(d.FD), dir+"fdinfo/"+strconv.Itoa(d.FD))
+	})
 	for _, m := range maps {
-		if m.Shared() { // SQLite maps with MAP_SHARED
-			check(fmt.Sprintf("%smap_files/%x-%x", dir, m.Start, m.End), "")
+		if err == nil && m.Shared() { // SQLite maps with MAP_SHARED
+			link := fmt.Sprintf("map_files/%x-%x", m.Start, m.End)
+			err = check(proc.Link(pid, link), dir+link, "")
 		}
 	}
-	return out, files
+	return out, files // after an error, the process has exited or the budget has the error
 }
 
 func (f *databaseFinder) describe(name, link string, mount *mountinfo.Info) runtime.Database {
@@ -127,15 +130,14 @@ func (f *databaseFinder) isDatabase(pid int, link, fdinfo string, likely bool) (
 	if err != nil || st.Mode&unix.S_IFMT != unix.S_IFREG {
 		return nil, false
 	}
-	if f.mounts[st.Mnt_id] == nil {
-		f.readMounts(pid)
+	if _, known := f.tables.byID[int(st.Mnt_id)]; !known {
+		_, _ = f.tables.of(pid) // the process may have exited
 	}
-	mount := f.mounts[st.Mnt_id]
+	mount := f.tables.byID[int(st.Mnt_id)].Info
 	if mount == nil || slices.Contains(kernelFileSystems, mount.FSType) {
 		return nil, false
 	}
-	fields, _ := proc.ReadFields(fdinfo) // empty for a mapping
-	fd := parseDescriptor(fields)
+	fd := readDescriptor(fdinfo)
 	switch {
 	case fd.sqliteLock: // also an encrypted database, which has no header
 		return mount, true
@@ -149,6 +151,7 @@ func (f *databaseFinder) isDatabase(pid int, link, fdinfo string, likely bool) (
 	if !known {
 		is = hasSQLiteHeader(handle)
 		f.headers[id] = is
+		_ = f.budget.Spend("the open files", entryCost) // the budget keeps the error
 	}
 	return mount, is
 }
@@ -189,22 +192,33 @@ type descriptor struct {
 	writeLease  bool
 }
 
-func parseDescriptor(fdinfo proc.Fields) (d descriptor) {
-	d.sqliteFlags = fdinfo.Flags()&(unix.O_ACCMODE|unix.O_NOFOLLOW|unix.O_APPEND) == unix.O_RDWR|unix.O_NOFOLLOW
-	for _, f := range fdinfo.All("lock") { // 1: POSIX ADVISORY READ 12 00:2f:77 1073741826 1073742335
-		if len(f) < 8 {
-			continue
+// readDescriptor reads an fdinfo file, which has a line for each lock. The result is zero if there is no such file.
+func readDescriptor(fdinfo string) (d descriptor) {
+	_ = proc.Lines(fdinfo, func(line []byte) error {
+		switch fields := proc.Fields(line); {
+		case strings.HasPrefix(string(fields), "flags:"):
+			d.sqliteFlags = fields.Flags()&(unix.O_ACCMODE|unix.O_NOFOLLOW|unix.O_APPEND) == unix.O_RDWR|unix.O_NOFOLLOW
+		case strings.HasPrefix(string(fields), "lock:"):
+			d.addLock(fields.Words("lock"))
 		}
-		start, _ := strconv.ParseInt(f[len(f)-2], 10, 64)
-		end, err := strconv.ParseInt(f[len(f)-1], 10, 64) // "EOF" is not SQLite's
-		sqlite := err == nil && start >= sqliteLockStart && end <= sqliteLockEnd
-		d.sqliteLock = d.sqliteLock || sqlite
-		d.otherLock = d.otherLock || !sqlite
-		if f[1] == "LEASE" && f[3] != "READ" {
-			d.writeLease = true
-		}
-	}
+		return nil
+	})
 	return d
+}
+
+// addLock takes the words of a line such as "1: POSIX ADVISORY READ 12 00:2f:77 1073741826 1073742335".
+func (d *descriptor) addLock(f []string) {
+	if len(f) < 8 {
+		return
+	}
+	start, _ := strconv.ParseInt(f[len(f)-2], 10, 64)
+	end, err := strconv.ParseInt(f[len(f)-1], 10, 64) // "EOF" is not SQLite's
+	sqlite := err == nil && start >= sqliteLockStart && end <= sqliteLockEnd
+	d.sqliteLock = d.sqliteLock || sqlite
+	d.otherLock = d.otherLock || !sqlite
+	if f[1] == "LEASE" && f[3] != "READ" {
+		d.writeLease = true
+	}
 }
 
 // mountPoint returns where init sees the widest mount that contains m. A service's own bind mounts, such as

@@ -58,7 +58,9 @@ func TestDatabasesAreFoundWithoutSideEffects(t *testing.T) {
 	check(err)
 
 	var names []string
-	for _, p := range Recheck(runtime.ScanRequest{Init: pid, PIDs: []int{pid}}, nil).Processes {
+	found, err := Recheck(runtime.ScanRequest{Init: pid, PIDs: []int{pid}}, nil)
+	check(err)
+	for _, p := range found.Processes {
 		for _, d := range p.Databases {
 			names = append(names, filepath.Base(d.Path))
 		}

@@ -25,9 +25,11 @@ func (f *databaseFinder) addTmpfsFile(
 	file := runtime.TmpfsFile{Path: name, Mount: f.mountPoint(mount), Minor: uint32(mount.Minor), Inode: st.Ino}
 	i := slices.IndexFunc(files, func(other runtime.TmpfsFile) bool { return other.Minor == file.Minor })
 	if i < 0 {
+		_ = keep(f.budget, "the open files", name) // the budget keeps the error
 		return append(files, file)
 	}
 	if file.Inode > files[i].Inode {
+		_ = f.budget.Spend("the open files", textCopies*(len(name)-len(files[i].Path)))
 		files[i] = file
 	}
 	return files

@@ -6,7 +6,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/systemd"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
@@ -21,7 +20,7 @@ func (Scanner) Unsettled(init int, pids []int) (bool, error) {
 		return true, nil
 	}
 	members := networks(init, pids)
-	for _, protocol := range unreadNetlinkProtocols(members) { // as when a routing daemon is told of a change
+	for _, protocol := range unreadNetlinkSockets(members) { // as when a routing daemon is told of a change
 		if protocol != unix.NETLINK_NETFILTER { // logged packets can arrive at any time, and do not stop a dump
 			return true, nil
 		}
@@ -42,31 +41,36 @@ func (Scanner) Unsettled(init int, pids []int) (bool, error) {
 // markUnreadUnix marks the unix sockets with pending messages that cannot be dumped. systemd also holds the sockets
 // that it created for a service, so a socket is attributed to the newest process that has it.
 func (s *reader) markUnreadUnix() {
-	unread, _ := process.UnreadUnixSockets(s.networks...) // on error, the dump reports the problem
+	unread, err := process.UnreadUnixSockets(s.networks...)
+	s.budget.Note(err) // the dump reports another error
 	if len(unread) == 0 {
 		return
 	}
 	for _, p := range slices.Backward(s.scan.Processes) {
-		for _, target := range socketsWithSenderInfo(p.PID, unread) {
-			i := slices.IndexFunc(p.Files, func(f runtime.File) bool { return f.Target == target })
-			if i >= 0 {
+		found := socketsWithSenderInfo(p.PID, unread)
+		for i, f := range p.Files {
+			if found[f.Target] {
 				p.Files[i].Unread = true
+				delete(unread, f.Target)
 			}
-			delete(unread, target)
+		}
+		if s.budget.Spend("the sockets", 0) != nil {
+			return
 		}
 	}
 }
 
 // socketsWithSenderInfo returns those of the sockets on which a process receives the credentials or timestamp of each
 // message, as systemd, journald and syslog do.
-func socketsWithSenderInfo(pid int, sockets map[string]bool) (out []string) {
-	fds, _ := proc.Descriptors(pid) // it may have exited
-	for _, f := range fds {
-		if sockets[f.Target] && wantsSenderInfo(pid, f.FD) {
-			out = append(out, f.Target)
+func socketsWithSenderInfo(pid int, sockets map[string]bool) map[string]bool {
+	found := map[string]bool{}
+	_ = proc.EachDescriptor(pid, func(d proc.Descriptor) error { // it may have exited
+		if sockets[d.Target] && wantsSenderInfo(pid, d.FD) {
+			found[d.Target] = true
 		}
-	}
-	return out
+		return nil
+	})
+	return found
 }
 
 func wantsSenderInfo(pid, n int) bool {

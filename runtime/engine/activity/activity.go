@@ -8,78 +8,79 @@ import (
 	"cmp"
 	"encoding/binary"
 	"encoding/hex"
+	"errors"
 	"fmt"
+	"io/fs"
 	"net/netip"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	"github.com/google/nftables"
-	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // Read returns the counters, sockets, tasks and timer of a container's activity. pids are its processes, and init is
 // one of them. last is an earlier sample of the same run, or nil. If the container had no connection then and has
 // opened none since, the result lacks its TCP listeners.
 func Read(init int, pids []int, last *runtime.Activity) (a runtime.Activity, err error) {
-	files := map[string]string{}
+	b := budget.Of(maxSample, budget.Time)
+	if a, err = readNetwork(b, init, last); err != nil {
+		return a, fmt.Errorf("failed to read the network activity: %w", err)
+	}
+	addDescriptors(b, &a, pids)
+	a.Tasks = readProcesses(b, pids).tasks()
+	return a, b.Err()
+}
+
+// A sample stays in memory until the next one is complete, so it has a part of the usual budget. All are in bytes.
+const (
+	maxSample   = budget.Memory / 4
+	socketCost  = 48
+	processCost = 160
+)
+
+func readNetwork(b *budget.Budget, init int, last *runtime.Activity) (a runtime.Activity, err error) {
+	lacksIPv6 := func(name string, err error) bool {
+		return strings.HasSuffix(name, "6") && errors.Is(err, fs.ErrNotExist)
+	}
 	// The counters come first, so that a connection is either in the tables or counted in the next sample.
-	for _, name := range []string{"snmp", "snmp6", "netstat", "dev", "udp", "udp6", "tcp", "tcp6"} {
-		// For each TCP table the kernel walks the hash table of the whole host, which takes milliseconds.
-		if name == "tcp" && stillUnconnected(last, files["snmp"]) {
-			break
+	files := map[string]string{}
+	for _, name := range []string{"snmp", "snmp6", "netstat", "dev"} {
+		if files[name], err = proc.ReadText(proc.Path(init, "net/"+name)); err != nil && !lacksIPv6(name, err) {
+			return a, err
 		}
-		b, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/%s", init, name))
-		if err != nil && !strings.HasSuffix(name, "6") { // the host may have no IPv6
-			return a, fmt.Errorf("failed to read the network activity: %w", err)
-		}
-		files[name] = string(b)
 	}
 	a = parse(files)
 	a.Datagrams.Sent += sentByWireGuard(init, files["dev"])
-	if _, read := files["tcp"]; !read {
-		a.HalfClosed = last.HalfClosed
-	}
-	addDescriptors(&a, pids)
-	a.Tasks = readStatuses(pids).tasks()
-	return a, nil
-}
 
-// sentByWireGuard returns the datagrams that the WireGuard interfaces of a process have sent, including keepalives. The
-// kernel's UDP counters have only those that they have received. dev is the content of /proc/net/dev.
-func sentByWireGuard(pid int, dev string) (sent int64) {
-	if !hasOwnInterfaces(dev) {
-		return 0
+	tables := []string{"udp", "udp6"}
+	// For each TCP table the kernel walks the hash table of the whole host, which takes milliseconds.
+	if stillUnconnected(last, files["snmp"]) {
+		a.HalfClosed = slices.Clone(last.HalfClosed)
+	} else {
+		tables = append(tables, "tcp", "tcp6")
 	}
-	ns, err := netns.GetFromPid(pid)
-	if err != nil {
-		return 0 // it has exited
-	}
-	defer ns.Close()
-	handle, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
-	if err != nil {
-		return 0
-	}
-	defer handle.Close()
-	links, _ := handle.LinkList() // an interrupted dump has a result too
-	for _, link := range links {
-		if counted := link.Attrs().Statistics; link.Type() == "wireguard" && counted != nil {
-			sent += int64(counted.TxPackets)
+	for _, name := range tables {
+		err := proc.Lines(proc.Path(init, "net/"+name), func(line []byte) error {
+			return b.Spend("the sockets", addSocket(&a, name, string(line)))
+		})
+		if err != nil && !lacksIPv6(name, err) {
+			return a, err
 		}
 	}
-	return sent
+	sortSockets(&a)
+	return a, nil
 }
 
 // hasOwnInterfaces reports whether /proc/net/dev lists more than the loopback interface and one NIC.
 func hasOwnInterfaces(dev string) bool { return strings.Count(dev, ":") > 2 }
 
-// parse takes the files of /proc/net by name.
+// parse takes the files of /proc/net that have counters, by name.
 func parse(files map[string]string) (a runtime.Activity) {
 	n := counters(files["snmp"] + files["netstat"] + files["snmp6"])
 	a.Opened = opened(n)
@@ -96,14 +97,15 @@ func parse(files map[string]string) (a runtime.Activity) {
 		}
 	}
 	a.Datagrams = datagrams(n, loopback)
-	addSockets(&a, unix.IPPROTO_TCP, files["tcp"]+files["tcp6"])
-	addSockets(&a, unix.IPPROTO_UDP, files["udp"]+files["udp6"])
+	return a
+}
+
+func sortSockets(a *runtime.Activity) {
 	slices.SortFunc(a.Ports.Listeners, func(x, y runtime.Listener) int {
 		return cmp.Or(cmp.Compare(x.Proto, y.Proto), x.Address.Compare(y.Address))
 	})
 	a.Ports.Listeners = slices.Compact(a.Ports.Listeners)
 	slices.SortFunc(a.HalfClosed, netip.AddrPort.Compare)
-	return a
 }
 
 // datagrams takes the SNMP counters, and the packets of all protocols on the loopback interface.
@@ -156,41 +158,44 @@ func number(word string, base int) int64 {
 	return n
 }
 
-// addSockets adds the sockets in a table such as /proc/net/tcp that can exchange packets with the outside.
-func addSockets(a *runtime.Activity, proto byte, table string) {
-	for line := range strings.Lines(table) {
-		f := strings.Fields(line)
-		const inode = 9
-		if len(f) <= inode {
-			continue
-		}
-		local := endpoint(f[1])
-		remote := endpoint(f[2])
-		state := number(f[3], 16)
-		if !local.IsValid() || local.Addr().IsLoopback() {
-			continue
-		}
-		connectedToItself := local.Addr() == remote.Addr() && remote.Port() != 0
-		if connectedToItself {
-			continue
-		}
-
-		unsent, unread, _ := strings.Cut(f[4], ":")
-		// The program has closed it, and the peer has acknowledged everything. A scanner may never close its side.
-		abandoned := state == unix.BPF_TCP_FIN_WAIT2 && f[inode] == "0"
-		// Both sides have closed it, and only the FIN lacks its acknowledgement, as when a client's VPN has ended.
-		finished := state == unix.BPF_TCP_LAST_ACK && number(unsent, 16) <= 1
-		switch {
-		case finished:
-		case proto == unix.IPPROTO_UDP || state == unix.BPF_TCP_LISTEN:
-			a.Ports.Listeners = append(a.Ports.Listeners, runtime.Listener{Proto: proto, Address: local})
-			a.Unread += number(unread, 16)
-		case state == unix.BPF_TCP_CLOSE_WAIT && number(unsent, 16) == 0:
-			a.HalfClosed = append(a.HalfClosed, remote)
-		case state != unix.BPF_TCP_TIME_WAIT && state != unix.BPF_TCP_CLOSE && !abandoned:
-			a.Peer = remote
-		}
+// addSocket adds a line of a table such as "tcp6", if the socket can exchange packets with the outside. It returns the
+// bytes that a has grown by.
+func addSocket(a *runtime.Activity, table, line string) (cost int) {
+	f := strings.Fields(line)
+	const inode = 9
+	if len(f) <= inode {
+		return 0
 	}
+	local := endpoint(f[1])
+	remote := endpoint(f[2])
+	state := number(f[3], 16)
+	connectedToItself := local.Addr() == remote.Addr() && remote.Port() != 0
+	if !local.IsValid() || local.Addr().IsLoopback() || connectedToItself {
+		return 0
+	}
+
+	proto := byte(unix.IPPROTO_TCP)
+	if strings.HasPrefix(table, "udp") {
+		proto = unix.IPPROTO_UDP
+	}
+	unsent, unread, _ := strings.Cut(f[4], ":")
+	// The program has closed it, and the peer has acknowledged everything. A scanner may never close its side.
+	abandoned := state == unix.BPF_TCP_FIN_WAIT2 && f[inode] == "0"
+	// Both sides have closed it, and only the FIN lacks its acknowledgement, as when a client's VPN has ended.
+	finished := state == unix.BPF_TCP_LAST_ACK && number(unsent, 16) <= 1
+	switch {
+	case finished:
+	case proto == unix.IPPROTO_UDP || state == unix.BPF_TCP_LISTEN:
+		a.Ports.Listeners = append(a.Ports.Listeners, runtime.Listener{Proto: proto, Address: local})
+		a.Unread += number(unread, 16)
+		return socketCost
+	case state == unix.BPF_TCP_CLOSE_WAIT && number(unsent, 16) == 0:
+		a.HalfClosed = append(a.HalfClosed, remote)
+		return socketCost
+	case state != unix.BPF_TCP_TIME_WAIT && state != unix.BPF_TCP_CLOSE && !abandoned:
+		a.Peer = remote
+	}
+	return 0
 }
 
 // endpoint parses an address and a port, which the kernel prints as 32-bit words in host order. It returns the zero
@@ -233,32 +238,4 @@ func stillUnconnected(last *runtime.Activity, snmp string) bool {
 		return false
 	}
 	return opened(counters(snmp)) == last.Opened
-}
-
-// OwnRules reports whether the network namespace of a process has rules of nftables or iptables, and whether NAT rules
-// are among them.
-func OwnRules(pid int) (filters, redirects bool, err error) {
-	for _, name := range []string{"ip_tables_names", "ip6_tables_names"} {
-		tables, _ := os.ReadFile(fmt.Sprintf("/proc/%d/net/%s", pid, name)) // the module may not be loaded
-		filters = filters || len(tables) > 0
-		redirects = redirects || strings.Contains(string(tables), "nat")
-	}
-	ns, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", pid))
-	if err != nil {
-		return false, false, err
-	}
-	defer ns.Close()
-	conn, err := nftables.New(nftables.WithNetNSFd(int(ns.Fd())))
-	if err != nil {
-		return false, false, err
-	}
-	chains, err := conn.ListChains()
-	if err != nil {
-		return false, false, fmt.Errorf("failed to list the container's own firewall: %w", err)
-	}
-	for _, c := range chains {
-		filters = true
-		redirects = redirects || c.Type == nftables.ChainTypeNAT
-	}
-	return filters, redirects, nil
 }

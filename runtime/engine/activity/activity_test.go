@@ -27,7 +27,7 @@ func TestSockets(t *testing.T) {
 		row(loopback+":18EB", loopback+":9000", unix.BPF_TCP_ESTABLISHED) +
 		row(own+":0050", own+":9000", unix.BPF_TCP_ESTABLISHED) +
 		row(own+":0050", client+":9000", unix.BPF_TCP_TIME_WAIT)
-	a := parse(map[string]string{"tcp": quiet, "udp": row(own+":0035", any4+":0000", unix.BPF_TCP_CLOSE)})
+	a := parseTables(map[string]string{"tcp": quiet, "udp": row(own+":0035", any4+":0000", unix.BPF_TCP_CLOSE)})
 	if got := fmt.Sprint(a.Ports.Listeners); a.Peer.IsValid() || got != "[{6 0.0.0.0:80} {17 192.0.2.1:53}]" {
 		t.Errorf("it has the peer %s and the listeners %s", a.Peer, got)
 	}
@@ -45,11 +45,21 @@ func TestSockets(t *testing.T) {
 		strings.Replace(connection(unix.BPF_TCP_CLOSE_WAIT), " 00000000:", " 00000001:", 1): "192.0.2.7:36865 []",
 		strings.Replace(connection(unix.BPF_TCP_FIN_WAIT2), " 0\n", " 77\n", 1):             "192.0.2.7:36865 []",
 	} {
-		a = parse(map[string]string{"tcp": quiet + table})
+		a = parseTables(map[string]string{"tcp": quiet + table})
 		if got := fmt.Sprint(a.Peer, a.HalfClosed); got != want {
 			t.Errorf("%s: the peer and the half-closed connections are %s", table, got)
 		}
 	}
+}
+
+func parseTables(tables map[string]string) (a runtime.Activity) {
+	for name, text := range tables {
+		for line := range strings.Lines(text) {
+			addSocket(&a, name, line)
+		}
+	}
+	sortSockets(&a)
+	return a
 }
 
 func TestDatagramsFromOutside(t *testing.T) {

@@ -9,64 +9,77 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // addDescriptors sets the first timer of the processes, and the one that keeps the container awake.
-func addDescriptors(a *runtime.Activity, pids []int) {
+func addDescriptors(b *budget.Budget, a *runtime.Activity, pids []int) {
 	for _, pid := range pids {
-		fds, _ := proc.Descriptors(pid) // the process may have exited
-		for _, fd := range fds {
+		_ = proc.EachDescriptor(pid, func(fd proc.Descriptor) error { // the process may have exited
 			if path.Base(strings.TrimSuffix(fd.Target, proc.Deleted)) == runtime.KeepAwakeFile {
 				a.KeptAwakeBy = describe(proc.Status(pid))
 			}
-			if fd.Target != "anon_inode:[timerfd]" {
-				continue
+			if fd.Target == "anon_inode:[timerfd]" {
+				addTimer(a, timeLeft(string(proc.FDInfoHead(pid, fd.FD))))
 			}
-			left := timeLeft(string(proc.FDInfo(pid, fd.FD)))
-			if left <= 0 {
-				continue
-			}
-			if a.Timer.IsZero() || left < time.Until(a.Timer) {
-				a.Timer = time.Now().Round(0).Add(left)
-			}
-		}
+			return b.Spend("the open files", 0)
+		})
 	}
 }
 
-func describe(status proc.Fields) runtime.GuestProcess {
-	return runtime.GuestProcess{PID: status.InnerPID(), Name: status.Text("Name")}
+func addTimer(a *runtime.Activity, left time.Duration) {
+	isFirst := a.Timer.IsZero() || left < time.Until(a.Timer)
+	if left > 0 && isFirst {
+		a.Timer = time.Now().Round(0).Add(left)
+	}
 }
 
-// statuses holds the status files of processes, by their IDs on the host.
-type statuses map[int]proc.Fields
+// describe keeps no part of the status, which can be large.
+func describe(status proc.Fields) runtime.GuestProcess {
+	return runtime.GuestProcess{PID: status.InnerPID(), Name: strings.Clone(status.Text("Name"))}
+}
 
-// readStatuses leaves out the processes that have exited.
-func readStatuses(pids []int) statuses {
-	all := statuses{}
+// process holds fields of a status file.
+type process struct {
+	runtime.GuestProcess
+	parent, session int // on the host
+	catchesSIGCHLD  bool
+}
+
+// processes holds processes by their IDs on the host.
+type processes map[int]process
+
+// readProcesses leaves out the processes that have exited.
+func readProcesses(b *budget.Budget, pids []int) processes {
+	all := processes{}
 	for _, pid := range pids {
+		if b.Spend("the processes", processCost) != nil {
+			break
+		}
 		if status := proc.Status(pid); status != "" && status.Word("State") != "Z" {
-			all[pid] = status
+			caught, _ := strconv.ParseUint(status.Word("SigCgt"), 16, 64)
+			all[pid] = process{
+				GuestProcess: describe(status), parent: status.Int("PPid"), session: status.Int("NSsid"),
+				catchesSIGCHLD: caught&(1<<(unix.SIGCHLD-1)) != 0,
+			}
 		}
 	}
 	return all
 }
 
 // isCron reports whether a process is a cron daemon, or a copy that it has forked for a job.
-func (s statuses) isCron(pid int) bool {
-	name := s[pid].Text("Name")
-	return name == "cron" || name == "crond"
-}
+func (p process) isCron() bool { return p.Name == "cron" || p.Name == "crond" }
 
 // tasks returns the processes that may be jobs: the children of cron, and those that lead a session.
-func (s statuses) tasks() (all []runtime.Task) {
-	for pid, status := range s {
-		ofCron := s.isCron(status.Int("PPid"))
-		if ofCron || status.Int("NSsid") == pid {
-			all = append(all, runtime.Task{GuestProcess: describe(status), OfCron: ofCron})
+func (all processes) tasks() (found []runtime.Task) {
+	for pid, p := range all {
+		ofCron := all[p.parent].isCron()
+		if ofCron || p.session == pid {
+			found = append(found, runtime.Task{GuestProcess: p.GuestProcess, OfCron: ofCron})
 		}
 	}
-	return all
+	return found
 }
 
 // CronDaemon is a running cron. It sleeps until the next minute, and reads the time of day only then.
@@ -76,13 +89,12 @@ type CronDaemon struct {
 	Interruptible bool
 }
 
-// CronDaemons returns those among the processes.
+// CronDaemons returns those among the processes. Its limits are wider than those of Read.
 func CronDaemons(pids []int) (found []CronDaemon) {
-	all := readStatuses(pids)
-	for pid, status := range all {
-		if all.isCron(pid) && !all.isCron(status.Int("PPid")) {
-			caught, _ := strconv.ParseUint(status.Word("SigCgt"), 16, 64)
-			found = append(found, CronDaemon{PID: pid, Interruptible: caught&(1<<(unix.SIGCHLD-1)) != 0})
+	all := readProcesses(budget.New(), pids)
+	for pid, p := range all {
+		if p.isCron() && !all[p.parent].isCron() {
+			found = append(found, CronDaemon{PID: pid, Interruptible: p.catchesSIGCHLD})
 		}
 	}
 	return found

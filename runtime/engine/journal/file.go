@@ -67,7 +67,7 @@ func (r record) number(offset int) uint64 {
 func (f *file) read(offset, size uint64) record {
 	f.reads++
 	if size > maxObject {
-		f.reads += int(min(size/16, maxReads))
+		f.reads += int(min(size/8, maxReads))
 	}
 	if f.exhausted() {
 		return nil

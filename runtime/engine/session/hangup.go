@@ -62,16 +62,18 @@ func (m *Manager) EndAbandoned(ctx context.Context, id int) error {
 	if err == nil && g.stillEmpty(cpu) {
 		return nil
 	}
-	pids, err := m.cgroups.PIDs(id)
+	found, err := m.findHolders(id)
 	if err != nil {
 		return err
 	}
-	return m.endSessions(ctx, id, g.abandoned(holders(pids), cpu, time.Now()))
+	return m.endSessions(ctx, id, g.abandoned(found, cpu, time.Now()))
 }
 
 // endSessions terminates sessions concurrently, because a container can create any number that exit slowly.
 func (m *Manager) endSessions(ctx context.Context, id int, found []holder) error {
+	const maxConcurrent = 128
 	var all errgroup.Group
+	all.SetLimit(maxConcurrent)
 	for _, h := range found {
 		all.Go(func() error { return m.endSession(ctx, id, h) })
 	}

@@ -1,7 +1,6 @@
 package session
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -16,6 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // helperName is the process name of helper/helper.c.
@@ -76,18 +76,28 @@ type holder struct {
 
 // holders identifies the holders among a container's processes by their arguments.
 func holders(pids []int) (found []holder) {
+	const maxCommand = 512 // bytes
 	for _, pid := range pids {
-		b, err := proc.ReadFile(proc.Path(pid, "cmdline"))
-		runsFrom := func(dir string) bool { return bytes.HasPrefix(b, []byte("/"+dir+"/."+helperName+"-")) }
+		command, err := proc.ReadHead(proc.Path(pid, "cmdline"), maxCommand)
+		runsFrom := func(dir string) bool { return strings.HasPrefix(command, "/"+dir+"/."+helperName+"-") }
 		if err != nil || !slices.ContainsFunc(helperDirs, runsFrom) {
 			continue // exited, or not a helper
 		}
-		words := strings.Split(strings.TrimRight(string(b), "\x00"), "\x00")
+		words := strings.Split(strings.TrimRight(command, "\x00"), "\x00")
 		if len(words) == 2 {
 			found = append(found, holder{session: words[1], pid: pid, command: firstChild(pid)})
 		}
 	}
 	return found
+}
+
+// findHolders returns the holders in a container. A process can block the read of its arguments.
+func (m *Manager) findHolders(id int) ([]holder, error) {
+	pids, err := m.cgroups.PIDs(id)
+	if err != nil {
+		return nil, err
+	}
+	return stall.Run(&m.searches, id, stall.Timeout, func() ([]holder, error) { return holders(pids), nil })
 }
 
 // neverStarted reports whether a command exited before it executed its program. That happens if the agent dies while

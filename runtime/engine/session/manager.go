@@ -46,7 +46,8 @@ type Manager struct {
 	external func(id int) ([]runtime.Process, error)
 	gates    gates
 
-	stalls stall.Tracker
+	stalls   stall.Tracker
+	searches stall.Tracker // separate, so that a command can end the process that blocks a search
 }
 
 // NewManager returns a Manager. External must list the processes of a container whose parents are outside of it.
@@ -186,11 +187,11 @@ func (m *Manager) start(ctx context.Context, id, init int, o runtime.ExecOptions
 // attach finds a running session. Any process in the container can imitate a holder and would then receive the input,
 // so the holder of a session without a user must run as the user of PID 1.
 func (m *Manager) attach(id, init int, o runtime.ExecOptions) (*session, error) {
-	pids, err := m.cgroups.PIDs(id)
+	found, err := m.findHolders(id)
 	if err != nil {
 		return nil, err
 	}
-	for _, h := range holders(pids) {
+	for _, h := range found {
 		if h.session != o.Session {
 			continue
 		}

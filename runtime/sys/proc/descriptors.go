@@ -27,6 +27,15 @@ type Descriptor struct {
 // IsSocket reports whether the open file is a socket.
 func (d Descriptor) IsSocket() bool { return strings.HasPrefix(d.Target, "socket:") }
 
+// SocketInode returns the inode number of a socket.
+func (d Descriptor) SocketInode() (inode uint64, isSocket bool) {
+	number, isSocket := strings.CutPrefix(d.Target, "socket:[")
+	if isSocket {
+		inode, _ = strconv.ParseUint(strings.TrimSuffix(number, "]"), 10, 64)
+	}
+	return inode, isSocket
+}
+
 // IsPipe reports whether the open file is a pipe without a name.
 func (d Descriptor) IsPipe() bool { return strings.HasPrefix(d.Target, "pipe:") }
 
@@ -35,8 +44,8 @@ func (d Descriptor) IsPidfd() bool {
 	return d.Target == "anon_inode:[pidfd]" || strings.HasPrefix(d.Target, "pidfd:")
 }
 
-// descriptorCost is the memory of a Descriptor without its target, in bytes.
-const descriptorCost = 32
+// Cost returns the bytes that d takes in a list.
+func (d Descriptor) Cost() int { return 32 + len(d.Target) }
 
 // Descriptors is DescriptorsWithin a budget of its own.
 func Descriptors(pid int) ([]Descriptor, error) { return DescriptorsWithin(budget.New(), pid) }
@@ -45,7 +54,7 @@ func Descriptors(pid int) ([]Descriptor, error) { return DescriptorsWithin(budge
 func DescriptorsWithin(b *budget.Budget, pid int) (all []Descriptor, err error) {
 	err = EachDescriptor(pid, func(d Descriptor) error {
 		all = append(all, d)
-		return b.Spend("the open files", descriptorCost+len(d.Target))
+		return b.Spend("the open files", d.Cost())
 	})
 	if err != nil {
 		return nil, err

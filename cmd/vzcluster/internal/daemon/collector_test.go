@@ -28,3 +28,11 @@ func TestMemoryLimitFollowsTheLiveHeap(t *testing.T) {
 	runtime.KeepAlive(state)
 	waitForLimit("shrink", func(limit int64) bool { return limit < size })
 }
+
+func TestGarbageDoesNotMultiplyTheBudgetOfAContainer(t *testing.T) {
+	for liveMiB, want := range map[int64]int{0: gcPercent, 8: gcPercent, 24: 100, 48: 50, 1000: 96} {
+		if got := garbagePercent(liveMiB << 20); got != want {
+			t.Errorf("%d MiB: got %d, want %d", liveMiB, got, want)
+		}
+	}
+}

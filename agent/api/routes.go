@@ -355,6 +355,7 @@ const (
 	RoutePeerSourceInfo   Route = "GET /v1/local/containers/{id}/offer"
 	RoutePeerCheckTarget  Route = "POST /v1/local/containers/{id}/fit"
 	RoutePeerUsageTrack   Route = "GET /v1/local/containers/{id}/track"
+	RoutePeerStandbyTrack Route = "PUT /v1/local/containers/{id}/track"
 	RoutePeerUsageHistory Route = "GET /v1/local/containers/{id}/usage"
 	RoutePeerBeancounters Route = "GET /v1/local/containers/{id}/beans"
 	RoutePeerExec         Route = "GET /v1/local/containers/{id}/exec"
@@ -950,6 +951,7 @@ func Routes() []RouteInfo {
 		{RoutePeerSourceInfo, "Get what a migration target must know (?live=1)", ByMember, PeersOnly, nil, nil},
 		{RoutePeerCheckTarget, "List what blocks a migration to this host", ByMember, PeersOnly, nil, nil},
 		{RoutePeerUsageTrack, "Get the usage samples, also shortly after a migration", ByMember, PeersOnly, nil, nil},
+		{RoutePeerStandbyTrack, "Keep the usage samples for a failover", ByMember, PeersOnly, nil, nil},
 		{RoutePeerUsageHistory, "Get the usage over the last day", ByMember, PeersOnly, nil, nil},
 		{RoutePeerBeancounters, "Get the user beancounters", ByMember, PeersOnly, nil, nil},
 		{RoutePeerExec, "Run a command over a WebSocket", ByMember, PeersOnly, nil, nil},

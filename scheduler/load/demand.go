@@ -32,7 +32,7 @@ const (
 
 // Demand estimates the CPU and memory that the container needs. It returns zero before MinHistory.
 func (t *Track) Demand() cluster.Demand {
-	history := span(t.Day) + span(t.sinceQuarter())
+	history := t.length()
 	if history < MinHistory {
 		return cluster.Demand{}
 	}

@@ -1,6 +1,9 @@
 package load
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // The history holds one hour of minutes and one day of quarter hours.
 const (
@@ -95,6 +98,24 @@ func (t *Track) add(p Point) {
 	if recent := t.sinceQuarter(); span(recent) >= quarter {
 		t.Day = appendBounded(t.Day, merge(recent), quarters)
 	}
+}
+
+// length returns the time that the points cover.
+func (t *Track) length() time.Duration { return span(t.Day) + span(t.sinceQuarter()) }
+
+// End returns the Unix time at which the last point ends, or 0 if there is none.
+func (t *Track) End() uint32 {
+	if len(t.Hour) == 0 {
+		return 0
+	}
+	return t.Hour[len(t.Hour)-1].End
+}
+
+// Supersedes reports whether t is the better of two tracks of one container: the longer one, or else the newer one.
+// Tracks that have a full history are equally long.
+func (t *Track) Supersedes(other *Track) bool {
+	longer := cmp.Compare(min(t.length(), fullHistory), min(other.length(), fullHistory))
+	return cmp.Or(longer, cmp.Compare(t.End(), other.End())) >= 0
 }
 
 // sinceQuarter returns the minutes that are not yet merged into a quarter hour.

@@ -109,6 +109,7 @@ func (ut *UsageTracker) uses(
 	uses := map[int]scheduler.Use{}
 	usual := map[int]usualUse{}
 	for _, c := range ut.Store.State().On(ut.Host) {
+		ut.fetchTrack(ctx, c, now)
 		inMemory, runs := memory.Containers[c.ID]
 		disk, measured := space.Containers[c.ID]
 		unread := c.State == cluster.Running && !runs
@@ -119,7 +120,7 @@ func (ut *UsageTracker) uses(
 
 		u, cached := ut.reported.usual[c.ID]
 		if !cached || u.generation != c.Generation || !u.created.Equal(c.Created) {
-			u = usualUse{Use: ut.usualUse(ctx, c, now), created: c.Created, generation: c.Generation}
+			u = usualUse{Use: ut.usualUse(c), created: c.Created, generation: c.Generation}
 		}
 		usual[c.ID] = u
 		u.Memory = memory.UsedBy(c.ID)
@@ -133,14 +134,11 @@ func (ut *UsageTracker) uses(
 
 // arrived reports whether a migration has just brought c to its host.
 func arrived(c *cluster.Container, now time.Time) bool {
-	return previousHost(c, c.Host, now.Add(-reportInterval)) != ""
+	return len(previousHosts(c, now.Add(-reportInterval))) > 0
 }
 
-// usualUse evaluates the track of c. It fetches the track if c has just arrived.
-func (ut *UsageTracker) usualUse(ctx context.Context, c *cluster.Container, now time.Time) scheduler.Use {
-	if c.State == cluster.Running && arrived(c, now) {
-		ut.loadTrack(ctx, c, now)
-	}
+// usualUse evaluates the track of c.
+func (ut *UsageTracker) usualUse(c *cluster.Container) scheduler.Use {
 	ut.mu.Lock()
 	defer ut.mu.Unlock()
 	if t := ut.tracks[c.ID]; t != nil && t.Born.Equal(c.Created) {

@@ -30,7 +30,8 @@ const (
 	saveInterval = 15 * time.Minute // how often the tracks are written to disk
 )
 
-// UsageTracker records the usage of this host's containers. The tracks survive agent restarts and follow migrations.
+// UsageTracker records the usage of this host's containers. The tracks survive agent restarts, migrations and
+// failovers.
 type UsageTracker struct {
 	Host   string
 	Store  *store.Store
@@ -47,14 +48,17 @@ type UsageTracker struct {
 	Measured wait.Bell
 
 	reported lastReport
+	exchange *exchange
 
-	mu     sync.Mutex
-	tracks map[int]*trackEntry
-	saved  time.Time
+	mu      sync.Mutex
+	tracks  map[int]*trackEntry
+	saved   time.Time
+	unsaved bool // a track has arrived with its container
 }
 
 // Open reads the stored tracks. Call it first.
 func (ut *UsageTracker) Open() {
+	ut.exchange = newExchange(ut.Host, ut.Peers, ut.Log, ut.Timing.Measure)
 	ut.tracks = map[int]*trackEntry{}
 	ut.saved = time.Now()
 	var tracks map[int]*load.Track
@@ -70,6 +74,7 @@ func (ut *UsageTracker) Open() {
 func (ut *UsageTracker) Handlers() rpc.Handlers {
 	return rpc.Handlers{
 		api.RoutePeerUsageTrack:   rpc.JSON(ut.handleTrack),
+		api.RoutePeerStandbyTrack: rpc.WithBody(ut.handleStandbyTrack),
 		api.RoutePeerStats:        rpc.JSON(ut.handleStats),
 		api.RoutePeerUsageHistory: rpc.JSON(ut.handleHistory),
 		api.RouteHostUsage:        rpc.JSON(ut.handleHostHistory),
@@ -83,6 +88,7 @@ func (ut *UsageTracker) Run(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
+			ut.exchange.wait()
 			ut.save()
 			return nil
 		case <-ut.Measured:
@@ -98,9 +104,10 @@ func (ut *UsageTracker) Run(ctx context.Context) error {
 // Sample measures every running container once.
 func (ut *UsageTracker) Sample(ctx context.Context, now time.Time) {
 	here := map[int]bool{}
-	owned := map[int]bool{}
-	for _, c := range ut.Store.State().On(ut.Host) {
-		owned[c.ID] = true
+	s := ut.Store.State()
+	owned := s.On(ut.Host)
+	for _, c := range owned {
+		ut.fetchTrack(ctx, c, now)
 		if c.State != cluster.Running {
 			continue
 		}
@@ -109,7 +116,7 @@ func (ut *UsageTracker) Sample(ctx context.Context, now time.Time) {
 			continue // it just exited
 		}
 		here[c.ID] = true
-		t := ut.loadTrack(ctx, c, now)
+		t := ut.runningTrack(c, now)
 		ut.mu.Lock()
 		t.Tick(now, cpu)
 		due := t.Due(now) && !t.RecordIfIdle(now, cpu)
@@ -127,17 +134,20 @@ func (ut *UsageTracker) Sample(ctx context.Context, now time.Time) {
 	ut.mu.Lock()
 	ut.recordHost(now, here)
 	for id, t := range ut.tracks {
+		t.paused = !here[id]
+		c := s.Container(id)
+		belongsHere := c != nil && (c.Host == ut.Host || c.HA.Standby == ut.Host)
 		switch {
-		case here[id], id == hostTrack:
-			t.left = time.Time{}
-		case t.left.IsZero():
-			t.left = now
-		case now.Sub(t.left) > trackTTL && !owned[id]:
+		case belongsHere, id == hostTrack, t.needed.IsZero():
+			t.needed = now
+		case now.Sub(t.needed) > trackTTL:
 			delete(ut.tracks, id)
 		}
 	}
+	saveDue := ut.unsaved || now.Sub(ut.saved) > saveInterval
 	ut.mu.Unlock()
-	if now.Sub(ut.saved) > saveInterval {
+	ut.exchange.sendToStandbys(ctx, owned, ut.Track, now)
+	if saveDue {
 		ut.save()
 	}
 }
@@ -155,53 +165,47 @@ func (ut *UsageTracker) Track(id int) *load.Track {
 // Demand returns the measured demand of a container, which is zero if too little is known.
 func (ut *UsageTracker) Demand(id int) cluster.Demand { return ut.Track(id).Demand() }
 
-// loadTrack returns the track of c. If c recently migrated here, it fetches the newer track from the source host.
-func (ut *UsageTracker) loadTrack(ctx context.Context, c *cluster.Container, now time.Time) *trackEntry {
-	since := now.Add(-trackTTL)
-	fresh := true
-	ut.mu.Lock()
-	t := ut.tracks[c.ID]
-	if t != nil && !t.Born.Equal(c.Created) {
-		t = nil // the CTID was reused
-	}
-	here := t != nil && t.left.IsZero()
-	if t != nil {
-		since = t.left.Add(-ut.Timing.Measure) // when it was last seen
-	}
-	ut.mu.Unlock()
-	if here {
-		return t
-	}
-	if from := previousHost(c, ut.Host, since); from != "" {
-		ctx, cancel := context.WithTimeout(ctx, peer.DialTimeout)
-		defer cancel()
-		fetched := load.NewTrack()
-		if err := ut.Peers.Call(ctx, from, api.RoutePeerUsageTrack.With(c.ID), nil,
-			fetched); err == nil && fetched.Born.Equal(c.Created) {
-			t = &trackEntry{Track: fetched}
-			fresh = false
-		} else {
-			ut.Log.Debug("failed to fetch usage history from the source host", "container", c.ID, "from", from,
-				"error", err)
-		}
-	}
+// runningTrack returns the track of a running container, and creates it if there is none.
+func (ut *UsageTracker) runningTrack(c *cluster.Container, now time.Time) *trackEntry {
 	ut.mu.Lock()
 	defer ut.mu.Unlock()
-	if t == nil {
-		t = &trackEntry{Track: load.NewTrack()}
+	t := ut.tracks[c.ID]
+	if t == nil || !t.Born.Equal(c.Created) { // CTIDs are reused
+		t = &trackEntry{Track: load.NewTrack(), paused: true}
 		t.Born = c.Created
+		ut.tracks[c.ID] = t
 	}
-	if fresh {
+	if t.paused {
 		t.Started(now)
-		t.left = time.Time{}
+		t.paused = false
 	}
-	ut.tracks[c.ID] = t
 	return t
+}
+
+// fetchTrack gets the track of a container that has just migrated here, in any state.
+func (ut *UsageTracker) fetchTrack(ctx context.Context, c *cluster.Container, now time.Time) {
+	if t := ut.exchange.fetch(ctx, c, now); t != nil {
+		ut.adopt(c, t, now)
+	}
+}
+
+// adopt replaces the track of c with one from another host, unless this host has a better one.
+func (ut *UsageTracker) adopt(c *cluster.Container, t *load.Track, now time.Time) {
+	ut.mu.Lock()
+	defer ut.mu.Unlock()
+	had := ut.tracks[c.ID]
+	if had != nil && had.Born.Equal(c.Created) && !t.Supersedes(had.Track) {
+		return
+	}
+	runsHere := c.Host == ut.Host && c.State == cluster.Running
+	ut.tracks[c.ID] = &trackEntry{Track: t, paused: !runsHere, needed: now}
+	ut.unsaved = ut.unsaved || c.Host == ut.Host // the source is about to forget it
 }
 
 type trackEntry struct {
 	*load.Track
-	left time.Time // when the container stopped running here; zero while it runs
+	paused bool      // the container did not run here at the last sample
+	needed time.Time // when this host was last the container's owner or the host of its standby
 }
 
 func counters(u runtime.Usage) load.Counters {
@@ -212,19 +216,6 @@ func counters(u runtime.Usage) load.Counters {
 	return c
 }
 
-// previousHost returns the source of c's last migration if that brought c here after since, and otherwise "".
-func previousHost(c *cluster.Container, here string, since time.Time) string {
-	for i := len(c.History) - 1; i >= 0; i-- {
-		if e := c.History[i]; e.What == cluster.EventMoved {
-			if e.To == here && e.At.After(since) {
-				return e.From
-			}
-			break
-		}
-	}
-	return ""
-}
-
 // handleTrack sends the track of a migrated container to its new host.
 func (ut *UsageTracker) handleTrack(r *http.Request) (any, error) {
 	id, err := rpc.CTID(r)
@@ -232,6 +223,20 @@ func (ut *UsageTracker) handleTrack(r *http.Request) (any, error) {
 		return nil, err
 	}
 	return ut.Track(id), nil
+}
+
+// handleStandbyTrack keeps the track of a container whose standby is on this host.
+func (ut *UsageTracker) handleStandbyTrack(r *http.Request, t load.Track) (any, error) {
+	id, err := rpc.CTID(r)
+	if err != nil {
+		return nil, err
+	}
+	c := ut.Store.State().Container(id)
+	if c == nil || c.HA.Standby != ut.Host || !t.Born.Equal(c.Created) {
+		return nil, api.Errorf(api.CodeConflict, "", "%s has no standby of container %d", ut.Host, id)
+	}
+	ut.adopt(c, &t, time.Now())
+	return nil, nil
 }
 
 // handleStats measures the running containers of this host.
@@ -273,8 +278,8 @@ func (ut *UsageTracker) handleHistory(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if c := ut.Store.State().Container(id); c != nil && c.Host == ut.Host && c.State == cluster.Running {
-		ut.loadTrack(r.Context(), c, time.Now()) // fetches the history if it just migrated here
+	if c := ut.Store.State().Container(id); c != nil && c.Host == ut.Host {
+		ut.fetchTrack(r.Context(), c, time.Now())
 	}
 	t := ut.Track(id)
 	return api.UsageHistory{Host: ut.Host, Minutes: points(t.Hour), Day: points(t.Day)}, nil
@@ -299,6 +304,7 @@ func (ut *UsageTracker) save() {
 	ut.mu.Lock()
 	defer ut.mu.Unlock()
 	ut.saved = time.Now()
+	ut.unsaved = false
 	tracks := map[int]*load.Track{}
 	for id, t := range ut.tracks {
 		tracks[id] = t.Track

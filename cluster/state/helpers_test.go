@@ -77,6 +77,7 @@ func must(t testing.TB, s *State, commands ...Command) *State {
 		if err != nil {
 			t.Fatalf("%T: %v", c, err)
 		}
+		tryVariants(t, s, c)
 		s = next
 	}
 	return s
@@ -88,6 +89,7 @@ func apply[T any](t testing.TB, s *State, c Command) (*State, T) {
 	if err != nil {
 		t.Fatalf("%T: %v", c, err)
 	}
+	tryVariants(t, s, c)
 	r, ok := result.(T)
 	if !ok {
 		t.Fatalf("%T returned a %T", c, result)

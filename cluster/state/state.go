@@ -2,6 +2,8 @@ package state
 
 import (
 	"cmp"
+	"errors"
+	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
@@ -103,6 +105,7 @@ func NewState() *State {
 // Apply returns the state after a command, and the command's result. It is deterministic and has no side effects. After
 // an error or a no-op, next is s itself. The result is shared and must not be modified.
 func (s *State) Apply(c Command) (next *State, result any, err error) {
+	defer s.refuseOnPanic(c, &next, &result, &err)
 	n := *s
 	n.changed = false
 	n.reported = nil
@@ -119,6 +122,18 @@ func (s *State) Apply(c Command) (next *State, result any, err error) {
 	n.changed = false
 	n.writes = nil
 	return &n, result, nil
+}
+
+var errPanicked = errors.New("an internal error has occurred in the command")
+
+// refuseOnPanic is deferred, and turns a panic of a command into its refusal. Every replica applies the command, also
+// after a restart, so the panic would stop all agents for good. A correction must still refuse that command.
+func (s *State) refuseOnPanic(c Command, next **State, result *any, err *error) {
+	if cause := recover(); cause != nil {
+		*next = s
+		*result = nil
+		*err = fmt.Errorf("%w %T: %v; nothing was changed; report this as a bug", errPanicked, c, cause)
+	}
 }
 
 // touch marks the state as changed and invalidates the container list.

@@ -13,6 +13,7 @@ import (
 // ApplyAt is Apply for a command of the log, which the leader appended at a time. It also adds the command's effects to
 // the timeline and the usage records, so that they are committed together with the change.
 func (s *State) ApplyAt(c Command, at time.Time) (next *State, result any, err error) {
+	defer s.refuseOnPanic(c, &next, &result, &err)
 	next, result, err = s.Apply(c)
 	if next == s {
 		return next, result, err

@@ -66,7 +66,9 @@ func (a *Agent) wireLeader(n *node) {
 	assigner := &standbys.Assigner{
 		Store: st, Peers: peers, Placement: placer, Log: log, Retention: a.failoverRetention(),
 	}
-	switcher := &power.Controller{Host: host, Store: st, Peers: peers, Hooks: a.hooks(), Log: log}
+	switcher := &power.Controller{
+		Host: host, Store: st, Peers: peers, Hooks: a.hooks(), Log: log, Record: n.events.Record,
+	}
 	migrator := &migrations.Controller{Store: st, Peers: peers, Placement: placer}
 	planner := &plans.Planner{Store: st, Peers: peers, Placement: placer, Power: switcher}
 	executor := &plans.Executor{

@@ -83,6 +83,18 @@ func (h *Host) LabelsWith(configured map[string]string) map[string]string {
 	return MergeLabels(maps.Clone(configured), h.UserLabels)
 }
 
+// WakeFailure begins the detail of a waking host whose power method has failed, or that has not started in time.
+const WakeFailure = "failed to wake: "
+
+// WhyNotWoken returns why a host with this state and detail has failed to wake, or "" if it has not.
+func (s HostState) WhyNotWoken(detail string) string {
+	why, failed := strings.CutPrefix(detail, WakeFailure)
+	if s != HostWaking || !failed {
+		return ""
+	}
+	return why
+}
+
 // Awake reports whether a host in this state is expected to be on and to stay on.
 func (s HostState) Awake() bool {
 	switch s {

@@ -72,11 +72,11 @@ func (s Snapshot) soon() Snapshot {
 	return s
 }
 
-// asleepHosts returns the hosts that are waking, or else the parked ones that can be woken.
+// asleepHosts returns the hosts that are waking and not overdue, or else the parked ones that can be woken.
 func (s Snapshot) asleepHosts() []string {
 	var waking, parked []string
 	for _, h := range s.Hosts {
-		if h.State == cluster.HostWaking {
+		if h.State == cluster.HostWaking && !h.WakeOverdue {
 			waking = append(waking, h.Name)
 		}
 		if h.State == cluster.HostParked && h.Power != "" {

@@ -118,6 +118,15 @@ func TestReliefOfMemory(t *testing.T) {
 				s.Hosts[2].State = cluster.HostWaking
 			},
 		},
+		{
+			name: "a host that does not wake", hosts: [][]float64{short, {}, {}}, wake: "host2",
+			change: func(s *Snapshot) {
+				park(&s.Hosts[1])
+				park(&s.Hosts[2])
+				s.Hosts[2].State = cluster.HostWaking
+				s.Hosts[2].WakeOverdue = true
+			},
+		},
 	} {
 		s := inUse(c.hosts...)
 		if c.change != nil {

@@ -19,6 +19,7 @@ type HostView struct {
 	Unhealthy      bool // alive, but cannot follow the log; its containers cannot be migrated
 	DiskFull       bool // accepts nothing, but its containers can be migrated
 	NetworkFault   bool // like DiskFull
+	WakeOverdue    bool // it is waking, but nothing should wait for it
 	Labels         map[string]string
 	CPUClass       string
 	KernelLacks    cluster.KernelFeatures
@@ -52,6 +53,8 @@ func stuck(reason string) bool { return reason == down || reason == unhealthy }
 // unavailable returns why the host accepts no containers ("down", "cordoned"), or "".
 func (h HostView) unavailable() string {
 	switch {
+	case !h.Alive && h.State != "" && !h.State.Awake():
+		return string(h.State)
 	case !h.Alive:
 		return down
 	case h.Unhealthy:

@@ -90,10 +90,13 @@ func findProblems(o observation) []finding {
 }
 
 func (fs *findings) ofHost(o observation, h *cluster.Host) {
+	key := "host/" + h.Name
+	if why := h.State.WhyNotWoken(h.Detail); why != "" {
+		fs.add(cluster.TopicHost, key+"/not-woken", 0, h.Name+" failed to wake", why)
+	}
 	if !h.State.Awake() {
 		return
 	}
-	key := "host/" + h.Name
 	if !o.alive(h.Name) {
 		delay := 0
 		if h.State == cluster.HostCordoned && o.state.CountOn(h.Name) == 0 {

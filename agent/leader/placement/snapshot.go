@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/leader/power"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -110,6 +111,7 @@ func (ps *Service) hostViewsWith(s *state.State, used map[string]HostUse) (views
 			Memory:    used[h.Name].Memory, Disk: used[h.Name].Disk, Arriving: used[h.Name].Arriving,
 			Unhealthy: !ps.Peers.Follows(h.Name), DiskFull: ps.Peers.Fault(h.Name).Follows, CPUClass: h.CPUClass,
 			WireGuardKey: h.WireGuard.Key, KernelLacks: ps.Kernels.Lacks(h.Name), NetworkFault: h.NetworkFault.Exists(),
+			WakeOverdue: power.Overdue(h, time.Now()),
 		})
 	}
 	scheduler.AcceptFaultsIfUnavoidable(views)

@@ -152,7 +152,7 @@ func (au *Automation) managePower(ctx context.Context, a cluster.Automation, now
 		for _, host := range s.Hosts() {
 			switch host.State {
 			case cluster.HostWaking:
-				if now.Sub(host.Since) < wakeTimeout { // one at a time, but a host that does not start blocks no other
+				if !power.Overdue(host, now) { // one at a time, but a host that does not start blocks no other
 					return nil
 				}
 			case cluster.HostParked:

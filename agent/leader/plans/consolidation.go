@@ -96,6 +96,10 @@ func (ex *Executor) wakeTargets(ctx context.Context, plan *cluster.Operation) (f
 					return "", err
 				}
 			}
+			if why := h.State.WhyNotWoken(h.Detail); why != "" {
+				return fmt.Sprintf("failed to wake %s: %s; check the power control, and run the command again", name,
+					why), nil
+			}
 			asleep[name] = asleep[name] || !h.State.Awake()
 			ready := h.State.Awake() && ex.Peers.Healthy(name)
 			if asleep[name] && !ready {

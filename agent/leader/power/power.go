@@ -28,6 +28,8 @@ type Controller struct {
 	Peers *peer.Client
 	Hooks hooks.Dir
 	Log   *slog.Logger
+	// Record adds an event to the timeline.
+	Record func(cluster.TimelineEvent)
 
 	woken     sync.Map // host -> time.Time of the last attempt to wake it
 	handing   sync.Map // host -> time.Time since when its parking waits for a floating address
@@ -40,6 +42,15 @@ func (pc *Controller) Wait() { pc.running.Wait() }
 
 // WakeInterval is the time between attempts to wake a host.
 const WakeInterval = 2 * time.Minute
+
+// startTimeout is how long a host may take to start before it is reported. The self-test of a server takes minutes.
+const startTimeout = 5 * time.Minute
+
+// Overdue reports whether a waking host has failed, or takes so long that another one should be woken too.
+func Overdue(h *cluster.Host, now time.Time) bool {
+	late := h.State == cluster.HostWaking && now.Sub(h.Since) > WakeInterval
+	return late || h.State.WhyNotWoken(h.Detail) != ""
+}
 
 // handOverTimeout limits how long parking waits for a floating address to leave the host.
 const handOverTimeout = 30 * time.Second
@@ -150,9 +161,14 @@ func (pc *Controller) Tick(ctx context.Context, now time.Time) error {
 		case cluster.HostWaking:
 			if _, called := pc.woken.Load(h.Name); called && pc.Peers.Alive(h.Name) && pc.Peers.Reachable(ctx, h.Name) {
 				pc.recordState(ctx, h, cluster.HostActive, "")
-			} else {
-				pc.startSwitch(ctx, h, true)
+				continue
 			}
+			late := now.Sub(h.Since) > startTimeout
+			if late && h.State.WhyNotWoken(h.Detail) == "" {
+				why := fmt.Sprintf("it does not answer %.0f minutes after it was powered on", startTimeout.Minutes())
+				pc.reportNotWoken(ctx, h, why)
+			}
+			pc.startSwitch(ctx, h, true)
 		}
 	}
 	return nil
@@ -172,7 +188,7 @@ func (pc *Controller) ReleaseFlows(ctx context.Context, host string, off bool) (
 
 // startSwitch powers a host off or on in the background.
 func (pc *Controller) startSwitch(ctx context.Context, h *cluster.Host, on bool) {
-	if last, ok := pc.woken.Load(h.Name); on && ok && time.Since(last.(time.Time)) < WakeInterval {
+	if on && !pc.wakeDue(h) {
 		return
 	}
 	if _, busy := pc.switching.LoadOrStore(h.Name, struct{}{}); busy {
@@ -201,7 +217,7 @@ func (pc *Controller) startSwitch(ctx context.Context, h *cluster.Host, on bool)
 		case on:
 			pc.woken.Store(h.Name, time.Now())
 			if err != nil {
-				pc.Log.Warn("failed to wake a host", "host", h.Name, "error", err)
+				pc.reportNotWoken(ctx, h, err.Error())
 			}
 		case err != nil:
 			pc.Log.Warn("failed to park a host", "host", h.Name, "error", err)
@@ -211,6 +227,31 @@ func (pc *Controller) startSwitch(ctx context.Context, h *cluster.Host, on bool)
 			pc.recordState(ctx, h, cluster.HostParked, h.Detail)
 		}
 	})
+}
+
+// wakeDue reports whether a waking host needs an attempt: the first after a request, or a repeated one.
+func (pc *Controller) wakeDue(h *cluster.Host) bool {
+	attempt, tried := pc.woken.Load(h.Name)
+	if !tried {
+		return true
+	}
+	last := attempt.(time.Time)
+	requestedAgain := h.Since.After(last) && h.State.WhyNotWoken(h.Detail) == ""
+	return requestedAgain || time.Since(last) >= WakeInterval
+}
+
+// reportNotWoken records why a host has not started. The host keeps waking, because a later attempt may succeed.
+func (pc *Controller) reportNotWoken(ctx context.Context, was *cluster.Host, why string) {
+	h := pc.Store.State().Host(was.Name)
+	if ctx.Err() != nil || h == nil || h.State != cluster.HostWaking {
+		return
+	}
+	pc.Log.Warn("failed to wake a host", "host", h.Name, "error", why)
+	if h.State.WhyNotWoken(h.Detail) != "" {
+		return
+	}
+	pc.recordState(ctx, h, cluster.HostWaking, cluster.WakeFailure+cluster.Shorten(why))
+	pc.Record(cluster.TimelineEvent{Type: cluster.TypeHostDown, Message: h.Name + " failed to wake", Detail: why})
 }
 
 // recordState sets the state of a host unless its state has changed in the meantime.

@@ -115,7 +115,12 @@ func Host(h api.Host) View {
 	c := h.Capacity
 	cpu, ram, disk := gauges(h)
 	health := "healthy"
-	if !h.Alive {
+	switch {
+	case h.State.WhyNotWoken(h.Detail) != "":
+		health = h.Detail
+	case !h.Alive && !h.State.Awake():
+		health = "off"
+	case !h.Alive:
 		health = "down"
 	}
 	bandwidth := ""

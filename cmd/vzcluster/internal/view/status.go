@@ -26,13 +26,17 @@ func orphanLine(hosts []api.Host) string {
 	return strings.Join(parts, ", ") + ": data that no container or volume uses; see 'vzcluster orphan ls'\n"
 }
 
-// healthLines returns a line for each host that is unhealthy, is short, has a network fault, or is prepared for an
-// upgrade.
+// healthLines returns a line for each host that is unhealthy, has failed to wake, is short, has a network fault, or is
+// prepared for an upgrade.
 func healthLines(hosts []api.Host) string {
 	var b strings.Builder
 	for _, h := range hosts {
 		if h.Unhealthy != "" {
 			fmt.Fprintf(&b, "%s is unhealthy: %s\n", h.Name, h.Unhealthy)
+		}
+		if why := h.State.WhyNotWoken(h.Detail); why != "" {
+			fmt.Fprintf(&b, "warning: %s failed to wake: %s; %s\n", h.Name, why,
+				"check its power control, and run 'vzcluster host wake "+h.Name+"'")
 		}
 		if h.NetworkFault.Exists() && h.Alive {
 			fmt.Fprintf(&b, "warning: %s has a network fault that affects %s: %s\n", h.Name,
@@ -90,16 +94,20 @@ func Status(st api.Status) View {
 // headline summarizes the cluster in two lines.
 func headline(st api.Status) string {
 	states := map[cluster.ContainerState]int{}
-	down := 0
-	unhealthy := 0
+	var down, parked, waking, unhealthy int
 	selfUnhealthy := false
 	for _, c := range st.Containers {
 		states[c.State]++
 	}
 	for _, h := range st.Hosts {
-		if !h.Alive {
+		switch {
+		case h.State == cluster.HostParking, h.State == cluster.HostParked:
+			parked++
+		case h.State == cluster.HostWaking:
+			waking++
+		case !h.Alive:
 			down++
-		} else if h.Unhealthy != "" {
+		case h.Unhealthy != "":
 			unhealthy++
 			selfUnhealthy = selfUnhealthy || h.Name == st.Host
 		}
@@ -123,6 +131,12 @@ func headline(st api.Status) string {
 	hosts := Count(len(st.Hosts), "host")
 	if down > 0 {
 		hosts += fmt.Sprintf(" (%d down)", down)
+	}
+	if parked > 0 {
+		hosts += fmt.Sprintf(" (%d parked)", parked)
+	}
+	if waking > 0 {
+		hosts += fmt.Sprintf(" (%d waking)", waking)
 	}
 	if unhealthy > 0 {
 		hosts += fmt.Sprintf(" (%d unhealthy)", unhealthy)

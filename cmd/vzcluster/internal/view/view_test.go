@@ -70,3 +70,16 @@ func TestDowntimeSaysWhatItCovers(t *testing.T) {
 		}
 	}
 }
+
+func TestParkedHostsAreNotDown(t *testing.T) {
+	hosts := []api.Host{
+		{Name: "host1", State: cluster.HostParked},
+		{Name: "host2", State: cluster.HostWaking, Detail: cluster.WakeFailure + "no answer"},
+	}
+	text := headline(api.Status{Hosts: hosts}) + healthLines(hosts) + strings.Join(Host(hosts[0]).Fields, " ")
+	for _, want := range []string{"2 hosts (1 parked) (1 waking)\n", "host2 failed to wake: no answer", "health off"} {
+		if !strings.Contains(text, want) {
+			t.Errorf("%q is missing from %s", want, text)
+		}
+	}
+}

@@ -22,6 +22,7 @@ export const describeShortage = ({ resource, detail, remedy }: Shortage) =>
   `is short of ${resource}: ${detail}. ${sentence(remedy)}`;
 
 function ofHost(host: Host): Finding[] {
+  if (host.state === "waking" && host.detail?.startsWith("failed to wake")) return [["bad", host.detail]];
   if (isParked(host)) return [];
   if (!host.alive)
     return [["bad", host.containers ? `is down, with ${count(host.containers, "container")}` : "is down"]];

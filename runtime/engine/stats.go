@@ -5,6 +5,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/budget"
+	"github.com/vzcluster/vzcluster/runtime/sys/neighbors"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -60,6 +61,12 @@ func (s *Stats) Pressure() *runtime.Pressure { return s.cgroups.Pressure() }
 
 // Beans returns the usage of each resource and how often the container hit its limit.
 func (s *Stats) Beans(id int) ([]runtime.Bean, error) { return s.cgroups.Beans(id) }
+
+// Neighbors counts the ARP and IPv6 neighbor entries of a container, up to limit.
+func (s *Stats) Neighbors(id, limit int) int {
+	pids, _ := s.cgroups.PIDs(id) // the container may have exited
+	return neighbors.Count(pids, limit)
+}
 
 // OpenFiles counts the file descriptors of a container's processes, and the distinct sockets among them. If the budget
 // ends first, the counts are lower bounds.

@@ -48,11 +48,18 @@ func (sw *SoftLimitWatcher) Run(ctx context.Context) error {
 	for took := time.Duration(0); wait.Sleep(ctx, max(sw.Timing.Survey, softIdleFactor*took)) == nil; {
 		s := sw.Store.State()
 		start := time.Now()
+		crowded := sw.Stats.HostNeighbors() > manyNeighbors
 		for _, c := range s.On(sw.Host) {
-			if c.State == cluster.Running && c.Operation == "" && ctx.Err() == nil {
-				// A slow check continues, and records its own events.
-				_, _ = stall.Run(&sw.slow, c.ID, time.Second, func() (any, error) { return sw.check(c, false), nil })
+			if c.State != cluster.Running || c.Operation != "" || ctx.Err() != nil {
+				continue
 			}
+			// A slow check continues, and records its own events.
+			_, _ = stall.Run(&sw.slow, c.ID, time.Second, func() (any, error) {
+				if crowded {
+					sw.checkNeighbors(c)
+				}
+				return sw.check(c, false), nil
+			})
 		}
 		took = time.Since(start)
 		sw.mu.Lock()
@@ -63,6 +70,17 @@ func (sw *SoftLimitWatcher) Run(ctx context.Context) error {
 		sw.mu.Unlock()
 	}
 	return nil
+}
+
+// manyNeighbors is an eighth of a host's table of neighbor entries.
+const manyNeighbors = 16384
+
+// checkNeighbors records an event if a container takes much of that table, in which the kernel cannot limit it.
+func (sw *SoftLimitWatcher) checkNeighbors(c *cluster.Container) {
+	if sw.Stats.Neighbors(c.ID, manyNeighbors+1) > manyNeighbors {
+		sw.Limits.record(c, "neighbors", fmt.Sprintf("it had more than %d ARP and IPv6 neighbor entries; "+
+			"if it fills its host's table, no container there can reach a new address", manyNeighbors), 1)
+	}
 }
 
 // check counts the resources that have a soft limit and, for a user request, also those that are cheap to count.

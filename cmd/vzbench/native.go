@@ -38,7 +38,7 @@ var mainPrograms = []program{
 	{name: "append-fsync", files: true, script: `rm -f $DIR/log
 		iops --filename=$DIR/log --rw=write --size=1G --fallocate=none --create_on_open=1 --fsync=1`},
 	{name: "sqlite", files: true, script: `rate 'inserts $DIR/db 300'`},
-	{name: "meminfo", script: `rate "python3 -c \"for i in range(5000): open('/proc/meminfo').read()\""`},
+	{name: "meminfo", script: `rate "python3 -c \"for i in range(1000): open('/proc/meminfo').read()\""`},
 	{name: "shm-files", script: `rate "python3 -c \"import mmap, os
 for i in range(400):
 	f = os.open('/dev/shm/s', os.O_CREAT | os.O_RDWR); os.posix_fallocate(f, 0, 1 << 20)

@@ -13,7 +13,7 @@ import (
 const (
 	shareOfCPU  = 10                    // for each of its CPUs, a container gets one part in so many of a core
 	savedTime   = 10 * time.Second      // it can save up the share of this long
-	transitCost = 30 * time.Microsecond // what a request costs outside of its handler
+	transitCost = 80 * time.Microsecond // what a request costs outside of its handler
 	// maxDelay also bounds the delay of a freeze or a kill, because the kernel waits for the answer. A signal does not
 	// end the delay, or a program could avoid it with a timer.
 	maxDelay = 2 * time.Second

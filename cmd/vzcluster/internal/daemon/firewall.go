@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/host/doctor"
 	"github.com/vzcluster/vzcluster/runtime/host/doctor/firewall"
 )
 
@@ -25,7 +26,7 @@ func agentDoctor(cfg config.Config, file string) func(context.Context, *state.St
 	check := hostDoctor(cfg, file, false)
 	busy := make(chan struct{}, 1)
 	return func(ctx context.Context, s *state.State) []api.Finding {
-		found := check(ctx)
+		found := append(check(ctx), checkNetworks(s, cfg)...)
 		select {
 		case busy <- struct{}{}:
 			defer func() { <-busy }()
@@ -34,6 +35,21 @@ func agentDoctor(cfg config.Config, file string) func(context.Context, *state.St
 			return found
 		}
 	}
+}
+
+// checkNetworks checks what the networks of the cluster need from this host. s is nil if they are unknown.
+func checkNetworks(s *state.State, cfg config.Config) (all []api.Finding) {
+	if s == nil || agent.IsWitness(cfg) {
+		return nil
+	}
+	var networks []doctor.Network
+	for _, n := range s.Networks() {
+		networks = append(networks, doctor.Network{Name: n.Name, Bridge: n.Bridge, VLAN: n.VLAN})
+	}
+	for _, f := range doctor.CheckNetworks(networks) {
+		all = append(all, api.Finding(f))
+	}
+	return all
 }
 
 // localFirewall leaves the probes to the agent of this machine if it answers, because it knows the networks.
@@ -57,7 +73,7 @@ func askAgentForFirewall(ctx context.Context, cfg config.Config) []api.Finding {
 	defer cl.Close()
 	found, _ := cl.Doctor(ctx) // the caller does without the agent
 	return slices.DeleteFunc(found, func(f api.Finding) bool {
-		return f.Name != firewallCheck && f.Name != joiningCheck
+		return f.Name != firewallCheck && f.Name != joiningCheck && f.Name != doctor.NetworksCheck
 	})
 }
 
@@ -103,6 +119,14 @@ func firewallFindings(r firewall.Report) (all []api.Finding) {
 			Impact: "that traffic, although no rule of nftables or iptables has dropped it",
 			Remedy: "check 'vzcluster status', IP forwarding, rp_filter, and the routes, routing rules, " +
 				"addresses, NAT and NOTRACK rules, tc filters and ebtables of other programs",
+		})
+	}
+	if len(r.NoARP) > 0 {
+		all = append(all, api.Finding{
+			Name: firewallCheck, Warning: true, Found: "ARP is dropped " + strings.Join(r.NoARP, ", "),
+			Impact: "all IPv4 traffic there",
+			Remedy: "allow ARP in the nftables tables of the families arp and bridge, and in arptables and ebtables; " +
+				"check the bridge's NOARP flag and the sysctl arp_ignore",
 		})
 	}
 	if slices.ContainsFunc(all, func(f api.Finding) bool { return f.Name == firewallCheck }) {

@@ -49,6 +49,7 @@ type Report struct {
 	Passed   int // probes
 	Blocks   []Block
 	Lost     []string // traffic that was diverted, or disappeared outside of nftables and iptables
+	NoARP    []string // where ARP gets lost
 	Untested []string // traffic that could not be probed, with the reason
 }
 
@@ -64,7 +65,7 @@ type Block struct {
 // Run probes the current network namespace. It needs root.
 func Run(ctx context.Context, h Host) (Report, error) {
 	report, err := runOnce(ctx, h, readSystem())
-	if err != nil || len(report.Lost) == 0 {
+	if err != nil || len(report.Lost)+len(report.NoARP) == 0 {
 		return report, err
 	}
 	// The agent may still be setting up a new network or a published port.
@@ -82,7 +83,11 @@ func runOnce(ctx context.Context, h Host, s system) (Report, error) {
 	if err := sendAll(ctx, p.probes); err != nil {
 		return Report{}, err
 	}
-	report := Report{Untested: p.untested, Lost: p.missing}
+	noARP, err := probeARP(h.Networks)
+	if err != nil {
+		return Report{}, err
+	}
+	report := Report{Untested: p.untested, Lost: p.missing, NoARP: noARP}
 	var dropped []*probe
 	for _, sent := range p.probes {
 		switch sent.outcome() {

@@ -88,6 +88,26 @@ func siteChain(family, hook, rules string) string {
 		rules + "; }; }'"
 }
 
+func TestDroppedARPIsFound(t *testing.T) {
+	const bridged, own = "between the ports of vzo1", "for the host's address 10.9.0.1 on vzo1"
+	for change, want := range map[string]string{
+		"true": "",
+		siteChain("bridge", "forward", "ether type arp drop"): bridged,
+		siteChain("bridge", "input", "ether type arp drop"):   own,
+		"ip link set vzo1 arp off":                            own,
+		"echo 8 >/proc/sys/net/ipv4/conf/all/arp_ignore":      own,
+		"echo 2 >/proc/sys/net/ipv4/conf/all/arp_ignore":      "",
+	} {
+		t.Run(change, func(t *testing.T) {
+			h := newHost(t)
+			sh(t, change)
+			if r, err := runOnce(t.Context(), h, system{}); err != nil || strings.Join(r.NoARP, ", ") != want {
+				t.Errorf("got %q, %v; want %q", r.NoARP, err, want)
+			}
+		})
+	}
+}
+
 func TestAdviceSuffices(t *testing.T) {
 	const outbound, published, dns = "outbound traffic of vzo1", "published ports", "DNS queries from vzo1"
 	const replies = "ct state established,related accept; "

@@ -85,6 +85,7 @@ func Router(v4 bool) netip.Addr {
 
 // Routes tells a host how to reach containers on other hosts.
 type Routes struct {
+	Segments []Segment           `json:",omitempty"` // of all networks
 	Overlays map[int][]RemoteNIC // NICs on other hosts, by VNI
 	Hosts    []netip.Addr        // the other hosts, from which overlay frames are accepted
 	Self     Gateway             // this host

@@ -21,6 +21,7 @@ func routes(s *state.State, cfg config.Config, containers []*cluster.Container) 
 		Overlays: map[int][]runtime.RemoteNIC{}, OverlayPools: map[int][]netip.Prefix{}, Pools: pools(s),
 	}
 	for _, n := range s.Networks() {
+		r.Segments = append(r.Segments, Segment(n))
 		if n.Kind == cluster.NetworkOverlay {
 			r.Overlays[n.VNI] = []runtime.RemoteNIC{}
 		}

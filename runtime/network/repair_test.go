@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -138,6 +139,10 @@ func TestChangesAreRepaired(t *testing.T) {
 		{"ip link set vz101 mode dormant state dormant", "interface vz101 is dormant"},
 		{"ip link set vzs104 mode dormant state dormant", "interface vzs104 is dormant"},
 		{"ip link set vzx21 state dormant", "interface vzx21 is dormant"},
+		{"tc qdisc add dev vz101 root pfifo limit 0", "qdisc pfifo on vz101 should not exist"},
+		{"tc qdisc add dev vzs104 root pfifo limit 0; tc qdisc add dev vzbr0 root pfifo", "on vzs104 should not exist"},
+		{"tc qdisc add dev vzx21 root tbf rate 1kbit burst 2k limit 2k", "qdisc tbf on vzx21 should not exist"},
+		{"ip link set vzo21 arp off", "interface vzo21 has ARP turned off"},
 		{"ip link del vzs104", "interface vzs104 is missing"},
 		{"ip link del vzr0; ip link del vzrk1", "route to 203.0.113.2/32 is missing"},
 		{"ip route replace 203.0.113.2 dev other metric 102", "route to 203.0.113.2/32 is missing"},
@@ -228,6 +233,47 @@ func TestDisconnectedPortStaysDormantWithoutALease(t *testing.T) {
 		wantNoRepairs(t, agent, "after Disconnect")
 		output(t, "ip link show vz101 | grep 'mode DORMANT'")
 	}
+}
+
+// wantFault waits for a fault.
+func wantFault(t *testing.T, n *Network, fault string) {
+	t.Helper()
+	matches := func(d runtime.NetworkDifference) bool { return d.Object+" "+d.Problem == fault }
+	reconcile(t, n, func(r runtime.NetworkReport) bool { return slices.ContainsFunc(r.Faults, matches) })
+}
+
+func TestDormantInterfacesThatMustStayAreReported(t *testing.T) {
+	h := newFullHost(t)
+	shell(t, "ip link set vz101 mode dormant state dormant; ip link set up0 mode dormant state dormant")
+	next := restarted(t, h.Network)
+	wantFault(t, next, "interface vz101 is dormant")
+	wantFault(t, next, "interface up0 is dormant")
+
+	succeed(t, next.Unplug(101))
+	plug(t, next, 101, newContainer(t, 1), false)
+	if next.fence.Disconnected(101) {
+		t.Error("a restart does not connect the container")
+	}
+}
+
+func TestInterfacesOfRemovedNetworksAreDeleted(t *testing.T) {
+	h := newFullHost(t)
+	want := func(when, names string) {
+		t.Helper()
+		got := output(t, "cd /sys/class/net; for l in vzo2[1-3] vzx2[1-3] vzr*; do [ ! -e $l ] || echo $l; done | xargs")
+		if strings.TrimSpace(got) != names {
+			t.Errorf("%s, the host has %q, want %q", when, got, names)
+		}
+	}
+	shell(t, "ip link add vzo23 type bridge") // of another program
+	t.Cleanup(func() { shell(t, "ip link del vzo23") })
+	succeed(t, h.Unplug(102))
+	next := restarted(t, h.Network)
+	succeed(t, next.SetRoutes(runtime.Routes{Segments: []runtime.Segment{{Routed: true}}}))
+	want("while a container uses one", "vzo21 vzo23 vzx21 vzr0 vzrk0 vzrk1")
+	succeed(t, next.SetRoutes(runtime.Routes{}), next.Unplug(103))
+	wantNoRepairs(t, next, "after the removal")
+	want("in the end", "vzo23")
 }
 
 func TestDetours(t *testing.T) {

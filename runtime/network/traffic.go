@@ -46,7 +46,7 @@ func setRates(c *converge.Container, r runtime.Rates) error {
 	for i, nic := range c.NICs {
 		c.NICs[i].Rates = r
 		port, err := find(naming.Port(c.ID(), nic.Index))
-		if port != nil && r.In == 0 { // a comparison leaves the queue of a port without a limit to the administrator
+		if port != nil && r.In == 0 { // only the loop compares the queue of a port without a limit
 			err = fence.LimitIn(port, 0)
 		}
 		if err != nil {

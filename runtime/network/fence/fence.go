@@ -167,9 +167,22 @@ func (f *Fence) Claim(id int, bridge netlink.Link, addresses []netip.Prefix) (le
 	return leased, err
 }
 
-// Unplugged drops the claims of a container that has no ports any more. Its lease remains.
+// Unplugged drops the claims of a container that has no ports any more. Its lease remains. Without a lease,
+// the container no longer counts as disconnected.
 func (f *Fence) Unplugged(id int) error {
-	return f.with(func(t *table) error { return t.forget(id) })
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	t, err := f.open()
+	if err != nil {
+		return err
+	}
+	if t == nil || t.leases[id] == nil {
+		f.disconnected.Delete(id)
+	}
+	if t == nil {
+		return nil
+	}
+	return t.forget(id)
 }
 
 // with calls do unless the host has no table.

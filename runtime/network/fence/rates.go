@@ -67,8 +67,8 @@ func queuesOf(port netlink.Link, all []netlink.Qdisc) (queues []netlink.Qdisc) {
 	return queues
 }
 
-// CompareRates compares the rate limits of containers with the qdiscs of all interfaces, which list returns. It leaves
-// the ports without a limit to the host's administrator.
+// CompareRates compares the rate limits of containers with the qdiscs of all interfaces, which list returns. It skips
+// the ports without a limit.
 func CompareRates(want []Container, list func() ([]netlink.Qdisc, error)) (all []drift.Difference, err error) {
 	limited := slices.DeleteFunc(slices.Clone(want), func(c Container) bool { return c.RateIn == 0 })
 	if len(limited) == 0 {
@@ -102,8 +102,7 @@ func compareRate(c Container, port netlink.Link, have []netlink.Qdisc) []drift.D
 	root, isBucket := have[0].(*netlink.Tbf)
 	if !isBucket || len(have) > 1 { // a replacement changes neither the kind nor the children
 		return found.difference([]int{c.ID}, func() error {
-			other := &netlink.GenericQdisc{QdiscAttrs: *have[0].Attrs(), QdiscType: have[0].Type()}
-			_ = netlink.QdiscDel(other) // it may be gone
+			_ = deleteQueue(have[0]) // it may be gone
 			return replace()
 		})
 	}
@@ -113,4 +112,20 @@ func compareRate(c Container, port netlink.Link, have []netlink.Qdisc) []drift.D
 		return nil
 	}
 	return found.difference([]int{c.ID}, replace)
+}
+
+func deleteQueue(q netlink.Qdisc) error {
+	return netlink.QdiscDel(&netlink.GenericQdisc{QdiscAttrs: *q.Attrs(), QdiscType: q.Type()})
+}
+
+// CompareUnlimited returns a difference if an interface has a root qdisc other than the kernel's default.
+func CompareUnlimited(name string, index int, all []netlink.Qdisc) []drift.Difference {
+	for _, q := range all {
+		attrs := q.Attrs()
+		if attrs.LinkIndex == index && attrs.Parent == netlink.HANDLE_ROOT && attrs.Handle != 0 {
+			found := finding{object: fmt.Sprintf("qdisc %s on %s", q.Type(), name), problem: drift.Unwanted}
+			return found.difference(nil, func() error { return ignoreGone(deleteQueue(q)) })
+		}
+	}
+	return nil
 }

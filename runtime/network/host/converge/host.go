@@ -168,6 +168,7 @@ func (h *Host) SetRoutes(r runtime.Routes) error {
 			_ = h.Apply(id) // an overlay that is not complete yet gets its entries in their turn
 		}
 	}
+	defer h.removeLeftovers()
 	err := h.kernel.Steering.SetRoutes(r)
 	return errors.Join(err, h.Apply(parts...))
 }

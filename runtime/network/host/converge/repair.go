@@ -67,6 +67,7 @@ func (r *results) add(id desired.ID, outcomes []drift.Outcome) {
 }
 
 func (r *repairer) repairShared(results *results) {
+	r.host.removeLeftovers() // their last port may have left
 	r.view.Reset()
 	in := new(*r.host.Inputs())
 	stale := observer{r.host, r.view}.shared(in) != nil // converge reports the error

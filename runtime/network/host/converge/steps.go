@@ -69,6 +69,7 @@ func (c *comparison) steps(p purpose) []step {
 
 		// What these steps find is no reason to fail a request.
 		{name: "dormant interfaces", from: forRepair, compare: c.dormantLinks},
+		{name: "qdiscs of other programs", from: forRepair, compare: c.foreignQueues},
 		{name: "local bridge entries", from: forRepair, compare: c.localEntries},
 		{name: "interfaces of other programs", from: forRepair, compare: c.needs},
 	}
@@ -170,28 +171,62 @@ func (c *comparison) entries(kinds ...object.Kind) func() ([]drift.Difference, e
 	return func() ([]drift.Difference, error) { return c.view.CompareEntries(c.want.Set, kinds...) }
 }
 
-// dormantLinks leaves a leased or disconnected container to the fence, which makes ports dormant on purpose. It skips
-// uplinks and VLANs, which are dormant during 802.1X authentication.
+// dormantLinks leaves a leased container to the fence, which makes ports dormant on purpose. It skips uplinks, which are
+// dormant during 802.1X authentication, and their VLANs meanwhile.
 func (c *comparison) dormantLinks() (all []drift.Difference, err error) {
-	container := c.in.Containers[c.want.Container]
-	leased := container != nil && container.Leased
-	if leased || c.in.Disconnected[c.want.Container] {
+	if container := c.in.Containers[c.want.Container]; container != nil && container.Leased {
 		return nil, nil
 	}
 	for _, want := range c.want.Links {
-		if !slices.Contains([]string{object.Veth, object.Tap, object.VXLAN}, want.Type) {
+		if want.Type == "" || want.Type == object.Bridge {
 			continue
 		}
 		have, failed := c.view.Link(want.Name)
 		err = errors.Join(err, failed)
-		if have != nil && have.Dormant {
-			all = append(all, drift.Difference{
-				Object: want.String(), Problem: "is dormant",
-				Apply: func() error { return c.Fence.Activate(want.Name) },
-			})
+		if have == nil || !have.Dormant || c.waitsForParent(want) {
+			continue
 		}
+		apply := func() error { return c.Fence.Activate(want.Name) }
+		if c.in.Disconnected[c.want.Container] {
+			apply = drift.Refuse("the agent has found it so, and a fence may have caused that; restart the container")
+		}
+		all = append(all, drift.Difference{Object: want.String(), Problem: "is dormant", Apply: apply})
 	}
 	return all, err
+}
+
+func (c *comparison) waitsForParent(l object.Link) bool {
+	if l.Parent == "" {
+		return false
+	}
+	parent, _ := c.view.Link(l.Parent) // its loss is reported elsewhere
+	return parent == nil || parent.Waiting
+}
+
+// foreignQueues finds the root qdiscs of other programs, which can drop or delay any packet. The administrator may
+// shape the traffic of the main bridge and the uplink, and rates compares the ports that have a limit.
+func (c *comparison) foreignQueues() (all []drift.Difference, err error) {
+	if c.want.Kind == desired.MainBridge {
+		return nil, nil
+	}
+	for _, want := range c.want.Links {
+		limits := func(f fence.Container) bool { return f.RateIn > 0 && slices.Contains(f.Ports, want.Name) }
+		if want.Type == "" || slices.ContainsFunc(c.want.Filters, limits) {
+			continue
+		}
+		have, err := c.view.Link(want.Name)
+		if err != nil {
+			return nil, err
+		}
+		queues, err := c.view.Qdiscs()
+		if err != nil {
+			return nil, err
+		}
+		if have != nil {
+			all = append(all, fence.CompareUnlimited(want.Name, have.Index, queues)...)
+		}
+	}
+	return all, nil
 }
 
 // localEntries covers the MACs at which the host receives frames.

@@ -53,7 +53,7 @@ func (p *Part) addRouting(in *Inputs) {
 		}
 	}
 
-	// The bridge of a deleted overlay stays, but the host is no longer its gateway.
+	// The bridge of a deleted overlay stays while it has other ports, but the host is no longer its gateway.
 	segments := in.segments()
 	for _, name := range in.Overlays {
 		if !slices.ContainsFunc(segments, func(s runtime.Segment) bool { return naming.Overlay(s.VNI) == name }) {

@@ -85,6 +85,16 @@ func (in *Inputs) segments() (all []runtime.Segment) {
 	return all
 }
 
+// IsLeftover reports whether a segment is known to belong to no network and no container any more.
+func (in *Inputs) IsLeftover(s runtime.Segment) bool {
+	if in.Routes == nil {
+		return false
+	}
+	name := naming.Bridge(s, in.Bridge)
+	sameBridge := func(other runtime.Segment) bool { return naming.Bridge(other, in.Bridge) == name }
+	return !slices.ContainsFunc(in.Routes.Segments, sameBridge) && !slices.ContainsFunc(in.segments(), sameBridge)
+}
+
 // narrowest returns the interface with the lowest MTU. It ignores those that do not exist.
 func (in *Inputs) narrowest(names ...string) (name string, mtu int) {
 	mtu = 1500
@@ -186,7 +196,7 @@ func (p *Part) addRouter(in *Inputs, mtu int) {
 	veth := object.Device{Type: object.Veth}
 	peer := object.Link{Name: "vzrk1", Device: veth, Role: object.Optional, MTU: mtu}
 	port := object.Link{
-		Name: "vzrk0", Device: veth, Peer: object.Peer{Name: peer.Name},
+		Name: naming.RouterPort, Device: veth, Peer: object.Peer{Name: peer.Name},
 		Master: router.Name, MTU: mtu, Options: object.DefaultPort,
 	}
 	p.Links = append(p.Links, router, peer, port)

@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"strconv"
 	"strings"
+	"unicode"
 
 	"golang.org/x/sys/unix"
 
@@ -20,6 +21,7 @@ const (
 	Table         = "vzcluster" // begins the name of each of our nftables tables; other tables are never changed
 	Prefix        = "vz"        // begins the name of each interface that we create
 	Router        = "vzr0"      // the bridge of routed NICs
+	RouterPort    = "vzrk0"     // keeps that bridge up
 	OverlayPrefix = "vzo"       // of the bridge of an overlay; the VNI follows it
 	VLANPrefix    = "vzv"       // of the bridge of a VLAN; its number follows it
 	VXLANPrefix   = "vzx"       // of the VXLAN interface of an overlay; the VNI follows it
@@ -58,6 +60,17 @@ func Uplink(s runtime.Segment, lan string) string {
 		return ""
 	}
 	return lan
+}
+
+// SegmentOf returns the overlay, the VLAN or the routed segment that a bridge or an uplink of this name belongs to.
+func SegmentOf(name string) (s runtime.Segment, ok bool) {
+	number, _ := strconv.Atoi(strings.TrimLeftFunc(name, unicode.IsLetter)) // 0 matches no overlay and no VLAN
+	for _, s := range []runtime.Segment{{VNI: number}, {VLAN: number}, {Routed: true}} {
+		if name == Bridge(s, "") || name == Uplink(s, "") {
+			return s, true
+		}
+	}
+	return s, false
 }
 
 // ContainerOf returns the CTID of a port or of a stand-in.

@@ -52,6 +52,14 @@ func Disconnect(want Link, have *Link) (all []LinkChange) {
 	return all
 }
 
+// DeleteOwn is the LinkDiff that deletes an interface if the agent has created it.
+func DeleteOwn(_ Link, have *Link) []LinkChange {
+	if have == nil || !have.Marked {
+		return nil
+	}
+	return []LinkChange{{Delete, drift.Unwanted}}
+}
+
 // Existence is the LinkDiff that gives an interface its name and its device. A new interface is down.
 func Existence(want Link, have *Link) []LinkChange {
 	switch {

@@ -25,6 +25,7 @@ type Link struct {
 	Carrier  bool
 	Disabled bool // it has carrier, but its bridge does not use it
 	Dormant  bool // by its state, or by its mode when it next gets carrier
+	Waiting  bool // it is dormant by its state
 	Marked   bool // it has the alternative name by which it is found after a renaming
 }
 
@@ -113,6 +114,8 @@ func (n Need) Check(have *Link) (problem, advice string) {
 		return "is down", "the agent has not created it; bring it up"
 	case n.Carrier && !have.Carrier:
 		return "has no carrier", "check its cable and its switch port"
+	case n.Carrier && have.Waiting:
+		return "is dormant", "complete its 802.1X authentication, or run 'ip link set " + n.Link + " state up'"
 	case have.MTU < n.MTU:
 		return fmt.Sprintf("has the MTU %d", have.MTU),
 			fmt.Sprintf("running containers need %d; raise the MTU, or restart them", n.MTU)

@@ -165,7 +165,8 @@ func parseLink(message []byte) *Link {
 	l.Down = flags&unix.IFF_UP == 0
 	l.Carrier = flags&unix.IFF_LOWER_UP != 0
 	l.NoARP = flags&unix.IFF_NOARP != 0
-	l.Dormant = a.number(unix.IFLA_LINKMODE) == modeDormant || a.number(unix.IFLA_OPERSTATE) == stateDormant
+	l.Waiting = a.number(unix.IFLA_OPERSTATE) == stateDormant
+	l.Dormant = l.Waiting || a.number(unix.IFLA_LINKMODE) == modeDormant
 	l.Marked = bytes.Contains(a[unix.IFLA_PROP_LIST], text(mark(l.Name)))
 
 	info := parseAttributes(a[unix.IFLA_LINKINFO])

@@ -244,6 +244,8 @@ func (e *Engine) LayerSpace(int) (runtime.LayerSpace, error) {
 	return runtime.LayerSpace{Used: 4096, Available: 8192}, nil
 }
 
+func (e *Engine) HostNeighbors() int { return 0 }
+
 func (e *Engine) Neighbors(int, int) int { return 0 }
 
 func (e *Engine) OpenFiles(int) (files, sockets int64, err error) { return 30, 10, nil }

@@ -269,6 +269,8 @@ type Stats interface {
 	RelaxedUnits(id int) map[string][]string
 	// Beans returns the beancounters: the usage of each resource and how often it hit its limit.
 	Beans(id int) ([]runtime.Bean, error)
+	// HostNeighbors counts the ARP and IPv6 neighbor entries of the host and all its containers. It is cheap.
+	HostNeighbors() int
 	// Neighbors counts the ARP and IPv6 neighbor entries of a container, up to limit.
 	Neighbors(id, limit int) int
 	// OpenFiles counts the file descriptors of all processes, and the sockets among them.

@@ -62,6 +62,9 @@ func (s *Stats) Pressure() *runtime.Pressure { return s.cgroups.Pressure() }
 // Beans returns the usage of each resource and how often the container hit its limit.
 func (s *Stats) Beans(id int) ([]runtime.Bean, error) { return s.cgroups.Beans(id) }
 
+// HostNeighbors counts the ARP and IPv6 neighbor entries of the host and all its containers.
+func (*Stats) HostNeighbors() int { return neighbors.Total() }
+
 // Neighbors counts the ARP and IPv6 neighbor entries of a container, up to limit.
 func (s *Stats) Neighbors(id, limit int) int {
 	pids, _ := s.cgroups.PIDs(id) // the container may have exited

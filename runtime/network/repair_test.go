@@ -260,7 +260,7 @@ func TestInterfacesOfRemovedNetworksAreDeleted(t *testing.T) {
 	h := newFullHost(t)
 	want := func(when, names string) {
 		t.Helper()
-		got := output(t, "cd /sys/class/net; for l in vzo2[1-3] vzx2[1-3] vzr*; do [ ! -e $l ] || echo $l; done | xargs")
+		got := output(t, "ls /sys/class/net | grep -E '^vz([ox]2[1-3]$|r)' | xargs")
 		if strings.TrimSpace(got) != names {
 			t.Errorf("%s, the host has %q, want %q", when, got, names)
 		}
@@ -270,7 +270,7 @@ func TestInterfacesOfRemovedNetworksAreDeleted(t *testing.T) {
 	succeed(t, h.Unplug(102))
 	next := restarted(t, h.Network)
 	succeed(t, next.SetRoutes(runtime.Routes{Segments: []runtime.Segment{{Routed: true}}}))
-	want("while a container uses one", "vzo21 vzo23 vzx21 vzr0 vzrk0 vzrk1")
+	want("while a container uses one", "vzo21 vzo23 vzr0 vzrk0 vzrk1 vzx21")
 	succeed(t, next.SetRoutes(runtime.Routes{}), next.Unplug(103))
 	wantNoRepairs(t, next, "after the removal")
 	want("in the end", "vzo23")

@@ -34,8 +34,8 @@ func checkNetworks(networks []Network, vlans func() error) (all []Finding) {
 			all = append(all, bad(NetworksCheck, found, impact, "modprobe 8021q"))
 		}
 		if problem := bridgeProblem(n.Bridge); problem != "" {
-			all = append(all, bad(NetworksCheck, fmt.Sprintf("%s needs the bridge %s, which %s", n.Name, n.Bridge, problem),
-				impact, "create the bridge in this host's network configuration, and bring it up"))
+			found := fmt.Sprintf("%s needs the bridge %s, which %s", n.Name, n.Bridge, problem)
+			all = append(all, bad(NetworksCheck, found, impact, "create the bridge on this host, and bring it up"))
 		}
 	}
 	return all

@@ -171,8 +171,8 @@ func (c *comparison) entries(kinds ...object.Kind) func() ([]drift.Difference, e
 	return func() ([]drift.Difference, error) { return c.view.CompareEntries(c.want.Set, kinds...) }
 }
 
-// dormantLinks leaves a leased container to the fence, which makes ports dormant on purpose. It skips uplinks, which are
-// dormant during 802.1X authentication, and their VLANs meanwhile.
+// dormantLinks leaves a leased container to the fence, which makes ports dormant on purpose. It skips uplinks, which
+// are dormant during 802.1X authentication, and their VLANs meanwhile.
 func (c *comparison) dormantLinks() (all []drift.Difference, err error) {
 	if container := c.in.Containers[c.want.Container]; container != nil && container.Leased {
 		return nil, nil

@@ -173,7 +173,10 @@ func build(ctx context.Context, dir, suite, packages string) error {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return err
 	}
-	out, err := exec.CommandContext(ctx, "sh", "-c", recipe, "image.sh", dir, suite, packages).CombinedOutput()
+	script := exec.CommandContext(ctx, "sh", "-c", recipe, "image.sh", dir, suite, packages)
+	// An interrupted build leaves the machine's /dev/shm mounted below dir, which is then deleted.
+	script.SysProcAttr = &unix.SysProcAttr{Unshareflags: unix.CLONE_NEWNS}
+	out, err := script.CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("failed to build the machine image: %w: %s", err, tail(out))
 	}

@@ -5,7 +5,7 @@ type MemoryUse struct {
 	Used  int64 // what the kernel cannot drop, including the cache that a guarantee protects
 	Cache int64 // what it can drop
 	// Refaulted counts what was read again after the kernel had dropped it. Reactivated is the part that it had
-	// dropped only just before.
+	// dropped only just before. Cgroup v1 has that only for the whole machine.
 	Refaulted, Reactivated int64
 	// LimitHits rises whenever a container reaches its own limit, or one of an inner cgroup.
 	LimitHits int64

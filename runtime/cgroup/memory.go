@@ -57,7 +57,7 @@ func (f memoryFiles) use(path string) (u runtime.MemoryUse, err error) {
 	}
 	u.Used = max(min(before, after)-u.Cache, 0)
 	u.Refaulted = value(f.total+"workingset_refault_file") * int64(os.Getpagesize())
-	u.Reactivated = value(f.total+"workingset_activate_file") * int64(os.Getpagesize())
+	u.Reactivated = value("workingset_activate_file") * int64(os.Getpagesize())
 	return u, nil
 }
 
@@ -88,6 +88,9 @@ func (m *Manager) Memory(id int) (runtime.MemoryUse, error) {
 	}
 	if use.Refaulted > 0 { // nothing else needs the hits
 		use.LimitHits = m.limitHits(m.memory.at(path, ""))
+	}
+	if use.Refaulted > 0 && !m.tree.v2 {
+		use.Reactivated = keyOrZero("/proc", "vmstat", "workingset_activate_file") * int64(os.Getpagesize())
 	}
 	return withProtected(use, protected(use, m.memory.guarantee(path))), nil
 }

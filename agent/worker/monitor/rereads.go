@@ -31,13 +31,13 @@ func (r *rereads) add(from, to memorySample) {
 	}
 	r.last = to.at
 	r.refaulted += refaulted
-	r.active += to.Reactivated - from.Reactivated
+	r.active += min(to.Reactivated-from.Reactivated, refaulted)
 }
 
 // lasting reports whether the container needs more than the cache that it has. A single pass over files that were once
 // cached, such as a backup, does not count: its pages were dropped long ago, and it reads no more than the disk holds.
 func (r *rereads) lasting(cache, disk int64) bool {
-	repeated := r.active > 2*cache || r.refaulted > disk
+	repeated := r.active > cache || r.refaulted > disk
 	return repeated && r.last.Sub(r.since) >= rereadTime
 }
 

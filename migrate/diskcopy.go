@@ -12,6 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/migrate/wire"
 	"github.com/vzcluster/vzcluster/runtime/sys/compression"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -63,7 +64,7 @@ func (m *outgoing) tryCopy(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := m.hello(source); err != nil {
+	if err := m.hello(ctx, source); err != nil {
 		return err
 	}
 	m.clock.lap("hello")
@@ -140,7 +141,7 @@ func (m *outgoing) describe() (*SourceInfo, error) {
 }
 
 // hello announces the operation and receives the checksums of the blocks that the target already has.
-func (m *outgoing) hello(source *SourceInfo) (err error) {
+func (m *outgoing) hello(ctx context.Context, source *SourceInfo) (err error) {
 	msg := helloMsg{Level: cluster.CurrentLevel, Format: compression.Version, Operation: m.op.ID, Source: source}
 	m.closeDisks() // left open by a broken connection
 	// Read creates a missing disk, so it must follow Describe, which refuses a container that has lost one.
@@ -152,6 +153,7 @@ func (m *outgoing) hello(source *SourceInfo) (err error) {
 	if err := m.s.Send(msgHello, msg); err != nil {
 		return err
 	}
+	defer stall.Exempt(ctx)() // the target may fetch a template and read large disks, and reports no progress
 	ready, err := m.waitReady()
 	if err != nil {
 		return err

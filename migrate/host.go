@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // Host lists the roles of the container runtime that a migration uses. runtime/engine implements them. Only the source
@@ -21,6 +22,7 @@ type Host struct {
 
 	Packets   PacketBuffer  // nil: senders repeat the packets of the downtime
 	Snapshots SnapshotStore // nil: the host keeps no snapshots
+	Guests    stall.Guests  // nil: a migration without progress is not aborted
 	// Usage may be nil. A migration then reports no OOM kills.
 	Usage func(id int) (runtime.Usage, error)
 	// WaitBooted waits for the end of the boot of a container that was just started, and reports whether it saw it.

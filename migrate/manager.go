@@ -45,15 +45,18 @@ type Manager struct {
 	claimed  map[string]func() // unlocks the container, by operation in progress
 	swept    map[string]bool   // final operations whose files were removed
 	finished map[string]bool   // operations that are done here but not yet final in the replica
+	awaited  map[string]bool   // outgoing operations whose start is timed; only Run uses it
 	released chan struct{}     // closed and replaced when an operation is released
 }
 
 // NewManager returns the Manager of the host target.Name. Source and target must have the same Disk and Dir.
 func NewManager(a Agent, source *Source, target *Target) *Manager {
+	source.aborts = aborts{a}
+	target.aborts = aborts{a}
 	return &Manager{
 		name: target.Name, agent: a, source: source, target: target, log: target.Log,
 		claimed: map[string]func(){}, swept: map[string]bool{}, finished: map[string]bool{},
-		released: make(chan struct{}),
+		awaited: map[string]bool{}, released: make(chan struct{}),
 	}
 }
 
@@ -82,6 +85,7 @@ func (mgr *Manager) Run(ctx context.Context) error {
 		if forgotten {
 			mgr.pruneLogs(state)
 		}
+		mgr.limitStarts(ctx, state)
 		for _, op := range state.Operations() {
 			switch {
 			case op.Kind != cluster.OpMigrate, op.From != mgr.name && op.To != mgr.name:

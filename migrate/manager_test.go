@@ -18,6 +18,8 @@ type lockingAgent struct {
 
 func (a *lockingAgent) State() *state.State { return a.state }
 
+func (a *lockingAgent) Changed() <-chan struct{} { return nil }
+
 func (a *lockingAgent) Enqueue(int) {}
 
 func (a *lockingAgent) Lock(op *cluster.Operation) (func(), bool) {

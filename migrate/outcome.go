@@ -8,6 +8,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -138,7 +139,9 @@ func (src *Source) rollBack(ctx context.Context, op *cluster.Operation, spec run
 	if err := src.Hook.at(FailpointSourceLost, op.ID); err != nil {
 		return err
 	}
-	if err := src.Host.Kill(ctx, op.Container); err != nil {
+	if err := src.Host.Kill(ctx, op.Container); errors.Is(err, stall.ErrNoProgress) {
+		return nil // the reconciler reports that, and starts the container once its processes have exited
+	} else if err != nil {
 		return fmt.Errorf("failed to start container %d from disk: %w", op.Container, err)
 	}
 	if err := src.Host.Start(ctx, spec); err != nil {

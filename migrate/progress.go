@@ -17,8 +17,9 @@ type ProgressTracker struct {
 
 // progress is the progress of one migration.
 type progress struct {
-	mu     sync.Mutex
-	stages []cluster.Stage
+	mu      sync.Mutex
+	stages  []cluster.Stage
+	advance func() // is called when bytes were sent; may be nil
 }
 
 // maxStages limits the stages that are kept for one migration.
@@ -87,6 +88,9 @@ func (t *progress) stage(total int64, format string, args ...any) {
 
 // sent adds n bytes to the current stage.
 func (t *progress) sent(n int) {
+	if t.advance != nil {
+		t.advance()
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if last := len(t.stages) - 1; last >= 0 {

@@ -54,6 +54,7 @@ func (h *simHost) start() {
 			return spec(), a.Quiesce(ctx, ct.ID)
 		},
 	}
+	source.Hook, target.Hook = a.hook, a.hook
 	source.NewPageSource = func(*memory.Sender, []int) (PageSource, error) {
 		return simPageSource{simKernel{a, "source: "}}, nil
 	}

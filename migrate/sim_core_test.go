@@ -50,6 +50,7 @@ type sim struct {
 	down      map[string]time.Time // "ab", "aL", "bL": the link is down until then
 	downSince map[string]time.Time
 
+	operator simOperator
 	witness
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/vzcluster/vzcluster/migrate/wire"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // Source runs migrations away from this host.
@@ -53,6 +54,8 @@ type Source struct {
 	// Measure describes the running processes pids. If nil, the predicted downtime omits the work of CRIU.
 	Measure  func(pids []int) estimate.Container
 	Progress *ProgressTracker // may be nil
+
+	aborts aborts
 }
 
 // Check describes the checks that the leader has requested from the source just before a migration. The zero value
@@ -71,6 +74,7 @@ const (
 // outgoing is the source's state of one migration.
 type outgoing struct {
 	*Source
+	agent      context.Context // ends only when the agent shuts down
 	op         *cluster.Operation
 	spec       runtime.Spec
 	running    bool // when the migration started
@@ -125,7 +129,7 @@ func (src *Source) Run(ctx context.Context, op *cluster.Operation, spec runtime.
 		return src.Resolve(ctx, op, spec, err)
 	}
 	m := &outgoing{
-		Source: src, op: op, spec: spec, clock: newStopwatch(), images: src.imagesOf(op.ID),
+		Source: src, agent: ctx, op: op, spec: spec, clock: newStopwatch(), images: src.imagesOf(op.ID),
 		running: st.Running, live: st.Running && cluster.IsLiveMode(op.Mode),
 		postCopy: st.Running && op.Mode == cluster.ModePostCopy,
 		progress: src.Progress.begin(op.ID), oom: watchOOM(src.Host, spec.ID),
@@ -135,13 +139,16 @@ func (src *Source) Run(ctx context.Context, op *cluster.Operation, spec runtime.
 		m.clock.backdate("checks", m.checked.Began)
 	}
 	defer m.cleanUp(ctx)
-	stop := context.AfterFunc(ctx, m.disconnect)
+	work, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go src.aborts.follow(work, op.ID, cancel)
+	stop := context.AfterFunc(work, m.disconnect)
 	defer stop()
 	defer m.disconnect()
-	if err := m.dial(ctx); err != nil {
+	if err := m.dial(work); err != nil {
 		return src.Resolve(ctx, op, spec, err)
 	}
-	if err := m.runUntilAllowed(ctx); err != nil {
+	if err := m.runUntilAllowed(work); err != nil {
 		m.disconnect()
 		m.closeDisks()
 		err = src.Resolve(ctx, op, spec, m.oom.explain(m.stopDeadline(err)))
@@ -189,8 +196,12 @@ func (m *outgoing) cleanUp(ctx context.Context) {
 	}
 }
 
-// runUntilAllowed runs the stages up to the permission to commit. Any failure in them causes a rollback.
+// runUntilAllowed runs the stages up to the permission to commit. Any failure in them causes a rollback, and so does a
+// lack of progress.
 func (m *outgoing) runUntilAllowed(ctx context.Context) error {
+	ctx, stop := stall.Watch(ctx, m.Host.Guests, m.spec.ID, func(cause error) { m.refuse(m.agent, m.op, cause) })
+	defer stop()
+	m.progress.advance = func() { stall.Advance(ctx) }
 	steps := []struct {
 		point Failpoint
 		name  string
@@ -215,9 +226,17 @@ func (m *outgoing) runUntilAllowed(ctx context.Context) error {
 				return err
 			}
 		}
-		if err := step.do(ctx); err != nil {
+		if err := ctx.Err(); err != nil {
 			return err
 		}
+		err := step.do(ctx)
+		if errors.Is(err, stall.ErrNoProgress) { // a plan then goes on with the other containers
+			return fmt.Errorf("%w: %w", ErrRefused, err)
+		}
+		if err != nil {
+			return err
+		}
+		stall.Advance(ctx)
 		m.clock.lap(step.name)
 	}
 	return nil
@@ -231,6 +250,7 @@ func (m *outgoing) preflight(ctx context.Context) error {
 		}
 	}
 	if m.Before != nil {
+		defer stall.Exempt(ctx)() // a script has its own timeout
 		if err := m.Before(ctx, m.op); err != nil {
 			return fmt.Errorf("%w: %w", ErrRefused, err)
 		}
@@ -366,7 +386,9 @@ func (m *outgoing) freeze(ctx context.Context) error {
 		m.progress.stage(0, "stopping the container")
 		m.oom.count()
 		defer func() { m.shutdown = time.Since(m.frozen) }()
-		return m.Host.Stop(ctx, m.spec.ID, stopTimeout)
+		// A shutdown cannot be taken back, so an abort lets it finish. It has its own limits.
+		defer stall.Exempt(ctx)()
+		return m.Host.Stop(m.agent, m.spec.ID, stopTimeout)
 	}
 	return nil
 }

@@ -50,6 +50,7 @@ type Target struct {
 	FetchSize func(ct *cluster.Container) int64
 
 	lazyCopies lazyCopies
+	aborts     aborts
 }
 
 // incoming is the target's state of one migration.
@@ -93,7 +94,9 @@ func (t *Target) Serve(
 	ctx context.Context, conn io.ReadWriteCloser, peer string, claim func(operation string) error,
 ) error {
 	defer conn.Close()
-	stop := context.AfterFunc(ctx, func() { conn.Close() })
+	work, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stop := context.AfterFunc(work, func() { conn.Close() })
 	defer stop()
 	a := &incoming{Target: t, peer: peer, s: wire.New(conn), clock: newStopwatch()}
 	late := time.AfterFunc(helloTimeout, func() { conn.Close() })
@@ -105,7 +108,10 @@ func (t *Target) Serve(
 
 	defer a.closeDisks()
 	if err == nil {
-		err = a.hello(ctx, k, body, claim)
+		err = a.hello(work, k, body, func(operation string) error {
+			go t.aborts.follow(work, operation, cancel)
+			return claim(operation)
+		})
 	}
 	if err != nil {
 		a.sendError(conn, err)
@@ -117,7 +123,7 @@ func (t *Target) Serve(
 	defer a.closePages()
 	defer a.closeStage()
 	defer a.closePostCopy()
-	if err := a.receive(ctx); err != nil {
+	if err := a.receive(work); err != nil {
 		err = a.Host.ClassifyDiskFull(a.spec.ID, err)
 		_ = a.root.Wait() // do not remove what is still being set up
 		a.closeStage()

@@ -243,6 +243,8 @@ type Cgroups interface {
 	Expect(id int)
 	// Update changes limits, all or nothing.
 	Update(id int, l Limits) error
+	// RestoreLimits puts back the limits that an earlier agent has left lifted.
+	RestoreLimits(id int)
 	// Delegate gives the subtree that the container's systemd manages to uid:uid.
 	Delegate(id int, uid uint32) error
 	// LimitNesting stands in for MaxCgroups and MaxCgroupDepth on cgroup v1, which has no such limits. It makes a

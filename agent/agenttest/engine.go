@@ -59,7 +59,7 @@ type Engine struct {
 	DiskFault   runtime.DiskFault // of all images; with ReadOnly, starts fail too
 
 	// Fault is called at the steps "copy", "check", "reserve", "restore", "exchange", "exchanged", "volumes" and
-	// "replaced" of a switch to a snapshot. It returns the step's error.
+	// "replaced" of a switch to a snapshot, and at "freeze", "suspend" and "stop". It returns the step's error.
 	Fault func(ctx context.Context, step string) error
 	// OnStart is called before a container starts, while the engine is locked.
 	OnStart func(id int)
@@ -189,6 +189,9 @@ func (e *Engine) Stop(ctx context.Context, id int, timeout time.Duration) error 
 	if c == nil {
 		return nil
 	}
+	if err := e.at(ctx, "stop"); err != nil {
+		return err
+	}
 	if stubborn && timeout > 0 {
 		select {
 		case <-c.exited:
@@ -252,7 +255,10 @@ func (e *Engine) OpenFiles(int) (files, sockets int64, err error) { return 30, 1
 
 func (e *Engine) ClassifyDiskFull(_ int, err error) error { return err }
 
-func (e *Engine) Suspend(_ context.Context, spec runtime.Spec) error {
+func (e *Engine) Suspend(ctx context.Context, spec runtime.Spec) error {
+	if err := e.at(ctx, "suspend"); err != nil {
+		return err
+	}
 	e.mu.Lock()
 	err := e.UpdateErr
 	e.mu.Unlock()

@@ -23,7 +23,9 @@ func (e *Engine) Freeze(context.Context, int) error {
 	return nil
 }
 
-func (e *Engine) FreezeForFiles(ctx context.Context, id int) error { return e.Freeze(ctx, id) }
+func (e *Engine) FreezeForFiles(ctx context.Context, id int) error {
+	return errors.Join(e.Freeze(ctx, id), e.at(ctx, "freeze"))
+}
 
 func (e *Engine) Thaw(context.Context, runtime.Spec) error {
 	e.With(func(e *Engine) { e.Frozen = false })

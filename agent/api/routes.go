@@ -343,6 +343,7 @@ const (
 // Between agents: a container on the called host.
 const (
 	RoutePeerSync         Route = "POST /v1/local/containers/{id}/sync"
+	RoutePeerInterrupt    Route = "POST /v1/local/containers/{id}/interrupt"
 	RoutePeerKill         Route = "POST /v1/local/containers/{id}/kill"
 	RoutePeerHostname     Route = "POST /v1/local/containers/{id}/hostname"
 	RoutePeerCheckChange  Route = "POST /v1/local/containers/{id}/check-change"
@@ -534,8 +535,8 @@ func Routes() []RouteInfo {
 		{RouteOperation, "Get an operation (?wait=SECONDS, ?progress=1)", ByLeader, ProjectViewer, nil, Operation{}},
 		{RouteOperationLog, "Get the CRIU logs of a failed migration", ByLeader, ClusterOperator, nil, MediaText},
 		{
-			RouteOperationStop, "Stop a plan after its current migrations, or an operation on backups", ByLeader,
-			ClusterOperator, nil,
+			RouteOperationStop, "Stop an operation before its commit; ?now=1 also stops the migrations of a plan",
+			ByLeader, ClusterOperator, nil,
 			Operation{},
 		},
 
@@ -936,6 +937,7 @@ func Routes() []RouteInfo {
 		},
 
 		{RoutePeerSync, "Wait until the host has applied a change", ByMember, PeersOnly, nil, nil},
+		{RoutePeerInterrupt, "Interrupt a task, a suspend or a sleep", ByMember, PeersOnly, nil, nil},
 		{RoutePeerKill, "Kill the container's processes", ByMember, PeersOnly, nil, nil},
 		{RoutePeerHostname, "Set the hostname of a running container", ByMember, PeersOnly, nil, nil},
 		{

@@ -270,9 +270,15 @@ func (c *Client) Savings(ctx context.Context) (api.Savings, error) {
 	return call[api.Savings](ctx, c, api.RouteSavings, nil)
 }
 
-// StopOperation stops a plan. Running migrations finish, and no new ones start.
+// StopOperation stops an operation before its commit. The running migrations of a plan finish. The ID may name a
+// container; the result is then zero for a suspend or a sleep.
 func (c *Client) StopOperation(ctx context.Context, id string) (api.Operation, error) {
 	return call[api.Operation](ctx, c, api.RouteOperationStop.With(id), nil)
+}
+
+// StopOperationNow is like StopOperation, and also stops the running migrations of a plan.
+func (c *Client) StopOperationNow(ctx context.Context, id string) (api.Operation, error) {
+	return call[api.Operation](ctx, c, api.RouteOperationStop.With(id).Query(url.Values{"now": {"1"}}), nil)
 }
 
 // Place explains where a container would be created.

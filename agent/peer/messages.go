@@ -14,6 +14,13 @@ type PingReply struct {
 	Level cluster.Level `json:"level,omitempty"` // its feature level; 0 while it shuts down
 }
 
+// InterruptRequest asks a container's host to interrupt and undo a task, a suspend or a sleep.
+type InterruptRequest struct {
+	Operation string `json:"operation,omitempty"` // the task; empty: a suspend or a sleep
+	Reason    string `json:"reason"`
+	Kill      bool   `json:"kill,omitempty"` // kill the processes if the work on the container does not end soon
+}
+
 // SyncRequest asks a container's host to respond once it has applied the epoch and, if set, the limits, NICs and DNS
 // settings.
 type SyncRequest struct {

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -30,7 +29,7 @@ func (oa *operationAPI) handlers() rpc.Handlers {
 		api.RouteRebalance:     starts(oa.Planner.Rebalance),
 		api.RouteMaintain:      starts(oa.Planner.Maintain),
 		api.RoutePlanAction:    rpc.JSON(oa.handlePlanAction),
-		api.RouteOperationStop: rpc.JSON(oa.handlePlanAction),
+		api.RouteOperationStop: rpc.JSON(oa.handleStop),
 	}
 }
 
@@ -40,14 +39,61 @@ func (oa *operationAPI) drain(leave bool) http.HandlerFunc {
 	})
 }
 
-// handlePlanAction also serves api.RouteOperationStop, which has no {action}.
 func (oa *operationAPI) handlePlanAction(r *http.Request) (any, error) {
+	return toWire(api.NewOperation)(oa.Planner.Act(r.Context(), r.PathValue("id"), r.PathValue("action")))
+}
+
+// stoppedByUser is the error of an operation that was stopped.
+const stoppedByUser = "a user stopped it"
+
+// handleStop also accepts a container in place of its operation.
+func (oa *operationAPI) handleStop(r *http.Request) (any, error) {
+	ctx, cancel := context.WithTimeout(r.Context(), rpc.DefaultWait)
+	defer cancel()
 	id := r.PathValue("id")
-	action := cmp.Or(r.PathValue("action"), "stop")
-	if op := oa.Store.State().Operation(id); op != nil && op.Backup != nil && action == "stop" {
-		return toWire(api.NewOperation)(oa.Backups.Stop(r.Context(), id))
+	s := oa.Store.State()
+	op := s.Operation(id)
+	if c := s.FindIn(rpc.CallerOf(ctx).Project, id); op == nil && c != nil {
+		if op = s.Operation(c.Operation); op == nil {
+			return api.Operation{}, oa.Containers.Stopper().StopSaving(ctx, c, stoppedByUser)
+		}
 	}
-	return toWire(api.NewOperation)(oa.Planner.Act(r.Context(), id, action))
+	switch {
+	case op == nil:
+		return nil, rpc.NotFound("operation", id, "vzcluster operation ls")
+	case op.IsPlan():
+		return oa.stopPlan(ctx, op.ID, rpc.Flag(r, "now"))
+	case op.Backup != nil:
+		return toWire(api.NewOperation)(oa.Backups.Stop(ctx, op.ID))
+	}
+	return toWire(api.NewOperation)(oa.Containers.Stopper().Stop(ctx, op, stoppedByUser))
+}
+
+// stopPlan stops a plan, and with now also its migrations. It warns of each one that goes on.
+func (oa *operationAPI) stopPlan(ctx context.Context, id string, now bool) (any, error) {
+	if _, err := oa.Planner.Act(ctx, id, "stop"); err != nil {
+		return nil, err
+	}
+	var warnings []string
+	for _, step := range oa.Store.State().Operations() {
+		if !now || step.Parent != id || step.Final() {
+			continue
+		}
+		_, err := oa.Containers.Stopper().Stop(ctx, step, stoppedByUser)
+		if err != nil && api.CodeOf(err) != api.CodeConflict {
+			return nil, err
+		}
+		if err != nil {
+			warnings = append(warnings, rpc.ToAPI(err).Message)
+		}
+	}
+	plan := oa.Store.State().Operation(id)
+	if plan == nil {
+		return nil, rpc.NotFound("operation", id, "vzcluster operation ls")
+	}
+	v := api.NewOperation(plan)
+	v.Warnings = warnings
+	return v, nil
 }
 
 // maxWait limits how long one request waits for an operation. The client then repeats it.

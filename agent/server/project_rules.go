@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -87,6 +88,7 @@ func (pa *projectAPI) suspend(r *http.Request, req api.SuspendRequest) (any, err
 	if err != nil {
 		return nil, err
 	}
+	pa.endOperations(r.Context(), containersOf(pa.Store.State(), p))
 	late := pa.await(r.Context(), containersOf(pa.Store.State(), p), func(c *cluster.Container) (bool, error) {
 		if c != nil && c.Held == "" {
 			return true, errors.New("the project was resumed meanwhile")
@@ -102,6 +104,20 @@ func (pa *projectAPI) suspend(r *http.Request, req api.SuspendRequest) (any, err
 			"project %s is suspended, but these containers have not stopped yet: %s", p.Name, strings.Join(late, "; "))
 	}
 	return pa.view(p), nil
+}
+
+// endOperations ends the operations that keep the containers of a suspended project running. The caller reports the
+// containers for which that fails.
+func (pa *projectAPI) endOperations(ctx context.Context, all []*cluster.Container) {
+	ctx, cancel := context.WithTimeout(ctx, rpc.DefaultWait)
+	defer cancel()
+	var ending sync.WaitGroup
+	for _, c := range all {
+		if c.Desired == cluster.WantRunning && c.Operation != "" {
+			ending.Go(func() { _ = pa.Containers.Stopper().Unlock(ctx, c.ID, "its project was suspended", false) })
+		}
+	}
+	ending.Wait()
 }
 
 func (pa *projectAPI) resume(r *http.Request) (any, error) {

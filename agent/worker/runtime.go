@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // Runtime lists the implementation of each role. All fields must be set.
@@ -43,6 +44,7 @@ type Runtime struct {
 	DiskStats    DiskStats
 	DiskHealth   DiskHealth
 	Data         ownership.Engine
+	Guests       stall.Guests // nil: operations are not watched
 	// TemplateRoot returns the read-only root directory of a template that this host has.
 	TemplateRoot func(digest string) (string, error)
 	// Volatile lists the directories of a container's root that a boot empties.

@@ -45,6 +45,7 @@ type Manager struct {
 	throttles throttles
 	control
 
+	lifts    sync.Map // CTID to its *lifts
 	expected sync.Map // CTID to the context.CancelFunc of its Expect
 }
 
@@ -144,6 +145,7 @@ func (m *Manager) setLimits(id int, l runtime.Limits) error {
 	}
 	m.pauseThrottle(id, pausedByUpdate)
 	defer m.resumeThrottle(id, pausedByUpdate)
+	defer m.withOwnLimits(id)()
 	on, err := m.hardware(id, l)
 	if err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // Freeze freezes a container and waits until every process is frozen. If ctx is done first, it thaws the container.
@@ -20,7 +21,10 @@ func (m *Manager) Freeze(ctx context.Context, id int) error {
 	if pids, err := m.PIDs(id); err == nil && !m.tree.v2 {
 		still = stopped(pids)
 	}
-	if err := m.freeze(ctx, id); err != nil {
+	restore := m.liftAll(id)
+	err := m.freeze(ctx, id)
+	restore()
+	if err != nil {
 		if !errors.Is(err, runtime.ErrNotFound) {
 			_ = m.setFrozen(m.Path(id), false)
 		}
@@ -126,12 +130,26 @@ func notFound(err error) error {
 }
 
 // KillAll sends SIGKILL to every process of the container and waits until they have exited and released their memory,
-// files and namespaces. It thaws a frozen container.
+// files and namespaces. It thaws a frozen container. If a process does not exit, the error is stall.ErrNoProgress.
 func (m *Manager) KillAll(ctx context.Context, id int) error {
 	if !m.tree.Exists(m.Path(id)) {
 		return nil
 	}
 	_ = m.Throttle(id, runtime.Throttle{}) // it would only slow the exit
+	m.pauseThrottle(id, pausedByKill)
+	defer m.resumeThrottle(id, pausedByKill)
+	defer m.liftForUnmount(id)
+	defer m.liftAll(id)()
+	return stall.Insist(ctx, m, id, fmt.Sprintf("the kill of container %d", id), func(attempt context.Context) error {
+		err := m.kill(attempt, id)
+		if err != nil {
+			m.abortFUSE(id)
+		}
+		return err
+	})
+}
+
+func (m *Manager) kill(ctx context.Context, id int) error {
 	if m.tree.v2 {
 		return m.killV2(ctx, id)
 	}

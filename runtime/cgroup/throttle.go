@@ -93,6 +93,7 @@ func (t *throttles) lock() {
 const (
 	pausedByFreeze = 1 << iota
 	pausedByUpdate
+	pausedByKill
 )
 
 // Throttle slows the growth of a container's memory. The zero value ends any throttle, also one of an earlier process.

@@ -15,6 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -94,6 +95,8 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 	if err := c.writeOpenFiles(s, root, images); err != nil {
 		return err
 	}
+	defer stall.Exempt(ctx)() // CRIU has its own watchdog
+	defer stall.LiftIO(ctx)()
 	if _, err := c.dump(s, root, images, nil, false, nil); err != nil {
 		return err
 	}

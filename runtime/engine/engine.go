@@ -13,6 +13,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // Config holds the adapters of a host.
@@ -27,6 +28,7 @@ type Config struct {
 	Leases      runtime.Leases
 	StandIns    runtime.StandIns
 	Cgroups     runtime.Cgroups
+	Guests      stall.Guests // nil: a freeze has no time limit
 	OCI         runtime.OCI
 	Checkpoints runtime.Checkpointer
 	CPU         runtime.CPUClass
@@ -105,7 +107,7 @@ func New(c Config) (e Engine) {
 	dir := dataDir(c.Dir)
 	machine := machine{cpu: c.CPU, kernelLacks: c.KernelLacks}
 	waits := new(sync.Map)
-	freezer := &sharedFreezer{Cgroups: c.Cgroups, dir: dir}
+	freezer := &sharedFreezer{Cgroups: c.Cgroups, guests: c.Guests, dir: dir}
 	c.Cgroups = freezer
 	e.Fencer = &Fencer{Disconnector: c.Leases, leases: c.Leases, network: c.Network, oci: c.OCI, freezer: freezer}
 	guests := &guestReader{oci: c.OCI, disks: c.Disks}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // Fencer enforces leases and pauses the containers whose lease has expired. Its calls may overlap with any other.
@@ -63,6 +64,7 @@ const (
 // runs only while neither holds it. The methods of runtime.Freezer act for the operation.
 type sharedFreezer struct {
 	runtime.Cgroups
+	guests  stall.Guests
 	dir     dataDir
 	holders sync.Map // CTID -> *holders
 }
@@ -159,11 +161,12 @@ func (f *sharedFreezer) unpause(ctx context.Context, id int) error {
 	return f.set(id, h, false, h.operation.Load())
 }
 
-// Freeze implements runtime.Freezer.
+// Freeze implements runtime.Freezer. Unlike a pause, it gives up with stall.ErrNoProgress.
 func (f *sharedFreezer) Freeze(ctx context.Context, id int) error {
 	h := f.lock(id)
 	defer h.Unlock()
-	if err := f.freeze(ctx, id, h); err != nil {
+	attempt := func(ctx context.Context) error { return f.freeze(ctx, id, h) }
+	if err := stall.Insist(ctx, f.guests, id, "the freeze", attempt); err != nil {
 		return err
 	}
 	return f.set(id, h, h.fence.Load(), true)

@@ -59,10 +59,12 @@ func (c *Checkpointer) endPause(ctx context.Context, id int) error {
 	return os.RemoveAll(c.pauseMarker(id))
 }
 
-// endPauses thaws the containers that a previous agent has left in WhileFrozen.
+// endPauses thaws the containers that a previous agent has left in WhileFrozen, and restores the limits that it
+// has left lifted.
 func (c *Checkpointer) endPauses(ctx context.Context) error {
 	ids, err := c.dir.list()
 	for _, id := range ids {
+		c.cgroups.RestoreLimits(id)
 		if exists(c.pauseMarker(id)) {
 			err = errors.Join(err, c.endPause(ctx, id))
 		}

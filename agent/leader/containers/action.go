@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -18,6 +19,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // Controller changes containers. Its methods take a CTID or a name as ct, and return the resulting record.
@@ -77,13 +79,19 @@ func (cc *Controller) Act(
 
 	startsFailed := want == cluster.WantRunning && c.State == cluster.Failed
 	restart := action == "restart" || startsFailed
-	now, err := store.CommitAs[*cluster.Container](request, cc.Store, state.SetDesired{
-		ID: c.ID, Desired: want, Restart: restart, GraceMS: time.Duration(req.Grace).Milliseconds(),
-	})
+	set := state.SetDesired{ID: c.ID, Desired: want, Restart: restart, GraceMS: time.Duration(req.Grace).Milliseconds()}
+	now, err := cc.Stopper().commit(request, ctx, c.ID, set, req.Force && stops(want))
 	if err != nil {
 		return nil, err
 	}
 	return cc.waitForDesired(ctx, now, want, restart, req.Force)
+}
+
+// Stopper returns the Stopper for the same cluster.
+func (cc *Controller) Stopper() Stopper { return Stopper{Store: cc.Store, Peers: cc.Peers} }
+
+func stops(want cluster.Desired) bool {
+	return want == cluster.WantStopped || want == cluster.WantDestroyed
 }
 
 // checkAction rejects an action that cannot succeed or would discard a suspended container's memory without --force.
@@ -151,10 +159,8 @@ func (cc *Controller) waitForDesired(
 	if cc.Peers.Down(ctx, now.Host) {
 		return nil, errOwnerDown(now)
 	}
-	stops := want == cluster.WantStopped || want == cluster.WantDestroyed
-	if force && stops {
-		if err := cc.Peers.Call(ctx, now.Host, api.RoutePeerKill.With(now.ID), nil,
-			nil); err != nil && !errors.Is(err, peer.ErrDial) {
+	if force && stops(want) {
+		if err := cc.kill(ctx, now); err != nil && !errors.Is(err, peer.ErrDial) {
 			return nil, fmt.Errorf("failed to kill %s: %w", now.Ref(), err)
 		}
 	}
@@ -176,11 +182,28 @@ func (cc *Controller) waitForDesired(
 	return last, nil
 }
 
+// kill makes the host of a container skip its grace period, and ends the work that would delay the stop.
+func (cc *Controller) kill(ctx context.Context, c *cluster.Container) error {
+	if err := cc.Peers.Call(ctx, c.Host, api.RoutePeerKill.With(c.ID), nil, nil); err != nil {
+		return err
+	}
+	if c.State == cluster.Stopped {
+		return nil
+	}
+	req := peer.InterruptRequest{Reason: forcedStop, Kill: true}
+	err := cc.Peers.Call(ctx, c.Host, api.RoutePeerInterrupt.With(c.ID), req, nil)
+	if err != nil && strings.Contains(err.Error(), stall.ErrNoProgress.Error()) {
+		return err
+	}
+	return nil // the stop goes on without the interruption
+}
+
 // trash stops a container and moves it to the trash.
 func (cc *Controller) trash(
 	ctx context.Context, c *cluster.Container, req api.ActionRequest,
 ) (*cluster.Container, error) {
-	now, err := store.CommitAs[*cluster.Container](ctx, cc.Store, state.TrashContainer{ID: c.ID, At: time.Now().UTC()})
+	trash := state.TrashContainer{ID: c.ID, At: time.Now().UTC()}
+	now, err := cc.Stopper().commit(ctx, ctx, c.ID, trash, req.Force)
 	if err != nil {
 		return nil, err
 	}

@@ -97,6 +97,9 @@ func (cc *Controller) Wait(ctx context.Context, id int, done Condition) (*cluste
 			if c != nil {
 				what = fmt.Sprintf("%s on %s is still %s", c.Ref(), c.Host, c.State)
 			}
+			if c != nil && c.State == cluster.Stopping && c.Detail != "" {
+				what += ": " + c.Detail
+			}
 			return c, api.Errorf(api.CodeTimeout, "the operation continues; see 'vzcluster ls'", "%s", what)
 		}
 	}

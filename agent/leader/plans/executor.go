@@ -220,6 +220,7 @@ func (ex *Executor) migrate(ctx context.Context, plan *cluster.Operation, i int)
 	}); err != nil {
 		return stepResult{err: err}
 	}
+	ex.waitForStop(ctx, plan.ID, move.Container)
 	s := ex.Store.State()
 	migration := cluster.StepMigration(plan.ID, i)
 	if move.Operation == "" && s.Operation(migration) == nil {
@@ -235,6 +236,9 @@ func (ex *Executor) migrate(ctx context.Context, plan *cluster.Operation, i int)
 			mode = cluster.ModeOffline
 		} else if move.Mode != "" {
 			mode = move.Mode
+		}
+		if now := ex.Store.State().Operation(plan.ID); now == nil || now.Final() {
+			return withdrawn("the plan was stopped")
 		}
 		op := cluster.Operation{
 			ID: migration, Migration: cluster.Migration{To: move.To, Mode: mode}, Parent: plan.ID, Why: move.Why,

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -94,4 +95,20 @@ func (ex *Executor) waitForHosts(ctx context.Context, plan string, hosts ...stri
 			ex.downSince.Delete(host)
 		}
 	}
+}
+
+// stopTimeout is how long a step waits for a container that is being stopped.
+const stopTimeout = time.Minute
+
+// waitForStop lets a stop of a container come first, because a migration would delay it.
+func (ex *Executor) waitForStop(ctx context.Context, plan string, id int) {
+	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
+	defer cancel()
+	_ = ex.Store.WaitFor(ctx, func(s *state.State) bool { // after the timeout, the step goes on
+		c := s.Container(id)
+		if c == nil || c.Desired != cluster.WantStopped || !ex.isRunning(plan) {
+			return true
+		}
+		return c.State != cluster.Running && c.State != cluster.Stopping
+	})
 }

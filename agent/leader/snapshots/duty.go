@@ -81,6 +81,9 @@ func (d *Duty) begin(ctx context.Context, op cluster.Operation) error {
 	return err
 }
 
+// taskTurn is how long a scheduled task keeps the other containers of its host waiting.
+const taskTurn = 5 * time.Minute
+
 // due returns the commands and the tasks that the schedules need now. They run one task at a time on each host, so that
 // its disk stays responsive. Deletions come first, because they free space and quota.
 func due(
@@ -92,7 +95,8 @@ func due(
 	}
 	busy := map[string]bool{}
 	for _, op := range s.Operations() {
-		if op.Task != nil && op.Task.Schedule != "" && !op.Final() {
+		scheduled := op.Task != nil && op.Task.Schedule != ""
+		if scheduled && !op.Final() && now.Sub(op.Started) < taskTurn {
 			busy[op.From] = true
 		}
 	}

@@ -122,10 +122,15 @@ func (t *Table) Revoke(ctx context.Context, id int, modes Mode) error {
 // Quiesce waits for the current step and then revokes Root. A caller that holds Migration, or has called ShutDown, may
 // then use the runtime.
 func (t *Table) Quiesce(ctx context.Context, id int) error {
-	if err := await(ctx, id, t.current(id, Step)); err != nil {
+	if err := t.Await(ctx, id, Step); err != nil {
 		return err
 	}
 	return t.Revoke(ctx, id, Root)
+}
+
+// Await waits until the current holders in any of the modes have unlocked.
+func (t *Table) Await(ctx context.Context, id int, modes Mode) error {
+	return await(ctx, id, t.current(id, modes))
 }
 
 // Held reports whether the lock is held in any of the modes.

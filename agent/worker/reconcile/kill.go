@@ -2,16 +2,22 @@ package reconcile
 
 import (
 	"context"
+	"errors"
 	"net/http"
+	"strings"
 	"sync"
 
 	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // killSet holds the forced stops that users have requested, until the reconciler acts on them.
 type killSet struct {
 	mu   sync.Mutex
 	byID map[int]killRequest
+
+	stuck sync.Map // CTID -> the last detail that reportStuck has recorded an event for
 }
 
 // killRequest tracks a forced stop of a container.
@@ -63,4 +69,33 @@ func (ks *killSet) handleKill(r *http.Request) (any, error) {
 		ks.kill(id)
 	}
 	return nil, err
+}
+
+// notKilled begins the detail of a container whose processes do not exit.
+const notKilled = "cannot be killed: "
+
+// stuckDetail returns the detail of a container if it reports a kill that has not completed, or else "".
+func stuckDetail(c *cluster.Container) string {
+	if strings.HasPrefix(c.Detail, notKilled) {
+		return c.Detail
+	}
+	return ""
+}
+
+// reportStuck reports a step that has failed because a kill does not complete. The steps go on trying.
+func (rc *Reconciler) reportStuck(ctx context.Context, id int, failure error) {
+	c := rc.Store.State().Container(id)
+	if c == nil || !errors.Is(failure, stall.ErrNoProgress) {
+		return
+	}
+	detail := notKilled + failure.Error()
+	if previous, _ := rc.kills.stuck.Swap(id, detail); previous != detail {
+		rc.Record(c.NewEvent(cluster.TypeTaskFailed, "could not be killed on "+rc.Host, failure.Error()))
+	}
+	if c.Host != rc.Host {
+		return
+	}
+	if _, err := rc.report(ctx, c, cluster.Stopping, detail); err != nil {
+		rc.Log.Warn("failed to report a kill that does not complete", "container", id, "error", err)
+	}
 }

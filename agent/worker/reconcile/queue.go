@@ -97,8 +97,10 @@ func (rc *Reconciler) work(ctx context.Context, id int, j *job) {
 		unlock()
 		if err == nil {
 			retry.Reset()
+			rc.kills.stuck.Delete(id)
 		} else if ctx.Err() == nil {
 			rc.Log.Warn("failed to reconcile a container", "container", id, "error", err)
+			rc.reportStuck(ctx, id, err)
 			more = j.wake.Sleep(ctx, retry.Next()) == nil
 		}
 		if !rc.queue.next(id, more) {

@@ -69,13 +69,15 @@ type Reconciler struct {
 	kills   killSet
 	alarms  sync.Map // CTID -> time.Duration, the uptime of its latest alarm
 
-	stalls stall.Tracker
+	stalls     stall.Tracker
+	interrupts interrupter
 }
 
 // Open prepares the reconciler.
 func (rc *Reconciler) Open() {
 	rc.starts = make(chan struct{}, maxStarts)
 	rc.kills.byID = map[int]killRequest{}
+	rc.interrupts = interrupter{guests: rc.Guests, lifecycle: rc.Lifecycle, locks: rc.Locks}
 
 	rc.boot = &LeaderlessBoot{rc: rc}
 	rc.boot.begun, rc.boot.begin = context.WithCancel(context.Background())
@@ -87,8 +89,9 @@ func (rc *Reconciler) Open() {
 // Handlers returns the handlers of the routes that rc serves.
 func (rc *Reconciler) Handlers() rpc.Handlers {
 	return rpc.Handlers{
-		api.RoutePeerSync: rpc.WithBody(rc.handleSync),
-		api.RoutePeerKill: rpc.JSON(rc.kills.handleKill),
+		api.RoutePeerSync:      rpc.WithBody(rc.handleSync),
+		api.RoutePeerInterrupt: rpc.WithBody(rc.interrupts.handle),
+		api.RoutePeerKill:      rpc.JSON(rc.kills.handleKill),
 	}
 }
 

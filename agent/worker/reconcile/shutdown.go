@@ -19,6 +19,9 @@ import (
 // reportTimeout limits a report during shutdown, when the other hosts may be shutting down too.
 const reportTimeout = 5 * time.Second
 
+// shutdownTurn is how long the other containers wait for one that is being suspended or stopped.
+const shutdownTurn = time.Minute
+
 // Shutdown suspends or stops this host's containers in reverse boot order, and returns their number. Their desired
 // state is unchanged, so they run again when the host is back. Afterwards this agent starts no more containers.
 func (rc *Reconciler) Shutdown(ctx context.Context, how string) (n int, err error) {
@@ -39,16 +42,25 @@ func (rc *Reconciler) Shutdown(ctx context.Context, how string) (n int, err erro
 			here[i] = &started
 		}
 	}
+	var all errgroup.Group
 	for _, group := range shutdownOrder(here, rc.Host) {
 		var g errgroup.Group
 		g.SetLimit(maxStarts)
 		for _, c := range group {
-			g.Go(func() error { return rc.suspendOrStop(ctx, c, how, replayed) })
+			g.Go(func() error {
+				turn, endTurn := context.WithTimeout(ctx, shutdownTurn)
+				all.Go(func() error {
+					defer endTurn()
+					return rc.suspendOrStop(ctx, c, how, replayed)
+				})
+				<-turn.Done()
+				return nil
+			})
 		}
-		err = errors.Join(err, g.Wait())
+		_ = g.Wait() // all has the errors
 		n += len(group)
 	}
-	return n, err
+	return n, errors.Join(err, all.Wait())
 }
 
 // shutdownOrder groups the containers that should run on a host by boot order, in reverse.

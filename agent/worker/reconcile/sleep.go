@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -96,12 +97,14 @@ func (ss *SleepSteps) Sleep(ctx context.Context, id int, idle func(runtime.Activ
 		// Only the memory limits are reserved in the disk quota, so the excess must stay small.
 		want.MaxSavedMemory = min(want.MaxSavedMemory, 2*(c.Limits.RAM+c.Limits.Swap))
 		a := l.Applied
-		err = rc.Sleeper.Sleep(ctx, want, c.Epoch, idle)
+		err = rc.interrupts.run(ctx, id, "", func(ctx context.Context) error {
+			return rc.Sleeper.Sleep(ctx, want, c.Epoch, idle)
+		})
 		if errors.Is(err, runtime.ErrBroken) {
 			a.Epoch-- // triggers a restart, as after any fault
 			return errors.Join(err, rc.Lifecycle.Kill(context.WithoutCancel(ctx), id), rc.Applied.Record(id, a))
 		}
-		if errors.Is(err, runtime.ErrTrialFailed) {
+		if errors.Is(err, runtime.ErrTrialFailed) || errors.Is(err, stall.ErrNoProgress) {
 			ss.reportRefusal(ctx, c, err)
 			return err
 		}
@@ -124,11 +127,15 @@ func (ss *SleepSteps) reportRefusal(ctx context.Context, c *cluster.Container, f
 		return
 	}
 	rc.Record(c.NewEvent(cluster.TypeTaskFailed, "was not put to sleep", why))
+	blocker := why
+	if errors.Is(failure, stall.ErrNoProgress) { // the next checkpoint may work
+		blocker = ""
+	}
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	_, err := rc.commitReport(ctx, state.ReportContainer{
 		ID: c.ID, Host: rc.Host, Generation: c.Generation, State: cluster.Running,
-		Detail: notAsleep + why, CheckpointFailure: why,
+		Detail: notAsleep + why, CheckpointFailure: blocker,
 	})
 	if err != nil {
 		rc.Log.Warn("failed to report why a container stays awake", "container", c.ID, "error", err)

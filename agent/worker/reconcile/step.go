@@ -402,7 +402,7 @@ func (rc *Reconciler) startContainer(
 }
 
 func (rc *Reconciler) stop(ctx context.Context, c *cluster.Container) error {
-	if now, err := rc.report(ctx, c, cluster.Stopping, ""); err != nil {
+	if now, err := rc.report(ctx, c, cluster.Stopping, stuckDetail(c)); err != nil {
 		return err
 	} else if now == nil { // a copy that failed over must not run its shutdown
 		return fmt.Errorf("cannot stop %s: this host no longer owns it", c.Ref())

@@ -24,7 +24,9 @@ func (rc *Reconciler) suspend(ctx context.Context, c *cluster.Container) error {
 		err = rc.Suspender.EndSessions(ctx, c.ID)
 	}
 	if err == nil {
-		err = rc.Suspender.Suspend(ctx, spec)
+		err = rc.interrupts.run(ctx, c.ID, "", func(ctx context.Context) error {
+			return rc.Suspender.Suspend(ctx, spec)
+		})
 	}
 	if err == nil {
 		rc.Log.Info("suspended a container", "container", c.ID)

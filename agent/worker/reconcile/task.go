@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // runTask runs the task that has locked c from the start, even if an earlier agent did part of it, and commits the
@@ -26,10 +27,20 @@ func (rc *Reconciler) runTask(ctx context.Context, c *cluster.Container) error {
 	}
 	rc.Log.Info("started a task", "container", c.ID, "operation", op.ID, "kind", op.Kind)
 	end := state.EndTask{Operation: op.ID}
-	if op.Backup != nil {
-		end.Notes, err = rc.Tasks.Backups.RunTask(ctx, op, now)
-	} else {
-		end.Bytes, err = rc.Tasks.Run(ctx, op, now)
+	run := func(ctx context.Context) (err error) {
+		if op.Kind == cluster.OpRestore { // the container has no processes yet, and the target sets the pace
+			defer stall.Exempt(ctx)()
+		}
+		if op.Backup != nil {
+			end.Notes, err = rc.Tasks.Backups.RunTask(ctx, op, now)
+		} else {
+			end.Bytes, err = rc.Tasks.Run(ctx, op, now)
+		}
+		return err
+	}
+	err = rc.interrupts.run(ctx, c.ID, op.ID, run)
+	if errors.As(err, new(interruptedError)) && errors.Is(err, tasks.ErrUnfinished) { // it has passed its commit
+		err = run(ctx)
 	}
 	if ctx.Err() != nil {
 		return ctx.Err() // the next agent starts over

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // lookup reports whether a directory or regular file exists below top, and returns the existing directories above it.
@@ -48,6 +49,7 @@ func lookup(top, name string) (parents []string, found bool, err error) {
 // copyFiles copies a file or a directory between two layers, with owners, times, hard links, holes, ACLs and extended
 // attributes. It follows no symbolic link.
 func copyFiles(ctx context.Context, from, to string) error {
+	defer stall.Exempt(ctx)()
 	// Naming xattr makes cp fail, and not only warn, if it cannot copy an attribute.
 	cp := exec.CommandContext(ctx, "cp", "--archive", "--preserve=xattr", "--no-target-directory",
 		"--remove-destination", "--", from, to)

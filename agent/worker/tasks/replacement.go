@@ -109,6 +109,9 @@ func (r replacement) mark() error {
 
 // exchange kills the container and makes the next layer its layer. Next is the container's specification afterwards.
 func (r replacement) exchange(ctx context.Context, next runtime.Spec) (err error) {
+	if err := ctx.Err(); err != nil { // the last moment at which a stop keeps the processes
+		return err
+	}
 	if err := r.mark(); err != nil {
 		return err
 	}

@@ -62,7 +62,7 @@ func (t *task) copyPasses(ctx context.Context, disks runtime.LayerCopy, writers 
 		freeze = t.runner.Checkpointer.Freeze
 	}
 	if err := freeze(ctx, t.spec.ID); err != nil {
-		return errors.Join(err, t.runner.Checkpointer.Thaw(ctx, t.spec))
+		return errors.Join(err, t.runner.Checkpointer.Thaw(context.WithoutCancel(ctx), t.spec))
 	}
 	if withMemory {
 		err = t.runner.Checkpointer.SaveMemory(ctx, t.spec, filepath.Join(keep, worker.SnapshotMemory))

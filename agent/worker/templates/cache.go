@@ -32,6 +32,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 	"github.com/vzcluster/vzcluster/runtime/template"
 )
@@ -208,6 +209,7 @@ func (tc *Cache) Ensure(ctx context.Context, digest string) error {
 	if tc.Use(digest) {
 		return nil
 	}
+	defer stall.Exempt(ctx)()
 	_, err, _ := tc.fetching.Do(digest, func() (any, error) { return nil, tc.fetch(ctx, digest) })
 	return err
 }

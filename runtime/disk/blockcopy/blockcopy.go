@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 const (
@@ -165,6 +166,7 @@ func readBatch(
 	ctx context.Context, from io.ReaderAt, batch runtime.Extents, use func(offset int64, data []byte) error,
 ) error {
 	defer takeTurn(ctx)()
+	stall.Advance(ctx)
 	return withBuffer(batchSize, func(buffer []byte) (err error) {
 		together, ok := from.(runtime.ExtentReader)
 		if ok {

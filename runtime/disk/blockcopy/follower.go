@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // Follower sends disks that are in use to one Receiver again and again. Each pass leaves the receiver with the state
@@ -48,7 +49,7 @@ var spools = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, 4<<20) 
 func (f *Follower) Follow(ctx context.Context, w io.Writer, budget time.Duration) (p Pass, err error) {
 	f.sent = 0
 	p.Flushed = time.Now()
-	if err := f.flushOrSalvage(); err != nil {
+	if err := f.flushOrSalvage(ctx); err != nil {
 		return p, err
 	}
 	out := spools.Get().(*bufio.Writer)
@@ -82,7 +83,7 @@ func (f *Follower) Follow(ctx context.Context, w io.Writer, budget time.Duration
 		took := time.Since(start)
 		if err == nil && whole && n == 0 { // reading everything may have taken long
 			p.Flushed = time.Now()
-			err = f.flushOrSalvage()
+			err = f.flushOrSalvage(ctx)
 		}
 		if err != nil {
 			return p, err
@@ -103,7 +104,8 @@ func (f *Follower) Follow(ctx context.Context, w io.Writer, budget time.Duration
 }
 
 // flushOrSalvage is flush, except for the errors that Salvage accepts.
-func (f *Follower) flushOrSalvage() error {
+func (f *Follower) flushOrSalvage(ctx context.Context) error {
+	defer stall.LiftIO(ctx)()
 	for _, d := range f.disks {
 		err := d.Flush()
 		rejected := errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.ENOSPC)

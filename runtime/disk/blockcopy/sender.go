@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // A file system still writes a little after its processes are frozen: journal checkpoints and access times. The last
@@ -81,7 +82,10 @@ func (s *Sender) Learn(r io.Reader) (err error) {
 // instant, with everything that was written before the pass began. More passes may follow a last pass.
 func (s *Sender) Send(ctx context.Context, w io.Writer, last bool) (int64, error) {
 	s.sent = 0
-	if err := s.flush(); err != nil {
+	if last { // it waits for the writes in progress
+		defer stall.LiftIO(ctx)()
+	}
+	if err := s.flush(ctx); err != nil {
 		return 0, err
 	}
 
@@ -107,7 +111,8 @@ func (s *Sender) Send(ctx context.Context, w io.Writer, last bool) (int64, error
 	}
 }
 
-func (s *Sender) flush() error {
+func (s *Sender) flush(ctx context.Context) error {
+	defer stall.LiftIO(ctx)()
 	for _, d := range s.disks {
 		if err := d.Flush(); err != nil {
 			return err

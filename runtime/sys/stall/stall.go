@@ -1,10 +1,10 @@
-// Package stall limits the wait for system calls that a container can block.
+// Package stall limits the wait for system calls and operations that a container can block.
 //
 // Linux denies the host access to a container's FUSE mounts, but not to an overlay of them. A lookup there waits for
 // the container's server, and nothing interrupts it until that server answers or exits. A read of a process's
 // arguments or mappings can wait for such a server too.
 //
-// The one rule for callers: the function may outlive the call, so it must open and close its own files.
+// The one rule for callers: the function of Run may outlive the call, so it must open and close its own files.
 package stall
 
 import (

@@ -91,6 +91,7 @@ func stopCommand() *cli.Command {
 		Flags: append(command.SelectorFlags(), forceFlag(), graceFlag(), flags.Timeout()),
 		Description: `The container's init process is asked to shut down, and is killed after the grace period.
 Stopping a suspended container requires --force and discards its saved memory.
+--force also ends an operation on the container, such as a migration or a snapshot.
 
 Example:
   vzcluster stop web db --grace 2m`,

@@ -274,7 +274,7 @@ func hostDeps(
 	layers := rootfs.NewLayers(roots, oci.Volatile())
 	c := engine.Config{
 		Dir: containers, Templates: images, Roots: roots, Disks: layers, Stash: layers, Volumes: roots.Volumes(),
-		Network: nics, Leases: nics.Leases(), StandIns: nics.StandIns(), Cgroups: cgroups, OCI: oci,
+		Network: nics, Leases: nics.Leases(), StandIns: nics.StandIns(), Cgroups: cgroups, Guests: cgroups, OCI: oci,
 		Checkpoints: &criu.Criu{Binary: cfg.Runtime.CRIU, HostMemory: cgroups.HostMemory},
 		OpenRoot:    func(root string, uids uint32) (runtime.Inside, error) { return access.Open(root, uids) },
 		CPU:         class,
@@ -308,7 +308,7 @@ func hostDeps(
 		Fencer: e.Fencer, Data: e.Directories, Network: c.Network, Flows: nics.Flows(), Floating: nics.Floating(),
 		Layers: copies, Disks: layers, DiskStats: layers, Volumes: roots.Volumes(), DiskHealth: &storage.Health{},
 		Images: storage.Images{Thin: true, Log: log}, TemplateRoot: images.Path, Volatile: oci.Volatile(),
-		DHCP: nics.DHCP(), Sleeper: e.Sleeper, Memory: cgroups, Pressure: cgroups,
+		DHCP: nics.DHCP(), Sleeper: e.Sleeper, Memory: cgroups, Pressure: cgroups, Guests: cgroups,
 	}
 	deps.Migrator = func(h *migrator.Host) (migrator.Runner, migrator.Preflight) {
 		return migrator.New(h, migrator.Engine{
@@ -316,6 +316,7 @@ func hostDeps(
 				Lifecycle: e.Lifecycle, Inspector: e.Inspector, Destroyer: e.Directories, Freezer: e.Checkpointer,
 				Scanner: e.Migration, Checkpointer: e.Migration, Restorer: e.Migration, Packets: e.Migration,
 				DiskChecker: c.Disks, Snapshots: e.Snapshots, Usage: e.Stats.Usage, WaitBooted: e.Inspector.WaitBooted,
+				Guests: cgroups,
 			},
 			Tmpfs: e.Migration, Layers: e.Directories, Disks: copies, Facts: e.Preflight, Tracer: tracer,
 		}, hook)

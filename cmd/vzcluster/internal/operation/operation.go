@@ -2,6 +2,7 @@ package operation
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/urfave/cli/v2"
 
@@ -42,19 +43,40 @@ func operationCommand() *cli.Command {
 					}),
 			},
 			{
-				Name: "stop", Usage: "stop a drain or consolidation", ArgsUsage: "ID",
-				Description: "Migrations in progress are completed. No new migration is started.",
-				Action: command.WithClient(1,
-					1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-						op, err := cl.StopOperation(ctx, c.Args().First())
-						if err != nil {
-							return err
-						}
-						return e.Show(c, op, view.Operation(op))
-					}),
+				Name: "stop", Usage: "stop an operation before its commit, and undo it", ArgsUsage: "ID|CT",
+				Flags: []cli.Flag{&cli.BoolFlag{Name: "now", Usage: "also stop the running migrations of a plan"}},
+				Description: `This stops a migration, snapshot, switch, clone, reinstall, backup or restore. After its
+commit, an operation only goes forward, and the command fails. With a container instead of
+an ID, it stops the container's operation, or a suspend or sleep that is in progress.
+
+A plan, such as a drain, starts no new migration. Without --now, its running migrations finish.
+
+Example:
+  vzcluster operation stop --now web`,
+				Action: command.WithClient(1, 1, stop),
 			},
 		},
 	}
+}
+
+func stop(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	request := cl.StopOperation
+	if c.Bool("now") {
+		request = cl.StopOperationNow
+	}
+	op, err := request(ctx, c.Args().First())
+	if err != nil {
+		return err
+	}
+	if op.ID == "" {
+		fmt.Fprintf(e.Stderr, "Interrupted the suspend or sleep of %s. It keeps running unless its memory was saved "+
+			"already.\n", c.Args().First())
+		return nil
+	}
+	for _, warning := range op.Warnings {
+		fmt.Fprintln(e.Stderr, "warning: "+warning)
+	}
+	return e.Show(c, op, view.Operation(op))
 }
 
 // Show prints the operation that the first argument names.

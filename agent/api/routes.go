@@ -322,6 +322,7 @@ const (
 	RoutePeerLeave           Route = "POST /v1/local/leave"
 	RoutePeerBlob            Route = "GET /v1/blobs/{digest}"
 	RoutePeerTemplateGC      Route = "POST /v1/local/templates/gc"
+	RoutePeerUpload          Route = "POST /v1/local/uploads"
 	RoutePeerStats           Route = "GET /v1/local/stats"
 	RoutePeerDisk            Route = "GET /v1/local/disk"
 	RoutePeerOperationLog    Route = "GET /v1/local/operations/{id}/log"
@@ -898,6 +899,7 @@ func Routes() []RouteInfo {
 		{RoutePeerLeave, "Prepare the host for its removal", ByMember, PeersOnly, nil, nil},
 		{RoutePeerBlob, "Download a template archive, or its image (?bundle=DIGEST)", ByMember, PeersOnly, nil, nil},
 		{RoutePeerTemplateGC, "Delete unused template copies", ByMember, PeersOnly, nil, nil},
+		{RoutePeerUpload, "Hold a project's turn to upload a template (?project=NAME)", ByMember, PeersOnly, nil, nil},
 		{RoutePeerStats, "Get the usage of the host's containers (?ct=CTID)", ByMember, PeersOnly, nil, nil},
 		{RoutePeerDisk, "Get the disk usage of the host's containers (?ct=CTID)", ByMember, PeersOnly, nil, nil},
 		{RoutePeerOperationLog, "Get the host's CRIU logs of a migration", ByMember, PeersOnly, nil, nil},

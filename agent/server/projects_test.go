@@ -3,10 +3,13 @@ package server_test
 import (
 	"errors"
 	"fmt"
+	"io"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -179,5 +182,49 @@ func TestSleepsAtTheSameTimeStayWithinTheDiskQuota(t *testing.T) {
 	agenttest.Eventually(t, "a sleep after the wake", func() error {
 		_, err := acme.Action(ctx, names[refused], "sleep", api.ActionRequest{})
 		return err
+	})
+}
+
+func TestAnOpenUploadHoldsOnlyItsProjectsTurn(t *testing.T) {
+	t.Parallel()
+	_, hosts := agenttest.NewCluster(t, 2)
+	inProject(hosts[0], "acme", cluster.QuotaChange{})
+	token := hosts[0].NewUser("ann", cluster.RoleAdmin, "acme")
+	old, err := hosts[1].PutTemplate(t.Context(), "old", nil, strings.NewReader("an old root"))
+	agenttest.Must(t, err)
+
+	body, sender := io.Pipe()
+	defer sender.Close()
+	user, route := hosts[1].As(token), api.RouteTemplatePut.With("open")
+	request, err := http.NewRequestWithContext(t.Context(), route.Method(), user.URL+route.Path(), body)
+	agenttest.Must(t, err)
+	request.Header.Set("Authorization", "Bearer "+token)
+	request.Header.Set("Expect", "100-continue") // the body is read once the upload has its turn
+	user.HTTP.Transport.(*http.Transport).ExpectContinueTimeout = time.Hour
+	go func() {
+		if res, err := user.HTTP.Do(request); err == nil {
+			res.Body.Close()
+		}
+	}()
+	for range 2 { // the client may read the first byte early
+		_, err = sender.Write([]byte("x"))
+		agenttest.Must(t, err)
+	}
+	second := api.RouteTemplatePut.With("second")
+	hosts[0].As(token).Want(http.StatusConflict, second, "another root")
+	admin := hosts[0].As(hosts[0].NewUser("bob", cluster.RoleAdmin, ""))
+	admin.Want(http.StatusOK, api.RouteTemplateDelete.With("old"), "")
+	agenttest.Eventually(t, "the deletion of the removed template", func() error {
+		if hosts[1].TemplateStore.Has(old.Digest) {
+			return errors.New("the host still has it")
+		}
+		return nil
+	})
+	sender.Close()
+	agenttest.Eventually(t, "the next upload", func() error {
+		if status, text := hosts[0].As(token).Call(second, "another root"); status != http.StatusOK {
+			return errors.New(text)
+		}
+		return nil
 	})
 }

@@ -1,15 +1,18 @@
 package rootfs
 
 import (
+	"archive/tar"
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/files/fstree"
 )
 
 // excluded returns the directories of a layer's image that a copy leaves out.
@@ -171,12 +174,16 @@ func removeFiles(parent *os.File, name string) error {
 		return nil
 	}
 	defer d.Close()
-	return filepath.WalkDir(fmt.Sprintf("/proc/self/fd/%d/.",
-		d.Fd()), func(path string, e fs.DirEntry, err error) error {
-		if err != nil || !e.Type().IsRegular() {
-			return err
+	top, err := fstree.OpenAt(d, ".")
+	if err != nil {
+		return err
+	}
+	defer top.Close()
+	return new(fstree.Reader).Walk(context.Background(), top, func(e *fstree.Entry) error {
+		if e.Type() != tar.TypeReg {
+			return nil
 		}
-		return os.Remove(path)
+		return os.NewSyscallError("unlink", unix.Unlinkat(int(d.Fd()), e.Name, 0))
 	})
 }
 

@@ -16,8 +16,9 @@ import (
 )
 
 const (
-	maxACLBytes    = 64 << 20 // of all distinct ACLs of an archive
-	maxAccountFile = 64 << 20 // bytes of /etc/passwd or /etc/group
+	maxACLBytes    = 16 << 20 // of all distinct ACLs of an archive, and the paths that have one
+	pathOverhead   = 64       // bytes of memory that a path takes besides its text
+	maxAccountFile = 4 << 20  // bytes of /etc/passwd or /etc/group
 )
 
 // pendingACLs holds the ACLs of a tree until all of it is unpacked. A default ACL that was set earlier would be
@@ -37,7 +38,7 @@ func (p *pendingACLs) record(name string, h *tar.Header) error {
 		return err
 	case h.Typeflag == tar.TypeLink:
 		if target := p.byName[path.Clean(h.Linkname)]; target != nil {
-			p.byName[name] = target
+			return p.keep(name, target)
 		}
 		return nil
 	case h.Typeflag == tar.TypeSymlink, acls.Size() == 0:
@@ -47,13 +48,18 @@ func (p *pendingACLs) record(name string, h *tar.Header) error {
 		p.distinct = map[tarfile.ACLs]*tarfile.ACLs{}
 	}
 	if p.distinct[acls] == nil {
-		p.bytes += acls.Size()
-		if p.bytes > maxACLBytes {
-			return fmt.Errorf("the archive's ACLs are larger than %d bytes in total", maxACLBytes)
-		}
+		p.bytes += acls.Size() + 2*pathOverhead
 		p.distinct[acls] = &acls
 	}
-	p.byName[name] = p.distinct[acls]
+	return p.keep(name, p.distinct[acls])
+}
+
+func (p *pendingACLs) keep(name string, acls *tarfile.ACLs) error {
+	if p.bytes += len(name) + pathOverhead; p.bytes > maxACLBytes {
+		return fmt.Errorf("the archive's ACLs and their paths need more than %d MiB of memory; "+
+			"leave some files out, and copy them later", maxACLBytes>>20)
+	}
+	p.byName[name] = acls
 	return nil
 }
 

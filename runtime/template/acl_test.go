@@ -158,7 +158,7 @@ func TestKeptPathsHaveABudget(t *testing.T) {
 		kept bool
 	}{
 		{tar.Header{Name: "b", Typeflag: tar.TypeReg}, false},
-		{tar.Header{Name: "b", Typeflag: tar.TypeDir}, true},
+		{tar.Header{Name: "b", Typeflag: tar.TypeDir}, false},
 		{tar.Header{Name: "b", Typeflag: tar.TypeLink, Linkname: "a"}, true},
 	} {
 		var archive bytes.Buffer
@@ -169,13 +169,13 @@ func TestKeptPathsHaveABudget(t *testing.T) {
 		l, err := newLayerUnpacker(filepath.Join(t.TempDir(), "tree"),
 			ImportOptions{MaxBytes: 1 << 20, MaxEntries: 100}, nil)
 		must(t, err)
-		l.paths = maxPathBytes - pathOverhead - len("a")
 		for in, i := newReader(&archive), 0; i < 2; i++ {
 			h, err := in.Next()
 			must(t, err)
 			if err := l.entry(h, in); (err != nil) != (i == 1 && c.kept) {
 				t.Errorf("%s of type %c: %v", h.Name, h.Typeflag, err)
 			}
+			l.acls.bytes = maxACLBytes
 		}
 		l.close()
 	}

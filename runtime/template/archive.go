@@ -9,10 +9,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync/atomic"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
-	"github.com/ulikunitz/xz"
+	"github.com/mikelolasagasti/xz"
 )
 
 // Default limits for ImportOptions.
@@ -21,23 +22,72 @@ const (
 	DefaultMaxEntries = 4_000_000
 )
 
-// ErrTooLarge means that an archive exceeds ImportOptions.MaxBytes.
+// ErrTooLarge means that an archive exceeds ImportOptions.MaxBytes or MaxDisk.
 var ErrTooLarge = errors.New("the archive is too large")
 
 var errTruncated = errors.New("the archive is truncated; download or copy it again")
 
 // ImportOptions configures an import. The zero value is ready to use.
 type ImportOptions struct {
-	Init       []string // command for PID 1; empty: detected from the tree
-	MaxBytes   int64    // of the uncompressed archive, and of its files without their holes; 0: DefaultMaxBytes
-	MaxEntries int      // 0: DefaultMaxEntries
+	Init       []string      // command for PID 1; empty: detected from the tree
+	MaxBytes   int64         // of the uncompressed archive, and of its files without their holes; 0: DefaultMaxBytes
+	MaxEntries int           // 0: DefaultMaxEntries
+	MaxDisk    int64         // bytes that the unpacked files and the stored archive may take together; 0: no limit
+	Written    *atomic.Int64 // counts those bytes; may be nil
+	// Digest is the one that the archive must have, if it is not empty. The archive is read even if the store has it.
+	Digest string
 
-	isNew bool // no container uses the archive yet, so it may get the versionMark
+	isNew bool     // no container uses the archive yet, so it may get the versionMark
+	disk  *diskUse // nil: no limit
+}
+
+// diskUse counts the bytes that an import is about to write. It is safe for concurrent use.
+type diskUse struct {
+	limit int64
+	used  *atomic.Int64
+}
+
+func (d *diskUse) add(bytes int64) error {
+	if d != nil && d.used.Add(bytes) > d.limit {
+		return fmt.Errorf("%w: its files and its compressed copy take more than %d bytes", ErrTooLarge, d.limit)
+	}
+	return nil
+}
+
+// Write implements io.Writer.
+func (d *diskUse) Write(p []byte) (int, error) { return len(p), d.add(int64(len(p))) }
+
+// The most memory that a decompressor may keep of its output, in bytes.
+const (
+	AgentWindow  = 16 << 20
+	clientWindow = 1 << 30
+)
+
+var errWindow = fmt.Errorf("decompressing it needs more than %d MiB of memory; "+
+	"upload it with the command vzcluster, or compress it with a lower level", AgentWindow>>20)
+
+// decoder gives the errors of xz and zstd the meaning that they have in this package.
+type decoder struct{ io.Reader }
+
+func (d decoder) Read(p []byte) (int, error) {
+	n, err := d.Reader.Read(p)
+	return n, decodeError(err)
+}
+
+func decodeError(err error) error {
+	switch {
+	case errors.Is(err, xz.ErrBuf):
+		return io.ErrUnexpectedEOF
+	case errors.Is(err, xz.ErrMemlimit), errors.Is(err, zstd.ErrWindowSizeExceeded),
+		errors.Is(err, zstd.ErrDecoderSizeExceeded):
+		return errWindow
+	}
+	return err
 }
 
 // decompress detects the compression from the first bytes and returns the uncompressed stream.
-func decompress(r io.Reader) (io.Reader, func(), error) {
-	plain, done, err := openCompressed(r)
+func decompress(r io.Reader, window uint32) (io.Reader, func(), error) {
+	plain, done, err := openCompressed(r, window)
 	if err != nil {
 		return nil, done, err
 	}
@@ -57,7 +107,7 @@ func isMachine(start []byte) bool {
 	return bytes.HasPrefix(start, []byte("VMA\x00")) || bytes.HasPrefix(start, []byte("QFI\xfb"))
 }
 
-func openCompressed(r io.Reader) (io.Reader, func(), error) {
+func openCompressed(r io.Reader, window uint32) (io.Reader, func(), error) {
 	in := bufio.NewReaderSize(r, 256<<10)
 	nothing := func() {}
 	magic, err := in.Peek(265)
@@ -71,14 +121,14 @@ func openCompressed(r io.Reader) (io.Reader, func(), error) {
 		z, err := gzip.NewReader(in)
 		return z, nothing, err
 	case bytes.HasPrefix(magic, []byte{0xfd, '7', 'z', 'X', 'Z', 0}):
-		z, err := xz.NewReader(in)
-		return z, nothing, err
+		z, err := xz.NewReader(in, window)
+		return decoder{z}, nothing, decodeError(err)
 	case bytes.HasPrefix(magic, []byte{0x28, 0xb5, 0x2f, 0xfd}):
-		z, err := zstd.NewReader(in, zstd.WithDecoderMaxMemory(256<<20))
+		z, err := zstd.NewReader(in, zstd.WithDecoderMaxMemory(uint64(window)), zstd.WithDecoderConcurrency(1))
 		if err != nil {
 			return nil, nothing, err
 		}
-		return z, z.Close, nil
+		return decoder{z}, z.Close, nil
 	case len(magic) >= 262 && string(magic[257:262]) == "ustar", isMachine(magic):
 		return in, nothing, nil
 	case bytes.HasPrefix(magic, []byte("BZh")):

@@ -11,8 +11,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 
 	"github.com/klauspost/compress/zstd"
 	"golang.org/x/sys/unix"
@@ -24,12 +26,32 @@ var ErrDigest = errors.New("digest mismatch")
 // Import unpacks and prepares a tar archive and stores it under its digest. It detects the compression.
 // On error it leaves nothing behind. Importing an existing template changes nothing.
 func (s *Store) Import(ctx context.Context, r io.Reader, o ImportOptions) (Info, error) {
-	o.isNew = true
-	info, err := s.importArchive(ctx, r, "", o)
+	if info, err := s.Info(o.Digest); err == nil && s.Has(o.Digest) {
+		return info, checkArchive(contextReader{ctx, r}, info)
+	}
+	o.isNew = o.Digest == ""
+	info, err := s.importArchive(ctx, r, o.Digest, o)
 	if err != nil {
 		return Info{}, fmt.Errorf("failed to import template: %w", err)
 	}
 	return info, nil
+}
+
+// checkArchive returns ErrDigest unless r is the archive of a template. It writes nothing.
+func checkArchive(r io.Reader, of Info) error {
+	plain, closePlain, err := decompress(r, AgentWindow)
+	if err != nil {
+		return err
+	}
+	defer closePlain()
+	sum := sha256.New()
+	if _, err := io.Copy(sum, io.LimitReader(plain, of.Size+1)); err != nil {
+		return err
+	}
+	if formatDigest(sum) != of.Digest {
+		return ErrDigest
+	}
+	return nil
 }
 
 // Fetch imports an archive that must have the given digest, usually from another host's Archive. It returns ErrDigest
@@ -52,6 +74,7 @@ func (s *Store) Fetch(ctx context.Context, digest string, r io.Reader) (Info, er
 func (s *Store) importArchive(ctx context.Context, r io.Reader, want string, o ImportOptions) (info Info, err error) {
 	o.MaxBytes = cmp.Or(o.MaxBytes, DefaultMaxBytes)
 	o.MaxEntries = cmp.Or(o.MaxEntries, DefaultMaxEntries)
+	o.disk = &diskUse{limit: cmp.Or(o.MaxDisk, math.MaxInt64), used: cmp.Or(o.Written, new(atomic.Int64))}
 	tmp, err := os.MkdirTemp(s.dir, tempPrefix)
 	if err != nil {
 		return info, err
@@ -77,7 +100,7 @@ func (s *Store) importArchive(ctx context.Context, r io.Reader, want string, o I
 	if err := prepare(filepath.Join(tmp, treeDir), &info, o.Init); err != nil {
 		return info, err
 	}
-	if err := resetNewTimes(filepath.Join(tmp, treeDir), empty.ModTime()); err != nil {
+	if err := resetNewTimes(ctx, filepath.Join(tmp, treeDir), empty.ModTime()); err != nil {
 		return info, err
 	}
 	if err := pack(ctx, tmp, large); err != nil {
@@ -119,7 +142,7 @@ func refuseForeign(tree string) error {
 
 // copyArchive unpacks the archive into a directory and stores a compressed copy there, in one pass.
 func copyArchive(ctx context.Context, r io.Reader, tmp string, o ImportOptions, large *spool) (info Info, err error) {
-	plain, closePlain, err := decompress(contextReader{ctx, r})
+	plain, closePlain, err := decompress(contextReader{ctx, r}, AgentWindow)
 	if err != nil {
 		return info, err
 	}
@@ -129,11 +152,11 @@ func copyArchive(ctx context.Context, r io.Reader, tmp string, o ImportOptions, 
 		return info, err
 	}
 	defer func() { err = errors.Join(err, kept.Close()) }()
-	packed, err := zstd.NewWriter(kept, zstd.WithEncoderLevel(zstd.SpeedFastest))
+	packed, err := zstd.NewWriter(io.MultiWriter(o.disk, kept), zstd.WithEncoderLevel(zstd.SpeedFastest))
 	if err != nil {
 		return info, err
 	}
-	defer func() { err = errors.Join(err, packed.Close()) }()
+	defer func() { err = cmp.Or(err, packed.Close()) }()
 	sum := sha256.New()
 	tail := &tail{}
 	seen := &limitReader{r: plain, left: o.MaxBytes}

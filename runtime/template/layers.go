@@ -31,7 +31,11 @@ type layerUnpacker struct {
 	tree   *os.Root
 	own    map[string]bool // names in the current layer, including their parents
 	hidden map[string]bool // directories among those that have nothing of lower layers left
+	paths  int             // bytes; see maxPathBytes
 }
+
+// maxPathBytes limits the memory for the paths of an image. Only clients unpack images.
+const maxPathBytes = 512 << 20
 
 func newLayerUnpacker(tree string, limits ImportOptions, large *spool) (*layerUnpacker, error) {
 	u, err := newUnpacker(tree, limits, large)
@@ -103,8 +107,9 @@ func (l *layerUnpacker) claim(name string, dir bool) error {
 	if err := l.claim(path.Dir(name), true); err != nil {
 		return err
 	}
-	if err := l.keep(name); err != nil {
-		return err
+	if l.paths += len(name) + pathOverhead; l.paths > maxPathBytes {
+		return fmt.Errorf("the paths in the image need more than %d MiB of memory; leave some files out",
+			maxPathBytes>>20)
 	}
 	l.own[name] = true
 	kind, err := l.kind(name)
@@ -169,6 +174,11 @@ func (l *layerUnpacker) hide(name string, onlyBelow bool) error {
 
 // remove deletes a name recursively. Call it only if kind has found the name, which rules out links on the way.
 func (l *layerUnpacker) remove(name string) error {
+	parent, err := l.out.Enter(name) // the parent keeps its times
+	if err != nil {
+		return err
+	}
+	defer parent.Close()
 	return l.tree.RemoveAll(name)
 }
 

@@ -126,10 +126,25 @@ func openFile(ctx context.Context, file string, o OpenOptions) (io.ReadCloser, e
 	switch {
 	case o.FilesOnly:
 		return Subtree(ctx, file, ".", SkipVzdump), nil
-	case needsConverter(file):
+	case needsConverter(file), needsLargeWindow(file):
 		return openPlain(file)
 	}
 	return openStable(file)
+}
+
+// needsLargeWindow reports whether an agent would lack the memory to decompress the start of a file.
+func needsLargeWindow(file string) bool {
+	f, err := os.Open(file)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	plain, done, err := openCompressed(f, AgentWindow)
+	defer done()
+	if err == nil {
+		_, err = plain.Read(make([]byte, 1))
+	}
+	return errors.Is(err, errWindow)
 }
 
 var errBackupFile = errors.New("it is a backup file of vzcluster; restore it with 'vzcluster backup import FILE'")
@@ -213,7 +228,7 @@ func openPlain(file string) (io.ReadCloser, error) {
 			return nil, err
 		}
 	}
-	r, done, err := decompress(bufio.NewReader(from))
+	r, done, err := decompress(bufio.NewReader(from), clientWindow)
 	if err != nil {
 		from.Close()
 		return nil, err

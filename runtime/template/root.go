@@ -20,7 +20,7 @@ const originalsDir = "var/backups/vzcluster-import"
 // It prepares the tree like a template, but keeps the machine ID and the ssh host keys, and saves every file that it
 // replaces. The result has no digest. After an error, the directory is incomplete.
 func UnpackRoot(ctx context.Context, r io.Reader, dir string) (info Info, err error) {
-	plain, closePlain, err := decompress(contextReader{ctx, r})
+	plain, closePlain, err := decompress(contextReader{ctx, r}, AgentWindow)
 	if err != nil {
 		return info, err
 	}

@@ -26,7 +26,7 @@ func TarDir(ctx context.Context, dir string, w io.Writer) error { return tarDir(
 func tarDir(ctx context.Context, dir string, w io.Writer, large *spool) error {
 	out := tarfile.NewWriter(w)
 	read := stamps{}
-	in := fstree.Reader{Xattr: portable, LinkBytes: math.MaxInt}
+	in := fstree.Reader{Sorted: true, Xattr: portable, LinkBytes: math.MaxInt}
 	top, err := fstree.Open(dir, ".")
 	if err != nil {
 		return fmt.Errorf("failed to pack %s: %w", dir, err)

@@ -20,9 +20,6 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
 )
 
-// maxPathBytes limits the memory for the paths that an import keeps until its end. Each path counts with pathOverhead.
-const maxPathBytes, pathOverhead = 512 << 20, 96
-
 // unpacker writes the entries of an archive into a tree, within the limits of an import. It follows no symlink, neither
 // in the parents nor in the last element of a name.
 type unpacker struct {
@@ -33,7 +30,6 @@ type unpacker struct {
 	large   *spool // may be nil
 	bytes   int64  // of data; holes do not count
 	entries int
-	paths   int // bytes; see maxPathBytes
 	limits  ImportOptions
 }
 
@@ -119,11 +115,6 @@ func (u *unpacker) write(name string, h *tar.Header, r *tarfile.Reader) error {
 	if err := u.acls.record(name, h); err != nil {
 		return fmt.Errorf("entry %q: %w", h.Name, err)
 	}
-	if h.Typeflag == tar.TypeDir || u.acls.byName[name] != nil {
-		if err := u.keep(name); err != nil {
-			return err
-		}
-	}
 	h.AccessTime = time.Time{}
 	if !h.ModTime.After(epoch()) {
 		h.ModTime = epoch()
@@ -155,24 +146,13 @@ func (u *unpacker) madeParent(name string, dir *os.File) error {
 	if err := u.count(); err != nil {
 		return err
 	}
-	return dir.Chmod(0o755)
+	return cmp.Or(u.limits.disk.add(blockSize), dir.Chmod(0o755))
 }
 
 func (u *unpacker) count() error {
 	u.entries++
 	if u.entries > u.limits.MaxEntries {
 		return fmt.Errorf("the archive contains more than %d entries", u.limits.MaxEntries)
-	}
-	return nil
-}
-
-// keep accounts for a path that stays in memory.
-func (u *unpacker) keep(name string) error {
-	u.paths += len(name) + pathOverhead
-	if u.paths > maxPathBytes {
-		return fmt.Errorf("the archive has too many directories, or files with ACLs or in layers: "+
-			"their paths need more than %d MiB "+
-			"of memory; leave some out, and copy them later", maxPathBytes>>20)
 	}
 	return nil
 }
@@ -192,5 +172,11 @@ func (u *unpacker) check(h *tar.Header, size int64) (string, error) {
 			runtime.UIDs-1)
 	}
 	u.bytes += size
+	space := max(wholeBlocks(size), blockSize) + wholeBlocks(int64(tarfile.HeaderXattrs(h).Size()))
+	if err := u.limits.disk.add(space); err != nil {
+		return "", err
+	}
 	return strings.Clone(path.Clean(h.Name)), nil // a substring would keep the whole extended header in memory
 }
+
+func wholeBlocks(bytes int64) int64 { return (bytes + blockSize - 1) / blockSize * blockSize }

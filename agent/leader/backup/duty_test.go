@@ -169,7 +169,8 @@ func TestAWaitingPruneDoesNotDelayTheNextRun(t *testing.T) {
 
 func TestSlowBackupsDelayOnlyTheirOwnProject(t *testing.T) {
 	running := func(parent, project string, started int) *cluster.Operation {
-		return &cluster.Operation{Parent: parent, Started: minute(started), Backup: &cluster.BackupJob{Project: project}}
+		job := &cluster.BackupJob{Project: project}
+		return &cluster.Operation{Parent: parent, Started: minute(started), Backup: job}
 	}
 	own, other := running("", "acme", 0), running("", "other", 0)
 	for name, tc := range map[string]struct {
@@ -181,9 +182,12 @@ func TestSlowBackupsDelayOnlyTheirOwnProject(t *testing.T) {
 		"a slow item of the project":      {[]*cluster.Operation{running("run", "acme", 0)}, false},
 		"many backups of another project": {[]*cluster.Operation{other, other, other, other}, true},
 		"many backups of the project":     {[]*cluster.Operation{own, own, own}, false},
-		"many projects":                   {[]*cluster.Operation{other, running("", "b", 0), running("", "c", 0), running("", "d", 0)}, false},
+		"many projects": {
+			[]*cluster.Operation{other, running("", "b", 0), running("", "c", 0), running("", "d", 0)}, false,
+		},
 	} {
-		q := queue{parent: &cluster.Operation{ID: "run"}, now: minute(5), load: map[string][]*cluster.Operation{"": tc.load}}
+		q := queue{parent: &cluster.Operation{ID: "run"}, now: minute(5)}
+		q.load = map[string][]*cluster.Operation{"": tc.load}
 		if got := q.admits(&cluster.Container{Project: "acme"}); got != tc.want {
 			t.Errorf("%s: got %v", name, got)
 		}

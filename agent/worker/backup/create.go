@@ -115,7 +115,7 @@ func (rs *Repositories) capture(
 	}
 	capturer := &capture.Capturer{Disks: rs.Runtime.Disks, Images: rs.Runtime.Images, Freezer: rs.Runtime.Checkpointer}
 	if c.view, err = capturer.Take(ctx, request); err == nil {
-		err = rs.complete(ctx, c)
+		err = rs.complete(ctx, c, t != nil)
 	}
 	if err != nil {
 		return nil, errors.Join(err, c.close())
@@ -123,10 +123,10 @@ func (rs *Repositories) capture(
 	return c, nil
 }
 
-// complete adds the details, the template and the manifest to the disks.
-func (rs *Repositories) complete(ctx context.Context, c *captured) (err error) {
+// complete adds the details, the template and the manifest to the disks. Only a repository needs compact files.
+func (rs *Repositories) complete(ctx context.Context, c *captured, compact bool) (err error) {
 	m := &c.manifest
-	files := tree.Tree{Dir: c.dir}
+	files := tree.Tree{Dir: c.dir, Compact: compact}
 	if files.Template, err = rs.Runtime.TemplateRoot(m.Container.Digest); err != nil {
 		return err
 	}
@@ -136,9 +136,15 @@ func (rs *Repositories) complete(ctx context.Context, c *captured) (err error) {
 	}
 	for _, d := range m.Disks {
 		files.Disks = append(files.Disks, d.Dir)
+		if err := tree.Confine(filepath.Join(c.dir, d.Dir)); err != nil { // also makes the copy writable
+			return err
+		}
 	}
 	if c.inventory, err = files.Survey(ctx, volatile); err != nil {
 		return fmt.Errorf("failed to list the files: %w", err)
+	}
+	if c.inventory.Compacted {
+		m.Version = compactVersion
 	}
 	for i, d := range m.Disks {
 		m.Disks[i].Bytes = c.inventory.Needs[d.Dir].Bytes

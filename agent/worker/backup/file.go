@@ -3,13 +3,11 @@ package backup
 import (
 	"archive/tar"
 	"bufio"
+	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -21,6 +19,7 @@ import (
 	restic "github.com/vzcluster/vzcluster/runtime/files/restic"
 	"github.com/vzcluster/vzcluster/runtime/files/restic/tree"
 	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
+	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
 // A backup file is a tar archive in a single zstd frame with a checksum, so that a reader notices a missing end and any
@@ -70,7 +69,7 @@ func (g *gate) Write(p []byte) (int, error) {
 }
 
 func decompress(r io.Reader) (*zstd.Decoder, error) {
-	return zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(128<<20))
+	return zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(template.AgentWindow))
 }
 
 // file is a backup file that is being read.
@@ -79,6 +78,8 @@ type file struct {
 	plain        *zstd.Decoder
 	entries      *tarfile.Reader
 	disks        []disk
+	// admit returns the limits for the import of the template; see templates.Cache.AdmitRestore.
+	admit func(context.Context) (limits template.ImportOptions, done func(), err error)
 }
 
 // openFile starts to read a backup file. The caller must close its decoder.
@@ -87,7 +88,10 @@ func openFile(r io.Reader, rs *Repositories) (*file, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &file{repositories: rs, plain: plain, entries: tarfile.NewReader(plain)}, nil
+	unlimited := func(context.Context) (template.ImportOptions, func(), error) {
+		return template.ImportOptions{}, func() {}, nil
+	}
+	return &file{repositories: rs, plain: plain, entries: tarfile.NewReader(plain), admit: unlimited}, nil
 }
 
 // ReadManifest reads and checks the manifest at the start of a backup file. It may read beyond it.
@@ -150,48 +154,31 @@ func (f *file) template(ctx context.Context, m *manifest) (prepared []string, er
 		return nil, damaged(errors.New("it has no template"))
 	}
 
-	dir, err := f.repositories.newWorkDir()
+	// The archive is read even if the host has the template, because knowing the digest of another project's template
+	// must not give access to it.
+	limits, done, err := f.admit(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, removeWorkDir(dir)) }()
-	archive, err := os.Create(filepath.Join(dir, templateFile))
-	if err != nil {
-		return nil, err
-	}
-	defer archive.Close()
-	const overhead = 1 << 20 // compression hardly enlarges anything
-	if h.Size > m.Template.Size+m.Template.Size/64+overhead {
-		return nil, errDamagedManifest
-	}
-	if err = f.entries.Extract(archive); err == nil {
-		err = checkTemplate(m.Template, io.NewSectionReader(archive, 0, h.Size))
-	}
-	if err != nil {
+	defer done()
+	const overhead = 1 << 20
+	counted := cmp.Or(limits.MaxBytes, m.Template.Space())
+	most := counted + counted/4 + overhead // hosts differ a little
+	limits.Digest = m.Template.Digest
+	limits.MaxBytes = min(most, template.DefaultMaxBytes)
+	info, err := f.repositories.Templates.Import(ctx, f.entries.Data(), limits)
+	switch {
+	case errors.Is(err, template.ErrTooLarge):
+		return nil, cluster.Refuse(cluster.ErrQuota, "the template in the backup file is larger than its manifest "+
+			"or the disk quota allows (%s); free some of the quota, or export the container again", err)
+	case errors.Is(err, template.ErrDigest):
+		return nil, damaged(errors.New("its template does not have the digest that its manifest names"))
+	case err != nil:
 		return nil, damaged(err)
-	}
-	info, err := f.repositories.Templates.Fetch(ctx, m.Template.Digest, archive)
-	// hosts differ a little
-	if counted := m.Template.Space(); err == nil && info.Unpacked > counted+counted/4+overhead {
+	case info.Size != m.Template.Size || info.Unpacked > most:
 		return nil, errDamagedManifest
 	}
-	return info.Prepared, err
-}
-
-// checkTemplate compares an archive with the digest and the size in a manifest. That is needed even if the host has the
-// template, because knowing the digest of another project's template must not give access to it.
-func checkTemplate(t *cluster.Template, archive io.Reader) error {
-	plain, err := decompress(archive)
-	if err != nil {
-		return err
-	}
-	defer plain.Close()
-	sum := sha256.New()
-	n, err := io.Copy(sum, io.LimitReader(plain, t.Size+1))
-	if err != nil || n != t.Size || fmt.Sprintf("sha256:%x", sum.Sum(nil)) != t.Digest {
-		return errors.New("its template does not have the digest that its manifest names")
-	}
-	return nil
+	return info.Prepared, nil
 }
 
 func (*file) inflates() bool { return false }

@@ -23,6 +23,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
 	"github.com/vzcluster/vzcluster/runtime/rootfs/access"
 	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // Files writes a file or directory to w as a tar archive, as the container saw it: from its layer, its template or a
@@ -33,16 +34,18 @@ func (rs *Repositories) Files(ctx context.Context, t *cluster.BackupTarget, id, 
 	if !path.IsAbs(name) || strings.ContainsRune(name, 0) {
 		return cluster.Refuse(cluster.ErrInvalid, "%q is not an absolute path, such as /etc/hosts", name)
 	}
-	release, err := rs.downloads.take(ctx, transferWait)
+	from := stored{rs, t, id}
+	m, err := from.manifest(ctx)
+	if err != nil {
+		return err
+	}
+	release, err := rs.downloads.take(ctx, m.Backup.Project, transferWait)
 	if err != nil {
 		return err
 	}
 	defer release()
-	x := excerpt{from: stored{rs, t, id}}
-	if x.manifest, err = x.from.manifest(ctx); err == nil {
-		_, err = x.from.template(ctx, x.manifest)
-	}
-	if err == nil {
+	x := excerpt{from: from, manifest: m}
+	if _, err = from.template(ctx, m); err == nil {
 		x.template, err = rs.Runtime.TemplateRoot(x.manifest.Template.Digest)
 	}
 	if err != nil {
@@ -70,23 +73,37 @@ const maxDownloads = 2
 // the cluster's state and the containers are there too.
 func allowance(free, total int64) int64 { return (free - min(total/10, 2<<30)) / maxDownloads }
 
-// slots admits maxDownloads users at a time.
+// slots admits maxDownloads users at a time, and one of each project.
 type slots struct {
-	once  sync.Once
-	taken chan struct{}
+	mu       sync.Mutex
+	projects []string // of the users
 }
 
-func (s *slots) take(ctx context.Context, wait time.Duration) (release func(), err error) {
-	s.once.Do(func() { s.taken = make(chan struct{}, maxDownloads) })
-	select {
-	case s.taken <- struct{}{}:
-		return func() { <-s.taken }, nil
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	case <-time.After(wait):
-		return nil, cluster.Refuse(cluster.ErrConflict,
-			"%d other restores of single files are in progress; try again when one has finished", maxDownloads)
+func (s *slots) take(ctx context.Context, project string, patience time.Duration) (release func(), err error) {
+	for deadline := time.Now().Add(patience); !s.tryToTake(project); {
+		if time.Now().After(deadline) {
+			return nil, cluster.Refuse(cluster.ErrConflict,
+				"other restores of single files are in progress; try again when they have finished")
+		}
+		if err := wait.Sleep(ctx, 100*time.Millisecond); err != nil {
+			return nil, err
+		}
 	}
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.projects = slices.DeleteFunc(s.projects, func(p string) bool { return p == project })
+	}, nil
+}
+
+func (s *slots) tryToTake(project string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	free := len(s.projects) < maxDownloads && !slices.Contains(s.projects, project)
+	if free {
+		s.projects = append(s.projects, project)
+	}
+	return free
 }
 
 // excerpt is the part of a backup that shows one path of its container.

@@ -23,13 +23,13 @@ func TestDeadlineDoesNotWaitForAHungTarget(t *testing.T) {
 
 func TestDownloadsAreLimited(t *testing.T) {
 	var s slots
-	for range maxDownloads {
-		release, err := s.take(t.Context(), time.Hour)
-		must(t, err)
-		defer release()
-	}
-	if _, err := s.take(t.Context(), time.Millisecond); !errors.Is(err, cluster.ErrConflict) {
-		t.Errorf("one more gives %v", err)
+	for _, step := range []struct {
+		project string
+		want    error
+	}{{"a", nil}, {"a", cluster.ErrConflict}, {"b", nil}, {"c", cluster.ErrConflict}} {
+		if _, err := s.take(t.Context(), step.project, 0); !errors.Is(err, step.want) {
+			t.Errorf("project %s gets %v", step.project, err)
+		}
 	}
 	if got := allowance(1<<30, 100<<30); got > 0 {
 		t.Errorf("a nearly full disk spares %d bytes", got)

@@ -17,6 +17,9 @@ const (
 	templateFile = "template.tar.zst"
 )
 
+// compactVersion is the first version of formatversion.Backup that has the compact form of sparse files.
+const compactVersion = 2
+
 // manifest is the content of manifestFile.
 type manifest struct {
 	cluster.Manifest

@@ -183,7 +183,7 @@ func (rs *Repositories) planDisks(m *manifest, spec runtime.Spec, volumes map[st
 
 // fill creates the images, writes the files into them, and unmounts them.
 func (rs *Repositories) fill(ctx context.Context, from source, m *manifest, disks []newDisk, p *progress) (err error) {
-	files := tree.Tree{Policy: &tarfile.Policy{}}
+	files := tree.Tree{Policy: &tarfile.Policy{}, Uploaded: !from.inflates()}
 	if files.Template, err = rs.Runtime.TemplateRoot(m.Template.Digest); err != nil {
 		return err
 	}
@@ -193,7 +193,7 @@ func (rs *Repositories) fill(ctx context.Context, from source, m *manifest, disk
 	defer func() { err = errors.Join(err, removeWorkDir(files.Dir)) }()
 	// What a backup writes outside of its disks ends up in this file system.
 	if err := unix.Mount("tmpfs", files.Dir, "tmpfs", 0,
-		fmt.Sprint("mode=700,nr_inodes=1k,size=", tree.MaxDetails)); err != nil {
+		fmt.Sprint("mode=700,nr_inodes=1k,size=", tree.MaxStoredDetails)); err != nil {
 		return os.NewSyscallError("mount", err)
 	}
 	if err := tree.Confine(files.Dir); err != nil {

@@ -19,6 +19,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/files/restic/tree"
 	"github.com/vzcluster/vzcluster/runtime/rootfs/access"
+	"github.com/vzcluster/vzcluster/runtime/template/templatetest"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -278,7 +279,14 @@ func TestBadFilesAreRefused(t *testing.T) {
 		"ends in a file":        {good[:len(good)*3/4], "truncated"},
 		"without its last byte": {good[:len(good)-1], "truncated"},
 		"one bit changed":       {flipped, "damaged"},
-		"another template":      {rewrite(t, good, replace(templateFile, "")), "digest"},
+		"another template":      {rewrite(t, good, replace(templateFile, string(templatetest.Tiny()))), "digest"},
+		"too many extents": {
+			rewrite(t, good, replace(tree.Details, `{"extents": [`+strings.Repeat("{},", 700_000)+`{}]}`)),
+			"too many holes",
+		},
+		"large details": {
+			rewrite(t, good, replace(tree.Details, strings.Repeat("{}\n", 14<<20))), "exceed the limit",
+		},
 		"a path out of a disk":  {rewrite(t, good, nil, entry("layer/../../file")), "not a file of the container"},
 		"a path through a link": {rewrite(t, good, nil, entry("layer/upper/out/file")), "symbolic links"},
 		"a detail through a link": {
@@ -325,5 +333,39 @@ func TestFailedExportIsNoValidFile(t *testing.T) {
 	if err := c.container(102, c.manifest).importFile(out.Bytes()); err == nil ||
 		!strings.Contains(err.Error(), "truncated") {
 		t.Errorf("its import returned %v", err)
+	}
+}
+
+// Without the compact form, restic would read these files for hours.
+func TestHolesCostNoTime(t *testing.T) {
+	t.Parallel()
+	c := newHost(t).newContainer()
+	c.sh(`head -c 9000 /dev/urandom >random; mkdir a b; truncate -s 1T only-hole
+		for i in 1 5 1000 1003 90000 200000000; do dd if=random of=a/huge bs=4k seek=$i conv=notrunc status=none; done
+		fallocate -o 1G -l 128k a/huge; fallocate -n -o 900G -l 64k a/huge; ln a/huge b/link; cp a/huge srv/data/tail
+		truncate -s 1099511627777 srv/data/tail opt/a1; chmod 4755 a/huge; setcap cap_net_raw+ep a/huge`)
+	target := c.newTarget()
+	want := c.view("/")
+	id, _ := c.backUp(target)
+	if m, err := c.Manifest(t.Context(), target, id); err != nil || m.Version != compactVersion {
+		t.Errorf("an earlier version would misread the backup: %+v, %v", m, err)
+	}
+	exported := c.export()
+	fromRepository, fromFile := c.container(102, c.manifest), c.container(103, c.manifest)
+	must(t, fromRepository.restoreFrom(stored{c.Repositories, target, id}))
+	must(t, fromFile.importFile(exported))
+	for _, restored := range []*container{fromRepository, fromFile} {
+		restored.mount()
+		compare(t, want, restored.view("/"))
+	}
+
+	var archive bytes.Buffer
+	must(t, c.Files(t.Context(), target, id, "/b/link", &archive))
+	root, err := access.Open(c.root, c.spec.UIDBase)
+	must(t, err)
+	defer root.Close()
+	must(t, root.Unpack("/", &archive, runtime.UnpackOptions{}))
+	if got, want := c.contents(c.root+"/link"), c.contents(c.root+"/a/huge"); got != want {
+		t.Errorf("the second name alone has %s, want %s", got, want)
 	}
 }

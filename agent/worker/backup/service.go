@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
+	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
 // Service runs the backups and restores of this host's containers. All exported fields must be set.
@@ -217,6 +218,9 @@ func (s *Service) restore(ctx context.Context, op *cluster.Operation, c *cluster
 				return err
 			}
 			defer f.plain.Close()
+			f.admit = func(ctx context.Context) (template.ImportOptions, func(), error) {
+				return s.Templates.AdmitRestore(ctx, c)
+			}
 			return s.Repositories.restore(ctx, f, spec, volumes, &j.progress)
 		})
 	} else if err = s.awaitTurn(ctx, op, j); err == nil {

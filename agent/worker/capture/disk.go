@@ -13,6 +13,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/files/fstree"
 	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
 )
 
@@ -85,6 +86,9 @@ func (d *disk) knownBlocks() (blocks runtime.Extents) {
 		if f.stat.Blocks == 0 || !d.known.has(f.path, &f.stat) || d.needed[fileID{d.mountPoint, f.stat.Ino}] {
 			return nil
 		}
+		if len(blocks) >= blockcopy.MaxFileBlocks {
+			return nil
+		}
 		open, err := f.open()
 		if err != nil {
 			return nil
@@ -100,16 +104,16 @@ func (d *disk) knownBlocks() (blocks runtime.Extents) {
 }
 
 // changedSince returns the inode numbers of the live files that changed after a time.
-func (d *disk) changedSince(t time.Time) (map[uint64]bool, error) {
+func (d *disk) changedSince(t time.Time) (fstree.IDSet, error) {
 	root, err := d.openLive()
 	if err != nil {
 		return nil, err
 	}
 	defer root.Close()
-	changed := map[uint64]bool{}
+	changed := fstree.IDSet{}
 	_ = d.walk(root, true, func(f file) error { // a layer that was never started has no files
 		if f.changedSince(t) {
-			changed[f.stat.Ino] = true
+			changed.Add(fstree.InodeID(f.stat.Ino))
 		}
 		return nil
 	})
@@ -119,7 +123,7 @@ func (d *disk) changedSince(t time.Time) (map[uint64]bool, error) {
 // finish examines the copy that is mounted on dir. It returns errIncomplete if a file that is not known lacks contents.
 // It gives a new ctime to the files that changed after at.settled, and adds those that may lack contents to absent.
 func (d *disk) finish(ctx context.Context, dir string, at instant, absent map[inode]bool) (err error) {
-	var changed map[uint64]bool
+	var changed fstree.IDSet
 	if !at.flushed { // fdatasync writes the contents of a file without its ctime, so the copy may have an old one
 		if changed, err = d.changedSince(at.settled); err != nil {
 			return err
@@ -151,23 +155,23 @@ func (d *disk) finish(ctx context.Context, dir string, at instant, absent map[in
 		return err
 	}
 	visit := func(f file) error {
-		if f.changedSince(at.settled) || changed[f.stat.Ino] {
+		if f.changedSince(at.settled) || changed.Has(fstree.InodeID(f.stat.Ino)) {
 			if err := f.renewCtime(); err != nil {
 				return err
 			}
 		}
 		return errors.Join(check(f), ctx.Err())
 	}
-	linked := map[uint64]bool{}
+	linked := fstree.IDSet{}
 	err = d.walk(root, false, func(f file) error {
 		if f.stat.Nlink > 1 {
-			linked[f.stat.Ino] = true
+			linked.Add(fstree.InodeID(f.stat.Ino))
 		}
 		return visit(f)
 	})
 	if _, noIndex := os.Lstat(filepath.Join(dir, indexDir)); err == nil && d.top == upperDir && noIndex == nil {
 		err = walk(root, indexDir, d.mountPoint, false, func(f file) error {
-			if linked[f.stat.Ino] {
+			if linked.Has(fstree.InodeID(f.stat.Ino)) {
 				return nil
 			}
 			return visit(f)

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/files/fstree"
 )
 
 // File is the version of a regular file. Two versions with equal fields have the same contents.
@@ -20,13 +22,25 @@ type File struct {
 	Modified, Changed time.Time // mtime and ctime
 }
 
-// Files is a set of versions. It stores hashes, so that millions of files fit into memory.
+// Files is a set of versions. It stores hashes, to save memory.
 type Files map[[16]byte]struct{}
 
-// Add adds a version.
-func (s Files) Add(f File) { s[f.hash()] = struct{}{} }
+// maxFiles bounds the memory of a set. Further files only take time, because they are copied.
+const maxFiles = 200_000
+
+// Add adds a version, unless the set is full. It fills the second half of the set only with large files.
+func (s Files) Add(f File) {
+	const large = 1 << 20
+	worthwhile := f.Size >= large || len(s) < maxFiles/2
+	if worthwhile && len(s) < maxFiles {
+		s[f.hash()] = struct{}{}
+	}
+}
 
 func (s Files) has(name string, st *unix.Stat_t) bool {
+	if fstree.MostlyHoles(st) { // a backup moves its contents within the copy
+		return false
+	}
 	_, found := s[File{name, st.Ino, st.Size, time.Unix(st.Mtim.Unix()), time.Unix(st.Ctim.Unix())}.hash()]
 	return found
 }
@@ -91,7 +105,7 @@ func walk(parent *os.File, name, at string, live bool, visit func(file) error) e
 	}
 	defer dir.Close()
 	for {
-		names, err := dir.Readdirnames(1024)
+		names, err := dir.Readdirnames(16) // each level of a deep tree keeps them
 		if errors.Is(err, io.EOF) {
 			return nil
 		} else if err != nil {

@@ -18,6 +18,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/singleflight"
@@ -48,7 +49,7 @@ type Cache struct {
 	Owners    ownership.Store
 	Turns     *pace.Queue
 
-	mu       sync.RWMutex // read-locked while a template is imported, fetched or sent; locked to delete templates
+	mu       sync.RWMutex // read-locked while a template is registered, fetched or sent; locked to delete templates
 	fetching singleflight.Group
 	uploads  sync.Map // of *projectUploads, by project
 	building sync.Map // the latest message of each running build, by recipe
@@ -58,7 +59,8 @@ type Cache struct {
 // Handlers returns the handlers of the routes that tc serves.
 func (tc *Cache) Handlers() rpc.Handlers {
 	return rpc.Handlers{
-		api.RouteTemplatePut:    rpc.JSON(tc.handleImport),
+		api.RouteTemplatePut:    rpc.LimitStalls(rpc.StallTimeout, rpc.JSON(tc.handleImport)),
+		api.RoutePeerUpload:     tc.handleTurn,
 		api.RouteTemplateBuild:  rpc.JSON(tc.handleBuild),
 		api.RouteRecipes:        rpc.JSON(tc.handleRecipes),
 		api.RoutePeerBlob:       tc.handleBlob,
@@ -124,23 +126,36 @@ func (tc *Cache) handleImport(r *http.Request) (any, error) {
 
 // importAs imports the request's body and commits it as t, which it completes.
 func (tc *Cache) importAs(r *http.Request, t *cluster.Template) error {
-	tc.mu.RLock()
-	defer tc.mu.RUnlock()
-	o := template.ImportOptions{MaxBytes: allowance(tc.Store.State(), t)}
-	if o.MaxBytes > 0 { // a file or directory takes a block, however little of the archive it takes
-		o.MaxEntries = int(min(o.MaxBytes/4096+1024, template.DefaultMaxEntries))
-	}
+	allowed := allowance(tc.Store.State(), t)
+	o := template.ImportOptions{MaxBytes: allowed, MaxDisk: allowed, Written: new(atomic.Int64)}
 	if init := r.URL.Query().Get("init"); init != "" {
 		o.Init = strings.Fields(init)
 	}
-	info, err := tc.Local.Import(r.Context(), r.Body, o)
+	ctx, cancel := context.WithCancelCause(r.Context())
+	var watcher sync.WaitGroup
+	watcher.Go(func() {
+		tc.watchQuota(ctx, *t, o.Written, func() {
+			cancel(template.ErrTooLarge)
+			rpc.InterruptRead(r)
+		})
+	})
+	info, err := tc.Local.Import(ctx, r.Body, o)
+	cancel(nil)
+	watcher.Wait()
 	switch {
+	case err != nil && errors.Is(context.Cause(ctx), template.ErrTooLarge):
+		return errBeyondQuota(tc.Store.State(), t, o.Written.Load())
 	case errors.Is(err, template.ErrTooLarge) && o.MaxBytes > 0:
 		return errBeyondQuota(tc.Store.State(), t, o.MaxBytes)
 	case runtime.IsDiskFull(err):
 		return api.Errorf(api.CodeFailed, "", "failed to store template %q: %s", t.Name, runtime.Explain(err, tc.Host))
 	case err != nil:
 		return api.Errorf(api.CodeUsage, "", "cannot import template %q: %v", t.Name, err)
+	}
+	tc.mu.RLock() // not earlier, or an upload that never ends would keep all unused templates on this host
+	defer tc.mu.RUnlock()
+	if !tc.Local.Has(info.Digest) {
+		return api.Errorf(api.CodeConflict, "upload it again", "template %q was deleted during its import", t.Name)
 	}
 	t.Digest = info.Digest
 	t.Size = info.Size

@@ -20,7 +20,7 @@ func (tc *Cache) handleCollect(r *http.Request, req api.CollectRequest) (any, er
 	return tc.collect(r.Context(), time.Duration(req.OlderMS)*time.Millisecond, req.DryRun)
 }
 
-// collect deletes the unused templates of this host. The lock excludes imports, fetches and Use. A container that
+// collect deletes the unused templates of this host. The lock excludes registrations, fetches and Use. A container that
 // called Use earlier is already in the replicated state, where RemoveTemplateCopy sees it.
 func (tc *Cache) collect(ctx context.Context, older time.Duration, dry bool) ([]api.TemplateCopy, error) {
 	if !tc.mu.TryLock() {

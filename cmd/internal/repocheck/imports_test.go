@@ -306,13 +306,13 @@ func rules() []rule {
 		{
 			"agent/worker/backup", append(shared, "agent/worker/...", "agent/ownership", "runtime/files/restic/...",
 				"runtime/disk/blockcopy", "runtime/rootfs/access", "runtime/disk/loop", "runtime/files/tarfile",
-				"runtime/rootfs/nested"),
+				"runtime/rootfs/nested", "runtime/template"),
 			"it reaches the leader only through the store, and works on files itself",
 		},
 		{
 			"agent/worker/...", append(shared, "agent/worker/...", "agent/hooks", "agent/spec", "agent/ownership",
 				"scheduler/load", "migrate/...", "runtime/template", "runtime/disk/blockcopy", "runtime/files/rootdir",
-				"runtime/disk/standby", "runtime/rootfs/nested", "runtime/checkpoint"),
+				"runtime/disk/standby", "runtime/rootfs/nested", "runtime/checkpoint", "runtime/files/fstree"),
 			"a worker reaches the leader only through the store and peers, and its host only through interfaces",
 		},
 		{

@@ -31,12 +31,16 @@ type fiemapRequest struct {
 	extents             [256]fiemapExtent
 }
 
+// MaxFileBlocks is the most extents that FileBlocks returns.
+const MaxFileBlocks = 1 << 18
+
 // FileBlocks returns where the contents of a regular file lie on its device, including preallocated blocks. Complete
 // is false if some contents may lie elsewhere, for example because they have not been written to the device yet.
 func FileBlocks(f *os.File) (blocks runtime.Extents, complete bool) {
 	complete = true
 	err := eachExtent(f, func(e fiemapExtent) {
-		if e.flags&^(fiemapLast|fiemapUnwritten) != 0 { // any other flag means that the position is not exact
+		exact := e.flags&^(fiemapLast|fiemapUnwritten) == 0
+		if !exact || len(blocks) == MaxFileBlocks {
 			complete = false
 			return
 		}

@@ -18,7 +18,7 @@ func Copy(ctx context.Context, from, to *os.File) error {
 		return err
 	}
 	defer top.Close()
-	r := Reader{Live: true, Xattr: Copyable, LinkBytes: 32 << 20}
+	r := Reader{Live: true, Xattr: Copyable, LinkBytes: MaxLinkBytes}
 	w := Writer{Root: Confined{to, NoLinks}}
 	err = r.Read(ctx, top, func(e *Entry, h *tar.Header) error {
 		if whiteout := e.Type() == tar.TypeChar && e.Rdev == 0; e.IsDevice() && !whiteout {

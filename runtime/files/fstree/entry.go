@@ -34,6 +34,25 @@ type Entry struct {
 // ID identifies a file, whichever of its names it was opened by.
 type ID struct{ device, inode uint64 }
 
+// IDSet is a set of files. It takes a few bits for each, because the inode numbers of a tree are close together.
+type IDSet map[ID]uint64
+
+// Add adds a file, and reports whether the set had it already.
+func (s IDSet) Add(id ID) (had bool) {
+	had = s.Has(id)
+	s[ID{id.device, id.inode / 64}] |= 1 << (id.inode % 64)
+	return had
+}
+
+// Has reports whether the set has a file.
+func (s IDSet) Has(id ID) bool { return s[ID{id.device, id.inode / 64}]&(1<<(id.inode%64)) != 0 }
+
+// InodeID returns the ID of an inode in a set that holds the files of one file system only.
+func InodeID(number uint64) ID { return ID{inode: number} }
+
+// MostlyHoles reports whether a regular file is far larger than the space that it takes.
+func MostlyHoles(st *unix.Stat_t) bool { return st.Size > 4*st.Blocks*512+256<<10 }
+
 // ErrNotRegular is returned by Entry.Open for a directory, link or special file.
 var ErrNotRegular = errors.New("not a regular file")
 
@@ -115,6 +134,9 @@ func (e *Entry) status() *tar.Header {
 	return h
 }
 
+// maxXattrs bounds the memory for the extended attributes of one file, in bytes.
+const maxXattrs = 4 << 20
+
 // Xattrs returns the ACLs of the file, and the other extended attributes that keep selects. A nil keep selects none.
 func (e *Entry) Xattrs(keep func(xattr string) bool) (tarfile.Xattrs, error) {
 	names := []string{tarfile.AccessACLXattr, tarfile.DefaultACLXattr}
@@ -131,8 +153,13 @@ func (e *Entry) Xattrs(keep func(xattr string) bool) (tarfile.Xattrs, error) {
 		})
 	}
 	x := tarfile.Xattrs{}
+	bytes := 0
 	for _, name := range names {
 		value, err := sized(func(b []byte) (int, error) { return e.getxattr(name, b) })
+		if bytes += len(value); bytes > maxXattrs {
+			return nil, fmt.Errorf("%.200q has more than %d MiB of extended attributes; remove some",
+				e.Name, maxXattrs>>20)
+		}
 		if err == nil {
 			x[name] = value
 		} else if !absent(err) {

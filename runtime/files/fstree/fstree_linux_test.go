@@ -148,3 +148,30 @@ func TestTooManyAttributesAreNoFullDisk(t *testing.T) {
 		t.Errorf("a value beyond the kernel's limit: %v", err)
 	}
 }
+
+func TestWalkHoldsOnlyAPartOfALargeDirectory(t *testing.T) {
+	dir := t.TempDir()
+	const count = 10_000
+	if err := os.WriteFile(dir+"/file", nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for i := range count {
+		if err := os.Link(dir+"/file", fmt.Sprintf("%s/%0250d", dir, i)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	top, err := Open(dir, ".")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer top.Close()
+	var r Reader
+	visited, held := 0, 0
+	err = r.Walk(t.Context(), top, func(*Entry) error {
+		visited, held = visited+1, max(held, r.listed)
+		return nil
+	})
+	if err != nil || visited != count+2 || held > maxListed+batch*300 {
+		t.Errorf("it visited %d entries and held %d bytes: %v", visited, held, err)
+	}
+}

@@ -25,19 +25,25 @@ var (
 )
 
 // ErrTooManyLinks means that the hard links of a tree need more than Reader.LinkBytes.
-var ErrTooManyLinks = errors.New("the directory has too many hard links")
+var ErrTooManyLinks = errors.New("there are too many hard links to keep in memory; copy the files in parts")
+
+// MaxLinkBytes is the Reader.LinkBytes of an agent.
+const MaxLinkBytes = 16 << 20
 
 const (
-	maxPath = 4096 // bytes of a name in a tree; it also bounds the number of open directories
-	batch   = 256  // names that are read at once from a live directory
+	maxPath   = 4096    // bytes of a name in a tree; it also bounds the number of open directories
+	batch     = 16      // names that are read at once
+	maxListed = 2 << 20 // bytes of the names that are sorted, in all open directories
 )
 
 // Reader reads trees. It follows no symbolic link. The zero value reads in the order of the names, keeps ACLs but no
-// other extended attributes, and treats each hard link as a file of its own.
+// other extended attributes, and treats each hard link as a file of its own. It sorts a large directory only in parts.
 type Reader struct {
 	// Live is for a tree that a container may change meanwhile. Files that disappear are omitted. The order is that of
 	// the file system, so that memory does not grow with a directory.
 	Live bool
+	// Sorted sorts each directory as a whole, whatever memory that takes.
+	Sorted bool
 	// Xattr selects the extended attributes to keep besides ACLs.
 	Xattr func(name string) bool
 	// LinkBytes is the memory for the names of files that have several. Hard links are kept unless it is 0.
@@ -45,6 +51,7 @@ type Reader struct {
 
 	first  map[ID]string
 	linked int // bytes
+	listed int // bytes
 }
 
 // Walk calls visit for top and everything below it, each directory before its entries. It closes those entries when
@@ -66,7 +73,10 @@ func (r *Reader) Walk(ctx context.Context, top *Entry, visit func(*Entry) error)
 		return r.unlessGone(err)
 	}
 	defer dir.Close()
+	above := r.listed
+	defer func() { r.listed = above }()
 	for {
+		r.listed = above
 		names, err := r.names(dir)
 		if err != nil || len(names) == 0 {
 			return r.unlessGone(err)
@@ -87,17 +97,22 @@ func (r *Reader) Walk(ctx context.Context, top *Entry, visit func(*Entry) error)
 }
 
 // names returns the next names in a directory, and none at its end.
-func (r *Reader) names(dir *os.File) ([]string, error) {
-	if !r.Live {
-		names, err := dir.Readdirnames(-1)
-		slices.Sort(names)
-		return names, err
+func (r *Reader) names(dir *os.File) (names []string, err error) {
+	const overhead = 32
+	for more := true; more && err == nil; {
+		var next []string
+		next, err = dir.Readdirnames(batch)
+		for _, name := range next {
+			r.listed += overhead + len(name)
+		}
+		names = append(names, next...)
+		more = !r.Live && (r.Sorted || r.listed < maxListed)
 	}
-	names, err := dir.Readdirnames(batch)
-	if err == io.EOF {
-		err = nil
+	if err != nil && err != io.EOF {
+		return nil, err
 	}
-	return names, err
+	slices.Sort(names)
+	return names, nil
 }
 
 func (r *Reader) unlessGone(err error) error {

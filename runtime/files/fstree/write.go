@@ -30,7 +30,7 @@ const (
 	// Fresh writes a tree from a Reader. A name that exists is an error, and so is a missing parent.
 	Fresh Mode = iota
 	// Overwrite writes any archive into a tree that nobody uses yet. A later entry replaces an earlier one, unless that
-	// is a directory. Entries may have any order, so the Writer keeps the name of every directory until Finish.
+	// is a directory. Entries may have any order.
 	Overwrite
 	// Merge writes into a tree that is in use. Each file is replaced atomically. A directory of the archive accepts a
 	// symbolic link to a directory in its place, and keeps the extended attributes that it has.
@@ -76,10 +76,7 @@ func (w *Writer) Write(h *tar.Header, content func(*os.File) error) error {
 	if name == "." && h.Typeflag != tar.TypeDir {
 		return errors.New("the archive's root is not a directory")
 	}
-	if err := w.leave(name); err != nil {
-		return err
-	}
-	parent, err := w.OpenDir(path.Dir(name))
+	parent, err := w.Enter(name)
 	if err != nil {
 		return err
 	}
@@ -106,6 +103,35 @@ func (w *Writer) Write(h *tar.Header, content func(*os.File) error) error {
 	return w.create(parent, base, h, content)
 }
 
+// Enter opens the parent of a clean name that is about to be created or removed.
+func (w *Writer) Enter(name string) (*os.File, error) {
+	if err := w.leave(name); err != nil {
+		return nil, err
+	}
+	parent, err := w.OpenDir(path.Dir(name))
+	if err != nil {
+		return nil, err
+	}
+	if err := w.keepTimes(path.Dir(name), parent); err != nil {
+		return nil, errors.Join(err, parent.Close())
+	}
+	return parent, nil
+}
+
+// keepTimes makes a directory get its present times back when it is left, if an archive returns to it.
+func (w *Writer) keepTimes(name string, dir *os.File) error {
+	isFilling := len(w.filling) > 0 && w.filling[len(w.filling)-1].name == name
+	if w.Mode != Overwrite || isFilling {
+		return nil
+	}
+	var st unix.Stat_t
+	if err := unix.Fstat(fd(dir), &st); err != nil {
+		return pathError("stat", name, err)
+	}
+	w.filling = append(w.filling, dirTimes{strings.Clone(name), time.Unix(st.Atim.Unix()), time.Unix(st.Mtim.Unix())})
+	return nil
+}
+
 // OpenDir opens a directory for use with the *at system calls. Unless the mode is Fresh, it creates missing ones.
 func (w *Writer) OpenDir(name string) (*os.File, error) {
 	dir, err := w.Root.OpenFile(name, dirFlags, 0)
@@ -117,6 +143,9 @@ func (w *Writer) OpenDir(name string) (*os.File, error) {
 		return nil, err
 	}
 	defer parent.Close()
+	if err := w.keepTimes(path.Dir(name), parent); err != nil {
+		return nil, err
+	}
 	if err := unix.Mkdirat(fd(parent), path.Base(name), 0o755); err == unix.EEXIST {
 		return w.Root.OpenFile(name, dirFlags, 0)
 	} else if err != nil {
@@ -247,10 +276,10 @@ func (w *Writer) Finish() error { return w.leave("") }
 // leave sets the times of the directories that the next entry shows to be complete. Each of their entries changed them.
 func (w *Writer) leave(next string) error {
 	n := len(w.filling)
-	if next == "" {
+	if next == "" || next == "." {
 		n = 0
 	}
-	for n > 0 && w.Mode != Overwrite && !contains(w.filling[n-1].name, next) {
+	for n > 0 && !contains(w.filling[n-1].name, next) {
 		n--
 	}
 	for _, d := range w.filling[n:] {
@@ -258,8 +287,7 @@ func (w *Writer) leave(next string) error {
 		if err == nil {
 			err = errors.Join((&Entry{file: dir}).SetTimes(d.access, d.modification), dir.Close())
 		}
-		removedByCaller := err != nil && w.Mode == Overwrite && NotThere(err)
-		if err != nil && !removedByCaller {
+		if err != nil {
 			return fmt.Errorf("failed to set the times of %q: %w", d.name, err)
 		}
 	}

@@ -35,6 +35,7 @@ const (
 type Policy struct {
 	losses  map[string]*loss // by description
 	devices map[string]bool  // the entries that were dropped
+	bytes   int              // of devices
 }
 
 // loss counts the files that have lost the same thing.
@@ -47,7 +48,7 @@ type loss struct {
 const (
 	maxLosses   = 8
 	maxExamples = 3
-	maxDevices  = 32 << 10
+	maxDevices  = 4 << 20 // bytes of paths
 )
 
 // Admit reports whether an entry may be written, and removes the attributes that it may not have from its header. File
@@ -66,7 +67,9 @@ func (p *Policy) Admit(to Destination, file string, h *tar.Header) bool {
 		if p.devices == nil {
 			p.devices = map[string]bool{}
 		}
-		if len(p.devices) < maxDevices && len(entry) <= maxPath {
+		const overhead = 64
+		if p.bytes < maxDevices && len(entry) <= maxPath {
+			p.bytes += overhead + len(entry)
 			p.devices[strings.Clone(entry)] = true
 		}
 		return false

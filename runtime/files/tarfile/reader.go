@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	maxHeaders = 64 << 20 // bytes of PAX records and long names of one entry, sparse maps included
-	pageSize   = 4096     // the smallest hole on common file systems
+	maxHeaders = 4 << 20 // bytes of PAX records and long names of one entry, sparse maps included
+	pageSize   = 4096    // the smallest hole on common file systems
 	bufferSize = 256 << 10
 )
 
@@ -118,7 +118,7 @@ func (r *Reader) readHeaders(sparse *sparseMap) ([]byte, error) {
 			return nil, err
 		}
 		if size > budget-blockSize {
-			return nil, tar.ErrFieldTooLong
+			return nil, fmt.Errorf("the headers of an entry exceed %d MiB: %w", maxHeaders>>20, tar.ErrFieldTooLong)
 		}
 		budget -= size + blockSize
 		body := make([]byte, size+padding(size))
@@ -178,6 +178,9 @@ func (r *Reader) Bytes(limit int64) ([]byte, error) {
 	}
 	return data, nil
 }
+
+// Data returns the stored bytes of the current entry, without its holes.
+func (r *Reader) Data() io.Reader { return &r.content }
 
 // Extract writes the current entry into the empty file f and leaves its holes unallocated.
 func (r *Reader) Extract(f *os.File) error {

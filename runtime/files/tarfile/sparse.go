@@ -12,7 +12,7 @@ import (
 )
 
 // maxExtents bounds the memory for the map of one sparse file.
-const maxExtents = 1 << 22
+const maxExtents = 1 << 18
 
 var errTooManyExtents = fmt.Errorf("a sparse file has more than %d holes", maxExtents)
 

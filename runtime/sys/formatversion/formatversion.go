@@ -37,7 +37,7 @@ type Kind struct {
 // The kinds of stored data.
 var (
 	State      = Kind{newest: 1}                        // a snapshot of the replicated state
-	Backup     = Kind{newest: 1}                        // of a container or a cluster, in a repository or a file
+	Backup     = Kind{newest: 2}                        // of a container or a cluster, in a repository or a file
 	Manifest   = Kind{newest: 1}                        // a document for 'vzcluster apply'
 	DataDir    = Kind{newest: 1, file: "format"}        // data_dir, and its directory of containers
 	RunDir     = Kind{newest: 1, file: "format"}        // run_dir

@@ -2,6 +2,7 @@ package tree
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"slices"
 
@@ -12,7 +13,10 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/files/fstree"
 )
 
-const blockSize = 4096
+const (
+	blockSize  = 4096
+	maxExtents = 200_000 // of one file; it bounds the memory of a backup
+)
 
 // extent is an allocated range of a file, in bytes.
 type extent struct {
@@ -41,11 +45,20 @@ func extentsOf(e *fstree.Entry) ([]extent, error) {
 	err = blockcopy.EachAllocated(f, func(at runtime.Extent, unwritten bool) {
 		if n := len(all); n > 0 && all[n-1].End == at.Start && all[n-1].Unwritten == unwritten {
 			all[n-1].End = at.End
-		} else {
+		} else if n <= maxExtents {
 			all = append(all, extent{at.Start, at.End, unwritten})
 		}
 	})
+	if len(all) > maxExtents {
+		_, shown := place(e.Name)
+		return nil, fmt.Errorf("%.200q has more than %d holes; fill some, or split the file", shown, maxExtents)
+	}
 	return all, pathError("fiemap", e.Name, err)
+}
+
+// written returns the extents that are not only preallocated.
+func written(extents []extent) []extent {
+	return slices.DeleteFunc(slices.Clone(extents), func(x extent) bool { return x.Unwritten })
 }
 
 // gaps calls do with each range below size that none of the sorted extents covers.
@@ -61,8 +74,12 @@ func gaps(extents []extent, size int64, do func(start, end int64)) {
 
 // overshoot returns how many bytes of a file's holes restic may allocate in a restore. It writes the zeros at the end
 // of a chunk, and preallocates a file unless a whole chunk of 512 KiB is zero.
-func overshoot(extents []extent, size int64) (n int64) {
-	gaps(extents, size, func(start, end int64) { n += min(end-start, 1<<20+blockSize) })
+func overshoot(extents []extent, size int64, isCompact bool) (n int64) {
+	gaps(extents, size, func(start, end int64) {
+		if !isCompact || end-start < minCut {
+			n += min(end-start, 1<<20+blockSize)
+		}
+	})
 	return n
 }
 
@@ -85,9 +102,9 @@ func setExtents(e *fstree.Entry, want []extent) error {
 				unix.Fallocate(int(f.Fd()), mode|unix.FALLOC_FL_KEEP_SIZE, start, end-start))
 		}
 	}
-	written := slices.DeleteFunc(slices.Clone(want), func(x extent) bool { return x.Unwritten })
 	if e.Size > 0 {
-		gaps(written, dense(e.Size)[0].End, func(start, end int64) { allocate(unix.FALLOC_FL_PUNCH_HOLE, start, end) })
+		gaps(written(want), dense(e.Size)[0].End,
+			func(start, end int64) { allocate(unix.FALLOC_FL_PUNCH_HOLE, start, end) })
 	}
 	for _, x := range want {
 		if x.Unwritten {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime/files/fstree"
 	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 )
 
 // templateLink is a name of a template file that the container has changed through another of its hard links. The upper
@@ -28,8 +29,10 @@ const handleOffset = 21
 
 // templateLinks returns the names that only the overlay's index connects with their files. Renamed has the directories
 // of Upper that were renamed, by their paths in the template.
-func (t Tree) templateLinks(ctx context.Context, renamed map[string]string) (links []templateLink, err error) {
-	changed, err := t.indexedLinks()
+func (t Tree) templateLinks(
+	ctx context.Context, renamed map[string]string, kept *budget.Budget,
+) (links []templateLink, err error) {
+	changed, err := t.indexedLinks(kept)
 	if err != nil || len(changed) == 0 {
 		return nil, err
 	}
@@ -46,6 +49,7 @@ func (t Tree) templateLinks(ctx context.Context, renamed map[string]string) (lin
 		if file := changed[string(h)]; file != nil {
 			if name := t.currentName(e.Name, renamed); name != "" {
 				links = append(links, templateLink{name, file})
+				return keep(kept, name)
 			}
 		}
 		return err
@@ -55,30 +59,27 @@ func (t Tree) templateLinks(ctx context.Context, renamed map[string]string) (lin
 
 // indexedLinks returns the files in the index that have names outside of the upper directory, by the handle of the
 // template file that each replaces.
-func (t Tree) indexedLinks() (map[string]*fstree.Entry, error) {
-	entries, err := os.ReadDir(t.path(Index))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
+func (t Tree) indexedLinks(kept *budget.Budget) (map[string]*fstree.Entry, error) {
+	if errors.Is(t.find(Index), fs.ErrNotExist) {
+		return nil, nil
 	}
 	files := map[string]*fstree.Entry{}
-	for _, d := range entries {
+	return files, t.eachEntry(Index, func(d fs.DirEntry) error {
 		reference, err := hex.DecodeString(d.Name())
 		if err != nil || len(reference) <= handleOffset || d.IsDir() {
-			continue
+			return nil
 		}
-		err = t.with(path.Join(Index, d.Name()), func(e *fstree.Entry) error {
+		return t.with(path.Join(Index, d.Name()), func(e *fstree.Entry) error {
 			// "U-1" says that the container sees all links of the file, except the one in the index.
 			whiteout := e.Type() == tar.TypeChar && e.Rdev == 0
 			if !whiteout && t.overlayXattr(e.Name, tarfile.OverlayPrefix+"nlink") != "U-1" {
 				files[string(reference[handleOffset:])] = e
+				const entrySize = 400
+				return kept.Spend("the changed hard links of the template", entrySize)
 			}
 			return nil
 		})
-		if err != nil {
-			return nil, err
-		}
-	}
-	return files, nil
+	})
 }
 
 func handle(file string) ([]byte, error) {

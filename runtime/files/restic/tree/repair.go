@@ -3,6 +3,7 @@ package tree
 import (
 	"archive/tar"
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -25,12 +26,12 @@ import (
 // references to inode numbers, unknown files next to the container's, and what the policy drops. If only a part of the
 // tree was copied, selected reports which paths that part has; otherwise it is nil.
 func (t Tree) Repair(ctx context.Context, selected func(path string) bool) error {
-	r := repairer{Tree: t, sparse: map[fstree.ID]bool{}}
+	r := repairer{Tree: t, sparse: fstree.IDSet{}}
 	err := t.readDetails(func(d detail) error {
 		if selected != nil && !selected(string(d.Path)) {
 			return nil
 		}
-		err := r.apply(d)
+		err := r.apply(ctx, d)
 		notRestored := selected != nil && errors.Is(err, fs.ErrNotExist)
 		if err != nil && !notRestored {
 			return err
@@ -63,12 +64,23 @@ func (t Tree) LinkTargets(selected func(path string) bool) (targets []string, er
 
 func (t Tree) readDetails(each func(detail) error) error {
 	f, err := os.OpenFile(t.path(Details), unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
+	if errors.Is(err, fs.ErrNotExist) {
+		f, err = os.OpenFile(t.path(largeDetails), unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
+	}
 	if err != nil {
 		return err
 	}
 	defer f.Close()
 	lines := bufio.NewScanner(f)
-	for lines.Buffer(nil, maxDetail); lines.Scan(); {
+	lines.Buffer(nil, maxStoredDetail)
+	if t.Uploaded {
+		lines.Buffer(nil, maxDetail)
+	}
+	for lines.Scan() {
+		// An extent has up to three values. It takes 24 bytes of memory, however short its text is.
+		if t.Uploaded && bytes.Count(lines.Bytes(), []byte(",")) > 3*maxExtents {
+			return fmt.Errorf("failed to read %s: a file has too many holes or attributes", Details)
+		}
 		var d detail
 		if err := json.Unmarshal(lines.Bytes(), &d); err != nil {
 			return fmt.Errorf("failed to read %s: %w", Details, err)
@@ -82,14 +94,14 @@ func (t Tree) readDetails(each func(detail) error) error {
 
 type repairer struct {
 	Tree
-	sparse map[fstree.ID]bool // the files whose extents Details lists
+	sparse fstree.IDSet // the files whose extents Details lists
 }
 
 func (t Tree) holds(file name) bool {
 	return slices.ContainsFunc(t.Disks, func(disk string) bool { return isBelow(string(file), disk) })
 }
 
-func (r *repairer) apply(d detail) error {
+func (r *repairer) apply(ctx context.Context, d detail) error {
 	if !r.holds(d.Path) && isBelow(string(d.Path), Volumes) { // the copy leaves out that volume
 		return nil
 	}
@@ -118,8 +130,13 @@ func (r *repairer) apply(d detail) error {
 	}
 	return r.with(file, func(e *fstree.Entry) (err error) {
 		if d.Extents != nil && e.Type() == tar.TypeReg {
-			r.sparse[e.ID()] = true
-			err = setExtents(e, d.Extents)
+			r.sparse.Add(e.ID())
+			if d.Size > 0 {
+				err = expand(ctx, e, d.Extents, d.Size)
+			}
+			if err == nil {
+				err = setExtents(e, d.Extents)
+			}
 		}
 		if err != nil || d.Attributes == nil {
 			return err
@@ -156,9 +173,7 @@ func (r *repairer) cleanDisk(ctx context.Context, disk string) error {
 		files = Upper
 		marks = nil
 	}
-	entries, err := os.ReadDir(r.path(disk))
-	for i := 0; err == nil && i < len(entries); i++ {
-		d := entries[i]
+	err := r.eachEntry(disk, func(d fs.DirEntry) (err error) {
 		at := path.Join(disk, d.Name())
 		switch {
 		case at == files && d.IsDir():
@@ -171,7 +186,8 @@ func (r *repairer) cleanDisk(ctx context.Context, disk string) error {
 		default:
 			err = os.RemoveAll(r.path(at))
 		}
-	}
+		return err
+	})
 	if err != nil {
 		return err
 	}
@@ -180,15 +196,13 @@ func (r *repairer) cleanDisk(ctx context.Context, disk string) error {
 
 // cleanNested leaves only data directories in Nested, and cleans their files.
 func (r *repairer) cleanNested(ctx context.Context) error {
-	entries, err := os.ReadDir(r.path(Nested))
-	for i := 0; err == nil && i < len(entries); i++ {
-		d := nested.Dir(entries[i].Name())
-		if entries[i].IsDir() && slices.Contains(nested.Dirs(), d) {
-			err = walk(ctx, r.Dir, d.In(Nested), nil, r.clean)
-		} else {
-			err = os.RemoveAll(r.path(d.In(Nested)))
+	err := r.eachEntry(Nested, func(entry fs.DirEntry) error {
+		d := nested.Dir(entry.Name())
+		if entry.IsDir() && slices.Contains(nested.Dirs(), d) {
+			return walk(ctx, r.Dir, d.In(Nested), nil, r.clean)
 		}
-	}
+		return os.RemoveAll(r.path(d.In(Nested)))
+	})
 	if err != nil {
 		return err
 	}
@@ -205,7 +219,7 @@ func (r *repairer) clean(e *fstree.Entry) error {
 	if err != nil || e.Type() != tar.TypeReg {
 		return err
 	}
-	if e.Size > 0 && !r.sparse[e.ID()] { // restic turns zeros into holes
+	if e.Size > 0 && !r.sparse.Has(e.ID()) { // restic turns zeros into holes
 		err = setExtents(e, dense(e.Size))
 	}
 	// An id beyond the container's range can stand for the host's root.

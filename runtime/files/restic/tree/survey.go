@@ -15,15 +15,17 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/files/fstree"
 	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 )
 
 // Inventory lists what a copy of a tree must contain. Its paths are relative to the tree.
 type Inventory struct {
-	Paths   []string // to copy with everything below them; Details is one of them
-	Emptied []string // directories among those that are copied without their contents
-	Omitted []string // regular files among those that are not copied
-	Files   int64    // the number of names of regular files
-	Bytes   int64    // the space that the files take
+	Paths     []string // to copy with everything below them; Details is one of them
+	Emptied   []string // directories among those that are copied without their contents
+	Omitted   []string // regular files among those that are not copied
+	Files     int64    // the number of names of regular files
+	Bytes     int64    // the space that the files take
+	Compacted bool     // Survey has given a file the compact form
 	// Needs is the most space that a restore takes on each disk before Repair, by mount point.
 	Needs map[string]runtime.Space
 }
@@ -39,6 +41,7 @@ func (t Tree) Survey(ctx context.Context, volatile []string) (Inventory, error) 
 	out := bufio.NewWriter(f)
 	s := surveyor{
 		Tree: t, out: out, first: map[fstree.ID]string{}, renamed: map[string]string{}, large: map[string]int{},
+		seen: fstree.IDSet{}, compacted: fstree.IDSet{}, kept: budget.Of(fstree.MaxLinkBytes, 0),
 		found: Inventory{Paths: []string{Details}, Files: 1, Needs: map[string]runtime.Space{}},
 	}
 	for _, dir := range volatile {
@@ -59,13 +62,16 @@ func (t Tree) Survey(ctx context.Context, volatile []string) (Inventory, error) 
 
 type surveyor struct {
 	Tree
-	disk    string
-	out     *bufio.Writer
-	written int                  // bytes
-	first   map[fstree.ID]string // the first name of each file that has several
-	renamed map[string]string    // the directories that were renamed, by their paths in the template
-	large   map[string]int       // bytes of large extended attributes, by directory
-	found   Inventory
+	disk      string
+	out       *bufio.Writer
+	written   int                  // bytes
+	first     map[fstree.ID]string // the first name of each file that has several, if Details may need it
+	seen      fstree.IDSet         // the files that have several names
+	compacted fstree.IDSet
+	kept      *budget.Budget    // for the paths in memory
+	renamed   map[string]string // the directories that were renamed, by their paths in the template
+	large     map[string]int    // bytes of large extended attributes, by directory
+	found     Inventory
 }
 
 func (s *surveyor) layer(ctx context.Context) error {
@@ -75,7 +81,7 @@ func (s *surveyor) layer(ctx context.Context) error {
 	if err := s.add(ctx, Nested); err != nil {
 		return err
 	}
-	links, err := s.templateLinks(ctx, s.renamed)
+	links, err := s.templateLinks(ctx, s.renamed, s.kept)
 	for _, l := range links {
 		if err == nil && s.first[l.file.ID()] == "" { // the container has deleted the names that it had changed
 			err = s.add(ctx, l.file.Name)
@@ -100,10 +106,10 @@ func (s *surveyor) add(ctx context.Context, top string) error {
 		return nil
 	}
 	s.found.Paths = append(s.found.Paths, top)
-	return walk(ctx, s.Dir, top, s.found.Emptied, s.visit)
+	return walk(ctx, s.Dir, top, s.found.Emptied, func(e *fstree.Entry) error { return s.visit(ctx, e) })
 }
 
-func (s *surveyor) visit(e *fstree.Entry) error {
+func (s *surveyor) visit(ctx context.Context, e *fstree.Entry) error {
 	regular := e.Type() == tar.TypeReg
 	d := detail{Path: name(e.Name)}
 	if regular && e.Name == bootLog {
@@ -113,29 +119,32 @@ func (s *surveyor) visit(e *fstree.Entry) error {
 	if regular {
 		s.found.Files++
 	}
-	if first := s.first[e.ID()]; first != "" {
-		if regular {
-			return nil
-		}
-		s.need(e.Blocks * 512) // restic restores it as a file of its own
-		d.LinkTo = name(first)
-		return s.record(d)
+	linked := e.Type() != tar.TypeDir && e.Nlink > 1 || isBelow(e.Name, Index)
+	if linked && s.seen.Add(e.ID()) {
+		return s.laterName(e)
 	}
-	hardLinked := e.Type() != tar.TypeDir && e.Nlink > 1
-	if hardLinked || isBelow(e.Name, Index) {
+	compacts := s.Compact && regular && fstree.MostlyHoles(&e.Stat_t)
+	if linked && (!regular || compacts || s.copiedUp(e)) {
 		s.first[e.ID()] = e.Name
+		if err := keep(s.kept, e.Name); err != nil {
+			return err
+		}
 	}
 	a, err := attributesOf(e)
 	if err != nil {
 		return err
 	}
 	if _, is := a.Xattrs[tarfile.RedirectXattr]; is && isBelow(e.Name, Upper) {
-		s.renamed[s.inTemplate(e.Name)] = e.Name
+		original := s.inTemplate(e.Name)
+		s.renamed[original] = e.Name
+		if err := keep(s.kept, original+e.Name); err != nil {
+			return err
+		}
 	}
 	if err := s.countXattrs(e.Name, a.Xattrs.plain().Size()); err != nil {
 		return err
 	}
-	if !a.survivesCopy() {
+	if compacts || !a.survivesCopy() {
 		d.Attributes = a
 	}
 	var excess int64
@@ -147,7 +156,15 @@ func (s *surveyor) visit(e *fstree.Entry) error {
 		}
 		if !slices.Equal(extents, dense(e.Size)) {
 			d.Extents = extents
-			excess = overshoot(extents, e.Size)
+			excess = overshoot(extents, e.Size, compacts)
+		}
+	}
+	if compacts {
+		d.Size = e.Size
+		s.compacted.Add(e.ID())
+		s.found.Compacted = true
+		if err := compact(ctx, e, d.Extents); err != nil {
+			return err
 		}
 	}
 	s.found.Bytes += e.Blocks * 512
@@ -158,6 +175,28 @@ func (s *surveyor) visit(e *fstree.Entry) error {
 	return s.record(d)
 }
 
+// copiedUp reports whether a file replaces one of the template, so that the overlay's index may have it.
+func (s *surveyor) copiedUp(e *fstree.Entry) bool {
+	return isBelow(e.Name, Index) || s.overlayXattr(e.Name, tarfile.OverlayPrefix+"origin") != ""
+}
+
+// laterName surveys a further name of a file. restic keeps the hard links of regular files. Those of a compact one
+// are recorded anyway, because a restore of some files must find the detail of its first name.
+func (s *surveyor) laterName(e *fstree.Entry) error {
+	if e.Type() != tar.TypeReg {
+		s.need(e.Blocks * 512) // restic restores it as a file of its own
+	} else if !s.compacted.Has(e.ID()) {
+		return nil
+	}
+	return s.record(detail{Path: name(e.Name), LinkTo: name(s.first[e.ID()])})
+}
+
+// keep charges a path that stays in memory until the survey ends.
+func keep(b *budget.Budget, path string) error {
+	const overhead = 80
+	return b.Spend("the paths of hard links, renamed directories and large attributes", overhead+len(path))
+}
+
 // countXattrs bounds the memory of restic, which holds the attributes of a whole directory. The disk's limit does not,
 // because ext4 stores equal large values once.
 func (s *surveyor) countXattrs(file string, bytes int) error {
@@ -166,6 +205,11 @@ func (s *surveyor) countXattrs(file string, bytes int) error {
 		return nil
 	}
 	dir := path.Dir(file)
+	if s.large[dir] == 0 {
+		if err := keep(s.kept, dir); err != nil {
+			return err
+		}
+	}
 	if s.large[dir] += bytes; s.large[dir] > most {
 		_, shown := place(dir)
 		return fmt.Errorf("the files in %.200q have more than %d MiB of extended attributes; "+
@@ -178,7 +222,7 @@ func (s *surveyor) countXattrs(file string, bytes int) error {
 // record fails rather than write what could not be restored.
 func (s *surveyor) record(d detail) error {
 	line, err := json.Marshal(d)
-	if s.written += len(line) + 1; len(line) >= maxDetail || s.written > MaxDetails {
+	if s.written += len(line) + 1; len(line) >= maxDetail || s.written > maxDetails {
 		return fmt.Errorf("there are too many holes and special files to record, at %.200q; delete some", d.Path)
 	}
 	if err == nil {

@@ -4,7 +4,6 @@ import (
 	"archive/tar"
 	"context"
 	"fmt"
-	"math"
 	"os"
 	"path"
 	"slices"
@@ -28,7 +27,7 @@ type Packer struct {
 
 // Pack writes a path below dir with everything in it. The entries are named relative to dir.
 func (p *Packer) Pack(ctx context.Context, dir, file string) error {
-	p.files.LinkBytes = math.MaxInt
+	p.files.LinkBytes = fstree.MaxLinkBytes
 	p.files.Xattr = func(xattr string) bool { return ofContainer(xattr) && !unusualName(name(xattr)) }
 	return Tree{Dir: dir}.with(file, func(top *fstree.Entry) error { return p.files.Read(ctx, top, p.pack) })
 }
@@ -74,6 +73,9 @@ func (u *Unpacker) Unpack(h *tar.Header, content *tarfile.Reader) error {
 	}
 	if to, shown := place(file); !u.tree.Policy.Admit(to, shown, h) {
 		return nil
+	}
+	if file == Details && h.Size > maxDetail {
+		h.Name = largeDetails
 	}
 	if path.Dir(file) == Index {
 		if err := os.MkdirAll(u.tree.path(Index), 0o700); err != nil {

@@ -15,6 +15,7 @@ import (
 	"context"
 	"fmt"
 	"io/fs"
+	"os"
 	"path"
 	"path/filepath"
 	"slices"
@@ -24,6 +25,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/files/fstree"
+	"github.com/vzcluster/vzcluster/runtime/files/rootdir"
 	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
 	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
 )
@@ -39,11 +41,17 @@ const (
 	Details = "details.jsonl"
 )
 
-// Limits of Details in bytes, which bound the memory that a restore needs.
+// Limits of Details and of each of its lines, in bytes. They bound the memory that a restore needs.
 const (
-	MaxDetails = 512 << 20
-	maxDetail  = 64 << 20
+	maxDetails = 48 << 20
+	maxDetail  = 12 << 20
+	// A backup of an earlier version may have more.
+	MaxStoredDetails = 512 << 20
+	maxStoredDetail  = 64 << 20
 )
+
+// largeDetails is where an Unpacker writes Details beyond maxDetail, so that they count against the limit of the layer.
+const largeDetails = Layer + "/" + Details
 
 // bootLog holds the output of init or of the application. A boot creates it anew. Its size counts all bytes ever
 // written, and restic would read the holes that have replaced them.
@@ -59,6 +67,10 @@ type Tree struct {
 	Template string   // the root directory of the container's template
 	// Policy decides which devices and attributes a copy keeps, and records the others. Unpacker and Repair need it.
 	Policy *tarfile.Policy
+	// Compact lets Survey change the files that are mostly holes into a form that only Repair reverses.
+	Compact bool
+	// Uploaded says that anybody may have written the copy, so that Repair accepts only what Survey writes now.
+	Uploaded bool
 }
 
 func (t Tree) path(name string) string { return filepath.Join(t.Dir, name) }
@@ -112,6 +124,7 @@ type detail struct {
 	Path       name        `json:"path"`
 	LinkTo     name        `json:"link_to,omitempty"`    // Path is another name of this file
 	Extents    []extent    `json:"extents,omitzero"`     // the rest of the file is holes; absent: it has none
+	Size       int64       `json:"size,omitempty"`       // of the original, if the file has the compact form
 	Attributes *attributes `json:"attributes,omitempty"` // of a socket, or of a file whose attributes a copy changes
 }
 
@@ -128,6 +141,24 @@ func (t Tree) with(name string, do func(*fstree.Entry) error) error {
 	}
 	defer e.Close()
 	return do(e)
+}
+
+// eachEntry calls do for the entries of a directory in the tree, until it fails.
+func (t Tree) eachEntry(dir string, do func(fs.DirEntry) error) error {
+	root, err := os.OpenRoot(t.path(dir))
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	for entry, err := range rootdir.Entries(root, ".") {
+		if err == nil {
+			err = do(entry)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // maxName leaves a part of PATH_MAX for the directory that a tree is restored into.

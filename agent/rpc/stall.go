@@ -1,0 +1,42 @@
+package rpc
+
+import (
+	"io"
+	"net/http"
+	"time"
+)
+
+// StallTimeout is how long a transfer that others wait for may be without progress.
+const StallTimeout = 10 * time.Minute
+
+// LimitStalls returns a handler in which a read of the request's body fails after a timeout.
+func LimitStalls(timeout time.Duration, next http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		limited := *r
+		limited.Body = timedBody{r.Body, r, http.NewResponseController(w), timeout}
+		next(w, &limited)
+	}
+}
+
+// InterruptRead makes a blocked read of a request's body fail, in a handler of LimitStalls.
+func InterruptRead(r *http.Request) {
+	if b, ok := r.Body.(timedBody); ok {
+		_ = b.control.SetReadDeadline(time.Now())
+	}
+}
+
+type timedBody struct {
+	io.ReadCloser
+	request *http.Request
+	control *http.ResponseController
+	timeout time.Duration
+}
+
+func (b timedBody) Read(p []byte) (int, error) {
+	_ = b.control.SetReadDeadline(time.Now().Add(b.timeout)) // without deadlines, only the client can end a stall
+	defer b.control.SetReadDeadline(time.Time{})
+	if err := b.request.Context().Err(); err != nil { // the deadline has replaced that of a revocation
+		return 0, err
+	}
+	return b.ReadCloser.Read(p)
+}

@@ -40,7 +40,14 @@ func (c *Criu) damagedSoon(before []int, pids func() ([]int, error)) bool {
 
 // Infected implements runtime.Checkpointer.
 func (*Criu) Infected(pids []int) bool {
-	return slices.ContainsFunc(pids, func(pid int) bool { return strings.Contains(proc.Read(pid, "maps"), parasite) })
+	for _, pid := range pids {
+		for m := range proc.Mappings(pid) {
+			if strings.Contains(m.Name, parasite) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // repairSockets takes TCP sockets out of the TCP_REPAIR mode in which an interrupted dump left them. In that mode

@@ -1,6 +1,8 @@
 package proc
 
 import (
+	"io"
+	"iter"
 	"strconv"
 	"strings"
 )
@@ -35,6 +37,18 @@ func ParseMapping(line string) (m Mapping, ok bool) {
 		return Mapping{}, false
 	}
 	return m, true
+}
+
+// Mappings yields the mappings of a process without keeping them. It ends early where ReadLayoutsWithin fails.
+func Mappings(pid int) iter.Seq[Mapping] {
+	return func(yield func(Mapping) bool) {
+		_ = Lines(Path(pid, "maps"), func(line []byte) error {
+			if m, ok := ParseMapping(string(line)); ok && !yield(m) {
+				return io.EOF
+			}
+			return nil
+		})
+	}
 }
 
 // Readable reports whether the mapping has PROT_READ.

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -106,8 +105,8 @@ func (c *checker) checkAIO(t *task) error {
 // writableMemory returns a function that reports whether the process can write to an address.
 func (t *task) writableMemory() func(address uint64) bool {
 	var all []taskinfo.Range
-	for line := range strings.Lines(proc.Read(t.pid, "maps")) {
-		if m, _ := proc.ParseMapping(line); m.Readable() && m.Writable() {
+	for m := range proc.Mappings(t.pid) {
+		if m.Readable() && m.Writable() {
 			all = append(all, taskinfo.Range{Start: m.Start, End: m.End})
 		}
 	}

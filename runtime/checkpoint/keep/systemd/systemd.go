@@ -15,6 +15,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"os"
 	"slices"
@@ -117,7 +118,7 @@ func findDaemons(pids []int) (found []daemon) {
 			continue
 		}
 		if pidfds := pidfdsOf(pid); len(pidfds) > 0 {
-			found = append(found, daemon{pid, pidfds, anonymousAreas(proc.Read(pid, "maps"))})
+			found = append(found, daemon{pid, pidfds, anonymousAreas(proc.Mappings(pid))})
 		}
 	}
 	return found
@@ -216,9 +217,8 @@ type area struct {
 
 // anonymousAreas returns the heaps and stacks in /proc/PID/maps. It joins neighbours, because a heap that has grown
 // since a restore consists of several mappings.
-func anonymousAreas(table string) (areas []area) {
-	for line := range strings.Lines(table) {
-		m, _ := proc.ParseMapping(line)
+func anonymousAreas(mappings iter.Seq[proc.Mapping]) (areas []area) {
+	for m := range mappings {
 		isAnonymous := m.Inode == "0" && !m.Shared()
 		if !isAnonymous || !m.Writable() {
 			continue

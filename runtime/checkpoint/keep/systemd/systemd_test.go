@@ -70,8 +70,11 @@ func TestIDsAreClearedAcrossChunksAndMappings(t *testing.T) {
 	must(err)
 	defer file.Close()
 	start := uint64(uintptr(unsafe.Pointer(&memory[0])))
-	for _, a := range anonymousAreas(fmt.Sprintf("%x-%x rw-p 0 00:00 0\n%[2]x-%x rw-p 0 00:00 0 [heap]\n",
-		start, start+2*chunkSize, start+4*chunkSize)) {
+	halves := []proc.Mapping{
+		{Start: start, End: start + 2*chunkSize, Permissions: "rw-p", Inode: "0"},
+		{Start: start + 2*chunkSize, End: start + 4*chunkSize, Permissions: "rw-p", Inode: "0", Name: "[heap]"},
+	}
+	for _, a := range anonymousAreas(slices.Values(halves)) {
 		must((&search{forget: true}).inArea(file, a, pidfdsOf(pid)))
 	}
 	for _, at := range offsets {

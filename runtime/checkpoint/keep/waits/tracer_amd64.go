@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strings"
 	"time"
 	"unsafe"
 
@@ -80,17 +79,12 @@ func quietestThread(pid int) thread {
 
 // syscallInstruction returns the address of a syscall instruction in the vDSO, so that no code has to be changed.
 func syscallInstruction(pid int) (uint64, error) {
-	maps, err := proc.ReadText(proc.Path(pid, "maps"))
-	if err != nil {
-		return 0, err
-	}
 	mem, err := os.Open(proc.Path(pid, "mem"))
 	if err != nil {
 		return 0, err
 	}
 	defer mem.Close()
-	for line := range strings.Lines(maps) {
-		m, _ := proc.ParseMapping(line)
+	for m := range proc.Mappings(pid) {
 		if m.Name != "[vdso]" || m.Permissions != "r-xp" {
 			continue
 		}

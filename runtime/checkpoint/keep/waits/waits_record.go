@@ -133,12 +133,10 @@ func inWrapper(pid int, ip uint64) bool {
 	}, func(code string) bool { return bytes.HasPrefix(next, []byte(code)) }) {
 		return true
 	}
-	for line := range strings.Lines(proc.Read(pid, "maps")) {
-		has := func(name string) bool { return strings.Contains(line, name) }
-		if has("/libc.so") || has("/libc-2") || has("/ld-musl") {
-			if m, _ := proc.ParseMapping(line); m.Start <= ip && ip < m.End {
-				return true
-			}
+	for m := range proc.Mappings(pid) {
+		if m.Start <= ip && ip < m.End {
+			has := func(name string) bool { return strings.Contains(m.Name, name) }
+			return has("/libc.so") || has("/libc-2") || has("/ld-musl")
 		}
 	}
 	return false

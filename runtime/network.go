@@ -2,6 +2,7 @@ package runtime
 
 import (
 	"context"
+	"io"
 	"net/netip"
 	"os"
 	"slices"
@@ -264,6 +265,8 @@ type NetworkTransfer interface {
 	// while the container runs. SaveState returns the rest of the state.
 	Settings(pid int) ([]byte, error)
 	SaveState(id, pid int, nics []NIC) (NetworkState, error)
+	// SaveFirewall writes the nftables, iptables, ipsets and conntrack entries, which SaveState omits.
+	SaveFirewall(pid int, to io.Writer) error
 	// Immovable lists the objects that RestoreState cannot recreate, such as "the interface vx0 (vxlan)".
 	Immovable(id, pid int) ([]string, error)
 	// KernelNeeds returns the optional features of the kernel without which RestoreState fails, such as "WireGuard".
@@ -274,8 +277,8 @@ type NetworkTransfer interface {
 	// RestoreIsolated gives the namespace of process pid copies of the NICs of a running container, which lead nowhere,
 	// and applies the whole state. The NICs exist until the returned file is closed. It may be set after an error too.
 	RestoreIsolated(id, pid int, nics []NIC, own NetworkState) (*os.File, error)
-	// RestoreFirewall is like RestoreState for NetworkState.Firewall, which RestoreState ignores.
-	RestoreFirewall(id, pid int, saved []byte, whole bool) error
+	// RestoreFirewall is like RestoreState for what SaveFirewall has written.
+	RestoreFirewall(id, pid int, saved io.Reader, whole bool) error
 	// Hold starts to buffer the TCP SYNs for NICs whose ports are about to be closed.
 	Hold(nics []NIC) (BufferedPackets, error)
 	// Replay delivers buffered frames to a container whose ports are open.
@@ -289,7 +292,6 @@ type NetworkTransfer interface {
 type NetworkState struct {
 	Settings []byte // sysctls
 	Layout   []byte // interfaces, addresses, routing and anchors
-	Firewall []byte // nftables, iptables, ipsets and conntrack entries
 }
 
 // BufferedPackets is a bounded buffer of the frames that arrive for a container during its downtime.

@@ -12,9 +12,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -93,7 +95,11 @@ func (r *Reader) Round(ctx context.Context, pids []int, visit Visit) error {
 // find returns the processes that exist, and forgets all others.
 func (r *Reader) find(pids []int) (all []*running, err error) {
 	found := map[Space]*running{}
-	layouts := proc.ReadLayouts(pids)
+	room := budget.Of(budget.Memory, 0)
+	layouts := proc.ReadLayoutsWithin(room, pids)
+	if err := room.Err(); err != nil {
+		return nil, err
+	}
 	for _, pid := range pids {
 		inside, size, err := readStatus(pid)
 		p := &running{pid: pid, space: ProcessSpace(inside)}
@@ -112,7 +118,9 @@ func (r *Reader) find(pids []int) (all []*running, err error) {
 		}
 		p.size = size
 		p.regions = regionsOf(layouts[pid])
-		if !r.skipsUnused && p.isSparse() {
+		tooMany := room.Spend("the regions", cap(p.regions)*int(unsafe.Sizeof(region{}))) != nil
+		tooSparse := !r.skipsUnused && p.isSparse()
+		if tooMany || tooSparse {
 			p.leaveToDump()
 		}
 		found[p.space] = p
@@ -139,11 +147,11 @@ func (p *running) isSparse() bool {
 	return length > max(small, uint64(p.size))
 }
 
-// leaveToDump makes the round ignore the private memory of a process.
+// leaveToDump makes the round ignore a process.
 func (p *running) leaveToDump() {
 	p.stopTracking()
 	p.size = 0
-	p.regions = slices.DeleteFunc(p.regions, func(r region) bool { return !r.shared })
+	p.regions = nil
 }
 
 func (p *running) tracked() bool { return p != nil && p.tracker != nil }
@@ -322,7 +330,7 @@ func startOf(pid int) (uint64, error) {
 
 // readMaps returns the mappings of a process. It fails if the process has exited, or is a zombie.
 func readMaps(pid int) ([]region, error) {
-	regions := regionsOf(proc.ReadLayouts([]int{pid})[pid])
+	regions := regionsOf(proc.ReadLayoutsWithin(budget.Of(budget.Memory, 0), []int{pid})[pid])
 	if len(regions) == 0 {
 		return nil, unix.ESRCH
 	}

@@ -1,6 +1,11 @@
 package engine
 
 import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 )
@@ -20,13 +25,10 @@ var (
 		Limit:    maxImageFile,
 		Encoding: checkpoint.Bytes(),
 	}
-	firewallImage = checkpoint.File[[]byte]{
-		Name:     "vz-firewall.img",
-		Limit:    maxImageFile,
-		Required: true,
-		Encoding: checkpoint.Bytes(),
-	}
 )
+
+// firewallImage is the name of the file with the container's own firewall, which is streamed.
+const firewallImage = "vz-firewall.img"
 
 // saveSysctls adds the container's network sysctls to a checkpoint, unless that was done before the freeze.
 func (c *Checkpointer) saveSysctls(pid int, images string) error {
@@ -44,14 +46,18 @@ func (c *Checkpointer) saveNetworkState(s runtime.Spec, pid int, images string) 
 	if err := c.saveSysctls(pid, images); err != nil {
 		return err
 	}
+	firewall, err := os.OpenFile(filepath.Join(images, firewallImage), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(c.network.SaveFirewall(pid, firewall), firewall.Close()); err != nil {
+		return err
+	}
 	own, err := c.network.SaveState(s.ID, pid, s.NICs)
 	if err != nil {
 		return err
 	}
-	if err := layoutImage.Write(images, own.Layout); err != nil {
-		return err
-	}
-	return firewallImage.Write(images, own.Firewall)
+	return layoutImage.Write(images, own.Layout)
 }
 
 // restoreNetwork plugs in a container before its processes are restored and applies its saved network state. Unless
@@ -77,10 +83,11 @@ func readNetworkState(images string) (own runtime.NetworkState, err error) {
 }
 
 // restoreFirewall applies the saved firewall of a container and the connections that it tracks.
-func (r *restorer) restoreFirewall(s runtime.Spec, pid int, images string, whole bool) error {
-	saved, err := firewallImage.Read(images)
+func restoreFirewall(network runtime.NetworkTransfer, id, pid int, images string, whole bool) error {
+	saved, err := os.Open(filepath.Join(images, firewallImage))
 	if err != nil {
-		return err
+		return fmt.Errorf("the checkpoint has no %s: %w", firewallImage, err)
 	}
-	return r.network.RestoreFirewall(s.ID, pid, saved, whole)
+	defer saved.Close()
+	return network.RestoreFirewall(id, pid, saved, whole)
 }

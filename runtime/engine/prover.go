@@ -101,11 +101,10 @@ func (p *prover) restore(ctx context.Context, s runtime.Spec, from trial.Source)
 		},
 		Connected: func() error { return errors.Join(plug.Wait(), ctx.Err()) },
 		Firewall: func(pid int) error {
-			saved, err := firewallImage.Read(images)
-			if err := errors.Join(err, ctx.Err()); err != nil {
+			if err := ctx.Err(); err != nil {
 				return err
 			}
-			return p.network.RestoreFirewall(s.ID, pid, saved, true)
+			return restoreFirewall(p.network, s.ID, pid, images, true)
 		},
 		Restored: func(int) error { return p.cgroups.Hold(id) },
 	})

@@ -64,7 +64,7 @@ func (r *restorer) restore(
 			return nil
 		},
 		Connected: plug.Wait,
-		Firewall:  func(pid int) error { return r.restoreFirewall(s, pid, images, !opts.resumed) },
+		Firewall:  func(pid int) error { return restoreFirewall(r.network, s.ID, pid, images, !opts.resumed) },
 		Restored:  func(int) error { return r.cgroups.Hold(s.ID) },
 	})
 	if err := errors.Join(err, plug.Wait()); err != nil {

@@ -326,3 +326,43 @@ func TestCopyWaitsForTheMountsOfTheBoot(t *testing.T) {
 	}))
 	h.run("grep -q ' /tmp ' /proc/mounts && cmp /etc/passwd /tmp/passwd")
 }
+
+// A round leaves a file system with many files to the dump, which refuses one whose names need too much memory.
+func TestTmpfsWithManyFiles(t *testing.T) {
+	testenv.NeedLong(t)
+	h, s := newHost(t)
+	ctx := t.Context()
+	s.Limits.RAM = 256 << 20
+	must(t, h.Lifecycle.Start(ctx, s))
+	h.run("mount -t tmpfs -o nr_inodes=200000 own /tmp; echo early >/tmp/early")
+	images := filepath.Join(h.dir, "images")
+	must(t, os.Mkdir(images, 0o755))
+	var few, many bytes.Buffer
+	_, err := h.Migration.SendTmpfs(ctx, s, images, &few)
+	must(t, err)
+	h.run("cd /tmp && seq 30000 | xargs touch")
+	round, err := h.Migration.SendTmpfs(ctx, s, images, &many)
+	if err != nil || round.Sent > 1<<20 || round.Left < 30000 {
+		t.Errorf("the round has the result %+v, %v", round, err)
+	}
+	want := h.describeFiles("/tmp")
+	root, err := h.Lifecycle.Root(ctx, s)
+	must(t, err)
+	must(t, h.Checkpointer.Freeze(ctx, s.ID))
+	must(t, errorOf(h.Migration.Checkpoint(s, root, images, nil, nil)))
+
+	must(t, h.Lifecycle.Kill(ctx, s.ID))
+	must(t, h.Migration.PrepareRestore(ctx, s, images))
+	must(t, errors.Join(h.Migration.ReceiveTmpfs(s, images, &few), h.Migration.ReceiveTmpfs(s, images, &many)))
+	must(t, errorOf(h.Migration.Restore(ctx, s, images)))
+	must(t, h.Migration.Resume(ctx, s, func() {}))
+	if diff := cmp.Diff(want, h.describeFiles("/tmp")); diff != "" {
+		t.Errorf("the files differ:\n%.2000s", diff)
+	}
+
+	h.run(`cd /tmp; for i in $(seq 15); do mkdir $(printf %0250d 0); cd 0*; done; seq 12000 | xargs touch`)
+	if err := h.Suspender.Suspend(ctx, s); err == nil || !strings.Contains(err.Error(), "the files in memory exceed") {
+		t.Errorf("a suspend with 45 MB of paths: %v", err)
+	}
+	h.run("true")
+}

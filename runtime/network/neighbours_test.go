@@ -35,7 +35,7 @@ func TestPacketsOfAHeldCopyWait(t *testing.T) {
 	if err := n.Unplug(101); err != nil {
 		t.Fatal(err)
 	}
-	if err := n.RestoreState(102, target.pid, nics, state, true); err != nil {
+	if err := n.RestoreState(102, target.pid, nics, state.NetworkState, true); err != nil {
 		t.Fatal(err)
 	}
 	for _, version := range []string{"ipv4", "ipv6"} {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"sync"
 	"time"
 
@@ -75,12 +76,8 @@ func (t *transfer) SaveState(id, pid int, nics []runtime.NIC) (own runtime.Netwo
 	if l.Exchanges, err = t.rules.Exchanges(id, nics); err != nil {
 		return own, fmt.Errorf("failed to read the firewall's UDP exchanges of container %d: %w", id, err)
 	}
-	var f keepnet.Firewall
 	err = InNamespace(pid, func() (err error) {
 		if l.Neighbours, err = readNeighbours(); err != nil {
-			return err
-		}
-		if err := f.Read(); err != nil {
 			return err
 		}
 		return l.Read(nics)
@@ -88,13 +85,19 @@ func (t *transfer) SaveState(id, pid int, nics []runtime.NIC) (own runtime.Netwo
 	if err != nil {
 		return own, fmt.Errorf("failed to read the network state of the container: %w", err)
 	}
-	if own.Layout, err = json.Marshal(l); err == nil {
-		own.Firewall, err = json.Marshal(f)
-	}
+	own.Layout, err = json.Marshal(l)
 	return own, err
 }
 
-// savedState is a decoded runtime.NetworkState without its firewall.
+// SaveFirewall implements runtime.Network.
+func (*transfer) SaveFirewall(pid int, to io.Writer) error {
+	if err := InNamespace(pid, func() error { return keepnet.SaveFirewall(to) }); err != nil {
+		return fmt.Errorf("failed to save the firewall of the container: %w", err)
+	}
+	return nil
+}
+
+// savedState is a decoded runtime.NetworkState.
 type savedState struct {
 	layout
 	settings keepnet.Sysctls
@@ -145,12 +148,14 @@ func (t *transfer) writeState(id, pid int, nics []runtime.NIC, l *savedState, wh
 }
 
 // RestoreFirewall implements runtime.Network.
-func (t *transfer) RestoreFirewall(id, pid int, saved []byte, whole bool) error {
-	var f keepnet.Firewall
-	if err := json.Unmarshal(saved, &f); err != nil {
-		return fmt.Errorf("failed to decode the firewall of container %d: %w", id, err)
-	}
-	return InNamespace(pid, func() error { return t.reportLost(id, f.Write(pid), whole) })
+func (t *transfer) RestoreFirewall(id, pid int, saved io.Reader, whole bool) error {
+	return InNamespace(pid, func() error {
+		lost, err := keepnet.RestoreFirewall(saved, pid)
+		if err != nil {
+			return fmt.Errorf("failed to decode the firewall of container %d: %w", id, err)
+		}
+		return t.reportLost(id, lost, whole)
+	})
 }
 
 // reportLost returns an error for a part of the state that was not restored if whole is set, and logs it otherwise.

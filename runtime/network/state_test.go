@@ -1,6 +1,7 @@
 package network
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -83,22 +84,29 @@ func migrationPair(t *testing.T, script string) (n *Network, a, b testContainer)
 	return n, a, b
 }
 
-func (m testContainer) networkState(t *testing.T, n *Network) runtime.NetworkState {
+// checkpointed is what a checkpoint has of a container's network.
+type checkpointed struct {
+	runtime.NetworkState
+	Firewall []byte
+}
+
+func (m testContainer) networkState(t *testing.T, n *Network) checkpointed {
 	t.Helper()
+	var firewall bytes.Buffer
 	own, err := n.SaveState(101, m.pid, []runtime.NIC{m.nic})
 	if err == nil {
 		own.Settings, err = n.Settings(m.pid)
 	}
-	if err != nil {
+	if err := errors.Join(err, n.SaveFirewall(m.pid, &firewall)); err != nil {
 		t.Fatal(err)
 	}
-	return own
+	return checkpointed{own, firewall.Bytes()}
 }
 
-func (m testContainer) restoreState(n *Network, own runtime.NetworkState, whole bool) error {
+func (m testContainer) restoreState(n *Network, own checkpointed, whole bool) error {
 	nics := []runtime.NIC{m.nic}
-	return errors.Join(n.Plug(101, m.pid, nics, true), n.RestoreState(101, m.pid, nics, own, whole),
-		n.RestoreFirewall(101, m.pid, own.Firewall, whole), n.Change(101, m.pid, nics))
+	return errors.Join(n.Plug(101, m.pid, nics, true), n.RestoreState(101, m.pid, nics, own.NetworkState, whole),
+		n.RestoreFirewall(101, m.pid, bytes.NewReader(own.Firewall), whole), n.Change(101, m.pid, nics))
 }
 
 const (

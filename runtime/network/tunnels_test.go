@@ -204,7 +204,7 @@ func TestOwnWireGuardCarriesTrafficAtOnce(t *testing.T) {
 				}
 			}
 			succeed(t, n.Plug(101, b.pid, nics, true))
-			succeed(t, n.RestoreState(101, b.pid, nics, saved, name != woken))
+			succeed(t, n.RestoreState(101, b.pid, nics, saved.NetworkState, name != woken))
 			if name == early && receiver.reaches(t, sender, 100*time.Millisecond) {
 				t.Fatal("a held container reaches its peer")
 			}
@@ -260,7 +260,7 @@ func TestResumeDoesNotLoseWireGuard(t *testing.T) {
 	testenv.NeedRoot(t)
 	n, _, b := migrationPair(t, "")
 	saved := `{"Interfaces": [{"Index": 9, "Name": "w/g", "Kind": "wireguard", "WireGuard": {}}]}`
-	err := b.restoreState(n, runtime.NetworkState{Layout: []byte(saved), Firewall: []byte("{}")}, false)
+	err := b.restoreState(n, checkpointed{runtime.NetworkState{Layout: []byte(saved)}, []byte("{}")}, false)
 	if !errors.Is(err, keepnet.ErrWireGuard) {
 		t.Errorf("the resume ends with %v", err)
 	}

@@ -148,7 +148,8 @@ func (c *Criu) Begin(ct runtime.Checkpoint, pid int, images string) error {
 	}
 	if pids, err := ct.PIDs(); err == nil {
 		// The processes still change. Dump repeats the inspection, and reports errors.
-		_ = s.files.Inspect(ct, pid, pids, proc.ReadLayouts(pids), false)
+		layouts, _ := readLayouts(pids)
+		_ = s.files.Inspect(ct, pid, pids, layouts, false)
 	}
 	err = s.requestDump(ct, pid, images)
 	if err == nil && s.pending.first.GetType() != rpc.CriuReqType_NOTIFY {

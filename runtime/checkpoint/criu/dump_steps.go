@@ -2,6 +2,9 @@ package criu
 
 import (
 	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/cgroups"
@@ -11,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tmpfs"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -64,10 +68,34 @@ func (d *dump) notified(script string, _ int) error {
 // inspectFiles does its work once. A further call waits for the result.
 func (d *dump) inspectFiles() error {
 	d.inspectOnce.Do(func() {
-		d.layouts = proc.ReadLayouts(d.pids)
-		d.inspectErr = d.session.files.Inspect(d.ct, d.init, d.pids, d.layouts, true)
+		if d.layouts, d.inspectErr = readLayouts(d.pids); d.inspectErr == nil {
+			d.inspectErr = d.session.files.Inspect(d.ct, d.init, d.pids, d.layouts, true)
+		}
 	})
 	return d.inspectErr
+}
+
+// maxSearched limits the private address space of a process on a kernel without PAGEMAP_SCAN, in bytes. CRIU then reads
+// an entry for each page, and holds those of a whole mapping.
+const maxSearched = 2 << 40
+
+// readLayouts fails if the mappings of the processes are too many or too large for a dump.
+func readLayouts(pids []int) (proc.Layouts, error) {
+	room := budget.Of(budget.Memory, 0)
+	layouts := proc.ReadLayoutsWithin(room, pids)
+	for pid, mappings := range layouts {
+		var size uint64
+		for _, m := range mappings {
+			if !m.Shared() {
+				size += m.End - m.Start
+			}
+		}
+		if size > maxSearched && !proc.CanSkipUnused() {
+			return nil, fmt.Errorf("process %s has reserved more than %d TiB of address space, which needs Linux 6.7 "+
+				"or newer; stop it, or migrate the container with --offline", proc.Guest(pid), maxSearched>>40)
+		}
+	}
+	return layouts, room.Err()
 }
 
 func (d *dump) inspectMounts() error {
@@ -134,6 +162,9 @@ func (d *dump) editImages() error {
 	}
 	if err := dropConntrackImages(d.images); err != nil {
 		return err
+	}
+	if st, err := os.Stat(filepath.Join(d.images, cgroupImage)); err == nil && st.Size() > maxCgroupImg {
+		return budget.Exceeded("the container's cgroups", maxCgroupImg) // a restore would refuse them
 	}
 	if d.namespaces == nil {
 		return liftIPCLimits(d.images)

@@ -1,7 +1,6 @@
 package criu
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"math"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
 	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // enteredNamespaces are the namespaces that CRIU can run in.
@@ -64,8 +64,8 @@ func readNSSettings(pid int) (s *nsSettings) {
 // onlySettings reports whether the thread's namespaces have no System V IPC objects and no conntrack entries.
 func onlySettings() bool {
 	for _, kind := range []string{"shm", "msg", "sem"} {
-		list, err := os.ReadFile("/proc/sysvipc/" + kind)
-		if err != nil || bytes.Count(list, []byte("\n")) > 1 { // the first line is a header
+		list, err := proc.ReadHead("/proc/sysvipc/"+kind, 4<<10)
+		if err != nil || strings.Count(list, "\n") > 1 { // the first line is a header
 			return false
 		}
 	}

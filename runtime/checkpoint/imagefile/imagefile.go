@@ -5,12 +5,18 @@
 package imagefile
 
 import (
+	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 )
 
 // Magic identifies a kind of image. An image consists of its magic numbers and of messages, each preceded by its
@@ -83,24 +89,70 @@ func Read(file string, limit int64) ([]byte, error) {
 	return os.ReadFile(file)
 }
 
-// ReadOne returns the only entry of an image that CRIU has written on this host.
-func (m Magic) ReadOne(file string) (Message, error) {
-	b, err := os.ReadFile(file)
-	entry, ok := m.DecodeOne(b)
-	if err == nil && !ok {
+// MaxEntry is the usual limit of one entry, in bytes. An entry lists all mappings of a process, or all watches of a
+// descriptor.
+const MaxEntry = 12 << 20
+
+// Each calls visit for the entries of an image, until it fails. It fails at an entry of more than limit bytes.
+func (m Magic) Each(file string, limit int64, visit func(Message) error) error {
+	f, err := os.Open(file)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	in := bufio.NewReader(f)
+	head := make([]byte, len(m.Encode()))
+	if _, err = io.ReadFull(in, head); err == io.EOF || !bytes.Equal(head, m.Encode()) {
+		return Invalid(file)
+	}
+	for err == nil {
+		var size uint32
+		if err = binary.Read(in, binary.LittleEndian, &size); err == io.EOF {
+			return nil
+		}
+		if int64(size) > limit {
+			return budget.Exceeded("the watches or mappings in one entry of "+filepath.Base(file), limit)
+		}
+		entry := make(Message, size)
+		if err == nil {
+			_, err = io.ReadFull(in, entry)
+		}
+		if err == io.EOF || err == io.ErrUnexpectedEOF {
+			return Invalid(file)
+		}
+		if err == nil {
+			err = visit(entry)
+		}
+	}
+	return err
+}
+
+// Replace replaces a file by an image with the entries that fill adds. Fill may read the old file.
+func (m Magic) Replace(file string, fill func(add func(Message)) error) error {
+	return atomicfile.WriteNoSync(file, 0o644, func(f io.Writer) error {
+		out := bufio.NewWriter(f) // Flush reports the errors of all writes
+		_, _ = out.Write(m.Encode())
+		err := fill(func(entry Message) {
+			_ = binary.Write(out, binary.LittleEndian, uint32(len(entry)))
+			_, _ = out.Write(entry)
+		})
+		return cmp.Or(err, out.Flush())
+	})
+}
+
+// ReadOne returns the only entry of an image.
+func (m Magic) ReadOne(file string) (entry Message, _ error) {
+	err := m.Each(file, MaxEntry, func(next Message) error {
+		if entry != nil {
+			return Invalid(file)
+		}
+		entry = next
+		return nil
+	})
+	if err == nil && entry == nil {
 		err = Invalid(file)
 	}
 	return entry, err
-}
-
-// ReadAll returns the entries of an image that CRIU has written on this host.
-func (m Magic) ReadAll(file string) ([]Message, error) {
-	b, err := os.ReadFile(file)
-	entries, ok := m.Decode(b)
-	if err == nil && !ok {
-		err = Invalid(file)
-	}
-	return entries, err
 }
 
 // Write writes an image with these entries.

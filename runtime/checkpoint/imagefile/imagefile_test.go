@@ -2,8 +2,13 @@ package imagefile
 
 import (
 	"bytes"
+	"errors"
+	"os"
+	"path/filepath"
 	"slices"
 	"testing"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 )
 
 func TestOnlyWholeImagesOfTheRightKindAreDecoded(t *testing.T) {
@@ -43,5 +48,31 @@ func TestEditsKeepTheOtherFields(t *testing.T) {
 	}
 	if !before.Valid() || before[:len(before)-1].Valid() {
 		t.Error("a whole message is invalid, or a truncated one is valid")
+	}
+}
+
+func TestEachStreamsEntriesUpToALimit(t *testing.T) {
+	file := filepath.Join(t.TempDir(), FilesName)
+	image := Files.Encode(Message("ab"), Message("cdef"))
+	read := func(image []byte, limit int64) (text string, _ error) {
+		if err := os.WriteFile(file, image, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		err := Files.Each(file, limit, func(entry Message) error {
+			text += string(entry)
+			return nil
+		})
+		return text, err
+	}
+	if text, err := read(image, 4); text != "abcdef" || err != nil {
+		t.Errorf("got %q, %v", text, err)
+	}
+	if text, err := read(image, 3); text != "ab" || !errors.Is(err, budget.ErrExceeded) {
+		t.Errorf("with a low limit: %q, %v", text, err)
+	}
+	for n := range image {
+		if _, err := read(image[:n], 4); (err == nil) != (n == 8 || n == 14) {
+			t.Errorf("%d bytes: %v", n, err)
+		}
 	}
 }

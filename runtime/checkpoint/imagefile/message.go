@@ -49,17 +49,21 @@ func (m Message) Varint(field Field) (v uint64) {
 	return v
 }
 
-// Bytes returns a length-delimited field, or nil.
+// Bytes returns a length-delimited field, or nil. It is a part of m.
 func (m Message) Bytes(field Field) (v Message) {
-	m.Within(field, func(b Message) Message { v = b; return nil })
-	return v
+	if all := m.All(field); len(all) > 0 {
+		return all[len(all)-1]
+	}
+	return nil
 }
 
-// All returns the values of a repeated length-delimited field.
+// All returns the values of a repeated length-delimited field. They are parts of m.
 func (m Message) All(field Field) (values []Message) {
-	m.Within(field, func(b Message) Message {
-		values = append(values, b)
-		return nil
+	m.each(func(number Field, kind protowire.Type, _, value []byte) {
+		if number == field && kind == protowire.BytesType {
+			inner, _ := protowire.ConsumeBytes(value)
+			values = append(values, inner)
+		}
 	})
 	return values
 }

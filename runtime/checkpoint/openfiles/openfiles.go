@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"iter"
 	"maps"
 	"os"
 	"path/filepath"
@@ -16,6 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -35,10 +37,11 @@ func Record(pids []int, mounts Mounts) (map[string]Version, error) {
 	if len(mounts) == 0 {
 		return versions, nil
 	}
+	room := budget.Of(maxRecorded, 0)
 	views := newViews(pids, mounts)
 	for _, pid := range pids {
 		view := views.of(pid)
-		for _, path := range pathsOf(pid) {
+		for path := range pathsOf(pid) {
 			path = view.original(path)
 			if _, known := versions[path]; known {
 				continue
@@ -47,13 +50,23 @@ func Record(pids []int, mounts Mounts) (map[string]Version, error) {
 			if err != nil {
 				return nil, err
 			}
-			if found {
-				versions[path] = v
+			if !found {
+				continue
+			}
+			versions[path] = v
+			if err := room.Spend("the open files in mounted directories", perFile+len(path)); err != nil {
+				return nil, err
 			}
 		}
 	}
-	return versions, nil
+	return versions, views.room.Err()
 }
+
+// The result of Record may take maxRecorded bytes. A file takes perFile besides its path.
+const (
+	maxRecorded = 12 << 20
+	perFile     = 64
+)
 
 // Changed returns the sorted paths of the recorded files that are now different or missing.
 func Changed(recorded map[string]Version, mounts Mounts) (changed []string, err error) {
@@ -69,23 +82,29 @@ func Changed(recorded map[string]Version, mounts Mounts) (changed []string, err 
 	return changed, nil
 }
 
-// pathsOf returns nothing for a process that has ended.
-func pathsOf(pid int) (paths []string) {
-	top := proc.Path(pid, "")
-	for _, dir := range []string{"fd", "map_files"} {
-		entries, _ := os.ReadDir(filepath.Join(top, dir))
-		for _, e := range entries {
-			path, err := os.Readlink(filepath.Join(top, dir, e.Name()))
-			if err != nil || !filepath.IsAbs(path) {
-				continue
+// pathsOf yields nothing for a process that has ended.
+func pathsOf(pid int) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for _, dir := range []string{"fd", "map_files"} {
+			list, err := os.Open(proc.Path(pid, dir))
+			if err != nil {
+				return
 			}
-			if dir == "fd" && onlyAppends(filepath.Join(top, "fdinfo", e.Name())) {
-				continue
+			defer list.Close()
+			for e := range proc.DirEntries(int(list.Fd()), make([]byte, 4<<10)) {
+				path, err := os.Readlink(filepath.Join(list.Name(), e.Name))
+				if err != nil || !filepath.IsAbs(path) {
+					continue
+				}
+				if dir == "fd" && onlyAppends(proc.Path(pid, "fdinfo/"+e.Name)) {
+					continue
+				}
+				if !yield(path) {
+					return
+				}
 			}
-			paths = append(paths, path)
 		}
 	}
-	return paths
 }
 
 func onlyAppends(fdinfo string) bool {

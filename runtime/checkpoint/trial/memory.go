@@ -1,7 +1,6 @@
 package trial
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/binary"
 	"errors"
@@ -19,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/cgroups"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tmpfs"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 )
 
 // Field numbers of CRIU's messages.
@@ -97,48 +97,57 @@ func imagesNamed(images, pattern string) ([]string, error) {
 
 // omitPages reduces a pagemap and its pages to those that CRIU interprets. It fails if pages are missing.
 func omitPages(pagemap string) error {
-	entries, err := imagefile.Pagemap.ReadAll(pagemap)
-	if len(entries) == 0 {
-		return cmp.Or(err, imagefile.Invalid(pagemap))
-	}
 	areas, err := interpretedAreas(pagemap)
 	if err != nil {
 		return err
 	}
-	name := filepath.Join(filepath.Dir(pagemap), fmt.Sprintf("pages-%d.img", entries[0].Varint(headPagesID)))
-	pages, err := os.Open(name)
-	if err != nil {
-		return err
-	}
-	defer pages.Close()
-
-	pageSize := uint64(os.Getpagesize())
-	kept := []imagefile.Message{entries[0]}
-	var data bytes.Buffer
+	type part struct{ offset, length uint64 } // of the pages file
+	var parts []part
+	var kept []imagefile.Message
 	var offset uint64
-	for _, run := range entries[1:] {
+	pageSize := uint64(os.Getpagesize())
+	room := budget.Of(imagefile.MaxEntry, 0)
+	err = imagefile.Pagemap.Each(pagemap, imagefile.MaxEntry, func(run imagefile.Message) error {
+		if kept == nil { // the head
+			kept = append(kept, run)
+			return nil
+		}
 		start := run.Varint(runAddress)
 		length := run.Varint(runLength) * pageSize
 		for _, area := range areas {
 			from := max(start, area.Varint(areaStart))
 			to := min(start+length, area.Varint(areaEnd))
-			if from >= to {
+			if from >= to || room.Spend("the shadow stacks and AIO rings", perFile) != nil {
 				continue
 			}
 			count := (to - from) / pageSize
-			part := run.WithVarint(runAddress, from).WithVarint(runCompatPages, count)
-			kept = append(kept, part.WithVarint(runLength, count))
-			contents := io.NewSectionReader(pages, int64(offset+from-start), int64(to-from))
-			if _, err := data.ReadFrom(contents); err != nil {
-				return err
-			}
+			cut := run.WithVarint(runAddress, from).WithVarint(runCompatPages, count)
+			kept = append(kept, cut.WithVarint(runLength, count))
+			parts = append(parts, part{offset + from - start, to - from})
 		}
 		offset += length
+		return room.Err()
+	})
+	if err != nil || kept == nil {
+		return cmp.Or(err, imagefile.Invalid(pagemap))
 	}
+
+	name := filepath.Join(filepath.Dir(pagemap), fmt.Sprintf("pages-%d.img", kept[0].Varint(headPagesID)))
+	pages, err := os.Open(name)
+	if err != nil {
+		return err
+	}
+	defer pages.Close()
 	if info, err := pages.Stat(); err != nil || info.Size() < int64(offset) {
 		return cmp.Or(err, imagefile.Invalid(name))
 	}
-	return errors.Join(replace(name, data.Bytes()), replace(pagemap, imagefile.Pagemap.Encode(kept...)))
+	err = atomicfile.WriteNoSync(name, 0o644, func(w io.Writer) (err error) {
+		for i := 0; i < len(parts) && err == nil; i++ {
+			_, err = io.Copy(w, io.NewSectionReader(pages, int64(parts[i].offset), int64(parts[i].length)))
+		}
+		return err
+	})
+	return errors.Join(err, replace(pagemap, imagefile.Pagemap.Encode(kept...)))
 }
 
 // interpretedAreas returns the mappings with readByRestore of the process that a pagemap belongs to.

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -22,6 +23,12 @@ const (
 	inotifyWatches, watchHandle                 = 5, 7       // inotify_file_entry, inotify_wd_entry
 	handlePath, handleMount                     = 4, 5       // fh_entry
 	mountID, mountDevice, mountRoot, mountPoint = 2, 3, 6, 7 // mnt_entry
+)
+
+// The mounts and the open files of a trial may each take maxOpenFiles bytes. A file takes perFile besides its path.
+const (
+	maxOpenFiles = 16 << 20
+	perFile      = 128
 )
 
 // openFile is a file that a restore opens by its name.
@@ -41,16 +48,25 @@ func readOpenFiles(images string) (openFiles, error) {
 	if err != nil {
 		return nil, err
 	}
-	entries, err := imagefile.Files.ReadAll(filepath.Join(images, imagefile.FilesName))
-	if err != nil {
-		return nil, fmt.Errorf("failed to read the open files of the checkpoint: %w", err)
-	}
 
 	files := openFiles{}
-	for _, entry := range entries {
+	type key struct {
+		mount uint64
+		openFile
+	}
+	seen := map[key]bool{}
+	room := budget.Of(maxOpenFiles, 0)
+	add := func(mount uint64, f openFile) {
+		size := perFile + len(f.path) + len(mounts[mount].Bytes(mountRoot))
+		if !seen[key{mount, f}] && room.Spend("the paths of the open files", size) == nil {
+			seen[key{mount, f}] = true
+			files.add(mounts[mount], f)
+		}
+	}
+	file := filepath.Join(images, imagefile.FilesName)
+	err = imagefile.Files.Each(file, imagefile.MaxEntry, func(entry imagefile.Message) error {
 		if regular := entry.Bytes(filesRegular); regular != nil {
-			id := uint64(protowire.DecodeZigZag(regular.Varint(regularMount)))
-			files.add(mounts[id], openFile{
+			add(uint64(protowire.DecodeZigZag(regular.Varint(regularMount))), openFile{
 				path:    string(regular.Bytes(regularName)),
 				mode:    uint32(regular.Varint(regularMode)),
 				size:    int64(regular.Varint(regularSize)),
@@ -59,8 +75,12 @@ func readOpenFiles(images string) (openFiles, error) {
 		}
 		for _, watch := range entry.Bytes(filesInotify).All(inotifyWatches) {
 			handle := watch.Bytes(watchHandle)
-			files.add(mounts[handle.Varint(handleMount)], openFile{path: string(handle.Bytes(handlePath))})
+			add(handle.Varint(handleMount), openFile{path: string(handle.Bytes(handlePath))})
 		}
+		return room.Err()
+	})
+	if err != nil {
+		return nil, fmt.Errorf("failed to read the open files of the checkpoint: %w", err)
 	}
 	return files, nil
 }
@@ -72,13 +92,14 @@ func readMounts(images string) (map[uint64]imagefile.Message, error) {
 	if err != nil {
 		return nil, err
 	}
+	room := budget.Of(maxOpenFiles, 0)
 	for _, name := range names {
-		entries, err := imagefile.Mounts.ReadAll(name)
+		err := imagefile.Mounts.Each(name, imagefile.MaxEntry, func(m imagefile.Message) error {
+			mounts[m.Varint(mountID)] = m
+			return room.Spend("the mounts", len(m))
+		})
 		if err != nil {
 			return nil, fmt.Errorf("failed to read the mounts of the checkpoint: %w", err)
-		}
-		for _, m := range entries {
-			mounts[m.Varint(mountID)] = m
 		}
 	}
 	return mounts, nil

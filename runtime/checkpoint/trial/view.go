@@ -22,8 +22,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
 )
 
-// scratchOptions bound what a trial can write. Stubs take no space.
-const scratchOptions = "size=1g,mode=0700"
+// scratchOptions bound what a trial can write. Stubs take no space, but each takes 1 KiB of kernel memory.
+const scratchOptions = "size=1g,nr_inodes=128k,mode=0700"
 
 // overlayOptions let a file get a new name or owner without a copy of its data. The other features are off, because
 // the kernel would log a line about them at each mount.

@@ -63,7 +63,19 @@ func IsTemp(name, target string) bool {
 // WriteFileNoSync replaces path without an fsync, which renameio cannot do. The result survives a crash of the process
 // but not of the host. The temporary file is path + ".new", so writes to one path must not run concurrently.
 func WriteFileNoSync(path string, data []byte, perm os.FileMode) error {
-	if err := os.WriteFile(path+".new", data, perm); err != nil {
+	return WriteNoSync(path, perm, func(w io.Writer) error {
+		_, err := w.Write(data)
+		return err
+	})
+}
+
+// WriteNoSync is WriteFileNoSync for a file that write fills.
+func WriteNoSync(path string, perm os.FileMode, write func(io.Writer) error) error {
+	f, err := os.OpenFile(path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, perm)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(write(f), f.Close()); err != nil {
 		return err
 	}
 	return os.Rename(path+".new", path)

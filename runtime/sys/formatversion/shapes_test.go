@@ -66,7 +66,8 @@ var storedTypes = map[string]string{
 	"runtime/template/bundle.go":                         "manifest",
 	"runtime/template/store.go":                          "Info",
 	"runtime/network/host/converge/records.go":           "record; desired.Owned; desired.Container",
-	"runtime/network/state.go":                           "layout; keepnet.Firewall",
+	"runtime/network/state.go":                           "layout",
+	"runtime/checkpoint/keep/network/firewall.go":        "Firewall",
 	"runtime/network/tunnels.go":                         "tunnelsFile",
 }
 

@@ -7,7 +7,6 @@ package descriptors
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -24,7 +23,7 @@ var fdStateImage = checkpoint.File[fdState]{
 	Encoding: checkpoint.JSON[fdState](),
 }
 
-// maxFDStates is the upper bound per kind of descriptor. Further ones are restored without our corrections.
+// maxFDStates is the upper bound of the recorded descriptors. Further ones are restored without our corrections.
 const maxFDStates = 1 << 16
 
 // fdState is the state of open files that CRIU's images omit or get wrong.
@@ -46,9 +45,6 @@ func Save(pids []int, images string) error {
 	if all.empty() {
 		return nil
 	}
-	all.Timers = all.Timers[:min(len(all.Timers), maxFDStates)]
-	all.Triggers = all.Triggers[:min(len(all.Triggers), maxFDStates)]
-	all.Streams = all.Streams[:min(len(all.Streams), maxFDStates)]
 	if err := fdStateImage.Write(images, all); err != nil {
 		return fmt.Errorf("failed to record the container's timers: %w", err)
 	}
@@ -57,16 +53,22 @@ func Save(pids []int, images string) error {
 
 // add adds the descriptors of a process.
 func (o *fdState) add(pid int) {
-	fds, _ := proc.Descriptors(pid)
-	process := -1
 	journal := isJournal(pid)
+	var fds []proc.Descriptor
+	_ = proc.EachDescriptor(pid, func(d proc.Descriptor) error { // it may have exited
+		isStream := journal && d.IsSocket()
+		hasState := isStream || d.Target == timers.Link || isPressure(d.Target)
+		if hasState && len(o.Timers)+len(o.Triggers)+len(o.Streams)+len(fds) < maxFDStates {
+			fds = append(fds, d)
+		}
+		return nil
+	})
+	process := -1
 	for _, f := range fds {
 		fd := f.FD
 		target := f.Target
-		if journal && strings.HasPrefix(target, "socket:") {
+		if f.IsSocket() {
 			o.Streams = append(o.Streams, journalStream{proc.Status(pid).InnerPID(), fd, streamName(pid, fd)})
-		}
-		if target != timers.Link && !isPressure(target) {
 			continue
 		}
 		if target != timers.Link {

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -53,9 +54,16 @@ func (d *deletedDump) plan(ct runtime.Checkpoint, init int, pids []int, links []
 		return err
 	}
 	byInode := map[inodeID][]deletedFile{}
+	room := budget.Of(budget.Memory, 0)
 	for _, l := range links {
+		known := len(d.external)
 		if err := d.add(l, byInode); err != nil {
 			return fmt.Errorf("%s: %w", l.target, err)
+		}
+		const perFile, copiesOfPath = 1024, 8 // in the plan and in its image
+		size := (len(d.external) - known) * (perFile + copiesOfPath*len(l.target))
+		if err := room.Spend("the deleted files that are in use", size); err != nil {
+			return err
 		}
 	}
 	return nil

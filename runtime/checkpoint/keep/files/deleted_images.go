@@ -27,9 +27,9 @@ const (
 )
 
 // editFiles changes the open files of a finished dump so that CRIU's restore touches no name that is in use.
-func (d *deletedDump) editFiles(files, remaps *entryFile) (err error) {
+func (d *deletedDump) editFiles(images string, remaps []imagefile.Message) (err error) {
 	ghosts := map[uint64]uint64{} // by the id of the open file
-	for _, remap := range remaps.entries {
+	for _, remap := range remaps {
 		if remap.Varint(remapType) == remapTypeGhost {
 			ghosts[remap.Varint(remapFile)] = remap.Varint(remapGhost)
 		}
@@ -38,7 +38,7 @@ func (d *deletedDump) editFiles(files, remaps *entryFile) (err error) {
 		return nil
 	}
 	names := ghostNames{table: d.table, owners: map[string]uint64{}}
-	for i, entry := range files.entries {
+	failed := rewriteFiles(images, func(entry imagefile.Message) imagefile.Message {
 		entry = entry.Within(filesRegular, func(regular imagefile.Message) imagefile.Message {
 			name := string(regular.Bytes(regularName))
 			if ext, ok := d.external[name]; ok {
@@ -55,11 +55,11 @@ func (d *deletedDump) editFiles(files, remaps *entryFile) (err error) {
 			}
 			return regular
 		})
-		files.set(i, entry.Within(filesInotify, func(inotify imagefile.Message) imagefile.Message {
+		return entry.Within(filesInotify, func(inotify imagefile.Message) imagefile.Message {
 			return inotify.Within(inotifyWatches, d.editWatch)
-		}))
-	}
-	return err
+		})
+	})
+	return errors.Join(failed, err)
 }
 
 // editWatch gives a watch on an external file the path under which the restore finds the file.

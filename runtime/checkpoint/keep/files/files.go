@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/scan"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -29,9 +30,12 @@ type Dump struct {
 // Inspect examines the files of the processes. It is called when they are frozen, and may be called once before that:
 // the second call then need not repeat the searches of the first.
 func (d *Dump) Inspect(ct runtime.Checkpoint, init int, pids []int, layouts proc.Layouts, frozen bool) error {
-	var refs fileRefs
+	refs := fileRefs{room: budget.Of(maxDeleted, 0)}
 	for _, pid := range pids {
 		refs.add(pid, layouts[pid])
+	}
+	if err := refs.room.Err(); err != nil {
+		return err
 	}
 	if frozen { // first, because the searches below can cause events
 		if err := scan.CheckQueues(refs.watchers); err != nil {
@@ -49,69 +53,50 @@ func (d *Dump) Inspect(ct runtime.Checkpoint, init int, pids []int, layouts proc
 
 // EditImages corrects what CRIU has written about open files. Its images are complete.
 func (d *Dump) EditImages(images string) error {
-	files, err := readEntryFile(filepath.Join(images, imagefile.FilesName), imagefile.Files)
-	if err != nil {
-		return err
-	}
-	remaps, err := readEntryFile(filepath.Join(images, remapImage), imagefile.Remap)
-	if err != nil {
-		return err
-	}
-	if err := d.editFiles(files, remaps); err != nil {
-		return fmt.Errorf("failed to edit the open files of the checkpoint: %w", err)
-	}
-	if err := separateExecutables(images, files, remaps); err != nil {
-		return fmt.Errorf("failed to edit the open files of the checkpoint: %w", err)
-	}
-	if err := files.write(); err != nil {
-		return err
-	}
-	return remaps.write()
-}
-
-// entryFile is an image of CRIU that is written back only if it has changed.
-type entryFile struct {
-	file    string
-	magic   imagefile.Magic
-	entries []imagefile.Message
-	changed bool
-}
-
-// readEntryFile reads an image. One that does not exist has no entries: CRIU writes no empty images.
-func readEntryFile(file string, magic imagefile.Magic) (*entryFile, error) {
-	b, err := os.ReadFile(file)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
-	}
-	entries, ok := magic.Decode(b)
-	if !ok && len(b) > 0 {
-		return nil, imagefile.Invalid(file)
-	}
-	return &entryFile{file: file, magic: magic, entries: entries}, nil
-}
-
-func (im *entryFile) set(i int, entry imagefile.Message) {
-	im.entries[i] = entry
-	im.changed = true
-}
-
-func (im *entryFile) add(entry imagefile.Message) {
-	im.entries = append(im.entries, entry)
-	im.changed = true
-}
-
-func (im *entryFile) write() error {
-	if !im.changed {
+	var remaps []imagefile.Message // a few bytes for each deleted file
+	err := imagefile.Remap.Each(filepath.Join(images, remapImage), imagefile.MaxEntry, func(m imagefile.Message) error {
+		remaps = append(remaps, m)
 		return nil
+	})
+	if errors.Is(err, fs.ErrNotExist) { // CRIU writes no empty images
+		err = nil
 	}
-	return im.magic.Write(im.file, im.entries...)
+	if err == nil {
+		err = d.editFiles(images, remaps)
+	}
+	if err == nil {
+		err = separateExecutables(images, remaps)
+	}
+	if err != nil {
+		return fmt.Errorf("failed to edit the open files of the checkpoint: %w", err)
+	}
+	return nil
+}
+
+// rewriteFiles passes the entries of the image of open files through edit, and then adds more.
+func rewriteFiles(images string, edit func(imagefile.Message) imagefile.Message, more ...imagefile.Message) error {
+	file := filepath.Join(images, imagefile.FilesName)
+	return imagefile.Files.Replace(file, func(add func(imagefile.Message)) error {
+		err := imagefile.Files.Each(file, imagefile.MaxEntry, func(entry imagefile.Message) error {
+			add(edit(entry))
+			return nil
+		})
+		for _, entry := range more {
+			add(entry)
+		}
+		return err
+	})
 }
 
 // fileRefs lists the files of processes that need attention in a dump.
 type fileRefs struct {
 	deleted  []procLink
 	watchers []scan.Queue
+	room     *budget.Budget
 }
+
+// maxDeleted limits the links to deleted files, in bytes. After an update, each process has hundreds of them.
+const maxDeleted = 16 << 20
 
 // procLink is a link in /proc to a file that a process uses.
 type procLink struct{ link, target string }
@@ -119,13 +104,13 @@ type procLink struct{ link, target string }
 // add adds the descriptors, mappings, executable and directories of a process. It ignores a process that has exited.
 func (r *fileRefs) add(pid int, maps []*proc.Mapping) {
 	dir := proc.Path(pid, "")
-	fds, _ := proc.Descriptors(pid)
-	for _, fd := range fds {
+	_ = proc.EachDescriptor(pid, func(fd proc.Descriptor) error {
 		r.addTarget(dir+"fd/"+strconv.Itoa(fd.FD), fd.Target)
 		if fd.Target == proc.Inotify || fd.Target == proc.Fanotify {
 			r.watchers = append(r.watchers, scan.Queue{PID: pid, FD: fd.FD})
 		}
-	}
+		return nil
+	})
 	for _, name := range []string{"exe", "cwd", "root"} {
 		r.addLink(dir + name)
 	}
@@ -142,7 +127,10 @@ func (r *fileRefs) addLink(link string) {
 }
 
 func (r *fileRefs) addTarget(link, target string) {
-	if strings.HasSuffix(target, proc.Deleted) && !isAnonymous(target) {
+	if !strings.HasSuffix(target, proc.Deleted) || isAnonymous(target) {
+		return
+	}
+	if r.room.Spend("the deleted files that are in use", len(link)+len(target)) == nil {
 		r.deleted = append(r.deleted, procLink{link, target})
 	}
 }

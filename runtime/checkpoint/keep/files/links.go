@@ -7,16 +7,17 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/scan"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // BlockUnreachable adds an obstacle for each process that uses a file in memory by a deleted name, if the file's other
 // names are outside of the mount that the process uses. A restore could not open that file.
 func BlockUnreachable(found *runtime.Scan, pids []int) {
-	layouts := proc.ReadLayouts(pids)
+	layouts := proc.ReadLayoutsWithin(budget.New(), pids) // beyond a limit, the scan and the dump fail
 	reachable := map[searchKey]bool{}
 	for _, pid := range pids {
-		var refs fileRefs
+		refs := fileRefs{room: budget.Of(maxDeleted, 0)}
 		refs.add(pid, layouts[pid])
 		for _, l := range refs.deleted {
 			var st unix.Statx_t

@@ -7,6 +7,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/mounts"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -30,7 +31,8 @@ func storeBinds(ct runtime.Checkpoint) []runtime.Bind {
 
 // readMountTable reads the mount namespaces of init and of the other processes.
 func readMountTable(ct runtime.Checkpoint, init int, others []int) (*mountTable, error) {
-	own, err := proc.Mounts(init)
+	room := budget.New()
+	own, err := proc.MountsWithin(room, init)
 	if err != nil {
 		return nil, err
 	}
@@ -48,7 +50,7 @@ func readMountTable(ct runtime.Checkpoint, init int, others []int) (*mountTable,
 		if namespace == "" || seen[namespace] || proc.Link(pid, "root") != "/" { // a chroot hides mounts
 			continue
 		}
-		if more, err := proc.Mounts(pid); err == nil { // otherwise the process has exited
+		if more, err := proc.MountsWithin(room, pid); err == nil { // otherwise the process has exited
 			own = append(own, more...)
 			seen[namespace] = true
 		}
@@ -56,7 +58,7 @@ func readMountTable(ct runtime.Checkpoint, init int, others []int) (*mountTable,
 	for _, m := range own {
 		t.mounts[m.ID] = m
 	}
-	return t, nil
+	return t, room.Err()
 }
 
 // storeOf returns the store that contains rel, a path relative to m, and the same path relative to that store.

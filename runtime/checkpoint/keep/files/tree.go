@@ -83,28 +83,56 @@ func (t tree) names(name string, inode uint64) bool {
 // find returns a path for each of the inodes that has one below the directory start. The search is breadth-first and
 // ends when all are found. It reads directories and examines only the files whose entry has a wanted inode number.
 func (t tree) find(start string, inodes map[uint64]bool) map[uint64]string {
-	found := map[uint64]string{}
-	buffer := make([]byte, 32<<10)
-	for queue := []string{start}; len(queue) > 0 && len(found) < len(inodes); queue = queue[1:] {
-		dir, err := t.open(queue[0], unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOATIME)
-		if err != nil {
-			continue // a mount point, or removed meanwhile
-		}
-		// On overlayfs the entry of a directory may have another inode number than the directory.
-		if st := new(unix.Stat_t); unix.Fstat(dir, st) == nil && inodes[st.Ino] {
-			found[st.Ino] = queue[0]
-		}
-		for e := range proc.DirEntries(dir, buffer) {
-			if e.Kind == unix.DT_DIR || e.Kind == unix.DT_UNKNOWN {
-				queue = append(queue, path.Join(queue[0], e.Name))
-			}
-			if inodes[e.Inode] && found[e.Inode] == "" && t.names(path.Join(queue[0], e.Name), e.Inode) {
-				found[e.Inode] = path.Join(queue[0], e.Name)
-			}
-		}
-		unix.Close(dir)
+	s := search{tree: t, wanted: inodes, found: map[uint64]string{}, queue: []string{start}}
+	for len(s.queue) > 0 && len(s.found) < len(inodes) {
+		next := s.queue[0]
+		s.queue = s.queue[1:]
+		s.queued -= len(next) + perQueued
+		s.list(next)
 	}
-	return found
+	return s.found
+}
+
+// search is the state of find.
+type search struct {
+	tree
+	wanted map[uint64]bool
+	found  map[uint64]string
+	queue  []string // directories
+	queued int      // their memory, in bytes
+}
+
+// With a full queue, a search continues depth-first. PATH_MAX limits its depth.
+const (
+	maxQueued = 4 << 20 // bytes
+	perQueued = 32      // bytes besides the path
+)
+
+func (s *search) list(name string) {
+	dir, err := s.open(name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOATIME)
+	if err != nil {
+		return // a mount point, or removed meanwhile
+	}
+	defer unix.Close(dir)
+	// On overlayfs the entry of a directory may have another inode number than the directory.
+	if st := new(unix.Stat_t); unix.Fstat(dir, st) == nil && s.wanted[st.Ino] {
+		s.found[st.Ino] = name
+	}
+	for e := range proc.DirEntries(dir, make([]byte, 4<<10)) {
+		if s.wanted[e.Inode] && s.found[e.Inode] == "" && s.names(path.Join(name, e.Name), e.Inode) {
+			s.found[e.Inode] = path.Join(name, e.Name)
+		}
+		if e.Kind != unix.DT_DIR && e.Kind != unix.DT_UNKNOWN {
+			continue
+		}
+		below := path.Join(name, e.Name)
+		if s.queued < maxQueued {
+			s.queue = append(s.queue, below)
+			s.queued += len(below) + perQueued
+		} else if len(s.found) < len(s.wanted) {
+			s.list(below)
+		}
+	}
 }
 
 // openMount opens the directory that is mounted.

@@ -2,6 +2,7 @@ package files
 
 import (
 	"encoding/hex"
+	"fmt"
 	"strconv"
 	"strings"
 
@@ -39,12 +40,16 @@ func (p *watchPins) pin(ct runtime.Checkpoint, init int, watchers []scan.Queue) 
 	}
 	var fresh []watch
 	for _, q := range watchers {
-		for line := range strings.Lines(string(proc.FDInfo(q.PID, q.FD))) {
-			if w, ok := parseWatch(strings.Fields(line)); ok && !p.seen[w.inodeID] {
+		_ = proc.Lines(fdinfoOf(q), func(line []byte) error { // it may have been closed
+			if w, ok := parseWatch(strings.Fields(string(line))); ok && !p.seen[w.inodeID] && len(p.seen) <= maxWatched {
 				p.seen[w.inodeID] = true
 				fresh = append(fresh, w)
 			}
-		}
+			return nil
+		})
+	}
+	if len(p.seen) > maxWatched {
+		return fmt.Errorf("it watches more than %d files; stop that, or migrate the container with --offline", maxWatched)
 	}
 	if len(fresh) == 0 {
 		return nil
@@ -69,10 +74,15 @@ func (p *watchPins) pin(ct runtime.Checkpoint, init int, watchers []scan.Queue) 
 	// Encoding a handle can make overlayfs copy a directory up. That must happen before the layer is copied for the
 	// last time.
 	for _, q := range watchers {
-		proc.FDInfo(q.PID, q.FD)
+		_ = proc.Lines(fdinfoOf(q), func([]byte) error { return nil })
 	}
 	return nil
 }
+
+// maxWatched limits the watched files of a container. Each needs a descriptor of the agent.
+const maxWatched = 100_000
+
+func fdinfoOf(q scan.Queue) string { return proc.Path(q.PID, "fdinfo/"+strconv.Itoa(q.FD)) }
 
 func eachStore(table *mountTable, do func(store, tree)) {
 	for _, s := range table.stores {

@@ -11,6 +11,7 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
+	keepnet "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
 	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 	"github.com/vzcluster/vzcluster/runtime/sys/taskinfo"
 )
@@ -117,22 +118,16 @@ func (s *Socket) addLog(instance taskinfo.Object) {
 // readTables finds the tables of a port in the calling thread's network namespace.
 func (s *Socket) readTables(port uint32) error {
 	const header, ownerAttribute, persistent = 4, 7, 4 // struct nfgenmsg, NFTA_TABLE_OWNER, NFT_TABLE_F_PERSIST
-	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, nil)
-	if err != nil {
-		return err
-	}
-	defer func() { go conn.Close() }() // that can wait for an RCU grace period
 	const getTable = unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_GETTABLE
-	list := netlink.Header{Type: getTable, Flags: netlink.Request | netlink.Dump}
+	const maxOwned = 1000
 	// The request fails if the kernel has no nftables.
-	answers, _ := conn.Execute(netlink.Message{Header: list, Data: make([]byte, header)})
-	for _, m := range answers {
-		d, err := netlink.NewAttributeDecoder(m.Data[header:])
+	_ = keepnet.Dump(unix.NETLINK_NETFILTER, getTable, make([]byte, header), func(m []byte) error {
+		d, err := netlink.NewAttributeDecoder(m[header:])
 		if err != nil {
 			return err
 		}
 		d.ByteOrder = binary.BigEndian
-		t := table{Family: m.Data[0]}
+		t := table{Family: m[0]}
 		owned := false
 		for d.Next() {
 			switch d.Type() {
@@ -146,9 +141,12 @@ func (s *Socket) readTables(port uint32) error {
 		}
 		if owned && t.Flags&persistent == 0 { // only its creator can own such a table
 			s.Obstacle = fmt.Sprintf("it owns the nftables table %.40q, which lacks the flag persist", t.Name)
+		} else if owned && len(s.Tables) == maxOwned {
+			s.Obstacle = fmt.Sprintf("it owns more than %d nftables tables", maxOwned)
 		} else if owned {
 			s.Tables = append(s.Tables, t)
 		}
-	}
+		return nil
+	})
 	return nil
 }

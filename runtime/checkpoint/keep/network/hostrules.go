@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 )
 
 // Once an uplink is a port, the host sends and receives through the bridge, and firewall rules that select the uplink
@@ -25,7 +26,8 @@ type HostRules struct {
 
 // ReadHostRules reads the nftables and iptables tables that are not ours.
 func ReadHostRules() (h HostRules, err error) {
-	all, err := readRuleset()
+	room := budget.Of(budget.Memory, 0)
+	all, err := readRuleset(room)
 	if err != nil {
 		return h, err
 	}
@@ -34,7 +36,7 @@ func ReadHostRules() (h HostRules, err error) {
 		return strings.HasPrefix(s.table(), naming.Table) || family == unix.NFPROTO_BRIDGE ||
 			family == unix.NFPROTO_NETDEV
 	}))
-	h.legacy, err = readLegacy()
+	h.legacy, err = readLegacy(room)
 	return h, err
 }
 

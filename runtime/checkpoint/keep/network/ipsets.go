@@ -9,6 +9,8 @@ import (
 
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 )
 
 // ipset is a set of addresses, as fail2ban and firewalld use with iptables.
@@ -32,13 +34,13 @@ func ipsetMessage(attrs ...[]byte) []byte {
 }
 
 // readIPSets lists the ipsets of the current network namespace in index order, with or without their members.
-func readIPSets(members bool) (all []ipset, err error) {
+func readIPSets(room *budget.Budget, members bool) (all []ipset, err error) {
 	const heads = 4 // IPSET_FLAG_LIST_HEADER
 	request := ipsetMessage()
 	if !members {
 		request = ipsetMessage(ipsetNumber(nl.IPSET_ATTR_FLAGS, heads))
 	}
-	err = dump(unix.NETLINK_NETFILTER, ipsets|nl.IPSET_CMD_LIST, request, func(m []byte) error {
+	err = Dump(unix.NETLINK_NETFILTER, ipsets|nl.IPSET_CMD_LIST, request, func(m []byte) error {
 		a, err := parse(m, genLen)
 		if err != nil {
 			return err
@@ -60,7 +62,7 @@ func readIPSets(members bool) (all []ipset, err error) {
 		if members := a.get(nl.IPSET_ATTR_ADT); len(members) > 0 && len(all) > 0 {
 			all[len(all)-1].Members = append(all[len(all)-1].Members, markByteOrder(members, 2))
 		}
-		return nil
+		return room.Spend("the ipsets", len(m)+perMessage)
 	})
 	if unsupported(err) {
 		return nil, nil
@@ -83,8 +85,8 @@ func checkIPSetSize(all []ipset) error {
 		if bytes.HasPrefix(attribute(s.Kind, nl.IPSET_ATTR_TYPENAME), []byte("bitmap")) {
 			size += bitmap
 		}
-		if size > maxRuleset || s.Index >= most || len(all) > most {
-			return errTooLarge
+		if size > budget.Memory || s.Index >= most || len(all) > most {
+			return budget.Exceeded("the tables of the ipsets", budget.Memory)
 		}
 	}
 	return nil

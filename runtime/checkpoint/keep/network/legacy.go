@@ -10,6 +10,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 )
 
 // legacyTable is a table of iptables-legacy, the default before Debian 10 and Red Hat 8. The kernel reads and replaces
@@ -38,12 +40,12 @@ func legacyNames(kind string) []string {
 }
 
 // readLegacy reads the legacy tables of the current network namespace.
-func readLegacy() (all []legacyTable, err error) {
+func readLegacy(room *budget.Budget) (all []legacyTable, err error) {
 	for _, kind := range []string{"ip", "ip6"} {
 		for _, name := range legacyNames(kind) {
 			t := legacyTable{V6: kind == "ip6"}
 			copy(t.Info.Name[:], name)
-			if err := t.read(); err != nil {
+			if err := t.read(room); err != nil {
 				return nil, fmt.Errorf("failed to read table %s of %stables: %w", name, kind, err)
 			}
 			all = append(all, t)
@@ -52,12 +54,12 @@ func readLegacy() (all []legacyTable, err error) {
 	return all, nil
 }
 
-func (t *legacyTable) read() (err error) {
+func (t *legacyTable) read(room *budget.Budget) (err error) {
 	if t.Info, err = t.current(); err != nil {
 		return err
 	}
-	if t.Info.Size > maxRuleset {
-		return errTooLarge
+	if err := room.Spend("the iptables rules", int(t.Info.Size)); err != nil {
+		return err
 	}
 	b := make([]byte, legacyEntriesHead+t.Info.Size)
 	binary.NativeEndian.PutUint32(b[copy(b, t.Info.Name[:]):], t.Info.Size)

@@ -84,7 +84,8 @@ func (i iface) fallback() bool {
 
 // readInterfaces lists the interfaces of the current network namespace.
 func readInterfaces() (all []iface, err error) {
-	err = dump(unix.NETLINK_ROUTE, unix.RTM_GETLINK, make([]byte, unix.SizeofIfInfomsg), func(m []byte) error {
+	room := newRoom()
+	err = Dump(unix.NETLINK_ROUTE, unix.RTM_GETLINK, make([]byte, unix.SizeofIfInfomsg), func(m []byte) error {
 		a, err := parse(m, unix.SizeofIfInfomsg)
 		if err != nil {
 			return err
@@ -106,7 +107,7 @@ func readInterfaces() (all []iface, err error) {
 		if !i.fallback() {
 			all = append(all, i)
 		}
-		return nil
+		return room.Spend("the network interfaces", len(m))
 	})
 	return all, err
 }

@@ -38,7 +38,7 @@ func lossyTables(interfaces []iface) []table {
 func findLostEntries() (found []string, err error) {
 	interfaces, err := readInterfaces()
 	for _, t := range lossyTables(interfaces) {
-		failed := dump(t.protocol, t.get, t.request, func(m []byte) error {
+		failed := Dump(t.protocol, t.get, t.request, func(m []byte) error {
 			if what := t.lost(m); what != "" && !slices.Contains(found, what) {
 				found = append(found, what)
 			}

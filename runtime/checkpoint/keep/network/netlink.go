@@ -2,39 +2,56 @@ package network
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/mdlayher/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 )
 
 // Netlink libraries decode messages into structs and drop unknown attributes. These helpers keep raw messages, so that
 // a container's own settings can be replayed unchanged.
 
-// dump sends a netlink dump request in the current network namespace and calls each for every reply.
-func dump(protocol, kind int, request []byte, each func(message []byte) error) error {
+// Dump sends a netlink dump request in the current network namespace and calls each for every reply.
+func Dump(protocol, kind int, request []byte, each func(message []byte) error) error {
+	const maxDump = 256 << 20 // bytes; it limits the time, and each must limit what it keeps
+	socket, err := nl.Subscribe(protocol)
+	if err != nil {
+		return err
+	}
+	defer socket.Close()
 	req := nl.NewNetlinkRequest(kind, unix.NLM_F_DUMP)
+	req.Sockets = map[int]*nl.SocketHandle{protocol: {Socket: socket}}
 	req.AddRawData(request)
 	var failed error
 	size := 0
-	err := req.ExecuteIter(protocol, 0, func(message []byte) bool {
-		if size += len(message); size > maxRuleset {
-			failed = errTooLarge
+	err = req.ExecuteIter(protocol, 0, func(message []byte) bool {
+		if size += len(message); size > maxDump {
+			failed = budget.Exceeded("the entries of a network table", maxDump)
 		} else {
 			failed = each(message)
 		}
+		if failed != nil {
+			socket.Close() // the library would read the rest, and the kernel's time for a set is quadratic
+		}
 		return failed == nil
 	})
-	return errors.Join(err, failed)
+	return cmp.Or(failed, err)
 }
 
-var errTooLarge = fmt.Errorf(
-	"the container's own network configuration is larger than %d MiB and cannot be migrated; reduce it", maxRuleset>>20,
-)
+// maxKept limits each of a container's layout, firewall and sysctls, in bytes. Saving or restoring one needs about five
+// times as much memory.
+const maxKept = 6 << 20
+
+// perMessage is the memory that a kept message needs besides its bytes.
+const perMessage = 64
+
+func newRoom() *budget.Budget { return budget.Of(maxKept, 0) }
 
 // unsupported reports whether err means that the kernel lacks the requested feature.
 func unsupported(err error) bool {

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 )
 
 // Layout is a container's network state except for sysctls and its firewall.
@@ -23,14 +24,6 @@ type Layout struct {
 	Listed     map[string][][]byte // by listing name
 
 	IPsecDefaults []byte `json:",omitempty"` // struct xfrm_userpolicy_default, if it blocks a direction
-}
-
-// Firewall is the firewall that a container has made itself.
-type Firewall struct {
-	Rules   []statement
-	IPSets  []ipset
-	Legacy  []legacyTable
-	Tracked [][]byte // requests that create its conntrack entries
 }
 
 // Read reads the layout of a namespace that was given these NICs. Its processes must be frozen if it has WireGuard.
@@ -42,7 +35,7 @@ func (l *Layout) Read(nics []runtime.NIC) (err error) {
 	if len(lost) > 0 {
 		return runtime.UnsupportedError("its network has " + lost[0] + ", which would be lost; remove it")
 	}
-	l.Listed = map[string][][]byte{}
+	room := newRoom()
 	if l.Interfaces, err = readInterfaces(); err != nil {
 		return err
 	}
@@ -58,31 +51,23 @@ func (l *Layout) Read(nics []runtime.NIC) (err error) {
 		if i.Kind != wireGuardKind {
 			continue
 		}
-		if l.Interfaces[at].WireGuard, err = saveWireGuard(i); err != nil {
+		if l.Interfaces[at].WireGuard, err = saveWireGuard(i, room); err != nil {
 			return err
 		}
 	}
-	for _, kind := range listings() {
-		if l.Listed[kind.name], err = kind.read(); err != nil {
-			return err
-		}
-	}
-	return nil
+	l.Listed, err = readListings(room)
+	return err
 }
 
-// Read reads the firewall.
-func (f *Firewall) Read() (err error) {
-	if f.Rules, err = readRuleset(); err != nil {
-		return err
+// readListings reads the entries of all listings.
+func readListings(room *budget.Budget) (_ map[string][][]byte, err error) {
+	listed := map[string][][]byte{}
+	for _, kind := range listings() {
+		if listed[kind.name], err = kind.read(room); err != nil {
+			return nil, err
+		}
 	}
-	if f.IPSets, err = readIPSets(true); err != nil {
-		return err
-	}
-	if f.Legacy, err = readLegacy(); err != nil {
-		return err
-	}
-	f.Tracked, err = readTracked()
-	return err
+	return listed, nil
 }
 
 // Write recreates interfaces, sysctls and routing in the network namespace of process pid, which already has its NICs.
@@ -124,34 +109,14 @@ func (l Layout) writeListings(here indexMap, pid int) (failed error) {
 	return failed
 }
 
-// Write recreates as many tables as it can. It must run in the network namespace of process pid.
-func (f Firewall) Write(pid int) error {
-	failed := writeIPSets(f.IPSets)
-	for _, t := range f.Legacy {
-		if err := t.write(); err != nil {
-			failed = errors.Join(failed,
-				fmt.Errorf("failed to create iptables table %s: %w", text(t.Info.Name[:]), err))
-		}
-	}
-	for _, table := range byTable(f.Rules) {
-		if same := withHandles(table); same != nil && writeRuleset(same, pid) == nil {
-			continue
-		}
-		if err := writeRuleset(table, pid); err != nil {
-			failed = errors.Join(failed, fmt.Errorf("failed to create nftables table %s: %w", table[0].table(), err))
-		}
-	}
-	return errors.Join(failed, writeTracked(f.Tracked))
-}
-
 // Unmigratable describes what cannot be recreated. ends holds the indexes of the NICs' host ends.
 func Unmigratable(ends []uint32) (found []string, err error) {
 	err = retryInterrupted(func() (err error) {
 		found, err = findUnmigratable(ends)
 		return err
 	})
-	if errors.Is(err, errTooLarge) {
-		return []string{fmt.Sprintf("more than %d MiB of routes, rules, peers or ipsets", maxRuleset>>20)}, nil
+	if errors.Is(err, budget.ErrExceeded) {
+		return []string{fmt.Sprintf("more than %d MiB of routes, firewall rules, peers or ipsets", maxKept>>20)}, nil
 	}
 	return slices.Compact(found), err
 }
@@ -172,6 +137,7 @@ func findUnmigratable(ends []uint32) (found []string, err error) {
 			found = append(found, what)
 		}
 	}
+	room := newRoom()
 	all, err := readInterfaces()
 	for _, i := range all {
 		record(i.createdInside() && !i.migratable(), fmt.Sprintf("the interface %s (%s)", i.Name, i.Kind))
@@ -179,18 +145,21 @@ func findUnmigratable(ends []uint32) (found []string, err error) {
 		record(i.IsNIC && i.Flags&unix.IFF_UP == 0, "the interface "+i.Name+" set to down")
 		record(i.hasToken, "an IPv6 token on the interface "+i.Name)
 		if i.Kind == wireGuardKind {
-			obstacle, unread := wireGuardObstacle(i)
+			obstacle, unread := wireGuardObstacle(i, room)
 			record(obstacle != "", obstacle)
 			err = errors.Join(err, unread)
 		}
 	}
-	legacy, failed := readLegacy()
+	_, large := readListings(room)
+	room = newRoom() // for the firewall, without the members of its sets, which take long to list
+	legacy, failed := readLegacy(room)
 	record(slices.ContainsFunc(legacy, legacyTable.usesOwnerMatch), "an iptables-legacy rule with -m owner")
 	record(len(legacyNames("arp")) > 0, "an arptables-legacy table")
 	record(conntrackSysctl("count") > 0 && expects(), expectation)
-	_, large := readIPSets(false)
-	byCgroup, unread := matchesCgroups()
+	_, largeSets := readIPSets(room, false)
+	nft, unread := rules.list(room, []byte{unix.AF_UNSPEC, 0, 0, 0})
+	byCgroup := slices.ContainsFunc(nft, statement.loadsCgroup)
 	record(byCgroup, `an nftables rule with "socket cgroupv2", as for systemd's NFTSet`)
 	lost, unlisted := findLostEntries()
-	return append(found, lost...), errors.Join(err, failed, large, unread, unlisted)
+	return append(found, lost...), errors.Join(err, large, failed, largeSets, unread, unlisted)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -240,12 +241,12 @@ func routeIndexes(_ []byte, a attributes) (at [][]byte) {
 // read lists the entries of the current network namespace in the order in which they must be added. Routes through a
 // gateway come last, because they may depend on another route, but they stay ahead of routes with the same destination
 // and metric. Groups follow their next hops. IPv6 addresses are reversed, because the kernel lists the newest first.
-func (l listing) read() (all [][]byte, err error) {
+func (l listing) read(room *budget.Budget) (all [][]byte, err error) {
 	var last [][]byte
 	late := map[string]bool{}
 	request := make([]byte, l.head)
 	copy(request, l.request)
-	err = dump(unix.NETLINK_ROUTE, l.get, request, func(m []byte) error {
+	err = Dump(unix.NETLINK_ROUTE, l.get, request, func(m []byte) error {
 		a, err := parse(m, l.head)
 		if err != nil {
 			return err
@@ -266,7 +267,7 @@ func (l listing) read() (all [][]byte, err error) {
 			to = &last
 		}
 		*to = append(*to, slices.Concat(m[:l.head], a.encode(noneOf(l.derived...))))
-		return nil
+		return room.Spend("the entries of `"+l.command()+"`", len(m)+perMessage)
 	})
 	if unsupported(err) {
 		return nil, nil
@@ -301,7 +302,7 @@ func (l listing) write(all [][]byte, here indexMap, pid int) (failed error) {
 			return failed
 		}
 	}
-	have, err := l.read()
+	have, err := l.read(nil)
 	if err != nil {
 		return err
 	}
@@ -309,7 +310,7 @@ func (l listing) write(all [][]byte, here indexMap, pid int) (failed error) {
 		for _, m := range slices.Backward(extra) {
 			failed = cmp.Or(failed, l.send(l.del, 0, m, pid))
 		}
-		if have, err = l.read(); err != nil { // deleting an address can delete others
+		if have, err = l.read(nil); err != nil { // deleting an address can delete others
 			return err
 		}
 	}
@@ -352,7 +353,7 @@ func (l listing) verify(entries [][]byte) error {
 	if len(entries) == 0 {
 		return nil
 	}
-	have, err := l.read()
+	have, err := l.read(nil)
 	if err != nil {
 		return err
 	}

@@ -15,6 +15,8 @@ import (
 	"github.com/google/nftables"
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 )
 
 // A container's own nftables ruleset is migrated as the raw netlink messages of a dump, replayed in dependency order.
@@ -77,19 +79,10 @@ type statement struct {
 	first bool // a rule to insert at the start of its chain
 }
 
-// maxRuleset is the maximum size of a migrated firewall in bytes, enough for hundreds of thousands of addresses.
-const maxRuleset = 32 << 20
-
-// rulesetReader enforces maxRuleset across several dumps.
-type rulesetReader struct {
-	size int // in bytes, so far
-}
-
 // readRuleset reads the nftables ruleset of the current network namespace.
-func readRuleset() (all []statement, err error) {
-	var r rulesetReader
+func readRuleset(room *budget.Budget) (all []statement, err error) {
 	for _, kind := range []object{tables, chains, sets, objects, flowtables} {
-		found, err := r.list(kind, []byte{unix.AF_UNSPEC, 0, 0, 0})
+		found, err := kind.list(room, []byte{unix.AF_UNSPEC, 0, 0, 0})
 		if err != nil {
 			return nil, err
 		}
@@ -107,21 +100,21 @@ func readRuleset() (all []statement, err error) {
 		if err != nil {
 			return nil, err
 		}
-		found, err := r.list(elements, name)
+		found, err := elements.list(room, name)
 		if err != nil {
 			return nil, err
 		}
 		all = append(all, found...)
 	}
-	found, err := r.list(rules, []byte{unix.AF_UNSPEC, 0, 0, 0})
+	found, err := rules.list(room, []byte{unix.AF_UNSPEC, 0, 0, 0})
 	return append(all, found...), err
 }
 
 // list dumps all objects of a kind.
-func (r *rulesetReader) list(kind object, request []byte) (found []statement, err error) {
-	err = dump(unix.NETLINK_NETFILTER, subsys<<8|int(kind.get), request, func(message []byte) error {
-		if r.size += len(message); r.size > maxRuleset {
-			return errTooLarge
+func (kind object) list(room *budget.Budget, request []byte) (found []statement, err error) {
+	err = Dump(unix.NETLINK_NETFILTER, subsys<<8|int(kind.get), request, func(message []byte) error {
+		if err := room.Spend("the nftables rules and sets", len(message)+2*perMessage); err != nil {
+			return err
 		}
 		body, err := keepAttributes(message, kind.keep...)
 		found = append(found, statement{Type: kind.add, Body: body, Handle: handleOf(kind.add, message)})
@@ -237,13 +230,8 @@ func (s statement) usesOwnerMatch() bool {
 	return s.Type == rules.add && bytes.Contains(s.Body, attr(unix.NFTA_MATCH_NAME, []byte("owner\x00")))
 }
 
-// matchesCgroups reports whether a rule in the current network namespace has `socket cgroupv2`. Such rules and their
-// sets contain the IDs of cgroups, which change in a restore.
-func matchesCgroups() (bool, error) {
-	all, err := new(rulesetReader).list(rules, []byte{unix.AF_UNSPEC, 0, 0, 0})
-	return slices.ContainsFunc(all, statement.loadsCgroup), err
-}
-
+// loadsCgroup reports whether s is a rule with `socket cgroupv2`. Such rules and their sets contain the IDs of cgroups,
+// which change in a restore.
 func (s statement) loadsCgroup() bool {
 	const socketKey, cgroupV2 = 1, 3 // NFTA_SOCKET_KEY, NFT_SOCKET_CGROUPV2
 	if len(s.Body) < genLen {

@@ -6,12 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"slices"
 	"strings"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // settingKinds selects the attributes of an interface that are set just as the kernel reports them.
@@ -29,12 +30,12 @@ func settingKinds(kind string) func(uint16) bool {
 
 // readOutsideNetlink adds the settings that no netlink dump of the interfaces has.
 func readOutsideNetlink(all []iface) error {
-	groups, err := os.ReadFile("/proc/thread-self/net/dev_mcast")
+	groups, err := proc.ReadText("/proc/thread-self/net/dev_mcast")
 	if err != nil {
 		return err
 	}
 	static := map[string][]net.HardwareAddr{}
-	for line := range strings.Lines(string(groups)) {
+	for line := range strings.Lines(groups) {
 		const name, isStatic, address = 1, 3, 4
 		if columns := strings.Fields(line); len(columns) > address && columns[isStatic] != "0" {
 			mac, _ := hex.DecodeString(columns[address])

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/network/kernel/conntrack"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 )
 
 // The NAT rules and the stateful firewall of a container depend on the conntrack entries of its own network namespace.
@@ -23,32 +24,35 @@ func conntrackSysctl(name string) int {
 	return n
 }
 
-// readTracked returns a request for each conntrack entry of the current network namespace that recreates it.
-func readTracked() (requests [][]byte, err error) {
+// eachTracked passes on a request for each conntrack entry of the current network namespace that recreates it.
+func eachTracked(room *budget.Budget, use func(request []byte) error) error {
 	if conntrackSysctl("count") == 0 { // a listing makes the kernel walk the entries of all namespaces
-		return nil, nil
+		return nil
 	}
 	if expects() {
-		return nil, errors.New(expectation + " cannot be migrated; try again later")
+		return errors.New(expectation + " cannot be migrated; try again later")
 	}
 	timeWait := conntrackSysctl("tcp_timeout_time_wait")
 	var related [][]byte // they need their master
-	// The container decides the size of its table. Unlike conntrack.Table.List, dump limits what it reads.
 	const get = unix.NFNL_SUBSYS_CTNETLINK<<8 | nl.IPCTNL_MSG_CT_GET
-	err = dump(unix.NETLINK_NETFILTER, get, make([]byte, genLen), func(m []byte) error {
+	err := Dump(unix.NETLINK_NETFILTER, get, make([]byte, genLen), func(m []byte) error {
 		switch entry := conntrack.Entry(m); {
 		case hasEnded(entry, timeWait):
 		case entry.HasMaster():
 			related = append(related, entry.Creation())
+			return room.Spend("the related conntrack entries", len(m)+perMessage)
 		default:
-			requests = append(requests, entry.Creation())
+			return use(entry.Creation())
 		}
 		return nil
 	})
-	if err != nil {
-		return nil, fmt.Errorf("failed to list the conntrack entries: %w", err)
+	for i := 0; i < len(related) && err == nil; i++ {
+		err = use(related[i])
 	}
-	return append(requests, related...), nil
+	if err != nil {
+		return fmt.Errorf("failed to save the conntrack entries: %w", err)
+	}
+	return nil
 }
 
 const expectation = "a connection that a conntrack helper expects"
@@ -57,7 +61,7 @@ const expectation = "a connection that a conntrack helper expects"
 func expects() (found bool) {
 	const get = 1 // IPCTNL_MSG_EXP_GET
 	// The request fails if the kernel has no ctnetlink.
-	_ = dump(unix.NETLINK_NETFILTER, unix.NFNL_SUBSYS_CTNETLINK_EXP<<8|get, make([]byte, genLen), func([]byte) error {
+	_ = Dump(unix.NETLINK_NETFILTER, unix.NFNL_SUBSYS_CTNETLINK_EXP<<8|get, make([]byte, genLen), func([]byte) error {
 		found = true
 		return nil
 	})
@@ -71,22 +75,28 @@ func hasEnded(entry conntrack.Entry, timeWait int) bool {
 	return entry.TCPState() == conntrack.TimeWait && int(entry.Timeout()) < timeWait-idle
 }
 
-// writeTracked creates conntrack entries in the current network namespace. It continues after errors and returns the
-// first.
-func writeTracked(requests [][]byte) (failed error) {
-	if len(requests) == 0 {
-		return nil
-	}
-	table, err := conntrack.Open()
-	if err != nil {
-		return err
-	}
-	defer table.Close()
+// trackedWriter creates conntrack entries in the current network namespace. It continues after errors.
+type trackedWriter struct {
+	table  *conntrack.Table // nil until the first entry
+	failed error            // the first error
+}
 
-	for _, request := range requests {
-		if err := table.Create(request); err != nil && failed == nil {
-			failed = fmt.Errorf("failed to create a conntrack entry: %w", err)
+func (w *trackedWriter) add(request []byte) {
+	if w.table == nil {
+		table, err := conntrack.Open()
+		if err != nil {
+			w.failed = err
+			return
 		}
+		w.table = &table
 	}
-	return failed
+	if err := w.table.Create(request); err != nil && w.failed == nil {
+		w.failed = fmt.Errorf("failed to create a conntrack entry: %w", err)
+	}
+}
+
+func (w *trackedWriter) close() {
+	if w.table != nil {
+		w.table.Close()
+	}
 }

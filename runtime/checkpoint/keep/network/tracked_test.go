@@ -1,6 +1,7 @@
 package network
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"net"
@@ -19,7 +20,7 @@ import (
 
 // trackedEntries describes the conntrack entries of this namespace, without their timeouts and counters.
 func trackedEntries() (all []string, err error) {
-	err = dump(unix.NETLINK_NETFILTER, unix.NFNL_SUBSYS_CTNETLINK<<8|nl.IPCTNL_MSG_CT_GET,
+	err = Dump(unix.NETLINK_NETFILTER, unix.NFNL_SUBSYS_CTNETLINK<<8|nl.IPCTNL_MSG_CT_GET,
 		make([]byte, genLen), func(m []byte) error {
 			entry, err := parse(m, genLen)
 			const natDone = 3 << 7 // a new entry has these bits for both directions
@@ -40,7 +41,7 @@ func TestConntrackEntriesAreKept(t *testing.T) {
 			meta l4proto { tcp, udp } ct original proto-dst 81 snat ip6 to fd01::2 random; }
 	}'; busybox ping -c 1 127.0.0.9; busybox ping -c 1 ::1`
 	const flows = 2*2*3 + 2
-	var saved Firewall
+	var saved bytes.Buffer
 	var was []string
 	inNewNamespace(t, func() error {
 		if out, err := exec.Command("sh", "-ec", script).CombinedOutput(); err != nil {
@@ -66,17 +67,17 @@ func TestConntrackEntriesAreKept(t *testing.T) {
 			}
 		}
 		was, err = trackedEntries()
-		return errors.Join(err, saved.Read())
+		return errors.Join(err, SaveFirewall(&saved))
 	})
 	if len(was) < flows {
 		t.Fatalf("the source tracks %d of %d flows", len(was), flows)
 	}
 	inNewNamespace(t, func() error {
-		err := saved.Write(unix.Gettid())
+		lost, err := RestoreFirewall(&saved, unix.Gettid())
 		got, failed := trackedEntries()
 		if diff := cmp.Diff(was, got); diff != "" {
 			t.Error(diff)
 		}
-		return errors.Join(err, failed)
+		return errors.Join(lost, err, failed)
 	})
 }

@@ -1,13 +1,13 @@
 package network
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/vishvananda/netlink"
@@ -16,7 +16,9 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // ErrWireGuard matches the error about a WireGuard interface that was not restored.
@@ -63,8 +65,24 @@ func withWireGuard(f func(*wgctrl.Client) error) error {
 	return f(client)
 }
 
+// chargePeers charges the peers of an interface to room, because wgctrl does not limit what it reads.
+func chargePeers(i iface, room *budget.Budget) error {
+	family, err := netlink.GenlFamilyGet(unix.WG_GENL_NAME)
+	if err != nil {
+		return err
+	}
+	header := []byte{unix.WG_CMD_GET_DEVICE, unix.WG_GENL_VERSION, 0, 0}
+	request := append(header, attr(unix.WGDEVICE_A_IFINDEX, nl.Uint32Attr(i.Index))...)
+	return Dump(unix.NETLINK_GENERIC, int(family.ID), request, func(m []byte) error {
+		return room.Spend("the WireGuard peers", len(m))
+	})
+}
+
 // readWireGuard returns the configuration of an interface, or describes why it cannot be recreated.
-func readWireGuard(i iface) (w *wireGuard, obstacle string, err error) {
+func readWireGuard(i iface, room *budget.Budget) (w *wireGuard, obstacle string, err error) {
+	if err := chargePeers(i, room); err != nil {
+		return nil, "", err
+	}
 	err = withWireGuard(func(client *wgctrl.Client) error {
 		device, err := client.Device(i.Name)
 		if err == nil {
@@ -82,11 +100,16 @@ func readWireGuard(i iface) (w *wireGuard, obstacle string, err error) {
 		return w, "", nil
 	}
 	// A listening socket of WireGuard is in the namespace that created the interface, even if that has moved since.
-	sockets, err := os.ReadFile("/proc/thread-self/net/udp")
+	address := fmt.Appendf(nil, ": 00000000:%04X ", w.Port)
+	listens := false
+	err = proc.Lines("/proc/thread-self/net/udp", func(line []byte) error {
+		listens = listens || bytes.Contains(line, address)
+		return nil
+	})
 	if err != nil {
 		return nil, "", err
 	}
-	if !strings.Contains(string(sockets), fmt.Sprintf(": 00000000:%04X ", w.Port)) {
+	if !listens {
 		return nil, i.wireGuardWith(foreignSocket), nil
 	}
 	return w, "", nil
@@ -134,19 +157,8 @@ func (w *wireGuard) unsupported() string {
 }
 
 // wireGuardObstacle describes why an interface of a running container cannot be recreated, or returns "".
-func wireGuardObstacle(i iface) (string, error) {
-	family, err := netlink.GenlFamilyGet(unix.WG_GENL_NAME)
-	if err != nil {
-		return "", err
-	}
-	// The container decides the number of peers. Unlike wgctrl, dump limits what it reads.
-	header := []byte{unix.WG_CMD_GET_DEVICE, unix.WG_GENL_VERSION, 0, 0}
-	request := append(header, attr(unix.WGDEVICE_A_IFINDEX, nl.Uint32Attr(i.Index))...)
-	err = dump(unix.NETLINK_GENERIC, int(family.ID), request, func([]byte) error { return nil })
-	obstacle := ""
-	if err == nil {
-		_, obstacle, err = readWireGuard(i)
-	}
+func wireGuardObstacle(i iface, room *budget.Budget) (string, error) {
+	_, obstacle, err := readWireGuard(i, room)
 	if deleted := errors.Is(err, unix.ENODEV) || errors.Is(err, os.ErrNotExist); deleted {
 		return "", nil
 	}
@@ -154,8 +166,8 @@ func wireGuardObstacle(i iface) (string, error) {
 }
 
 // saveWireGuard returns the configuration of an interface of a frozen container.
-func saveWireGuard(i iface) (*wireGuard, error) {
-	w, obstacle, err := readWireGuard(i)
+func saveWireGuard(i iface, room *budget.Budget) (*wireGuard, error) {
+	w, obstacle, err := readWireGuard(i, room)
 	if err != nil {
 		return nil, err
 	}

@@ -76,7 +76,7 @@ type writer struct {
 }
 
 func apply(c Container, s *state) error {
-	in, err := takeInventory(c)
+	in, err := takeInventory(c, nil)
 	if err != nil {
 		return err
 	}

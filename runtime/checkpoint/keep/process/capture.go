@@ -9,6 +9,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/sandbox"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -76,6 +77,7 @@ type reader struct {
 	state   state // its processes are in the order of the inventory's tasks
 	options optionReader
 	groups  []group
+	saved   *budget.Budget // of the files in state
 }
 
 func (r *reader) close() {
@@ -86,7 +88,7 @@ func (r *reader) close() {
 
 // begin reads what CRIU changes while it dumps: the lists of descriptors, unix sockets and leases.
 func (r *reader) begin(c Container) (err error) {
-	if r.inventory, err = takeInventory(c); err != nil {
+	if r.inventory, err = takeInventory(c, budget.Of(budget.Memory, 0)); err != nil {
 		return err
 	}
 	r.checker = &checker{inventory: r.inventory, frozen: true}
@@ -95,6 +97,7 @@ func (r *reader) begin(c Container) (err error) {
 	if err != nil {
 		return err
 	}
+	r.saved = budget.Of(budget.Memory, 0)
 	r.options.pidfd = r.init().pidfd
 	r.state.Processes = make([]process, len(r.tasks))
 	if err := r.readPending(); err != nil {
@@ -258,6 +261,7 @@ func (r *reader) readFile(p *process, d proc.Descriptor, fd int) (err error) {
 	hasPending := f.Failure != "" || len(f.Locks)+len(f.Pipes) > 0
 	if hasCredentials || hasOptions || hasBindings || hasPending {
 		p.Files = append(p.Files, f)
+		return r.saved.Spend("the settings of the sockets", f.size())
 	}
 	return nil
 }

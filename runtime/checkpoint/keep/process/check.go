@@ -8,6 +8,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/netfilter"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/sys/taskinfo"
 )
@@ -53,7 +54,7 @@ func Check(c Container) ([]Obstacle, error) {
 }
 
 func checkOnce(container Container) ([]Obstacle, error) {
-	in, err := takeInventory(container)
+	in, err := takeInventory(container, budget.Of(budget.Memory, 0))
 	if err != nil {
 		return nil, err
 	}
@@ -67,7 +68,7 @@ func checkOnce(container Container) ([]Obstacle, error) {
 // Unsettled reports whether a frozen container has messages or connections in transit that would make Capture fail. The
 // caller should let it run for a moment and freeze it again.
 func Unsettled(container Container) (bool, error) {
-	in, err := takeInventory(container)
+	in, err := takeInventory(container, budget.Of(budget.Memory, 0))
 	if err != nil {
 		return false, err
 	}
@@ -102,7 +103,8 @@ type checker struct {
 const offline = "stop it, or migrate the container with --offline"
 
 func (c *checker) add(o Obstacle) {
-	if !slices.Contains(c.found, o) {
+	const maxObstacles = 1000
+	if len(c.found) < maxObstacles && !slices.Contains(c.found, o) {
 		c.found = append(c.found, o)
 	}
 }

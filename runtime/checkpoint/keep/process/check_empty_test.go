@@ -40,7 +40,7 @@ func TestEmptyMessagesThatWouldBeLostAreObstacles(t *testing.T) {
 			for _, message := range test.messages {
 				must(unix.Sendmsg(pair[1], []byte(message), rights, nil, 0))
 			}
-			in, err := takeInventory(Container{PIDs: []int{os.Getpid()}})
+			in, err := takeInventory(Container{PIDs: []int{os.Getpid()}}, nil)
 			must(err)
 			defer in.close()
 			c := &checker{inventory: in, frozen: true}

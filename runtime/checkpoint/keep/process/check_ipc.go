@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // The kinds of ipcObject.
@@ -30,11 +31,11 @@ func readIPCObjects(t *task) (out []ipcObject, err error) {
 	err = t.inIPCNamespace(func() error {
 		kinds := map[string]string{"sem": semaphoreSet, "shm": memorySegment, "msg": systemVQueue}
 		for name, kind := range kinds {
-			table, err := os.ReadFile("/proc/sysvipc/" + name)
+			table, err := proc.ReadText("/proc/sysvipc/" + name)
 			if err != nil {
 				return err
 			}
-			out = append(out, parseIPCTable(kind, string(table))...)
+			out = append(out, parseIPCTable(kind, table)...)
 		}
 		return nil
 	})
@@ -120,7 +121,7 @@ func keysVisibleTo(uid uint32) (table string, err error) {
 		if err := unix.Setfsuid(int(uid)); err != nil {
 			return err
 		}
-		b, err := os.ReadFile("/proc/keys")
+		b, err := proc.ReadFile("/proc/keys")
 		table = string(b)
 		return err
 	})

@@ -238,16 +238,14 @@ func signedSockets(t *task) (links []string, err error) {
 		request[1] = unix.IPPROTO_TCP
 		request[2] = 1 << (infoAttr - 1)
 		binary.NativeEndian.PutUint32(request[4:], ^uint32(0)) // all states
-		answers, err := dump(t, unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY, request)
+		err := dump(t, unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY, request, func(m []byte) error {
+			if attribute(m, header, md5Attr) != nil {
+				links = append(links, fmt.Sprintf("socket:[%d]", binary.NativeEndian.Uint32(m[inode:])))
+			}
+			return nil
+		})
 		if err != nil {
 			return nil, fmt.Errorf("failed to list the TCP sockets: %w", err)
-		}
-		for _, m := range answers {
-			for attribute := range attributes(m.Data, header) {
-				if attribute == md5Attr {
-					links = append(links, fmt.Sprintf("socket:[%d]", binary.NativeEndian.Uint32(m.Data[inode:])))
-				}
-			}
 		}
 	}
 	return links, nil
@@ -255,26 +253,28 @@ func signedSockets(t *task) (links []string, err error) {
 
 // firewallMatchesOwners reports whether a rule of nftables tests who has created a socket. The kernel takes that from
 // credentials that nothing can change.
-func firewallMatchesOwners(t *task) bool {
+func firewallMatchesOwners(t *task) (matches bool) {
 	const header = 4 // struct nfgenmsg
+	const get = unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_GETRULE
 	// The request fails if the kernel has no nftables.
-	rules, _ := dump(t, unix.NETLINK_NETFILTER, unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_GETRULE, make([]byte, header))
-	for _, rule := range rules {
-		for _, expression := range attributes(attribute(rule.Data, header, unix.NFTA_RULE_EXPRESSIONS), 0) {
-			data := attribute(expression, 0, unix.NFTA_EXPR_DATA)
-			switch strings.TrimRight(string(attribute(expression, 0, unix.NFTA_EXPR_NAME)), "\x00") {
-			case "match":
-				if bytes.Equal(attribute(data, 0, unix.NFTA_MATCH_NAME), []byte("owner\x00")) {
-					return true
-				}
-			case "meta":
-				key := attribute(data, 0, unix.NFTA_META_KEY)
-				owners := []uint32{unix.NFT_META_SKUID, unix.NFT_META_SKGID}
-				if len(key) == 4 && slices.Contains(owners, binary.BigEndian.Uint32(key)) {
-					return true
-				}
-			}
+	_ = dump(t, unix.NETLINK_NETFILTER, get, make([]byte, header), func(rule []byte) error {
+		for _, expression := range attributes(attribute(rule, header, unix.NFTA_RULE_EXPRESSIONS), 0) {
+			matches = matches || testsOwner(expression)
 		}
+		return nil
+	})
+	return matches
+}
+
+func testsOwner(expression []byte) bool {
+	data := attribute(expression, 0, unix.NFTA_EXPR_DATA)
+	switch strings.TrimRight(string(attribute(expression, 0, unix.NFTA_EXPR_NAME)), "\x00") {
+	case "match":
+		return bytes.Equal(attribute(data, 0, unix.NFTA_MATCH_NAME), []byte("owner\x00"))
+	case "meta":
+		key := attribute(data, 0, unix.NFTA_META_KEY)
+		owners := []uint32{unix.NFT_META_SKUID, unix.NFT_META_SKGID}
+		return len(key) == 4 && slices.Contains(owners, binary.BigEndian.Uint32(key))
 	}
 	return false
 }

@@ -16,6 +16,9 @@ import (
 
 const epollLink = "anon_inode:[eventpoll]"
 
+// perWatch is the size of a watch, in bytes.
+const perWatch = 48
+
 // watch is an entry of an epoll set, as one process sees it.
 type watch struct {
 	task        *task
@@ -25,11 +28,20 @@ type watch struct {
 }
 
 func (t *task) watches(epoll int) (out []watch, err error) {
-	info, err := proc.ReadFDInfo(t.pid, epoll)
+	err = t.eachWatch(epoll, func(w watch) { out = append(out, w) })
+	return out, err
+}
+
+func (t *task) eachWatch(epoll int, use func(watch)) error {
 	// tfd: 5 events: 19 data: 5 pos:0 ino:1a2b sdev:8
-	for _, words := range info.All("tfd") {
+	return proc.Lines(t.path("fdinfo/"+strconv.Itoa(epoll)), func(line []byte) error {
+		entry, isEntry := strings.CutPrefix(string(line), "tfd:")
+		if !isEntry {
+			return nil
+		}
+		words := strings.Fields(entry)
 		if len(words) < 7 {
-			return nil, fmt.Errorf("cannot parse the epoll entry %q", words)
+			return fmt.Errorf("cannot parse the epoll entry %q", words)
 		}
 		w := watch{task: t, epoll: epoll}
 		w.fd, _ = strconv.Atoi(words[0])
@@ -37,9 +49,9 @@ func (t *task) watches(epoll int) (out []watch, err error) {
 		w.events = uint32(events)
 		w.data, _ = strconv.ParseUint(words[4], 16, 64)
 		w.inode, _ = strconv.ParseUint(strings.TrimPrefix(words[6], "ino:"), 16, 64)
-		out = append(out, w)
-	}
-	return out, err
+		use(w)
+		return nil
+	})
 }
 
 // disarmed reports whether an EPOLLONESHOT entry has fired. Every other entry has EPOLLERR.
@@ -128,15 +140,15 @@ func (t *task) readOneShots() (out []oneShots, err error) {
 		if d.Target != epollLink {
 			continue
 		}
-		watches, err := t.watches(d.FD)
-		if err != nil {
-			return nil, err
-		}
 		o := oneShots{Epoll: d.FD}
-		for _, w := range watches {
-			if w.disarmed() {
+		err := t.eachWatch(d.FD, func(w watch) {
+			// A restore holds the entries of all descriptors of a set.
+			if t.room.Spend("the entries of the epoll sets", perWatch) == nil && w.disarmed() {
 				o.FDs = append(o.FDs, w.fd)
 			}
+		})
+		if err := cmp.Or(err, t.room.Err()); err != nil {
+			return nil, err
 		}
 		if len(o.FDs) > 0 {
 			slices.Sort(o.FDs)

@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -29,11 +30,15 @@ type holder struct {
 
 func (h holder) with(use func(fd int) error) error { return h.withFile(h.fd, use) }
 
-// takeInventory skips processes that have exited. The result must be closed.
-func takeInventory(c Container) (*inventory, error) {
+// perSocket is the memory in bytes that a socket or a pipe needs besides its descriptors.
+const perSocket = 160
+
+// takeInventory skips processes that have exited. The result must be closed. A restore needs no budget,
+// because the dump has had one.
+func takeInventory(c Container, room *budget.Budget) (*inventory, error) {
 	in := &inventory{Container: c, byPID: map[int]*task{}, holders: map[string][]holder{}}
 	for _, pid := range c.PIDs {
-		t, err := openTask(pid)
+		t, err := openTask(pid, room)
 		if err != nil && proc.HasExited(pid) {
 			continue
 		}
@@ -43,10 +48,15 @@ func takeInventory(c Container) (*inventory, error) {
 		}
 		in.tasks = append(in.tasks, t)
 		in.byPID[pid] = t
+		known := len(in.holders)
 		for _, d := range t.descriptors {
 			if d.IsSocket() || d.IsPipe() {
 				in.holders[d.Target] = append(in.holders[d.Target], holder{t, d.FD})
 			}
+		}
+		if err := room.Spend("the sockets and pipes", perSocket*(len(in.holders)-known)); err != nil {
+			in.close()
+			return nil, err
 		}
 	}
 	if len(in.tasks) == 0 {
@@ -54,7 +64,7 @@ func takeInventory(c Container) (*inventory, error) {
 	}
 	in.byNamespace = map[string][]*task{}
 	var err error
-	if in.unix, err = listUnixSockets(in.members("net")); err != nil {
+	if in.unix, err = listUnixSockets(in.members("net"), room); err != nil {
 		in.close()
 		return nil, err
 	}

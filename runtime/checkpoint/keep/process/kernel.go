@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/sys/taskinfo"
 )
@@ -62,7 +63,7 @@ func KernelNeeds(pids []int) ([]string, error) {
 	if err != nil {
 		return nil, nil // Check reports that as an obstacle
 	}
-	in, err := takeInventory(Container{PIDs: pids})
+	in, err := takeInventory(Container{PIDs: pids}, budget.New())
 	if err != nil {
 		return nil, err
 	}

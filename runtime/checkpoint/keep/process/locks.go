@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/sys/ptrace"
 )
@@ -71,6 +72,9 @@ func (t *task) locksOf(fd int) (out []lockLine, err error) {
 	return out, err
 }
 
+// perLock is the memory in bytes that a lock needs, with its line of fdinfo and its place in the image.
+const perLock = 384
+
 // locks returns the locks on all files that the process has open.
 func (t *task) locks() (out []lockLine, err error) {
 	for _, d := range t.descriptors {
@@ -79,6 +83,9 @@ func (t *task) locks() (out []lockLine, err error) {
 		}
 		some, err := t.locksOf(d.FD)
 		if err != nil && !os.IsNotExist(err) { // a running process may have closed it
+			return nil, err
+		}
+		if err := t.room.Spend("the file locks", perLock*len(some)); err != nil {
 			return nil, err
 		}
 		out = append(out, some...)
@@ -192,20 +199,22 @@ func (c *checker) checkMappedLocks() error {
 	if len(mapped) == 0 {
 		return nil
 	}
-	table, err := os.ReadFile("/proc/locks")
-	if err != nil {
-		return err
-	}
 	var suspects []lockLine
-	for line := range strings.Lines(string(table)) {
-		l, ok := parseLock(strings.Fields(line))
+	room := budget.Of(proc.MaxFile, 0)
+	err := proc.Lines("/proc/locks", func(line []byte) error {
+		l, ok := parseLock(strings.Fields(string(line)))
 		if !ok || l.Kind == "POSIX" || mapped[l.file] == nil {
-			continue
+			return nil
 		}
 		outsider := l.pid > 0 && c.byPID[l.pid] == nil && !proc.HasExited(l.pid)
-		if !outsider {
-			suspects = append(suspects, l)
+		if outsider {
+			return nil
 		}
+		suspects = append(suspects, l)
+		return room.Spend("the locks on mapped files", 3*len(line))
+	})
+	if err != nil {
+		return err
 	}
 	for _, visible := range c.locks {
 		for _, l := range visible {

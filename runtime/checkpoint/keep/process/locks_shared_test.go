@@ -39,7 +39,7 @@ func TestLocksThatAFUSEServerKeepsAreFound(t *testing.T) {
 		fd, err := unix.Open(filepath.Join(shared, name), unix.O_RDWR|unix.O_CREAT|unix.O_CLOEXEC, 0o600)
 		must(err)
 		must(lock(fd))
-		in, err := takeInventory(Container{PIDs: []int{os.Getpid()}, Shared: []string{shared}})
+		in, err := takeInventory(Container{PIDs: []int{os.Getpid()}, Shared: []string{shared}}, nil)
 		must(err)
 		c := &checker{inventory: in}
 		must(c.checkSharedLocks())

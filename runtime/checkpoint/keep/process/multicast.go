@@ -7,12 +7,13 @@ import (
 	"fmt"
 	"io/fs"
 	"net/netip"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // membership is a multicast group or an IPv6 anycast address that a socket has joined on one interface.
@@ -51,14 +52,14 @@ type group struct {
 
 // joinedGroups lists the groups in the network namespace of a process. The kernel cannot list those of one socket.
 func joinedGroups(t *task) ([]group, error) {
-	v4, err4 := os.ReadFile(t.path("net/igmp"))
-	v6, err6 := os.ReadFile(t.path("net/igmp6"))
+	v4, err4 := proc.ReadText(t.path("net/igmp"))
+	v6, err6 := proc.ReadText(t.path("net/igmp6"))
 	for _, err := range []error{err4, err6} {
 		if err != nil && !errors.Is(err, fs.ErrNotExist) { // a kernel may lack IPv6
 			return nil, err
 		}
 	}
-	return append(parseIGMP(string(v4)), parseIGMP6(string(v6))...), nil
+	return append(parseIGMP(v4), parseIGMP6(v6)...), nil
 }
 
 // parseIGMP reads /proc/net/igmp: a line for each interface, followed by an indented line for each of its groups.

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"unsafe"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
@@ -84,6 +85,16 @@ type file struct {
 	// Finish sets these.
 	IncomingCPU int                `json:"incoming_cpu,omitempty"` // SO_INCOMING_CPU of a TCP connection
 	Netfilter   netfilter.Bindings `json:"netfilter,omitzero"`
+}
+
+// size estimates the memory of f, in bytes.
+func (f *file) size() int {
+	const perOption, perEntry = 96, 64
+	size := int(unsafe.Sizeof(*f)) + perEntry*(len(f.Groups)+len(f.Locks)+len(f.Pipes))
+	for _, value := range f.Options {
+		size += perOption + len(value)
+	}
+	return size
 }
 
 func (s *state) save(images string) error {

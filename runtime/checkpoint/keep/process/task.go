@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -18,15 +19,16 @@ type task struct {
 	pidfd       int
 	status      proc.Fields
 	descriptors []proc.Descriptor // sorted by number
+	room        *budget.Budget    // of its inventory
 }
 
-func openTask(pid int) (t *task, err error) {
-	t = &task{pid: pid}
+func openTask(pid int, room *budget.Budget) (t *task, err error) {
+	t = &task{pid: pid, room: room}
 	if t.status, err = proc.ReadStatus(pid); err != nil {
 		return nil, err
 	}
 	t.inner = t.status.InnerPID()
-	if t.descriptors, err = proc.Descriptors(pid); err != nil {
+	if t.descriptors, err = proc.DescriptorsWithin(room, pid); err != nil {
 		return nil, err
 	}
 	if t.pidfd, err = unix.PidfdOpen(pid, 0); err != nil {

@@ -8,22 +8,25 @@ import (
 
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
+
+	keepnet "github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 )
 
-// dump returns the answers to a netlink dump request in the network namespace of a process.
-func dump(t *task, protocol int, request netlink.HeaderType, data []byte) ([]netlink.Message, error) {
+// dump passes on the answers to a netlink dump request in the network namespace of a process.
+func dump(t *task, protocol, request int, data []byte, each func(answer []byte) error) error {
 	ns, err := os.Open(t.path("ns/net"))
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer ns.Close()
-	conn, err := netlink.Dial(protocol, &netlink.Config{NetNS: int(ns.Fd())})
-	if err != nil {
-		return nil, err
-	}
-	defer conn.Close()
-	header := netlink.Header{Type: request, Flags: netlink.Request | netlink.Dump}
-	return conn.Execute(netlink.Message{Header: header, Data: data})
+	return osthread.Run(func() error {
+		if err := unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err != nil {
+			return err
+		}
+		return keepnet.Dump(protocol, request, data, each)
+	})
 }
 
 // attributes yields type and value of the netlink attributes that follow a header of this size.
@@ -75,10 +78,10 @@ func (all unixSockets) paired(s *unixSocket) bool {
 }
 
 // listUnixSockets lists the sockets in the network namespaces of processes. All but the first may have exited.
-func listUnixSockets(members []*task) (unixSockets, error) {
+func listUnixSockets(members []*task, room *budget.Budget) (unixSockets, error) {
 	all := unixSockets{}
 	for i, t := range members {
-		err := all.add(t)
+		err := all.add(t, room)
 		exited := err != nil && i > 0 && t.namespace("net") == ""
 		if err != nil && !exited {
 			return nil, fmt.Errorf("failed to list the unix sockets: %w", err)
@@ -87,7 +90,7 @@ func listUnixSockets(members []*task) (unixSockets, error) {
 	return all, nil
 }
 
-func (all unixSockets) add(t *task) error {
+func (all unixSockets) add(t *task, room *budget.Budget) error {
 	const (
 		nameAttr, peerAttr, clientsAttr, queueAttr, shutdownAttr = 0, 2, 3, 4, 6
 		header                                                   = 16 // struct unix_diag_msg
@@ -96,16 +99,12 @@ func (all unixSockets) add(t *task) error {
 	request[0] = unix.AF_UNIX
 	binary.NativeEndian.PutUint32(request[4:], ^uint32(0)) // all states
 	binary.NativeEndian.PutUint32(request[12:], 1<<nameAttr|1<<peerAttr|1<<clientsAttr|1<<queueAttr)
-	answers, err := dump(t, unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY, request)
-	if err != nil {
-		return err
-	}
-	for _, m := range answers {
-		if len(m.Data) < header {
-			continue
+	return dump(t, unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY, request, func(m []byte) error {
+		if len(m) < header {
+			return nil
 		}
-		s := &unixSocket{socketType: int(m.Data[1]), state: m.Data[2], inode: binary.NativeEndian.Uint32(m.Data[4:])}
-		for attribute, value := range attributes(m.Data, header) {
+		s := &unixSocket{socketType: int(m[1]), state: m[2], inode: binary.NativeEndian.Uint32(m[4:])}
+		for attribute, value := range attributes(m, header) {
 			switch {
 			case attribute == nameAttr:
 				s.name = string(value)
@@ -122,11 +121,12 @@ func (all unixSockets) add(t *task) error {
 				s.shutdown = value[0]
 			}
 		}
-		if s.inode != 0 {
-			all[s.inode] = s
+		if s.inode == 0 {
+			return nil
 		}
-	}
-	return nil
+		all[s.inode] = s
+		return room.Spend("the unix sockets", 2*len(m))
+	})
 }
 
 // UnreadUnixSockets returns the set of the links of the unix sockets with unread messages or unaccepted connections in
@@ -136,7 +136,7 @@ func UnreadUnixSockets(pids ...int) (map[string]bool, error) {
 	for _, pid := range pids {
 		members = append(members, &task{pid: pid})
 	}
-	all, err := listUnixSockets(members)
+	all, err := listUnixSockets(members, budget.New())
 	unread := map[string]bool{}
 	for _, s := range all {
 		if s.unread {

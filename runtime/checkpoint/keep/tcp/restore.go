@@ -25,16 +25,22 @@ type Restore struct {
 	orphans []orphan
 }
 
-// orphan is a socket that Unlock closes, with the data that it has never transmitted.
+// orphan is a socket that Unlock closes, after it has got the data that it has never transmitted.
 type orphan struct {
 	*repair
-	unsent []byte
+	offset int64 // of that data in the image
+	size   uint32
 }
 
 // Load reads the checkpoint in the directory images.
 func Load(images string) (*Restore, error) {
-	s, err := stateImage.Read(images)
+	file, err := os.Open(stateImage.Path(images))
+	s := &state{file: file}
+	if err == nil {
+		err = stateImage.Decode(file, &s)
+	}
 	if err != nil {
+		file.Close()
 		return nil, fmt.Errorf("failed to read the TCP connections that have no descriptor: %w", err)
 	}
 	return &Restore{state: s}, nil
@@ -65,8 +71,13 @@ func (r *Restore) Recreate() error {
 		defer func() { err = errors.Join(err, l.close()) }()
 		for _, c := range r.state.Connections { // a full queue takes no SYN, so half-open connections come first
 			hasNoData := c.Stage == halfOpen || c.Stage == finished
+			if c.Stage == unacknowledged {
+				continue
+			}
+			if c.data, err = r.state.read(c.offset, c.Size); err != nil {
+				return err
+			}
 			switch {
-			case c.Stage == unacknowledged:
 			case hasNoData && c.lostAddress(): // it cannot continue
 			case c.needsRequeue() && !CanRequeue():
 				err = errors.New("that needs Linux 6.10 or newer; try again, or choose another host")
@@ -87,7 +98,7 @@ func (r *Restore) Recreate() error {
 func (r *Restore) addOrphan(c connection) error {
 	s := establish(c)
 	sent := min(c.Sent, c.Size)
-	r.orphans = append(r.orphans, orphan{s, c.data[sent:]})
+	r.orphans = append(r.orphans, orphan{s, c.offset + int64(sent), c.Size - sent})
 	if c.PeerFIN && !c.lostAddress() {
 		s.receive(c.endpoints, c.fromPeer(packet.FIN, 0), unix.BPF_TCP_CLOSE_WAIT)
 	}
@@ -117,13 +128,17 @@ func (r *Restore) Unlock() error {
 		o.set(unix.SOL_TCP, unix.TCP_REPAIR_QUEUE, noQueue)
 		o.set(unix.SOL_TCP, unix.TCP_REPAIR, unix.TCP_REPAIR_OFF)
 		o.set(unix.SOL_SOCKET, unix.SO_REUSEADDR, 1) // a server that restarts must be able to bind the port
-		o.write(o.unsent)
-		if err := o.close(); err != nil {
+		unsent, err := r.state.read(o.offset, o.size)
+		o.write(unsent)
+		if err := errors.Join(err, o.close()); err != nil {
 			return fmt.Errorf("failed to restore a closed connection: %w", err)
 		}
 	}
-	return inNamespace(r.ns, func() error {
+	return inNamespace(r.ns, func() (err error) {
 		for _, c := range r.state.Connections {
+			if c.data, err = r.state.read(c.offset, min(c.Sent, c.Size, maxRepeated)); err != nil {
+				return err
+			}
 			c.repeat()
 		}
 		return nil
@@ -138,7 +153,7 @@ const maxRepeated = 14 << 10
 // segments wait for address resolution until the port is open.
 func (c connection) repeat() {
 	ack := c.Receive
-	data := c.data[:min(c.Sent, c.Size, maxRepeated)]
+	data := c.data
 	if c.PeerFIN {
 		ack++
 	}
@@ -163,7 +178,11 @@ func (c connection) repeat() {
 
 // Close releases what the other steps have left. R may be nil.
 func (r *Restore) Close() {
-	if r == nil || r.ns == nil {
+	if r == nil {
+		return
+	}
+	r.state.file.Close()
+	if r.ns == nil {
 		return
 	}
 	for _, o := range r.orphans {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"reflect"
 	"slices"
 
@@ -20,7 +21,13 @@ import (
 // directory images. It must end before CRIU reads the other sockets. If data can still move between local sockets, it
 // returns a Hold, which the caller must release after CRIU has read them.
 func Save(pid int, images string) (*Hold, error) {
-	s, hold, err := read(pid)
+	spool, err := os.CreateTemp(images, "inflight")
+	if err != nil {
+		return nil, fmt.Errorf("failed to create a file for the data of TCP connections: %w", err)
+	}
+	defer spool.Close()
+	defer os.Remove(spool.Name())
+	s, hold, err := read(pid, spool)
 	if err == nil && slices.ContainsFunc(s.Connections, connection.needsRequeue) && !CanRequeue() {
 		err = runtime.UnsupportedError("it has not accepted a TCP connection, and only Linux 6.10 or newer can " +
 			"restore such a connection; try again later")
@@ -36,7 +43,7 @@ func Save(pid int, images string) (*Hold, error) {
 }
 
 // read may return a Hold together with an error.
-func read(pid int) (s *state, hold *Hold, err error) {
+func read(pid int, spool *os.File) (s *state, hold *Hold, err error) {
 	kernel, err := taskinfo.Open()
 	if err != nil {
 		return nil, nil, err
@@ -50,7 +57,7 @@ func read(pid int) (s *state, hold *Hold, err error) {
 		const tries = 20 // the timers of a frozen container's sockets still run
 		for try := 1; ; try++ {
 			r := reader{View: kernel.View(), places: map[uint64]int{}}
-			s = r.all()
+			s = r.all(spool)
 			if hold == nil && r.queued && anyLocal(r.open) {
 				if hold, err = holdLoopback(); err != nil {
 					return err
@@ -89,7 +96,8 @@ type reader struct {
 // maxEntries ends the walk of a list or tree that has changed into a cycle.
 const maxEntries = 1 << 20
 
-func (r *reader) all() *state {
+// all writes the data of the connections to spool, unless that is nil.
+func (r *reader) all(spool *os.File) *state {
 	var sockets []uint64
 	r.net, sockets = r.TCPSockets()
 	for _, at := range sockets {
@@ -98,16 +106,24 @@ func (r *reader) all() *state {
 		}
 	}
 	slices.SortStableFunc(sockets, func(a, b uint64) int { return cmp.Compare(r.places[a], r.places[b]) })
-	s := &state{}
+	s := &state{file: spool}
 	total := 0
+	repeats := 0
 	for _, at := range sockets {
 		c, pieces := r.socket(at)
 		if c.Stage == "" || r.Err != nil {
 			continue
 		}
-		if total += int(c.Size); total > maxData {
-			r.Fail(runtime.UnsupportedError(
-				fmt.Sprintf("closed and unaccepted connections hold more than %d MiB; try again later", maxData>>20)))
+		if c.Stage == unacknowledged {
+			repeats++
+			if repeats > maxRepeats {
+				continue
+			}
+		}
+		tooLarge := total+int(c.Size) > maxData || c.Size > maxOwnData
+		if tooLarge || len(s.Connections) == maxConnections {
+			r.Fail(runtime.UnsupportedError(fmt.Sprintf("closed and unaccepted connections are more than %d, or hold "+
+				"more than %d MiB each or %d MiB in all; try again later", maxConnections, maxOwnData>>20, maxData>>20)))
 			break
 		}
 		data := r.gather(pieces, c.Size)
@@ -115,7 +131,11 @@ func (r *reader) all() *state {
 		if again, same := r.socket(at); !reflect.DeepEqual(c, again) || !slices.Equal(pieces, same) {
 			r.Fail(taskinfo.ErrChanged)
 		}
-		c.data = data
+		if spool != nil {
+			_, err := spool.WriteAt(data, int64(total))
+			r.Fail(err)
+		}
+		total += len(data)
 		if c.Timestamps {
 			c.Clock = r.clock(at)
 		}

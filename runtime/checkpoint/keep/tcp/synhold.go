@@ -63,7 +63,7 @@ func probeRequeue() (kept bool, err error) {
 		return false, err
 	}
 	r := reader{View: kernel.View(), places: map[uint64]int{}}
-	found := r.all().Connections
+	found := r.all(nil).Connections
 	return len(found) == 1 && found[0].Send == c.Send, r.Err
 }
 

@@ -8,6 +8,7 @@
 package tcp
 
 import (
+	"bufio"
 	"bytes"
 	"encoding/json"
 	"errors"
@@ -26,13 +27,18 @@ import (
 // stateImage has one line of JSON, followed by the data of all connections.
 var stateImage = checkpoint.File[*state]{
 	Name:     "vz-inflight.img",
-	Limit:    2 * maxData,
+	Limit:    checkpoint.Unlimited,
 	Required: true,
 	Encoding: checkpoint.Encoding[*state]{Encode: writeState, Decode: readState},
 }
 
-// maxData limits the data of all connections together, in bytes.
-const maxData = 1 << 30
+// The limits of a dump. Only the data of one connection is in memory at a time.
+const (
+	maxData        = 1 << 30  // bytes of all connections together
+	maxOwnData     = 32 << 20 // bytes of one connection
+	maxConnections = 40_000
+	maxRepeats     = 10_000 // unacknowledged connections; further ones wait for their timers
+)
 
 // maxFields limits the JSON fields of all connections together. It allows about 130,000 connections.
 const maxFields = 1 << 21
@@ -55,6 +61,8 @@ type state struct {
 	// Busy says that a socket with a descriptor has something to send or is opening or closing.
 	Busy        bool         `json:"busy,omitempty"`
 	Connections []connection `json:"connections,omitempty"` // unaccepted ones in the order of their queues
+
+	file *os.File // holds the data of the connections
 }
 
 // connection is a TCP connection without a descriptor.
@@ -74,7 +82,8 @@ type connection struct {
 	Unanswered bool `json:"unanswered,omitempty"`
 	options
 
-	data []byte
+	offset int64  // of the data in the file of the state
+	data   []byte // nil except while the connection is restored
 }
 
 // endpoints identifies a connection.
@@ -101,51 +110,60 @@ func writeState(w io.Writer, s *state) error {
 	if err := json.NewEncoder(w).Encode(s); err != nil {
 		return err
 	}
+	var size int64
 	for _, c := range s.Connections {
-		if len(c.data) == 0 {
-			continue
-		}
-		if _, err := w.Write(c.data); err != nil {
-			return err
-		}
+		size += int64(c.Size)
 	}
-	return nil
-}
-
-func readState(r io.Reader, s **state) error {
-	b, err := io.ReadAll(r)
-	if err != nil {
-		return err
-	}
-	*s, err = decode(b)
+	_, err := io.CopyN(w, io.NewSectionReader(s.file, 0, size), size)
 	return err
 }
 
-// decode validates an image, which comes from another host.
-func decode(b []byte) (*state, error) {
-	line, data, _ := bytes.Cut(b, []byte("\n"))
+// readState leaves the data in the file of a prepared state.
+func readState(r io.Reader, s **state) error {
+	const maxLine = 32 * maxFields // bytes
+	line, err := bufio.NewReader(io.LimitReader(r, maxLine)).ReadBytes('\n')
+	if err != nil {
+		return err
+	}
+	info, err := (*s).file.Stat()
+	if err != nil {
+		return err
+	}
+	return (*s).decode(line, info.Size())
+}
+
+// decode validates the first line of an image of size bytes, which comes from another host.
+func (s *state) decode(line []byte, size int64) error {
 	if bytes.Count(line, []byte(",")) > maxFields { // each one may allocate a connection
-		return nil, errors.New("it has too many connections")
+		return errors.New("it has too many connections")
 	}
-	var s state
-	if err := json.Unmarshal(line, &s); err != nil {
-		return nil, err
+	if err := json.Unmarshal(line, s); err != nil {
+		return err
 	}
+	offset := int64(len(line))
 	for i := range s.Connections {
 		c := &s.Connections[i]
 		const maxScale = 14
 		known := slices.Contains([]stage{halfOpen, unaccepted, closed, finished, unacknowledged}, c.Stage)
-		inRange := uint64(c.Size) <= uint64(len(data)) && c.Sent <= c.Size+1 && max(c.PeerScale, c.OwnScale) <= maxScale
+		fits := int64(c.Size) <= min(size-offset, maxData)
+		inRange := fits && c.Sent <= c.Size+1 && max(c.PeerScale, c.OwnScale) <= maxScale
 		if !known || !c.valid() || !inRange {
-			return nil, fmt.Errorf("the connection %s is inconsistent", c.endpoints)
+			return fmt.Errorf("the connection %s is inconsistent", c.endpoints)
 		}
-		c.data = data[:c.Size]
-		data = data[c.Size:]
+		c.offset = offset
+		offset += int64(c.Size)
 	}
-	if len(data) > 0 {
-		return nil, errors.New("it has data that belongs to no connection")
+	if offset < size {
+		return errors.New("it has data that belongs to no connection")
 	}
-	return &s, nil
+	return nil
+}
+
+// read returns data of a connection.
+func (s *state) read(offset int64, size uint32) ([]byte, error) {
+	data := make([]byte, size)
+	_, err := s.file.ReadAt(data, offset)
+	return data, err
 }
 
 func (e endpoints) valid() bool {

@@ -425,6 +425,15 @@ func TestDecodeRejectsInconsistentImages(t *testing.T) {
 		return []byte(`{"connections":[{"stage":"closed","local":"10.0.0.1:1","remote":"10.0.0.2:2"` + fields +
 			"}]}\n" + data)
 	}
+	decode := func(image []byte) (*Restore, error) {
+		images := t.TempDir()
+		if err := os.WriteFile(stateImage.Path(images), image, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		r, err := Load(images)
+		r.Close()
+		return r, err
+	}
 	if _, err := decode(image(`,"size":2,"sent":3`, "ab")); err != nil {
 		t.Error(err)
 	}

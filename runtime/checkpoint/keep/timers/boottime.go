@@ -14,12 +14,7 @@ import (
 // programs use it so that leases and tokens expire. A restore therefore advances it and its timers.
 
 // originalClocksImage is to CRIU's image of the time namespace what originalFilesImage is to that of the files.
-var originalClocksImage = checkpoint.File[[]byte]{
-	Name:     "vz-timens.img",
-	Limit:    4096,
-	Required: true,
-	Encoding: checkpoint.Bytes(),
-}
+const originalClocksImage = "vz-timens.img"
 
 // suspendedFor returns how long ago a container was suspended, and 0 for any other checkpoint.
 func suspendedFor(images string) (time.Duration, error) {
@@ -38,15 +33,10 @@ func advanceBootTime(images string, by time.Duration) error {
 	if by == 0 || len(found) != 1 {
 		return nil
 	}
-	return editImage(found[0], originalClocksImage, func(image []byte) ([]byte, bool, error) {
-		clocks, ok := imagefile.Clocks.DecodeOne(image)
-		if !ok {
-			return nil, false, imagefile.Invalid(found[0])
-		}
-		clocks = clocks.Within(bootTime, func(t imagefile.Message) imagefile.Message {
+	return editImage(imagefile.Clocks, found[0], originalClocksImage, func(clocks imagefile.Message) imagefile.Message {
+		return clocks.Within(bootTime, func(t imagefile.Message) imagefile.Message {
 			return withDuration(t, seconds, nanoseconds, duration(t, seconds, nanoseconds)+by)
 		})
-		return imagefile.Clocks.Encode(clocks), true, nil
 	})
 }
 

@@ -7,24 +7,18 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"time"
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
 )
 
-// maxFilesImg limits CRIU's image of open files, in bytes.
-const maxFilesImg = 256 << 20
+// maxEntry limits an entry of CRIU's images, in bytes. It is above imagefile.MaxEntry, which a dump enforces, because
+// earlier versions had no such limit.
+const maxEntry = 256 << 20
 
-// originalFilesImage keeps the unmodified image, because a restore may be retried.
-var originalFilesImage = checkpoint.File[[]byte]{
-	Name:     "vz-files.img",
-	Limit:    maxFilesImg,
-	Required: true,
-	Encoding: checkpoint.Bytes(),
-}
+// originalFilesImage is the name of the unmodified image of open files, because a restore may be retried.
+const originalFilesImage = "vz-files.img"
 
 // FixImage corrects the timers in the images before a restore. For a suspended container, it adds the time since then
 // to CLOCK_BOOTTIME. It may be called again for the next attempt.
@@ -36,61 +30,53 @@ func FixImage(images string) error {
 	if err := advanceBootTime(images, suspended); err != nil {
 		return err
 	}
-	fix := func(image []byte) ([]byte, bool, error) { return fixTimers(image, suspended) }
-	return editImage(filepath.Join(images, imagefile.FilesName), originalFilesImage, fix)
+	const filesTimer = 12 // in file_entry
+	file := filepath.Join(images, imagefile.FilesName)
+	return editImage(imagefile.Files, file, originalFilesImage, func(entry imagefile.Message) imagefile.Message {
+		timer := entry.Bytes(filesTimer)
+		switch {
+		case !timer.Valid():
+			return nil
+		case timer == nil:
+			return entry
+		}
+		return entry.Within(filesTimer, func(timer imagefile.Message) imagefile.Message {
+			return advanceTimer(fixTimer(timer), suspended)
+		})
+	})
 }
 
-// editImage replaces a file with the result of edit, which always gets the image that CRIU has written.
-func editImage(file string, original checkpoint.File[[]byte], edit func([]byte) ([]byte, bool, error)) error {
-	images := filepath.Dir(file)
-	b, err := original.Read(images)
-	unedited := errors.Is(err, fs.ErrNotExist)
-	if unedited {
-		b, err = imagefile.Read(file, original.Limit)
-	}
-	if err != nil {
-		return err
-	}
-
-	b, changed, err := edit(b)
-	if err != nil {
-		return err
-	}
-	if unedited && !changed {
-		return nil
+// editImage passes the entries of an image through edit, which always gets those that CRIU has written. It returns nil
+// for an invalid one. Original is the name under which they are kept.
+func editImage(kind imagefile.Magic, file, original string, edit func(imagefile.Message) imagefile.Message) error {
+	original = filepath.Join(filepath.Dir(file), original)
+	changed := false
+	editAll := func(from string, add func(imagefile.Message)) error {
+		return kind.Each(from, maxEntry, func(entry imagefile.Message) error {
+			edited := edit(entry)
+			if edited == nil || !entry.Valid() {
+				return imagefile.Invalid(file)
+			}
+			changed = changed || !bytes.Equal(edited, entry)
+			add(edited)
+			return nil
+		})
 	}
 
-	if unedited {
-		err = os.Link(file, original.Path(images))
+	_, err := os.Lstat(original)
+	if errors.Is(err, fs.ErrNotExist) {
+		if err = editAll(file, func(imagefile.Message) {}); err != nil || !changed {
+			return err
+		}
+		err = os.Link(file, original) // the name must exist at all times, because advanceBootTime searches for it
 	}
 	if err == nil {
-		err = os.WriteFile(file+".new", b, 0o644)
-	}
-	if err == nil { // the name must exist at all times, because advanceBootTime searches for it
-		err = os.Rename(file+".new", file)
+		err = kind.Replace(file, func(add func(imagefile.Message)) error { return editAll(original, add) })
 	}
 	if err != nil {
 		return fmt.Errorf("failed to edit %s of the checkpoint: %w", filepath.Base(file), err)
 	}
 	return nil
-}
-
-// fixTimers corrects the timers in an image.
-func fixTimers(image []byte, suspended time.Duration) (out []byte, changed bool, err error) {
-	const filesTimer = 12 // in file_entry
-	entries, ok := imagefile.Files.Decode(image)
-	for i, entry := range entries {
-		ok = ok && entry.Valid()
-		entries[i] = entry.Within(filesTimer, func(timer imagefile.Message) imagefile.Message {
-			ok = ok && timer.Valid()
-			return advanceTimer(fixTimer(timer), suspended)
-		})
-	}
-	if !ok {
-		return nil, false, imagefile.Invalid(imagefile.FilesName)
-	}
-	out = imagefile.Files.Encode(entries...)
-	return out, !bytes.Equal(out, image), nil
 }
 
 // Fields of a timerfd_entry.

@@ -132,11 +132,11 @@ func TestForeignFilesAreRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	for n := range good {
-		if _, _, err := fixTimers(good[:n], 0); err == nil && n != filesHead && !boundary(good, n) {
+		if _, err := fixed(t, good[:n]); err == nil && n != filesHead && !boundary(good, n) {
 			t.Errorf("%d of %d bytes are taken for an image", n, len(good))
 		}
 	}
-	if _, _, err := fixTimers(append([]byte{1}, good...), 0); err == nil {
+	if _, err := fixed(t, append([]byte{1}, good...)); err == nil {
 		t.Error("a foreign head is taken for CRIU's")
 	}
 }
@@ -148,4 +148,18 @@ func boundary(image []byte, n int) bool {
 		at += 4 + int(binary.LittleEndian.Uint32(image[at:]))
 	}
 	return at == n
+}
+
+// fixed returns what FixImage makes of an image of open files.
+func fixed(t *testing.T, image []byte) ([]byte, error) {
+	t.Helper()
+	images := t.TempDir()
+	file := filepath.Join(images, imagefile.FilesName)
+	if err := os.WriteFile(file, image, 0o644); err != nil {
+		t.Fatal(err)
+	}
+	if err := FixImage(images); err != nil {
+		return nil, err
+	}
+	return os.ReadFile(file)
 }

@@ -31,15 +31,20 @@ type contentsChange struct {
 	buffer []byte
 	file   *file
 	fd     int
+	final  bool // no pass follows, so the hashes are not kept
 	dense  bool // holes cannot be searched for, and are read as zeros
 
-	old []block // not compared yet
+	old   []block // not compared yet
+	count int64   // of the blocks with data so far
 }
 
 func (c *contentsChange) write(ctx context.Context) error {
 	f := c.file
 	c.old = f.sent.blocks
-	f.sent.blocks = make([]block, 0, len(c.old))
+	f.sent.blocks = nil
+	if !c.final {
+		f.sent.blocks = make([]block, 0, len(c.old))
+	}
 	if f.sent.allocated && f.used < f.size { // it is unknown where the new holes are
 		c.truncate(0)
 		c.old = nil
@@ -63,7 +68,7 @@ func (c *contentsChange) write(ctx context.Context) error {
 	c.punchBefore(f.size)
 
 	// Pages from fallocate count as holes until they are written.
-	hasHoles := int64(len(f.sent.blocks))*blockSize < f.size
+	hasHoles := c.count*blockSize < f.size
 	if hasHoles && f.used >= f.size && !c.dense {
 		if f.touched || !f.sent.allocated {
 			c.add(opAllocate, nil, 0, 0, f.size)
@@ -142,7 +147,10 @@ func (c *contentsChange) compare(offset int64, data []byte) {
 	}
 	for at := 0; at < len(data); at += blockSize {
 		b := block{offset + int64(at), xxh3.Hash128Seed(data[at:min(at+blockSize, len(data))], c.seed)}
-		c.file.sent.blocks = append(c.file.sent.blocks, b)
+		c.count++
+		if !c.final {
+			c.file.sent.blocks = append(c.file.sent.blocks, b)
+		}
 		if len(c.old) == 0 || c.old[0].offset != b.offset {
 			continue
 		}

@@ -27,6 +27,7 @@ type pass struct {
 	buffer  []byte
 
 	capacity int   // see walker
+	listed   int64 // files of the file systems that are not postponed
 	filled   int64 // bytes of holes that were read
 	left     int64 // see runtime.TmpfsRound
 }
@@ -35,6 +36,11 @@ func (s *Saver) newPass(ctx context.Context, w io.Writer, frozen bool) *pass {
 	s.passes++
 	p := &pass{
 		Saver: s, ctx: ctx, out: newScript(w), frozen: frozen, buffer: make([]byte, maxData), capacity: maxListing,
+	}
+	for _, fs := range s.systems {
+		if fs.sent != nil {
+			p.capacity -= fs.sent.size
+		}
 	}
 	if !frozen && len(s.watcher.quiet) > 0 {
 		p.written = findWritten(s.pids)
@@ -58,10 +64,14 @@ func (p *pass) write(systems []*fileSystem) error {
 	trees := map[*fileSystem]*tree{}
 	for _, fs := range systems {
 		var counter uint64
-		if !p.frozen && fs.isTmpfs() {
+		now := newTree()
+		postponed, err := p.postpones(fs)
+		if !postponed && !p.frozen && fs.isTmpfs() {
 			counter = readCounter(fs.views[0].fd)
 		}
-		now, err := p.list(fs)
+		if !postponed {
+			now, err = p.list(fs)
+		}
 		if err != nil {
 			return failed(fs, err)
 		}
@@ -76,6 +86,30 @@ func (p *pass) write(systems []*fileSystem) error {
 		fs.sent = now
 	}
 	return p.out.end()
+}
+
+// postpones reports whether a round leaves a file system empty, because it has too many files. A round holds three
+// trees, and the last pass then holds only one.
+func (p *pass) postpones(fs *fileSystem) (bool, error) {
+	const (
+		perFile  = perName + 64 // bytes of a tree, with a usual path
+		asData   = 4 << 10      // bytes that take as long to copy as a file takes to create
+		maxFiles = maxListing / perFile / 4
+	)
+	var usage unix.Statfs_t
+	if p.frozen || unix.Fstatfs(fs.views[0].fd, &usage) != nil {
+		return false, nil
+	}
+	files := int64(usage.Files - usage.Ffree)
+	if p.listed+files <= maxFiles {
+		p.listed += files
+		return false, nil
+	}
+	p.left += files * asData
+	if files*perName > maxListing {
+		return true, errTooManyFiles
+	}
+	return true, nil
 }
 
 // list walks a running container's file system twice. The builder must create inodes in the order of their numbers, and
@@ -98,11 +132,11 @@ func (p *pass) list(fs *fileSystem) (*tree, error) {
 
 	w.earlier = first
 	w.highest = first.highest(madeUp - 1)
-	w.capacity = p.capacity
 	second, err := w.walk(fs.views)
 	if err != nil {
 		return nil, err
 	}
+	w.capacity += first.size
 	second.keepMissing(first, p.prefix)
 	return second, nil
 }
@@ -159,7 +193,7 @@ func (p *pass) writeFiles(fs *fileSystem, now *tree) error {
 }
 
 func (p *pass) writeContents(fs *fileSystem, inode uint64, f *file) (err error) {
-	change := contentsChange{out: p.out, seed: p.seed, buffer: p.buffer, file: f, dense: !fs.isTmpfs()}
+	change := contentsChange{out: p.out, seed: p.seed, buffer: p.buffer, file: f, final: p.frozen, dense: !fs.isTmpfs()}
 	if f.size == 0 {
 		f.sent.watch = 0
 		return change.write(p.ctx)

@@ -18,6 +18,7 @@ const rootID = 0
 type tree struct {
 	files map[uint64]*file // by inode number
 	names []name           // a directory comes before its entries
+	size  int              // of its memory, in bytes
 }
 
 // entry is an entry of a directory. It stays the same if the directory is renamed.

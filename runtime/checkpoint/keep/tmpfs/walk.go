@@ -13,19 +13,23 @@ import (
 
 	"github.com/zeebo/xxh3"
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 )
 
-// The names and attributes of a container's files may take maxListing bytes of the agent's memory. A name takes about
-// perName bytes besides its text.
+// All trees of a container may take maxListing bytes of the agent's memory. A name takes about perName bytes besides
+// its text, with what a pass needs for it.
 const (
-	maxListing = 512 << 20
+	maxListing = 44 << 20
 	perName    = 384
+	perXattr   = 32
 )
 
 // madeUp marks the number of a directory that no mount shows.
 const madeUp = 1 << 63
 
-var errTooManyFiles = errors.New("the container has too many files in memory; delete some")
+var errTooManyFiles = fmt.Errorf("%w; delete some, or migrate the container with --offline",
+	budget.Exceeded("the names and attributes of the files in memory", maxListing))
 
 // walker lists the files of a file system. It skips those that disappear meanwhile.
 type walker struct {
@@ -147,6 +151,7 @@ func (w *walker) readNames(dir *os.File) (bases []string, err error) {
 
 func (w *walker) take(bytes int) error {
 	w.capacity -= bytes
+	w.tree.size += bytes
 	if w.capacity < 0 {
 		return errTooManyFiles
 	}
@@ -175,7 +180,7 @@ func (w *walker) describe(v *view, dir int, base string) (uint64, *file, error) 
 	}
 	size := len(f.target)
 	for _, xattr := range f.xattrs {
-		size += len(xattr)
+		size += len(xattr) + perXattr
 	}
 	return st.Ino, f, w.take(size)
 }

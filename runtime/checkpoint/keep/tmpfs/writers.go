@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -93,7 +94,7 @@ func deviceOf(major, minor uint32) uint64 { return uint64(major)<<20 | uint64(mi
 // writing or have mapped as shared. A file that it misses is only sent later.
 func findWritten(pids []int) map[fileID]bool {
 	written := map[fileID]bool{}
-	layouts := proc.ReadLayouts(pids)
+	layouts := proc.ReadLayoutsWithin(budget.New(), pids)
 	for _, pid := range pids {
 		fds, _ := proc.Descriptors(pid) // the process may have exited
 		for _, d := range fds {

@@ -167,6 +167,43 @@ func (f *Firewall) Within(outer *Firewall) *Firewall {
 	return both
 }
 
+// RuleOrigin names a rule or a policy of a container or of its project.
+type RuleOrigin struct {
+	Project bool `json:"project,omitempty"` // it belongs to the project's firewall
+	Number  int  `json:"number,omitempty"`  // from 1; 0: it is the policy
+	FirewallRule
+}
+
+// Denials returns the rules and policies of f and then of outer that deny. Either may be nil.
+func (f *Firewall) Denials(outer *Firewall) (all []RuleOrigin) {
+	for i, one := range []*Firewall{f, outer} {
+		one = cmp.Or(one, &Firewall{})
+		policies := []FirewallRule{{Action: one.In}, {Action: one.Out, Out: true}}
+		for at, r := range slices.Concat(one.Rules, policies) {
+			origin := RuleOrigin{Project: i == 1, FirewallRule: r}
+			if at < len(one.Rules) {
+				origin.Number = at + 1
+			}
+			if r.Action == Deny {
+				all = append(all, origin)
+			}
+		}
+	}
+	return all
+}
+
+// OriginOf returns the index in denials of what has caused a rule or policy of Within that denies, or -1.
+func OriginOf(merged FirewallRule, denials []RuleOrigin) int {
+	same := func(o RuleOrigin) bool { return o.FirewallRule == merged }
+	if at := slices.IndexFunc(denials, func(o RuleOrigin) bool { return o.Project && same(o) }); at >= 0 {
+		return at
+	}
+	return slices.IndexFunc(denials, func(o RuleOrigin) bool {
+		narrowed, ok := o.narrow(merged)
+		return ok && narrowed == merged
+	})
+}
+
 // narrow returns r restricted to the connections that o matches too, and whether there are any.
 func (r FirewallRule) narrow(o FirewallRule) (FirewallRule, bool) {
 	otherProtocol := r.Proto != "" && o.Proto != "" && r.Proto != o.Proto

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math/rand/v2"
 	"net/netip"
+	"slices"
 	"testing"
 )
 
@@ -47,5 +48,24 @@ func TestWithinAllowsWhatBothAllow(t *testing.T) {
 				t.Fatalf("%+v within %+v gives %+v, which is wrong for %+v", own, outer, both, c)
 			}
 		}
+	}
+}
+
+func TestOriginOfMergedRules(t *testing.T) {
+	own := &Firewall{Out: Deny, Rules: []FirewallRule{
+		{Action: Allow, Out: true, Proto: "tcp", First: 80, Last: 80},
+		{Action: Deny, Out: true, Peer: "10.0.0.0/8"},
+	}}
+	project := &Firewall{Out: Deny, Rules: []FirewallRule{
+		{Action: Deny, Out: true, Proto: "tcp", First: 25, Last: 25},
+		{Action: Allow, Out: true, Proto: "tcp"},
+	}}
+	denials := own.Denials(project) // rule 2 and the policy, and then the project's rule 1 and its policy
+	var got []int
+	for _, merged := range own.Within(project).Denials(nil) {
+		got = append(got, OriginOf(merged.FirewallRule, denials))
+	}
+	if want := []int{2, 0, 1, 3}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }

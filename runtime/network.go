@@ -162,7 +162,7 @@ type Firewall struct {
 	Rules           []FirewallRule
 }
 
-// FirewallRule matches the packets that open a connection. Replies are allowed automatically.
+// FirewallRule matches connections by their first packet. Replies are allowed automatically.
 type FirewallRule struct {
 	Out         bool // outgoing instead of incoming traffic
 	Deny        bool
@@ -170,6 +170,20 @@ type FirewallRule struct {
 	First, Last uint16       // destination ports; 0: all
 	Peer        netip.Prefix // remote addresses; the zero value matches all
 	Hosts       bool         `json:",omitempty"` // the remote address must be one of Isolation.Hosts
+}
+
+// Denials is what the firewall of a container has dropped since the container arrived on this host.
+type Denials struct {
+	Packets map[FirewallRule]int64 // a policy is a rule that matches everything
+	Log     []Denial               // the oldest first
+}
+
+// Denial is the last logged packet of a flow. From is its sender.
+type Denial struct {
+	FlowEnd
+	At   time.Time
+	Out  bool
+	Rule FirewallRule // zero: it was removed
 }
 
 // Rates limits the bandwidth of a NIC in bytes per second. Zero means no limit.
@@ -204,6 +218,8 @@ type HostNetwork interface {
 	Traffic(id int) (Traffic, error)
 	// Drops returns what the source filter has dropped, by CTID. It omits counts of zero.
 	Drops() (map[int][]Drop, error)
+	// Denials returns what the firewalls of a container's NICs have dropped.
+	Denials(id int, nics []NIC) (Denials, error)
 }
 
 // Ports connects the network interfaces of containers to the host.
@@ -222,7 +238,7 @@ type Ports interface {
 	// Close removes the ports from the bridge, so that no traffic passes (idempotent).
 	Close(id int) error
 	// Change adds, removes and updates the NICs of a running container with open ports to match nics (idempotent). It
-	// does not roll back after an error.
+	// does not roll back after an error. It ends the connections that the firewall no longer admits.
 	Change(id, pid int, nics []NIC) error
 	// Faults describes the addresses and default routes of nics that the network namespace of process pid lacks.
 	Faults(pid int, nics []NIC) ([]string, error)
@@ -281,7 +297,7 @@ type NetworkTransfer interface {
 	RestoreFirewall(id, pid int, saved io.Reader, whole bool) error
 	// Hold starts to buffer the TCP SYNs for NICs whose ports are about to be closed.
 	Hold(nics []NIC) (BufferedPackets, error)
-	// Replay delivers buffered frames to a container whose ports are open.
+	// Replay delivers the buffered frames that the firewall admits to a container whose ports are open.
 	Replay(id int, nics []NIC, frames [][]byte) error
 	// Ready explains why the NICs cannot be plugged in on this host, such as an address conflict, or returns "".
 	Ready(ctx context.Context, nics []NIC) (string, error)

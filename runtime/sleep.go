@@ -175,12 +175,3 @@ func (e ResumeError) Error() string {
 
 // Unwrap returns the cause.
 func (e ResumeError) Unwrap() error { return e.Err }
-
-// WithoutFirewalls returns NICs for the replay of frames that have passed the firewall already.
-func WithoutFirewalls(nics []NIC) []NIC {
-	nics = slices.Clone(nics)
-	for i := range nics {
-		nics[i].Firewall = nil
-	}
-	return nics
-}

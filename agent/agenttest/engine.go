@@ -559,6 +559,9 @@ func (e *Engine) InitMessages(int, uint64) ([]byte, uint64) { return nil, 0 }
 // RelaxedUnits implements worker.Stats.
 func (e *Engine) RelaxedUnits(int) map[string][]string { return nil }
 
+// Denials implements worker.Stats. No firewall has dropped anything.
+func (e *Engine) Denials(int, []runtime.NIC) (runtime.Denials, error) { return runtime.Denials{}, nil }
+
 // Drops implements worker.Stats. Each container has sent three frames from 192.0.2.7 on eth0.
 func (e *Engine) Drops() (map[int][]runtime.Drop, error) {
 	all := map[int][]runtime.Drop{}

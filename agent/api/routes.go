@@ -192,15 +192,16 @@ const (
 
 // Resource usage.
 const (
-	RouteStats        Route = "GET /v1/stats"
-	RouteUsageHistory Route = "GET /v1/containers/{ct}/usage"
-	RouteHostUsage    Route = "GET /v1/hosts/{host}/usage"
-	RouteUsage        Route = "GET /v1/usage"
-	RouteUsageMonths  Route = "GET /v1/usage/months"
-	RouteDisk         Route = "GET /v1/disk"
-	RouteEvents       Route = "GET /v1/events"
-	RouteEventStream  Route = "GET /v1/events/stream"
-	RouteBeancounters Route = "GET /v1/containers/{ct}/beans"
+	RouteStats         Route = "GET /v1/stats"
+	RouteUsageHistory  Route = "GET /v1/containers/{ct}/usage"
+	RouteHostUsage     Route = "GET /v1/hosts/{host}/usage"
+	RouteUsage         Route = "GET /v1/usage"
+	RouteUsageMonths   Route = "GET /v1/usage/months"
+	RouteDisk          Route = "GET /v1/disk"
+	RouteEvents        Route = "GET /v1/events"
+	RouteEventStream   Route = "GET /v1/events/stream"
+	RouteBeancounters  Route = "GET /v1/containers/{ct}/beans"
+	RouteFirewallDrops Route = "GET /v1/containers/{ct}/firewall/drops"
 )
 
 // Monitoring. The first two paths have no version, because monitoring systems expect them there.
@@ -369,6 +370,7 @@ const (
 	RoutePeerProcesses    Route = "GET /v1/local/containers/{id}/processes"
 	RoutePeerMount        Route = "POST /v1/local/containers/{id}/mount"
 	RoutePeerUnmount      Route = "POST /v1/local/containers/{id}/umount"
+	RoutePeerFirewall     Route = "GET /v1/local/containers/{id}/firewall/drops"
 )
 
 // ServedBy says which agent handles a route.
@@ -690,6 +692,7 @@ func Routes() []RouteInfo {
 			ProjectViewer, nil, MediaEventStream,
 		},
 		{RouteBeancounters, "Get the user beancounters of a container", ByMember, ProjectViewer, nil, []Beancounter{}},
+		{RouteFirewallDrops, "Get what the firewall has dropped", ByMember, ProjectViewer, nil, FirewallDrops{}},
 
 		{
 			RouteMetrics, "Get the Prometheus metrics of this host; it also works without a leader", ByMember,
@@ -957,6 +960,7 @@ func Routes() []RouteInfo {
 		{RoutePeerUsageTrack, "Get the usage samples, also shortly after a migration", ByMember, PeersOnly, nil, nil},
 		{RoutePeerStandbyTrack, "Keep the usage samples for a failover", ByMember, PeersOnly, nil, nil},
 		{RoutePeerUsageHistory, "Get the usage over the last day", ByMember, PeersOnly, nil, nil},
+		{RoutePeerFirewall, "Get what the firewall has dropped", ByMember, PeersOnly, nil, nil},
 		{RoutePeerBeancounters, "Get the user beancounters", ByMember, PeersOnly, nil, nil},
 		{RoutePeerExec, "Run a command over a WebSocket", ByMember, PeersOnly, nil, nil},
 		{RoutePeerLogs, "Get the boot log", ByMember, PeersOnly, nil, nil},

@@ -51,6 +51,28 @@ type Drop struct {
 	Refusal   string `json:"refusal,omitempty"` // why the cluster would refuse those flags
 }
 
+// FirewallDrops is what the firewalls of a container and of its project have dropped on the container's current host.
+type FirewallDrops struct {
+	Rules []RuleDrops `json:"rules"` // every rule and policy that denies
+	Log   []Attempt   `json:"log"`   // of the last hour, the oldest first; limited in rate
+}
+
+// RuleDrops counts the packets that a rule or a policy has dropped.
+type RuleDrops struct {
+	cluster.RuleOrigin
+	Packets int64 `json:"packets"`
+}
+
+// Attempt is the last logged packet with the same protocol, addresses and ports.
+type Attempt struct {
+	At          time.Time           `json:"at"`
+	Out         bool                `json:"out,omitempty"`
+	Proto       string              `json:"proto"`          // tcp, udp, icmp, or the number of another IP protocol
+	Source      string              `json:"source"`         // an address, with the port for TCP and UDP
+	Destination string              `json:"destination"`    // like source
+	Rule        *cluster.RuleOrigin `json:"rule,omitempty"` // absent: the rule was removed
+}
+
 // StallTime is the total time that some process has waited for a resource, in microseconds.
 type StallTime struct {
 	CPU int64 `json:"cpu"`

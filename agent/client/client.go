@@ -588,6 +588,11 @@ func (c *Client) TemplateGC(ctx context.Context, r api.CollectRequest) (api.Coll
 	return out, err
 }
 
+// FirewallDrops returns what a container's firewall has dropped.
+func (c *Client) FirewallDrops(ctx context.Context, ct string) (api.FirewallDrops, error) {
+	return call[api.FirewallDrops](ctx, c, api.RouteFirewallDrops.With(ct), nil)
+}
+
 // Beancounters returns a container's resource usage and how often it hit each limit.
 func (c *Client) Beancounters(ctx context.Context, ct string) ([]api.Beancounter, error) {
 	return call[[]api.Beancounter](ctx, c, api.RouteBeancounters.With(ct), nil)

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -71,8 +72,10 @@ func TestNetworks(t *testing.T) {
 	echoed := k.connectEcho("a", "b", all[3])
 	echoed("before")
 
-	k.vz("firewall", "policy", "b", "--in", "deny")
-	k.vz("firewall", "allow", "b", "tcp/80")
+	for _, open := range []string{"80", "7", port} {
+		k.vz("firewall", "allow", "b", "tcp/"+open)
+	}
+	k.vz("firewall", "policy", "b", "--in", "deny", "--out", "deny") // its answers need the host's record of the flow
 	denied := func(when string) {
 		t.Helper()
 		for _, addr := range all {
@@ -88,6 +91,12 @@ func TestNetworks(t *testing.T) {
 	}
 	echoed("after")
 	denied("after the migration")
+	if out := k.vz("firewall", "log", "b"); !regexp.MustCompile(`in +icmp +\S+ +10.77.9.2 +default`).MatchString(out) {
+		t.Errorf("the log lacks a denied ping:\n%s", out)
+	}
+	if out := k.vz("firewall", "ls", "b"); !regexp.MustCompile(`default +in +deny +all +- +[1-9]`).MatchString(out) {
+		t.Errorf("the denied pings are not counted:\n%s", out)
+	}
 	client.waitForProgress() // its connection is older than the firewall
 	t.Logf("the downtime over IPv6 was %.0f ms", client.stop().GapMS)
 	if out, code := k.on("host3", "nft flush ruleset"); code != 0 { // a restart of the host's firewall starts with this

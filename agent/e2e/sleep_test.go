@@ -161,7 +161,7 @@ func (k *kit) waitForText(text string, args ...string) {
 }
 
 func TestSleep(t *testing.T) {
-	s := sharedLab(t).runSleeper("sleeper", "--firewall", "deny tcp/81", "--firewall", "allow else")
+	s := sharedLab(t).runSleeper("sleeper", "--firewall", "deny tcp/81", "--firewall", "deny out else")
 	s.inside(s.name, "httpd -p 81")
 	s.checkWakes(s.ip, "7")
 

@@ -115,20 +115,40 @@ func firewallOf(s *state.State, c *cluster.Container) (*runtime.Firewall, error)
 	}
 	out := &runtime.Firewall{DenyIn: f.In == cluster.Deny, DenyOut: f.Out == cluster.Deny}
 	for _, r := range f.Rules {
-		rule := runtime.FirewallRule{
-			Out: r.Out, Deny: r.Action == cluster.Deny, First: r.First, Last: r.Last,
-			Proto: map[string]byte{
-				"tcp": unix.IPPROTO_TCP, "udp": unix.IPPROTO_UDP, "icmp": unix.IPPROTO_ICMP,
-			}[r.Proto],
-		}
-		if r.Peer != "" {
-			p, err := netip.ParsePrefix(r.Peer)
-			if err != nil {
-				return nil, err
-			}
-			rule.Peer = p.Masked()
+		rule, err := firewallRule(r)
+		if err != nil {
+			return nil, err
 		}
 		out.Rules = append(out.Rules, rule)
 	}
 	return out, nil
+}
+
+func firewallRule(r cluster.FirewallRule) (runtime.FirewallRule, error) {
+	rule := runtime.FirewallRule{
+		Out: r.Out, Deny: r.Action == cluster.Deny, First: r.First, Last: r.Last,
+		Proto: map[string]byte{"tcp": unix.IPPROTO_TCP, "udp": unix.IPPROTO_UDP, "icmp": unix.IPPROTO_ICMP}[r.Proto],
+	}
+	if r.Peer == "" {
+		return rule, nil
+	}
+	p, err := netip.ParsePrefix(r.Peer)
+	rule.Peer = p.Masked()
+	return rule, err
+}
+
+// Denials returns the rules and policies of c and of its project that deny. The map leads to them from the rules of the
+// runtime.
+func Denials(s *state.State, c *cluster.Container) ([]cluster.RuleOrigin, map[runtime.FirewallRule]int) {
+	project := s.RulesOf(c.Project).Firewall
+	denials := c.Firewall.Denials(project)
+	origins := map[runtime.FirewallRule]int{}
+	for _, merged := range c.Firewall.Within(project).Denials(nil) {
+		rule, _ := firewallRule(merged.FirewallRule) // the state has validated it
+		_, hidden := origins[rule]
+		if at := cluster.OriginOf(merged.FirewallRule, denials); at >= 0 && !hidden {
+			origins[rule] = at
+		}
+	}
+	return denials, origins
 }

@@ -267,6 +267,8 @@ type Stats interface {
 	AroundReset(measure func(id int))
 	// Drops returns what the source filter has dropped of all containers, by CTID.
 	Drops() (map[int][]runtime.Drop, error)
+	// Denials returns what the firewalls of a container's NICs have dropped.
+	Denials(id int, nics []runtime.NIC) (runtime.Denials, error)
 	// RelaxedUnits returns the sandbox options that are turned off, by unit of systemd.
 	RelaxedUnits(id int) map[string][]string
 	// Beans returns the beancounters: the usage of each resource and how often it hit its limit.

@@ -111,6 +111,11 @@ func largeCluster() map[api.Route]any {
 		api.RouteUsageHistory: api.UsageHistory{
 			Minutes: []api.UsagePoint{{End: at, Seconds: 900, RAM: size, Read: size, Pressure: &api.Pressure{}}},
 		},
+		api.RouteFirewallDrops: api.FirewallDrops{
+			Log: []api.Attempt{
+				{At: at, Proto: "tcp", Source: "192.168.100.100:40000", Destination: "192.168.100.101:25"},
+			},
+		},
 		api.RouteProcesses: []api.Process{{PID: 1234567, Command: longText}},
 		api.RouteBeancounters: []api.Beancounter{
 			{Name: "privvmpages", Held: size, MaxHeld: size, Barrier: size, Limit: size, Last: at},
@@ -145,7 +150,8 @@ func TestEveryTableFits(t *testing.T) {
 		"script show web", "oidc show", "account token list",
 		"trash list", "template list", "template show t", "template gc --dry-run", "volume list",
 		"volume show " + volume, "network list",
-		"network show " + volume, "firewall list web", "orphan list", "stats", "stats --net", "stats --history web",
+		"network show " + volume, "firewall list web", "firewall log web",
+		"orphan list", "stats", "stats --net", "stats --history web",
 		"top --once", "usage", "usage --totals",
 		"top --once web", "df", "events", "ubc web", "place --why --template t", "whatif host-dies h", "top nodes",
 		"get node " + longHost, "notify list",

@@ -179,7 +179,7 @@ func (sl *Sleeper) WaitBooted(ctx context.Context, s runtime.Spec) bool {
 
 // Deliver passes frames from runtime.StandInEvents.Undelivered to a running container.
 func (sl *Sleeper) Deliver(s runtime.Spec, frames [][]byte) error {
-	return sl.network.Replay(s.ID, runtime.WithoutFirewalls(s.NICs), frames)
+	return sl.network.Replay(s.ID, s.NICs, frames)
 }
 
 // KeepSuspended turns a sleeping container into a suspended one (idempotent).

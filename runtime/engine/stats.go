@@ -33,6 +33,11 @@ func (s *Stats) reset(id int, do func(id int) error) error {
 // Traffic returns the traffic of a container since it arrived on this host.
 func (s *Stats) Traffic(id int) (runtime.Traffic, error) { return s.network.Traffic(id) }
 
+// Denials returns what the firewalls of a container's NICs have dropped.
+func (s *Stats) Denials(id int, nics []runtime.NIC) (runtime.Denials, error) {
+	return s.network.Denials(id, nics)
+}
+
 // Drops returns what the source filter has dropped, by CTID.
 func (s *Stats) Drops() (map[int][]runtime.Drop, error) { return s.network.Drops() }
 

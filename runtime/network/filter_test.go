@@ -13,7 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // listen runs a TCP echo server in a container.
@@ -107,7 +106,7 @@ func TestFirewall(t *testing.T) {
 		b.listen(t, addr)
 	}
 	a.listen(t, "10.77.1.1:80")
-	before := a.connect(t, "10.77.1.2:22", long)
+	before := a.connect(t, "10.77.1.2:80", long)
 	b.nic.Firewall = &runtime.Firewall{DenyIn: true, Rules: []runtime.FirewallRule{
 		{Proto: unix.IPPROTO_TCP, First: 80, Last: 81},
 		{Proto: unix.IPPROTO_UDP, First: 53, Last: 53, Peer: netip.MustParsePrefix("10.77.1.0/24")},
@@ -116,7 +115,7 @@ func TestFirewall(t *testing.T) {
 	change(t, n, 102, b, b.nic)
 
 	if before == nil || !echoes(before) {
-		t.Error("a connection from before the rules was cut")
+		t.Error("an allowed connection from before the rules was cut")
 	}
 	for addr, want := range map[string]bool{
 		"10.77.1.2:80": true, "[fd00::2]:80": true, "10.77.1.2:22": false, "[fd00::2]:22": false,
@@ -160,51 +159,5 @@ func TestFirewall(t *testing.T) {
 	change(t, n, 102, b, b.nic)
 	if c := b.connect(t, "10.77.1.1:80", long); c == nil {
 		t.Error("rules that were taken away still hold")
-	}
-}
-
-// A replayed frame that opens a connection would bypass the firewall.
-func TestBufferedPacketsAndFirewall(t *testing.T) {
-	testenv.NeedRoot(t)
-	nic := newContainer(t, 2).nic
-	mac, _ := net.ParseMAC(nic.MAC)
-	frame := func(flags byte) []byte {
-		f := make([]byte, vnetHeader+14+40)
-		p := f[vnetHeader:]
-		copy(p, mac)
-		p[12], p[13], p[14], p[23], p[47] = 8, 0, 0x45, unix.IPPROTO_TCP, flags
-		p[17] = 40   // the length of the packet
-		p[46] = 0x50 // the length of the TCP header
-		return f
-	}
-	syn, ack := frame(0x02), frame(0x10)
-	if got := framesFor(nic, [][]byte{syn, ack}); len(got) != 2 {
-		t.Errorf("without a firewall %d of 2 frames are handed over", len(got))
-	}
-	nic.Firewall = &runtime.Firewall{DenyIn: true}
-	if got := framesFor(nic, [][]byte{syn, ack}); len(got) != 1 || !bytes.Equal(got[0], ack) {
-		t.Errorf("behind a firewall %d frames are handed over, want the one of a connection that is there", len(got))
-	}
-	copy(syn[vnetHeader+26:], []byte{192, 0, 2, 1})
-	syn[vnetHeader+37] = 80
-	web := runtime.FirewallRule{Proto: unix.IPPROTO_TCP, First: 80, Last: 80}
-	for i, c := range []struct {
-		rules []runtime.FirewallRule
-		want  int
-	}{
-		{[]runtime.FirewallRule{web}, 1},
-		{[]runtime.FirewallRule{{Deny: true, Peer: netip.MustParsePrefix("192.0.3.0/24")}, web}, 1},
-		{[]runtime.FirewallRule{{Deny: true, Peer: netip.MustParsePrefix("192.0.2.0/24")}, web}, 0},
-		{[]runtime.FirewallRule{{Deny: true, Hosts: true}, web}, 0},
-		{
-			[]runtime.FirewallRule{
-				{Hosts: true}, {Out: true}, {Proto: unix.IPPROTO_UDP}, {Proto: unix.IPPROTO_TCP, First: 81, Last: 90},
-			}, 0,
-		},
-	} {
-		nic.Firewall.Rules = c.rules
-		if got := framesFor(nic, [][]byte{syn}); len(got) != c.want {
-			t.Errorf("case %d: %d SYNs are replayed, want %d", i, len(got), c.want)
-		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/filter"
 	"github.com/vzcluster/vzcluster/runtime/network/packet"
 )
 
@@ -29,12 +30,13 @@ func FuzzFrames(f *testing.F) {
 			netip.AddrPortFrom(own[0].Addr(), 80))
 		f.Add(packet.Frame{From: mac, To: mac, Type: unix.ETH_P_IP, Payload: ip}.Bytes())
 	}
+	rules := filter.New()
 	f.Fuzz(func(t *testing.T, frame []byte) {
 		nic := runtime.NIC{MAC: mac.String(), Addresses: own, Firewall: &runtime.Firewall{DenyIn: true}}
-		passed := framesFor(nic, [][]byte{append(make([]byte, vnetHeader), frame...)})
-		_ = introductions(mac, own, passed)
-		if len(passed) > 0 && len(frame) > 47 && frame[12] == 8 && frame[13] == 0 &&
-			(frame[23] != unix.IPPROTO_TCP || frame[47]&0x12 == 2) {
+		mine := framesFor(nic, [][]byte{append(make([]byte, vnetHeader), frame...)})
+		_ = introductions(mac, own, mine)
+		parsed, _ := packet.ParseFrame(frame)
+		if parsed.Type == unix.ETH_P_IP && rules.Firewall(101, nic).Admission().Passes(parsed) {
 			t.Errorf("past the firewall gets %x", frame)
 		}
 	})

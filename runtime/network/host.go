@@ -29,6 +29,7 @@ type host struct {
 	fence    *fence.Fence
 	floating *floating
 	tunnels  *heldTunnels
+	reviewer *reviewer
 
 	beforeConnect atomic.Pointer[func() error]
 	known         sync.Map // CTID to the []learned of a restored container, until Open

@@ -70,6 +70,7 @@ func New(c Config) (*Network, error) {
 
 	h := &host{conf: c, log: c.Log, rules: filter.New()}
 	h.steering = filter.NewSteering(h.rules)
+	h.reviewer = &reviewer{host: h, turns: make(chan struct{}, 4)}
 	h.fence = fence.New(fencedHost{&h.conf})
 	h.floating = &floating{host: h, gate: fence.Gate{Links: hostLinks}}
 	n := &Network{host: h, connector: &connector{h, c}, ports: &ports{h}, transfer: &transfer{h}}
@@ -81,7 +82,7 @@ func New(c Config) (*Network, error) {
 		Fence: h.fence, Gate: &h.floating.gate, Drops: &fence.Drops{},
 		Hooks: converge.Hooks{
 			CompareUplink: compareUplink, CreateTap: n.standIns.reopen,
-			MayConnect: h.mayConnect, Reconnected: n.ports.reconnected,
+			MayConnect: h.mayConnect, Reconnected: n.ports.reconnected, Compared: h.reviewer.schedule,
 		},
 	}, c.RunDir, c.Log)
 	return n, nil

@@ -3,13 +3,8 @@ package network
 import (
 	"encoding/binary"
 	"net"
-	"net/netip"
-	"slices"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/packet"
 )
 
 // A client repeats a lost SYN only after a second. The packet buffer therefore takes SYNs from before the port is
@@ -46,39 +41,4 @@ func openingFilter(mac net.HardwareAddr) []unix.SockFilter {
 func attachFilter(fd int, filter []unix.SockFilter) error {
 	program := &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
 	return unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, program)
-}
-
-// admits reports whether the firewall certainly accepts a frame: it denies nothing inbound, or the frame is a TCP
-// segment for which it accepts a new connection.
-func admits(f *runtime.Firewall, frame packet.Frame) bool {
-	if !f.DenyIn && !slices.ContainsFunc(f.Rules, func(r runtime.FirewallRule) bool { return r.Deny && !r.Out }) {
-		return true
-	}
-	ip, _ := frame.IP()
-	tcp, ok := ip.TCP()
-	return ok && !ip.Extended && admitsPort(f, ip.From, tcp.To.Port())
-}
-
-func admitsPort(f *runtime.Firewall, peer netip.Addr, port uint16) bool {
-	for _, r := range f.Rules {
-		if !r.Out && coversTCPPort(r, port) && coversPeer(r, peer) {
-			return !r.Deny
-		}
-	}
-	return !f.DenyIn
-}
-
-func coversTCPPort(r runtime.FirewallRule, port uint16) bool {
-	if r.Proto != unix.IPPROTO_TCP {
-		return r.Proto == 0
-	}
-	inRange := r.First <= port && port <= r.Last
-	return r.Last == 0 || inRange
-}
-
-func coversPeer(r runtime.FirewallRule, peer netip.Addr) bool {
-	if r.Hosts { // the hosts are not known here, so only a denial counts
-		return r.Deny
-	}
-	return !r.Peer.IsValid() || r.Peer.Contains(peer)
 }

@@ -317,16 +317,26 @@ func (t *transfer) Replay(id int, nics []runtime.NIC, frames [][]byte) error {
 	}
 	var lost error
 	for _, nic := range nics { // continue with the other NICs after an error
-		own := framesFor(nic, frames)
-		parsed := make([]packet.Frame, len(own))
-		for i, b := range own {
-			parsed[i], _ = parseBuffered(b)
-		}
-		if err := errors.Join(t.steering.Learn(nic, parsed), replay(naming.Port(id, nic.Index), nic, own)); err != nil {
+		if err := t.replayTo(id, nic, framesFor(nic, frames)); err != nil {
 			lost = fmt.Errorf("failed to replay packets to container %d: %w", id, err)
 		}
 	}
 	return lost
+}
+
+// replayTo does for frames what the rules of the bridge would, because they bypass it.
+func (t *transfer) replayTo(id int, nic runtime.NIC, frames [][]byte) error {
+	admission := t.rules.Firewall(id, nic).Admission()
+	var passed [][]byte
+	var parsed []packet.Frame
+	for _, b := range frames {
+		if frame, _ := parseBuffered(b); admission.Passes(frame) {
+			passed = append(passed, b)
+			parsed = append(parsed, frame)
+		}
+	}
+	return errors.Join(admission.Record(), t.steering.Learn(nic, parsed),
+		replay(naming.Port(id, nic.Index), nic, passed))
 }
 
 // framesFor returns the frames that are addressed to a NIC or resolve one of its addresses.
@@ -341,30 +351,11 @@ func framesFor(nic runtime.NIC, frames [][]byte) [][]byte {
 		if !ok {
 			continue
 		}
-		addressed := bytes.Equal(frame.To, mac) || asksFor(frame, nic.Addresses)
-		allowed := nic.Firewall == nil || harmless(frame) || admits(nic.Firewall, frame)
-		if addressed && allowed {
+		if bytes.Equal(frame.To, mac) || asksFor(frame, nic.Addresses) {
 			mine = append(mine, b)
 		}
 	}
 	return mine
-}
-
-// harmless reports whether a frame may bypass the firewall: it is an address resolution request or belongs to an
-// established TCP connection. The senders of other frames retransmit them if necessary.
-func harmless(frame packet.Frame) bool {
-	if _, ok := frame.ARP(); ok {
-		return true
-	}
-	ip, ok := frame.IP()
-	if !ok || ip.Extended {
-		return false
-	}
-	if _, ok := ip.Solicitation(); ok {
-		return true
-	}
-	tcp, ok := ip.TCP()
-	return ok && tcp.Flags&(packet.SYN|packet.ACK) != packet.SYN
 }
 
 func replay(name string, nic runtime.NIC, frames [][]byte) error {

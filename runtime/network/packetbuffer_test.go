@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/packet"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -84,7 +85,9 @@ func testReplay(t *testing.T, peer, addr netip.Prefix, uplink string) {
 	defer server.Close()
 
 	for _, frame := range take() {
-		if parsed, _ := parseBuffered(frame); harmless(parsed) {
+		parsed, _ := parseBuffered(frame)
+		ip, _ := parsed.IP()
+		if tcp, _ := ip.TCP(); tcp.Flags&(packet.SYN|packet.ACK) != packet.SYN {
 			t.Errorf("a frame other than the SYN was held while the port was open: %x", frame)
 		}
 	}

@@ -111,6 +111,7 @@ func (p *ports) open(c *converge.Container, nics []runtime.NIC) (err error) {
 			p.log.Warn("failed to restore the neighbours of a container", "container", c.ID(), "error", err)
 		}
 	}
+	p.reviewer.reviewOrLog(c)
 	return nil
 }
 
@@ -148,7 +149,8 @@ func (p *ports) Change(id, pid int, nics []runtime.NIC) (err error) {
 		return err
 	}
 	defer p.AnnounceOwn(id, pid, nics)
-	return errors.Join(p.attract(id, c.Container, requestTimeout), p.rules.ForgetDroppedAddresses(id))
+	return errors.Join(p.attract(id, c.Container, requestTimeout), p.rules.ForgetDroppedAddresses(id),
+		p.reviewer.review(c))
 }
 
 // Unplug removes the NICs and their firewall rules.

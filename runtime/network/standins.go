@@ -201,7 +201,7 @@ func (s *standIns) End(id int, nics []runtime.NIC) (err error) {
 	deliver := func() {
 		if frames := s.take(id); len(frames) > 0 && nics == nil {
 			s.events.Undelivered(id, frames)
-		} else if err := s.replay(id, runtime.WithoutFirewalls(nics), frames); err != nil {
+		} else if err := s.replay(id, nics, frames); err != nil {
 			s.log.Warn("failed to deliver the frames that woke a container", "container", id, "error", err)
 		}
 	}

@@ -26,8 +26,8 @@ type layout struct {
 	keepnet.Layout
 	Neighbours []learned
 	Anchors    []runtime.Anchor
-	Clients    []runtime.Anchor    `json:",omitempty"` // the anchors that were learned from packets
-	Exchanges  map[string][][]byte // UDP exchanges that its firewall allows, by the MAC of the NIC
+	Clients    []runtime.Anchor         `json:",omitempty"` // the anchors that were learned from packets
+	Admitted   map[string][]filter.Flow `json:",omitempty"` // the flows of the firewalls, by NIC and set
 }
 
 // configHash hashes the NIC settings that are visible inside the container.
@@ -73,8 +73,11 @@ func (t *transfer) SaveState(id, pid int, nics []runtime.NIC) (own runtime.Netwo
 	if l.Clients, err = t.steering.ClientsOf(id, nics, open); err != nil {
 		return own, fmt.Errorf("failed to list the clients of container %d: %w", id, err)
 	}
-	if l.Exchanges, err = t.rules.Exchanges(id, nics); err != nil {
-		return own, fmt.Errorf("failed to read the firewall's UDP exchanges of container %d: %w", id, err)
+	l.Admitted = map[string][]filter.Flow{}
+	for _, nic := range nics {
+		if err := t.rules.Firewall(id, nic).Save(l.Admitted, open); err != nil {
+			return own, fmt.Errorf("failed to list the connections through the firewall of container %d: %w", id, err)
+		}
 	}
 	err = InNamespace(pid, func() (err error) {
 		if l.Neighbours, err = readNeighbours(); err != nil {
@@ -119,9 +122,13 @@ func (t *transfer) RestoreState(id, pid int, nics []runtime.NIC, own runtime.Net
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(t.steering.Replace(nics, l.Anchors), t.steering.RestoreClients(nics, l.Clients),
-		t.rules.AllowExchanges(id, nics, l.Exchanges)); err != nil {
+	if err := errors.Join(t.steering.Replace(nics, l.Anchors), t.steering.RestoreClients(nics, l.Clients)); err != nil {
 		return err
+	}
+	for _, nic := range nics {
+		if err := t.rules.Firewall(id, nic).Restore(l.Admitted); err != nil {
+			return fmt.Errorf("failed to restore the connections through the firewall of container %d: %w", id, err)
+		}
 	}
 	t.known.Store(id, l.Neighbours)
 	var now time.Time // a migration is short, and the clocks of its hosts may differ

@@ -22,6 +22,11 @@ func (n *Network) Forget(id int) error {
 // Drops implements runtime.Network.
 func (n *Network) Drops() (map[int][]runtime.Drop, error) { return n.rules.Drops() }
 
+// Denials implements runtime.Network.
+func (n *Network) Denials(id int, nics []runtime.NIC) (runtime.Denials, error) {
+	return n.rules.Denials(id, nics)
+}
+
 // Shape implements runtime.Network. The same rates apply to each NIC of a container separately.
 func (p *ports) Shape(id int, r runtime.Rates) (old runtime.Rates, err error) {
 	c := p.state.Lock(id)

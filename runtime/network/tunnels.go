@@ -102,7 +102,7 @@ func (h *heldTunnels) start(id int, nics []runtime.NIC) error {
 	}
 	// If both sides start a handshake at once, both fail. So the one that has woken the container comes first.
 	if frames := latestInitiations(h.frames(id)); len(frames) > 0 {
-		_ = h.replay(id, runtime.WithoutFirewalls(nics), frames) // the stand-in delivers them again
+		_ = h.replay(id, nics, frames) // the stand-in delivers them again
 		time.Sleep(answerTime)
 	}
 	if err := InNamespace(pid, held.Tunnels.StartHandshakes); err != nil {

@@ -78,6 +78,7 @@ func (ut *UsageTracker) Handlers() rpc.Handlers {
 		api.RoutePeerStats:        rpc.JSON(ut.handleStats),
 		api.RoutePeerUsageHistory: rpc.JSON(ut.handleHistory),
 		api.RouteHostUsage:        rpc.JSON(ut.handleHostHistory),
+		api.RoutePeerFirewall:     rpc.JSON(ut.handleFirewallDrops),
 	}
 }
 

@@ -2,9 +2,9 @@ package filter
 
 import (
 	"net"
-	"time"
+	"net/netip"
+	"slices"
 
-	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
@@ -12,154 +12,118 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// A container's firewall consists of two chains per port, one for each direction. It does not use conntrack, because a
-// migrated container continues its connections on a host that has never seen them. For TCP, the rules apply only to the
-// initial SYN. An accepted UDP flow is allowed in both directions until it is idle for flowTimeout.
+// A container's firewall has a chain for each direction of a port. A packet passes if it belongs to a flow that the
+// port has admitted (tracking.go), or if the rules allow its sender to open that flow. The second case also restores a
+// flow whose entry was lost, and gives the sender nothing that a SYN would not.
 
-// flowTimeout is how long a UDP flow may be idle.
-const flowTimeout = 3 * time.Minute
-
-// filterDirection is the inbound or the outbound half of a firewall.
-type filterDirection struct {
-	out           bool
-	suffix        string
-	ip4, ip6      uint32 // offsets of the peer's address
-	remote, local uint32 // offsets of the ports
-	icmp4, icmp6  []byte // ICMP types that are always accepted: replies, errors and neighbour discovery
-}
-
-func filterDirections() []filterDirection {
-	neighbours := []byte{1, 2, 3, 4, 129, 130, 131, 132, 133, 134, 135, 136, 143}
-	return []filterDirection{
-		{
-			suffix: "-in", ip4: ip4Source, ip6: ip6Source, remote: 0, local: 2, icmp4: []byte{0, 3, 11, 12},
-			icmp6: neighbours,
-		},
-		{
-			out: true, suffix: "-out", ip4: 16, ip6: 24, remote: 2, local: 0, icmp4: []byte{0, 3, 11, 12},
-			icmp6: neighbours,
-		},
-	}
-}
-
-// udpFlows returns the set of a port's UDP flows. The key is the peer's address and both port numbers.
-func udpFlows(t *nftables.Table, port string, v6 bool) *nftables.Set {
-	set := &nftables.Set{
-		Table: t, Name: port + "-flows4", Dynamic: true, HasTimeout: true, Timeout: flowTimeout, Concatenation: true,
-		Size: 1 << 16,
-	}
-	set.KeyType = nftables.MustConcatSetType(nftables.TypeIPAddr, nftables.TypeInetService, nftables.TypeInetService)
-	if v6 {
-		set.Name = port + "-flows6"
-		set.KeyType = nftables.MustConcatSetType(nftables.TypeIP6Addr, nftables.TypeInetService,
-			nftables.TypeInetService)
-	}
-	return set
-}
-
-// addFirewall adds a port's firewall, and returns the verdicts that enter its two directions. If f is nil, they accept
-// everything.
-func (t *table) addFirewall(port string, f *runtime.Firewall) (in, out []expr.Any) {
-	for _, v6 := range []bool{false, true} {
-		t.special = append(t.special, udpFlows(guardTable(), port, v6))
-	}
-	directions := filterDirections()
-	for _, w := range directions {
-		t.addChain(port+w.suffix, w.rules(port, f))
-	}
-	if f == nil {
+// addFirewall adds a port's firewall, and returns the verdicts that enter its two directions. Without a firewall, they
+// accept everything.
+func (t *table) addFirewall(port string, nic runtime.NIC) (in, out []expr.Any) {
+	if nic.Firewall == nil {
 		return verdict(expr.VerdictAccept), verdict(expr.VerdictAccept)
 	}
-	return goTo(port + directions[0].suffix), goTo(port + directions[1].suffix)
+	t.addFlowSets(port)
+	for _, w := range []way{{port, false}, {port, true}} {
+		ch := chain{name: w.chain("")}
+		t.addTracking(w, &ch)
+		ch.rules = append(ch.rules, w.neighbourRules(nic)...)
+		for _, r := range rulesOf(nic.Firewall, w.out) {
+			ch.rules = append(ch.rules, w.rule(r)...)
+		}
+		t.chains = append(t.chains, ch, w.admits(), w.denies())
+	}
+	return goTo(way{port, false}.chain("")), goTo(way{port, true}.chain(""))
 }
 
-// rules returns the nftables rules for this direction, in order.
-func (w filterDirection) rules(port string, f *runtime.Firewall) [][]expr.Any {
-	if f == nil {
-		return nil
+// way is the inbound or the outbound half of a port's firewall.
+type way struct {
+	port string
+	out  bool
+}
+
+func inOrOut(out bool) string {
+	if out {
+		return "out"
 	}
-	accept := verdict(expr.VerdictAccept)
-	rules := [][]expr.Any{join(protocol(unix.IPPROTO_TCP), notSYN(), accept)} // open connections come first
-	for _, v6 := range []bool{false, true} {
-		rules = append(rules, join(w.flow(v6), lookup(udpFlows(guardTable(), port, v6).Name, false), accept))
+	return "in"
+}
+
+// chain returns the name of a chain. The first one has no suffix.
+func (w way) chain(suffix string) string { return w.port + "-" + inOrOut(w.out) + suffix }
+
+// peer returns the offset of the peer's address.
+func (w way) peer(v ipVersion) uint32 {
+	if w.out {
+		return v.destination
 	}
-	rules = append(rules,
-		join(ether(unix.ETH_P_ARP), accept),
-		join(ether(unix.ETH_P_IP), laterFragment(), accept),
-		join(ether(unix.ETH_P_IPV6), laterFragment6(), accept))
-	for _, m := range w.icmp4 {
-		rules = append(rules, join(ether(unix.ETH_P_IP), protocol(unix.IPPROTO_ICMP), transport(0, []byte{m}), accept))
+	return v.source
+}
+
+// rulesOf returns the rules of one direction. The last one is the policy.
+func rulesOf(f *runtime.Firewall, out bool) []runtime.FirewallRule {
+	policy := runtime.FirewallRule{Out: out, Deny: f.DenyIn}
+	if out {
+		policy.Deny = f.DenyOut
 	}
-	for _, m := range w.icmp6 {
-		rules = append(rules, join(ether(unix.ETH_P_IPV6), protocol(unix.IPPROTO_ICMPV6), transport(0, []byte{m}),
-			accept))
-	}
-	for _, r := range f.Rules {
-		if r.Out == w.out {
-			rules = append(rules, w.rule(port, r)...)
+	ofOtherDirection := func(r runtime.FirewallRule) bool { return r.Out != out }
+	return append(slices.DeleteFunc(slices.Clone(f.Rules), ofOtherDirection), policy)
+}
+
+// neighbourRules accept ARP, neighbour discovery and multicast listener discovery, unless they cross a router.
+func (w way) neighbourRules(nic runtime.NIC) [][]expr.Any {
+	const firstMessage, listenerReport2, hopLimit = 130, 143, 7
+	v6 := ipVersions()[1]
+	linkScope := []netip.Prefix{netip.MustParsePrefix("fe80::/10"), netip.MustParsePrefix("ff02::/16")}
+	onLink := [][]expr.Any{header(hopLimit, []byte{255}), inPrefix(networkHeader, v6.source, linkScope[0])}
+	if w.out { // the container chooses its hop limit, so only the destination proves anything
+		onLink = nil
+		_, prefixes := byVersion(slices.Concat(linkScope, nic.Addresses, nic.Claims))
+		for _, p := range prefixes {
+			onLink = append(onLink, inPrefix(networkHeader, v6.destination, p))
 		}
 	}
-	last := runtime.FirewallRule{Deny: f.DenyIn}
-	if w.out {
-		last.Deny = f.DenyOut
+	accept := verdict(expr.VerdictAccept)
+	rules := [][]expr.Any{join(ether(unix.ETH_P_ARP), accept)}
+	for _, near := range onLink {
+		rules = append(rules, join(v6.icmpTypes(firstMessage, neighbourAdvertisement), near, accept),
+			join(v6.icmpTypes(listenerReport2, listenerReport2), near, accept))
 	}
-	return append(rules, w.rule(port, last)...)
+	return rules
 }
 
 // rule translates one firewall rule into an nftables rule per protocol and address family.
-func (w filterDirection) rule(port string, r runtime.FirewallRule) [][]expr.Any {
-	v4 := ipVersions()[0]
-	v6 := ipVersions()[1]
-	switch {
-	case r.Hosts:
-		return append(w.ruleFor(port, r, join(ether(unix.ETH_P_IP), v4.in(w.ip4, hostSet))),
-			w.ruleFor(port, r, join(ether(unix.ETH_P_IPV6), v6.in(w.ip6, hostSet)))...)
-	case !r.Peer.IsValid():
-		return w.ruleFor(port, r, nil)
-	case r.Peer.Addr().Is4():
-		return w.ruleFor(port, r, join(ether(unix.ETH_P_IP), within(w.ip4, r.Peer.Addr().AsSlice(), r.Peer.Bits())))
-	}
-	return w.ruleFor(port, r, join(ether(unix.ETH_P_IPV6), within(w.ip6, r.Peer.Addr().AsSlice(), r.Peer.Bits())))
-}
-
-// ruleFor translates a firewall rule for the peers that match.
-func (w filterDirection) ruleFor(port string, r runtime.FirewallRule, match []expr.Any) [][]expr.Any {
+func (w way) rule(r runtime.FirewallRule) (rules [][]expr.Any) {
+	decision := goTo(w.chain("-admits"))
 	if r.Deny {
-		return eachProtocol(r, func(about []expr.Any) []expr.Any {
-			return join(about, match, verdict(expr.VerdictDrop))
-		})
+		decision = w.deny(r)
 	}
-	var rules [][]expr.Any
-	if r.Proto == 0 || r.Proto == unix.IPPROTO_UDP {
-		r := r
-		r.Proto = unix.IPPROTO_UDP
-		for _, v6 := range []bool{false, true} {
-			keep := &expr.Dynset{
-				SrcRegKey: 1, SetName: udpFlows(guardTable(), port, v6).Name,
-				Operation: uint32(unix.NFT_DYNSET_OP_UPDATE), Timeout: flowTimeout,
+	for _, traffic := range protocolsOf(r) {
+		if !r.Hosts && !r.Peer.IsValid() {
+			rules = append(rules, join(traffic, decision))
+		}
+		for _, v := range ipVersions() {
+			if r.Hosts {
+				rules = append(rules, join(traffic, ether(v.etherType), v.in(w.peer(v), hostSet), decision))
+			} else if v.has(r.Peer.Addr()) {
+				peer := inPrefix(networkHeader, w.peer(v), r.Peer)
+				rules = append(rules, join(traffic, ether(v.etherType), peer, decision))
 			}
-			rules = append(rules, eachProtocol(r, func(about []expr.Any) []expr.Any {
-				return join(about, match, w.flow(v6), []expr.Any{keep}, verdict(expr.VerdictAccept))
-			})...)
 		}
 	}
-	return append(rules, eachProtocol(r,
-		func(about []expr.Any) []expr.Any { return join(about, match, verdict(expr.VerdictAccept)) })...)
+	return rules
 }
 
-// eachProtocol builds a rule for every protocol that r covers. The port range of r applies to the destination port.
-func eachProtocol(r runtime.FirewallRule, rule func(about []expr.Any) []expr.Any) [][]expr.Any {
-	switch r.Proto {
-	case 0:
-		return [][]expr.Any{rule(nil)}
-	case unix.IPPROTO_ICMP:
-		return [][]expr.Any{rule(protocol(unix.IPPROTO_ICMP)), rule(protocol(unix.IPPROTO_ICMPV6))}
+// protocolsOf returns a match for every protocol that r covers. The port range of r applies to the destination port.
+func protocolsOf(r runtime.FirewallRule) [][]expr.Any {
+	switch {
+	case r.Proto == 0:
+		return [][]expr.Any{nil}
+	case r.Proto == unix.IPPROTO_ICMP:
+		return [][]expr.Any{protocol(unix.IPPROTO_ICMP), protocol(unix.IPPROTO_ICMPV6)}
+	case r.Last == 0:
+		return [][]expr.Any{protocol(r.Proto)}
 	}
-	about := protocol(r.Proto)
-	if r.Last > 0 {
-		about = join(about, toPorts(r.First, r.Last, expr.CmpOpEq))
-	}
-	return [][]expr.Any{rule(about)}
+	return [][]expr.Any{join(protocol(r.Proto), toPorts(r.First, r.Last, expr.CmpOpEq))}
 }
 
 // toPorts compares the destination port with a range.
@@ -174,25 +138,6 @@ func toPorts(first, last uint16, op expr.CmpOp) []expr.Any {
 			ToData: binaryutil.BigEndian.PutUint16(last),
 		},
 	}
-}
-
-// flow loads the key of a UDP flow into the registers, starting at the first.
-func (w filterDirection) flow(v6 bool) []expr.Any {
-	kind := uint16(unix.ETH_P_IP)
-	offset := w.ip4
-	size := uint32(4)
-	second := uint32(unix.NFT_REG32_01)
-	if v6 {
-		kind = unix.ETH_P_IPV6
-		offset = w.ip6
-		size = 16
-		second = unix.NFT_REG32_04
-	}
-	return join(ether(kind), protocol(unix.IPPROTO_UDP), []expr.Any{
-		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: size},
-		&expr.Payload{DestRegister: second, Base: expr.PayloadBaseTransportHeader, Offset: w.remote, Len: 2},
-		&expr.Payload{DestRegister: second + 1, Base: expr.PayloadBaseTransportHeader, Offset: w.local, Len: 2},
-	})
 }
 
 // ether matches a frame's protocol.

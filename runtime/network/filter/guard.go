@@ -122,7 +122,7 @@ func guardRules6(own, sources, claims []netip.Prefix, next []expr.Any) [][]expr.
 		}
 		for _, from := range senders {
 			rules = append(rules, join(icmp6(neighbourAdvertisement), target, inPrefix(networkHeader, ip6Source, from),
-				verdict(expr.VerdictAccept)))
+				next))
 		}
 	}
 	rules = append(rules, join(icmp6(neighbourAdvertisement), dropFor(runtime.DropClaim)))

@@ -345,12 +345,12 @@ func (t *table) addPortFilters(filters []runtime.PortFilter) {
 	}
 	const priority = -150 // after connection tracking, before destination NAT
 	accept := verdict(expr.VerdictAccept)
-	check := chain{name: "published", rules: [][]expr.Any{
-		join(protocol(unix.IPPROTO_TCP), notSYN(), accept),
-		join(protocol(unix.IPPROTO_UDP), established(), accept),
-	}}
+	check := chain{name: "published"}
 	in := chain{name: "prerouting", hook: nftables.ChainHookPrerouting, priority: priority}
-	in.rules = slices.Clone(check.rules) // open connections need none of the lookups below
+	// Every packet of a client is checked, so that a new rule ends its connection.
+	in.add([]expr.Any{
+		&expr.Ct{Key: expr.CtKeyDIRECTION, Register: 1}, &expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: []byte{0}},
+	}, accept)
 	for _, v := range ipVersions() {
 		check.add(family(v.family), v.toLoopback(), accept) // the relay's own connection is checked
 		checked := join(family(v.family), v.in(v.source, hostSet))
@@ -359,6 +359,8 @@ func (t *table) addPortFilters(filters []runtime.PortFilter) {
 	}
 	in.rules = append(in.rules, goTo(check.name))
 	out := chain{name: "output", hook: nftables.ChainHookOutput, priority: priority}
+	out.add(protocol(unix.IPPROTO_TCP), notSYN(), accept) // the agent resets connections in the name of their clients
+	out.add(protocol(unix.IPPROTO_UDP), established(), accept)
 	out.add(goTo(check.name))
 	chains := t.addClientChains(filters)
 	for _, p := range portProtocols() {

@@ -17,7 +17,7 @@ import (
 
 // The guard table has a part with the name of each port. These parts change at other times.
 const (
-	countersSuffix = " counters" // follows the name of a port, whose counters outlive its rules
+	countersSuffix = " counters" // follows the name of a port, whose counters and log outlive its rules
 	isolationPart  = "isolation" // the elements that a runtime.Isolation adds to the guard and conntrack tables
 )
 
@@ -36,6 +36,7 @@ func sharedRules(near []netip.Prefix) table {
 		t.sets[hostSet+v.suffix] = v.set(nil) // trustedHosts has the elements
 	}
 	t.addLocalNetworks(near)
+	t.addSignalSets()
 	return t
 }
 
@@ -47,8 +48,8 @@ func portParts(port string, nic runtime.NIC) (rules, counters nft.Part, err erro
 	if err != nil {
 		return rules, counters, err
 	}
-	var t table
-	firewallIn, firewallOut := t.addFirewall(port, nic.Firewall)
+	t := table{sets: map[string]set{}}
+	firewallIn, firewallOut := t.addFirewall(port, nic)
 	t.addChain(port, guardRules(mac, nic, firewallOut))
 
 	sent := chain{name: outbound().chain(port), rules: rateLimit(nic.Rates.Out)}
@@ -62,7 +63,7 @@ func portParts(port string, nic runtime.NIC) (rules, counters nft.Part, err erro
 	t.dispatch(guardMap, port, sent.name)
 	t.dispatch(filterMap, port, received.name)
 
-	counters.Name = port + countersSuffix
+	counters = denialsPart(port, nic.Firewall)
 	for _, d := range []direction{outbound(), inbound()} {
 		counters.Counters = append(counters.Counters, d.counter(port, classLocal), d.counter(port, classOutside))
 	}
@@ -109,6 +110,9 @@ func (layout) PartOf(t nft.Table, name string) string {
 	port, _, _ := strings.Cut(name, "-")
 	hasPorts := t == guardID() || t == bridgeSteering()
 	if _, _, isPort := naming.ParsePort(port); isPort && hasPorts {
+		if strings.HasPrefix(name, port+"-"+logSet) {
+			return port + countersSuffix
+		}
 		return port
 	}
 	return nft.Main

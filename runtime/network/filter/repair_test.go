@@ -153,7 +153,7 @@ func withHandle(t *testing.T, command string) string {
 func TestRestartAndHarmlessChangesWriteNothing(t *testing.T) {
 	enterNamespace(t)
 	startAgent(t, (*Rules).SetPorts)
-	runNFT(t, "add table inet site; add element GUARD vz101-flows4 { 10.0.0.1 . 1 . 2 }")
+	runNFT(t, "add table inet site; add element GUARD vz101-tcp-in4 { 10.0.0.1 . 10.0.0.2 . tcp . 1 . 2 }")
 	handles := func() []string {
 		out, err := exec.Command("nft", "--handle", "list ruleset").Output()
 		must(t, err)
@@ -217,7 +217,8 @@ func TestTrafficIsNeitherLostNorDoubled(t *testing.T) {
 func TestSavedRulesetIsReplaced(t *testing.T) {
 	enterNamespace(t)
 	r := startAgent(t, (*Rules).SetPorts)
-	saved := runNFT(t, "list table GUARD")
+	unparsable := regexp.MustCompile(`.*( \. .*@|@.* \. ).*`) // nft 1.0.6 cannot load the rules about flows
+	saved := unparsable.ReplaceAllString(runNFT(t, "list table GUARD"), "")
 	must(t, r.SetPorts(102, nil), r.Forget(102), r.SetPorts(103, nicsOf(103)))
 	before := ruleset(t)
 	doubled := runNFT(t, "list chain GUARD vz101") + runNFT(t, "list table ip vzcluster")
@@ -239,7 +240,7 @@ func TestOnlyForeignWritesToOurTablesWake(t *testing.T) {
 	runNFT(t, "flush chain GUARD prerouting")
 	<-woken
 	repair(t, r)
-	runNFT(t, "add table bridge site; add element GUARD vz101-flows4 { 10.0.0.1 . 1 . 2 }")
+	runNFT(t, "add table bridge site; add element GUARD vz101-tcp-in4 { 10.0.0.1 . 10.0.0.2 . tcp . 1 . 2 }")
 	must(t, r.SetPorts(103, nicsOf(103)))
 	if said := repair(t, r); len(woken) > 0 {
 		t.Errorf("woken for %q", said)

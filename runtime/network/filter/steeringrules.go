@@ -200,13 +200,17 @@ func (v ipVersion) loadDatagram() []expr.Any {
 	}
 }
 
+// moreFragments matches all fragments of a packet except the last.
+func (v ipVersion) moreFragments() []expr.Any {
+	if v.family == unix.NFPROTO_IPV4 {
+		return anyBit(&expr.Payload{DestRegister: 1, Base: networkHeader, Offset: 6, Len: 2}, 0x2000)
+	}
+	return anyBit(fragmentOffset6(), 1)
+}
+
 // leadFragments records the destination MAC of a first fragment in a map. The others have no ports, so they follow it.
 func (v ipVersion) leadFragments(name string) []expr.Any {
-	more := anyBit(fragmentOffset6(), 1)
-	if v.family == unix.NFPROTO_IPV4 {
-		more = anyBit(&expr.Payload{DestRegister: 1, Base: networkHeader, Offset: 6, Len: 2}, 0x2000)
-	}
-	return join(more, v.loadDatagram(), []expr.Any{
+	return join(v.moreFragments(), v.loadDatagram(), []expr.Any{
 		&expr.Payload{DestRegister: 4, Base: expr.PayloadBaseLLHeader, Len: 6},
 		&expr.Dynset{SrcRegKey: 1, SrcRegData: 4, SetName: name, Operation: unix.NFT_DYNSET_OP_UPDATE},
 	})

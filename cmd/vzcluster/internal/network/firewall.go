@@ -1,10 +1,12 @@
 package network
 
 import (
+	"cmp"
 	"context"
 	"net/netip"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -23,7 +25,7 @@ func firewallCommand() *cli.Command {
 		&cli.IntFlag{Name: "at", Usage: "insert the rule before rule `NUMBER` (default: append it)"},
 	}
 	const about = `TRAFFIC is a protocol with optional ports: tcp/80, udp/5000-5010, tcp, icmp or all. The first
-matching rule applies.
+matching rule applies. Open connections that the new rules refuse are reset.
 
 Example:
   vzcluster firewall allow web tcp/80`
@@ -31,15 +33,15 @@ Example:
 		Name: "firewall", Usage: "manage container firewalls (changes apply immediately)",
 		Subcommands: []*cli.Command{
 			{
-				Name: "list", Aliases: []string{"ls"}, Usage: "list a container's rules", ArgsUsage: "CT",
-				Action: command.WithClient(1,
-					1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-						ct, err := cl.Container(ctx, c.Args().First())
-						if err != nil {
-							return err
-						}
-						return showFirewall(e, c, ct)
-					}),
+				Name: "list", Aliases: []string{"ls"}, ArgsUsage: "CT",
+				Usage:  "list a container's rules, and the packets that each has dropped",
+				Action: command.WithClient(1, 1, listRules),
+			},
+			{
+				Name: "log", Usage: "show the packets that the firewall has dropped in the last hour", ArgsUsage: "CT",
+				Description: `Packets with the same protocol, addresses and ports have one line, with the time of the last. After
+100 packets in a direction, the log takes one packet a second. It begins again after a migration.`,
+				Action: command.WithClient(1, 1, showLog),
 			},
 			{
 				Name: "allow", Usage: "add a rule that allows traffic", ArgsUsage: "CT TRAFFIC", Description: about,
@@ -94,7 +96,7 @@ func changeFirewall(
 	if ct, err = cl.Set(ctx, strconv.Itoa(ct.ID), api.SetRequest{"firewall": &f}); err != nil {
 		return err
 	}
-	return showFirewall(e, c, ct)
+	return showFirewall(e, c, ct, nil)
 }
 
 func addRule(action string) command.Action {
@@ -158,27 +160,83 @@ func removeRule(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 	})
 }
 
-func showFirewall(e *command.Env, c *cli.Context, ct api.Container) error {
-	f := cluster.Firewall{}
-	if ct.Firewall != nil {
-		f = *ct.Firewall
+func listRules(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	ct, err := cl.Container(ctx, c.Args().First())
+	if err != nil {
+		return err
 	}
-	v := view.View{Header: []string{"NUMBER", "DIRECTION", "ACTION", "TRAFFIC", "PEER"}}
-	row := func(number string, out bool, action, what, peer string) {
-		direction := "in"
-		if out {
-			direction = "out"
+	const patience = 5 * time.Second // the rules are worth showing while the container's host is down
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	drops, err := cl.FirewallDrops(ctx, strconv.Itoa(ct.ID))
+	if err != nil {
+		e.Progressf("cannot count the dropped packets: %v", err)
+	}
+	return showFirewall(e, c, ct, drops.Rules)
+}
+
+// listedFirewall is the output of the commands that list or change rules.
+type listedFirewall struct {
+	cluster.Firewall
+	Dropped []api.RuleDrops `json:"dropped,omitempty"`
+}
+
+func showFirewall(e *command.Env, c *cli.Context, ct api.Container, drops []api.RuleDrops) error {
+	f := cmp.Or(ct.Firewall, &cluster.Firewall{})
+	v := view.View{Header: []string{"NUMBER", "DIRECTION", "ACTION", "TRAFFIC", "PEER", "DROPPED"}}
+	row := func(r cluster.RuleOrigin) {
+		dropped := "-"
+		if at := slices.IndexFunc(drops, func(d api.RuleDrops) bool { return d.RuleOrigin == r }); at >= 0 {
+			dropped = strconv.FormatInt(drops[at].Packets, 10)
 		}
-		if action == "" {
-			action = cluster.Allow
-		}
-		v.Rows = append(v.Rows, []string{number, direction, action, what, view.Dash(peer)})
+		action := cmp.Or(r.Action, cluster.Allow)
+		v.Rows = append(v.Rows, []string{ruleName(r), direction(r.Out), action, r.Match(), view.Dash(r.Peer), dropped})
 	}
 	for i, r := range f.Rules {
 		v.Names = append(v.Names, strconv.Itoa(i+1))
-		row(strconv.Itoa(i+1), r.Out, r.Action, r.Match(), r.Peer)
+		row(cluster.RuleOrigin{Number: i + 1, FirewallRule: r})
 	}
-	row("default", false, f.In, "all", "")
-	row("default", true, f.Out, "all", "")
-	return e.Show(c, f, v)
+	row(cluster.RuleOrigin{FirewallRule: cluster.FirewallRule{Action: f.In}})
+	row(cluster.RuleOrigin{FirewallRule: cluster.FirewallRule{Action: f.Out, Out: true}})
+	for _, d := range drops {
+		if d.Project {
+			row(d.RuleOrigin)
+		}
+	}
+	return e.Show(c, listedFirewall{*f, drops}, v)
+}
+
+func ruleName(r cluster.RuleOrigin) string {
+	name := "default"
+	if r.Number > 0 {
+		name = strconv.Itoa(r.Number)
+	}
+	if r.Project {
+		return "project " + name
+	}
+	return name
+}
+
+func direction(out bool) string {
+	if out {
+		return "out"
+	}
+	return "in"
+}
+
+func showLog(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	drops, err := cl.FirewallDrops(ctx, c.Args().First())
+	if err != nil {
+		return err
+	}
+	v := view.View{Header: []string{"TIME", "DIRECTION", "PROTOCOL", "SOURCE", "DESTINATION", "RULE"}}
+	for _, a := range drops.Log {
+		rule := "removed"
+		if a.Rule != nil {
+			rule = ruleName(*a.Rule)
+		}
+		at := a.At.Local().Format(time.TimeOnly)
+		v.Rows = append(v.Rows, []string{at, direction(a.Out), a.Proto, a.Source, a.Destination, rule})
+	}
+	return e.Show(c, drops.Log, v)
 }

@@ -14,8 +14,20 @@ func TestNetworkCommands(t *testing.T) {
 	ct.Firewall = &cluster.Firewall{
 		In: cluster.Deny, Rules: []cluster.FirewallRule{{Action: cluster.Allow, Proto: "tcp", First: 80, Last: 80}},
 	}
+	smtp := cluster.RuleOrigin{Project: true, Number: 2, FirewallRule: cluster.FirewallRule{
+		Action: cluster.Deny, Out: true, Proto: "tcp", First: 25, Last: 25,
+	}}
 	f := newAgent(t, map[api.Route]any{
 		api.RouteContainer: ct, api.RouteSet: ct,
+		api.RouteFirewallDrops: api.FirewallDrops{
+			Rules: []api.RuleDrops{
+				{RuleOrigin: cluster.RuleOrigin{FirewallRule: cluster.FirewallRule{Action: cluster.Deny}}, Packets: 12},
+				{RuleOrigin: smtp, Packets: 34},
+			},
+			Log: []api.Attempt{
+				{Out: true, Proto: "tcp", Source: "10.0.0.1:4000", Destination: "10.0.0.2:25", Rule: &smtp},
+			},
+		},
 		api.RouteNetworks:       []api.Network{{Name: "default", Kind: cluster.NetworkLAN}},
 		api.RouteNetworkAddPool: api.Network{Name: "default"},
 		api.RouteNetworkFloating: api.Network{
@@ -52,9 +64,15 @@ func TestNetworkCommands(t *testing.T) {
 		"192.0.2.9  host2") {
 		t.Errorf("network set shows %s", r.Stdout)
 	}
-	if r := f.Run("firewall", "ls", "web"); !strings.Contains(r.Stdout, "tcp/80") ||
-		!strings.Contains(r.Stdout, "default") {
-		t.Errorf("firewall ls shows %s", r.Stdout)
+	for command, want := range map[string]string{
+		"ls": "1 in allow tcp/80 - - default in deny all - 12 default out allow all - - " +
+			"project 2 out deny tcp/25 - 34",
+		"log": "out tcp 10.0.0.1:4000 10.0.0.2:25 project 2",
+	} {
+		r := f.Run("firewall", command, "web")
+		if !strings.HasSuffix(strings.Join(strings.Fields(r.Stdout), " "), want) {
+			t.Errorf("firewall %s shows %s", command, r.Stdout)
+		}
 	}
 	if r := f.Run("firewall", "rm", "web", "2"); r.Code != 2 {
 		t.Errorf("a rule that is not there: %+v", r)

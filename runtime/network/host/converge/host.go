@@ -34,6 +34,8 @@ type Hooks struct {
 	MayConnect func() error
 	// Reconnected configures the NICs that the loop has made anew, and announces the container's addresses.
 	Reconnected func(id int, c desired.Container, plugged bool) error
+	// Compared is called for each container with a firewall that the loop has compared. It must not block.
+	Compared func(id int)
 }
 
 // Kernel holds the writers of the objects that package rtnl does not cover.

@@ -42,7 +42,13 @@ func (r *repairer) round(s scope) []drift.Outcome {
 	s.shared = s.shared || s.all
 	results := results{all: s.repaired, failed: map[desired.ID][]drift.Outcome{}}
 	tables := desired.Part{ID: desired.ID{Kind: desired.Tables}}
-	results.add(tables.ID, applyAll(tables, r.host.kernel.Rules.Compare(), nil))
+	repairs := applyAll(tables, r.host.kernel.Rules.Compare(), nil)
+	results.add(tables.ID, repairs)
+	for _, o := range repairs { // their firewalls may have lost their flows
+		for _, id := range o.Containers {
+			r.notify(id)
+		}
+	}
 	if s.shared {
 		r.repairShared(&results)
 	}
@@ -118,6 +124,14 @@ func (r *repairer) repairContainers(s scope, results *results) {
 		if stale || r.differs(in, part) {
 			results.add(part, r.repair(part, func() []drift.Outcome { return r.repairContainer(part, brokenRules) }))
 		}
+		r.notify(id)
+	}
+}
+
+// notify calls Hooks.Compared.
+func (r *repairer) notify(id int) {
+	if c := r.host.Inputs().Containers[id]; c != nil && len(c.NICs) > 0 && c.NICs[0].Firewall != nil {
+		r.host.kernel.Compared(id)
 	}
 }
 

@@ -43,7 +43,7 @@ func Reset(ctx context.Context, all []runtime.Flow) (err error) {
 		return nil
 	}
 	return withSender(untrackedMark, func(s sender) error {
-		answers, err := capture()
+		answers, err := capture(false)
 		if err != nil {
 			return err
 		}
@@ -165,6 +165,10 @@ func withSender(mark uint32, do func(sender) error) (err error) {
 		c.DelTable(t)
 		err = errors.Join(err, c.Flush())
 	}()
+	return withSockets(mark, do)
+}
+
+func withSockets(mark uint32, do func(sender) error) error {
 	s := sender{}
 	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
 		fd, err := unix.Socket(int(family), unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.IPPROTO_RAW)
@@ -213,8 +217,9 @@ const (
 	bufferSize  = 64 << 20 // bytes; a limit, not an allocation
 )
 
-// capture returns a socket that reads the small packets that arrive on any interface, before NAT.
-func capture() (*os.File, error) {
+// capture returns a socket that reads the small packets that arrive on any interface, before NAT, and optionally those
+// that leave.
+func capture(outgoing bool) (*os.File, error) {
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return nil, err
@@ -229,7 +234,7 @@ func capture() (*os.File, error) {
 	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, bufferSize)
 	err = unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER,
 		&unix.SockFprog{Len: uint16(len(small)), Filter: &small[0]})
-	if err == nil {
+	if err == nil && !outgoing {
 		err = unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1)
 	}
 	if err == nil {

@@ -14,7 +14,9 @@ import (
 // OpenEnds returns the ends of the TCP connections in the current network namespace: those of its sockets, and those
 // that it translates, as for a nested container. It leaves out unfinished handshakes, which a flood can make.
 func OpenEnds() (map[runtime.FlowEnd]bool, error) {
-	ends, err := socketEnds()
+	const states = 1<<unix.BPF_TCP_ESTABLISHED | 1<<unix.BPF_TCP_SYN_SENT | 1<<unix.BPF_TCP_FIN_WAIT1 |
+		1<<unix.BPF_TCP_CLOSE_WAIT | 1<<unix.BPF_TCP_LAST_ACK | 1<<unix.BPF_TCP_CLOSING | 1<<unix.BPF_TCP_FIN_WAIT2
+	ends, err := socketEnds(states)
 	if err != nil {
 		return nil, fmt.Errorf("cannot list the TCP sockets: %w", err)
 	}
@@ -27,9 +29,27 @@ func OpenEnds() (map[runtime.FlowEnd]bool, error) {
 	return ends, err
 }
 
-func socketEnds() (map[runtime.FlowEnd]bool, error) {
-	const states = 1<<unix.BPF_TCP_ESTABLISHED | 1<<unix.BPF_TCP_SYN_SENT | 1<<unix.BPF_TCP_FIN_WAIT1 |
-		1<<unix.BPF_TCP_CLOSE_WAIT | 1<<unix.BPF_TCP_LAST_ACK | 1<<unix.BPF_TCP_CLOSING | 1<<unix.BPF_TCP_FIN_WAIT2
+// Openers returns the keys of OpenEnds, each with whether this end seems to have opened the connection. A socket does
+// not record that, so the ports decide.
+func Openers() (map[runtime.FlowEnd]bool, error) {
+	const firstEphemeral = 32768
+	listeners, err := socketEnds(1 << unix.BPF_TCP_LISTEN)
+	if err != nil {
+		return nil, fmt.Errorf("cannot list the TCP listeners: %w", err)
+	}
+	listens := map[uint16]bool{}
+	for e := range listeners {
+		listens[e.From.Port()] = true
+	}
+	ends, err := OpenEnds()
+	for e := range ends {
+		hadListener := e.From.Port() < firstEphemeral && e.To.Port() >= firstEphemeral
+		ends[e] = !listens[e.From.Port()] && !hadListener
+	}
+	return ends, err
+}
+
+func socketEnds(states uint32) (map[runtime.FlowEnd]bool, error) {
 	const requestSize, statesOffset = 56, 4                          // struct inet_diag_req_v2
 	const ownPort, peerPort, own, peer, answerSize = 4, 6, 8, 24, 72 // struct inet_diag_msg
 	conn, err := netlink.Dial(unix.NETLINK_SOCK_DIAG, nil)

@@ -26,11 +26,25 @@ func (w *Writer) Elements(id Table, set string) (map[string]string, error) {
 // SomeElements is like Elements, but returns at most limit elements. The time of a whole dump grows with the square of
 // the set's size.
 func (w *Writer) SomeElements(id Table, set string, limit int) (map[string]string, error) {
+	found, err := w.Dump(id, set, limit)
+	return valuesOf(found), err
+}
+
+func valuesOf(elements map[string]Element) map[string]string {
+	values := make(map[string]string, len(elements))
+	for key, e := range elements {
+		values[key] = e.Value
+	}
+	return values
+}
+
+// Dump is like SomeElements, but also returns the remaining lifetimes.
+func (w *Writer) Dump(id Table, set string, limit int) (map[string]Element, error) {
 	s, err := w.takeReader()
 	if err != nil {
 		return nil, err
 	}
-	values := map[string]string{}
+	values := map[string]Element{}
 	enough := func() bool { return len(values) >= limit }
 	defer func() {
 		if enough() {
@@ -65,13 +79,16 @@ func (w *Writer) SomeElements(id Table, set string, limit int) (map[string]strin
 }
 
 // collect adds a list of elements to values, until those have reached a limit.
-func collect(values map[string]string, list attributes, limit int) {
+func collect(values map[string]Element, list attributes, limit int) {
 	for _, e := range list.all() {
 		if len(values) >= limit {
 			return
 		}
 		key := e.get(unix.NFTA_SET_ELEM_KEY).get(unix.NFTA_DATA_VALUE)
-		values[string(key)] = string(e.get(unix.NFTA_SET_ELEM_DATA).get(unix.NFTA_DATA_VALUE))
+		values[string(key)] = Element{
+			Key: string(key), Value: string(e.get(unix.NFTA_SET_ELEM_DATA).get(unix.NFTA_DATA_VALUE)),
+			Lifetime: time.Duration(e.number(unix.NFTA_SET_ELEM_EXPIRATION)) * time.Millisecond,
+		}
 	}
 }
 
@@ -82,7 +99,7 @@ func (w *Writer) Lookup(id Table, set string, keys []string) (map[string]string,
 		return nil, err
 	}
 	defer w.returnReader(s)
-	values := map[string]string{}
+	values := map[string]Element{}
 	for _, key := range keys { // the kernel would end a longer request at the first missing key
 		replies, err := s.get(id, unix.NFT_MSG_GETSETELEM, 0, text(unix.NFTA_SET_ELEM_LIST_SET, set),
 			nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS, nested(unix.NFTA_LIST_ELEM, elementKey(key))))
@@ -93,7 +110,7 @@ func (w *Writer) Lookup(id Table, set string, keys []string) (map[string]string,
 			collect(values, a.get(unix.NFTA_SET_ELEM_LIST_ELEMENTS), len(keys))
 		}
 	}
-	return values, nil
+	return valuesOf(values), nil
 }
 
 func elementKey(key string) attributes {
@@ -143,7 +160,7 @@ func (w *Writer) changeElements(id Table, set string, all []Element, request uin
 			all = slices.DeleteFunc(slices.Clone(all), func(e Element) bool {
 				value, has := have[e.Key]
 				if deletes {
-					return value != e.Value
+					return !has || value != e.Value
 				}
 				return has
 			})
@@ -162,7 +179,9 @@ func (w *Writer) commitElements(id Table, set string, all []Element, request uin
 		for _, e := range batch {
 			fields := elementKey(e.Key)
 			if request == unix.NFT_MSG_NEWSETELEM {
-				fields = append(fields, number64(unix.NFTA_SET_ELEM_TIMEOUT, uint64(e.Lifetime.Milliseconds()))...)
+				if e.Lifetime > 0 {
+					fields = append(fields, number64(unix.NFTA_SET_ELEM_TIMEOUT, uint64(e.Lifetime.Milliseconds()))...)
+				}
 				if e.Value != "" {
 					value := attribute(unix.NFTA_DATA_VALUE, []byte(e.Value))
 					fields = append(fields, nested(unix.NFTA_SET_ELEM_DATA, value)...)

@@ -141,3 +141,25 @@ func (st Stopper) commit(
 		}
 	}
 }
+
+// PlanWaitsFor reports whether a running drain or maintenance has had to put off the migration of a container, and
+// still has to do it. The container's tasks then give way.
+func PlanWaitsFor(plan *cluster.Operation, container int) bool {
+	emptiesHosts := plan.Kind == cluster.OpDrain || plan.Kind == cluster.OpMaintain
+	if !emptiesHosts || plan.Status != cluster.OpRunning {
+		return false
+	}
+	putOff := false
+	for _, step := range plan.Steps {
+		if step.Container != container {
+			continue
+		}
+		switch step.Status {
+		case cluster.StepWithdrawn:
+			putOff = true
+		case cluster.StepDone:
+			putOff = false
+		}
+	}
+	return putOff
+}

@@ -165,6 +165,10 @@ func (cc *Controller) runTask(
 		return nil, api.Errorf(api.CodeConflict, "try again when "+c.Host+" is back", "%s, the host of %s, is down",
 			c.Host, c.Ref())
 	}
+	waits := func(plan *cluster.Operation) bool { return PlanWaitsFor(plan, c.ID) }
+	if rpc.CallerOf(ctx).Confined && slices.ContainsFunc(cc.Store.State().Operations(), waits) {
+		return nil, api.Errorf(api.CodeConflict, "try again afterwards", "%s is about to be migrated", c.Ref())
+	}
 	begin.Operation = cluster.Operation{
 		ID: store.NewID(), Kind: kind, Container: c.ID, Generation: c.Generation, From: c.Host, Task: &task,
 		Started: time.Now().UTC(),

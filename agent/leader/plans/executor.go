@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/agent/leader/containers"
 	"github.com/vzcluster/vzcluster/agent/leader/migrations"
 	"github.com/vzcluster/vzcluster/agent/leader/placement"
 	"github.com/vzcluster/vzcluster/agent/leader/power"
@@ -213,10 +214,12 @@ func sameClass(s *state.State, move cluster.Move) bool {
 func (ex *Executor) migrate(ctx context.Context, plan *cluster.Operation, i int) stepResult {
 	move := plan.Steps[i]
 	ex.waitForHosts(ctx, plan.ID, move.From, move.To)
-	// A schedule can lock any container at any time, but only while its disks are captured.
+	// A schedule can lock any container at any time, but only while its disks are captured. A step that is
+	// repeated also waits for any other task.
 	if err := ex.Store.WaitFor(ctx, func(s *state.State) bool {
 		task := s.ActiveTask(move.Container)
-		return task == nil || task.Kind != cluster.OpBackup || !ex.isRunning(plan.ID)
+		awaited := task != nil && (task.Kind == cluster.OpBackup || containers.PlanWaitsFor(plan, move.Container))
+		return !awaited || !ex.isRunning(plan.ID)
 	}); err != nil {
 		return stepResult{err: err}
 	}
@@ -331,7 +334,7 @@ func (ex *Executor) nextDrainStage(ctx context.Context, plan *cluster.Operation)
 	var notes []string
 	left := ex.Store.State().On(plan.Host)
 	if len(left) > 0 {
-		again := planDrain(ex.Placement.Snapshot(""), plan.Host, plan.Offline)
+		again := planDrain(ex.Store.State(), ex.Placement.Snapshot(""), plan.Host, plan.Offline)
 		if plan.Offline {
 			markOffline(again.Moves, ex.refusedTwice(plan))
 		}

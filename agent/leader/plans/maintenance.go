@@ -64,7 +64,7 @@ func (ex *Executor) drainForMaintenance(
 		return false, err
 	}
 	if left := ex.Store.State().On(h.Name); len(left) > 0 {
-		drain := planDrain(ex.Placement.Snapshot(""), h.Name, plan.Offline)
+		drain := planDrain(ex.Store.State(), ex.Placement.Snapshot(""), h.Name, plan.Offline)
 		if len(drain.Unplaced) > 0 || len(drain.Moves) == 0 || replans(plan) > maxReplans*len(maint.Hosts) {
 			return false, ex.end(ctx, plan.ID, cluster.OpFailed, drain.Why+"; it stays cordoned")
 		}

@@ -52,7 +52,7 @@ func (pl *Planner) Drain(
 		if pl.Store.State().CheckRunsContainers(host) != nil {
 			return scheduler.Plan{Why: host + " is a witness and has no containers"}
 		}
-		return scheduler.Drain(snap, host)
+		return scheduler.Drain(ignoreTasks(pl.Store.State(), snap), host)
 	})
 }
 
@@ -137,14 +137,24 @@ func allowOffline(snap scheduler.Snapshot) map[int]string {
 	return blocked
 }
 
+// ignoreTasks marks the containers that a task locks as migratable in snap, and returns snap. A drain waits for them.
+func ignoreTasks(s *state.State, snap scheduler.Snapshot) scheduler.Snapshot {
+	for i, c := range snap.Containers {
+		if s.ActiveTask(c.ID) != nil {
+			snap.Containers[i].Operation = ""
+		}
+	}
+	return snap
+}
+
 // planDrain plans a drain for the containers that are on a host now. With offline, it may restart them.
-func planDrain(snap scheduler.Snapshot, host string, offline bool) scheduler.Plan {
+func planDrain(s *state.State, snap scheduler.Snapshot, host string, offline bool) scheduler.Plan {
 	var blocked map[int]string
 	snap.MayRestart = offline
 	if offline {
 		blocked = allowOffline(snap)
 	}
-	plan := scheduler.Drain(snap, host)
+	plan := scheduler.Drain(ignoreTasks(s, snap), host)
 	markOffline(plan.Moves, blocked)
 	return plan
 }
@@ -342,7 +352,7 @@ func (pl *Planner) Maintain(ctx context.Context, req api.PlanRequest) (*cluster.
 				return nil, err
 			}
 		}
-		drain := planDrain(pl.Placement.Snapshot(""), host, req.Offline)
+		drain := planDrain(s, pl.Placement.Snapshot(""), host, req.Offline)
 		plan.Unplaced = append(plan.Unplaced, drain.Unplaced...)
 		if len(drain.Unplaced) > 0 {
 			why = append(why, drain.Why)

@@ -106,3 +106,21 @@ func TestLockedAndDestroyedContainers(t *testing.T) {
 		t.Errorf("the run has not succeeded: %+v", p)
 	}
 }
+
+func TestStuckTaskHoldsUpOnlyItsContainer(t *testing.T) {
+	f := newFixture(t)
+	tasksAt := func(now time.Time) []cluster.Operation {
+		commands, tasks := due(f.s, now, func(string) bool { return true }, func(string) bool { return false })
+		f.apply(commands...)
+		return tasks
+	}
+	tasksAt(hour(1))
+	stuck := tasksAt(hour(1))[0]
+	f.apply(state.BeginTask{Operation: stuck})
+	if tasks := tasksAt(hour(1).Add(time.Second)); len(tasks) != 0 {
+		t.Errorf("two tasks run at once: %+v", tasks)
+	}
+	if tasks := tasksAt(hour(1).Add(taskTurn)); len(tasks) != 1 || tasks[0].Container == stuck.Container {
+		t.Errorf("after the turn of the stuck task, these begin: %+v", tasks)
+	}
+}

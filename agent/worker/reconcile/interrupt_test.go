@@ -150,6 +150,34 @@ func TestWhoEndsMigrations(t *testing.T) {
 	wantAborted(op.ID, "its project was suspended")
 }
 
+// A drain waits for a customer's snapshot, and the customer cannot begin the next one.
+func TestTasksGiveWayToDrain(t *testing.T) {
+	t.Parallel()
+	_, hosts := agenttest.NewCluster(t, 2)
+	h, ctx := hosts[0], t.Context()
+	h.As(h.NewUser("boss", cluster.RoleAdmin, "")).Want(http.StatusOK, api.RouteProjectCreate, `{"name": "acme"}`)
+	customer := h.As(h.NewUser("ann", cluster.RoleAdmin, "acme"))
+	h.RunOn("host1", "acme/web", 32<<20)
+	reached := hangAt(h, "freeze")
+	result := inBackground(func() error {
+		_, err := h.Snapshot(ctx, "acme/web", api.SnapshotRequest{Name: "one"})
+		return err
+	})
+	<-reached
+	plan, err := h.Drain(ctx, "host1", api.PlanRequest{})
+	agenttest.Must(t, err)
+	agenttest.WaitUntil(t, "the next snapshot is refused for the drain", func() bool {
+		_, said := customer.Call(api.RouteSnapshotCreate.With("web"), `{"name": "two"}`)
+		return strings.Contains(said, "about to be migrated")
+	})
+	_, err = h.StopOperationNow(ctx, "acme/web")
+	agenttest.Must(t, err)
+	<-result
+	if op := h.Finished(plan.ID); op.Status != cluster.OpDone {
+		t.Errorf("the drain is %s: %s", op.Status, op.Error)
+	}
+}
+
 func TestStuckKillIsReported(t *testing.T) {
 	t.Parallel()
 	h, _ := agenttest.OneHost(t)

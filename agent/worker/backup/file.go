@@ -28,7 +28,8 @@ import (
 // export writes a backup file. After an error, what it has written lacks the end of the frame.
 func (c *captured) export(ctx context.Context, w io.Writer, progress restic.Progress) error {
 	out := &gate{to: w}
-	packed, err := zstd.NewWriter(out, zstd.WithEncoderCRC(true), zstd.WithEncoderConcurrency(1))
+	packed, err := zstd.NewWriter(out, zstd.WithEncoderCRC(true), zstd.WithEncoderConcurrency(1),
+		zstd.WithWindowSize(2<<20), zstd.WithLowerEncoderMem(true))
 	if err != nil {
 		return err
 	}

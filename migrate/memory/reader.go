@@ -95,9 +95,9 @@ func (r *Reader) Round(ctx context.Context, pids []int, visit Visit) error {
 // find returns the processes that exist, and forgets all others.
 func (r *Reader) find(pids []int) (all []*running, err error) {
 	found := map[Space]*running{}
-	room := budget.Of(budget.Memory, 0)
-	layouts := proc.ReadLayoutsWithin(room, pids)
-	if err := room.Err(); err != nil {
+	bound := budget.Of(budget.Memory, 0)
+	layouts := proc.ReadLayoutsWithin(bound, pids)
+	if err := bound.Err(); err != nil {
 		return nil, err
 	}
 	for _, pid := range pids {
@@ -118,7 +118,7 @@ func (r *Reader) find(pids []int) (all []*running, err error) {
 		}
 		p.size = size
 		p.regions = regionsOf(layouts[pid])
-		tooMany := room.Spend("the regions", cap(p.regions)*int(unsafe.Sizeof(region{}))) != nil
+		tooMany := bound.Spend("the regions", cap(p.regions)*int(unsafe.Sizeof(region{}))) != nil
 		tooSparse := !r.skipsUnused && p.isSparse()
 		if tooMany || tooSparse {
 			p.leaveToDump()

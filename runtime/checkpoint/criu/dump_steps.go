@@ -81,8 +81,8 @@ const maxSearched = 2 << 40
 
 // readLayouts fails if the mappings of the processes are too many or too large for a dump.
 func readLayouts(pids []int) (proc.Layouts, error) {
-	room := budget.Of(budget.Memory, 0)
-	layouts := proc.ReadLayoutsWithin(room, pids)
+	bound := budget.Of(budget.Memory, 0)
+	layouts := proc.ReadLayoutsWithin(bound, pids)
 	for pid, mappings := range layouts {
 		var size uint64
 		for _, m := range mappings {
@@ -95,7 +95,7 @@ func readLayouts(pids []int) (proc.Layouts, error) {
 				"or newer; stop it, or migrate the container with --offline", proc.Guest(pid), maxSearched>>40)
 		}
 	}
-	return layouts, room.Err()
+	return layouts, bound.Err()
 }
 
 func (d *dump) inspectMounts() error {

@@ -37,7 +37,7 @@ func Record(pids []int, mounts Mounts) (map[string]Version, error) {
 	if len(mounts) == 0 {
 		return versions, nil
 	}
-	room := budget.Of(maxRecorded, 0)
+	bound := budget.Of(maxRecorded, 0)
 	views := newViews(pids, mounts)
 	for _, pid := range pids {
 		view := views.of(pid)
@@ -54,12 +54,12 @@ func Record(pids []int, mounts Mounts) (map[string]Version, error) {
 				continue
 			}
 			versions[path] = v
-			if err := room.Spend("the open files in mounted directories", perFile+len(path)); err != nil {
+			if err := bound.Spend("the open files in mounted directories", perFile+len(path)); err != nil {
 				return nil, err
 			}
 		}
 	}
-	return versions, views.room.Err()
+	return versions, views.bound.Err()
 }
 
 // The result of Record may take maxRecorded bytes. A file takes perFile besides its path.

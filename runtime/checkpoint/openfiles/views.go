@@ -20,11 +20,11 @@ type view struct {
 type views struct {
 	originals   []proc.Mount
 	byNamespace map[string]view
-	room        *budget.Budget
+	bound       *budget.Budget
 }
 
 func newViews(pids []int, mounts Mounts) views {
-	v := views{byNamespace: map[string]view{}, room: budget.Of(budget.Memory, 0)}
+	v := views{byNamespace: map[string]view{}, bound: budget.Of(budget.Memory, 0)}
 	if i := slices.IndexFunc(pids, func(pid int) bool { return proc.Status(pid).InnerPID() == 1 }); i >= 0 {
 		all, _ := proc.Mounts(pids[i]) // without init, the dump fails
 		v.originals = slices.DeleteFunc(all, func(m proc.Mount) bool { return mounts[m.Mountpoint] == "" })
@@ -36,7 +36,7 @@ func (v views) of(pid int) view {
 	namespace := proc.Link(pid, "ns/mnt")
 	_, known := v.byNamespace[namespace]
 	if !known && proc.Link(pid, "root") == "/" { // a chroot hides mounts
-		all, _ := proc.MountsWithin(v.room, pid) // it may have exited
+		all, _ := proc.MountsWithin(v.bound, pid) // it may have exited
 		v.byNamespace[namespace] = view{all, v.originals}
 	}
 	return v.byNamespace[namespace]

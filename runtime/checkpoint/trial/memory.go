@@ -106,7 +106,7 @@ func omitPages(pagemap string) error {
 	var kept []imagefile.Message
 	var offset uint64
 	pageSize := uint64(os.Getpagesize())
-	room := budget.Of(imagefile.MaxEntry, 0)
+	bound := budget.Of(imagefile.MaxEntry, 0)
 	err = imagefile.Pagemap.Each(pagemap, imagefile.MaxEntry, func(run imagefile.Message) error {
 		if kept == nil { // the head
 			kept = append(kept, run)
@@ -117,7 +117,7 @@ func omitPages(pagemap string) error {
 		for _, area := range areas {
 			from := max(start, area.Varint(areaStart))
 			to := min(start+length, area.Varint(areaEnd))
-			if from >= to || room.Spend("the shadow stacks and AIO rings", perFile) != nil {
+			if from >= to || bound.Spend("the shadow stacks and AIO rings", perFile) != nil {
 				continue
 			}
 			count := (to - from) / pageSize
@@ -126,7 +126,7 @@ func omitPages(pagemap string) error {
 			parts = append(parts, part{offset + from - start, to - from})
 		}
 		offset += length
-		return room.Err()
+		return bound.Err()
 	})
 	if err != nil || kept == nil {
 		return cmp.Or(err, imagefile.Invalid(pagemap))

@@ -55,10 +55,10 @@ func readOpenFiles(images string) (openFiles, error) {
 		openFile
 	}
 	seen := map[key]bool{}
-	room := budget.Of(maxOpenFiles, 0)
+	bound := budget.Of(maxOpenFiles, 0)
 	add := func(mount uint64, f openFile) {
 		size := perFile + len(f.path) + len(mounts[mount].Bytes(mountRoot))
-		if !seen[key{mount, f}] && room.Spend("the paths of the open files", size) == nil {
+		if !seen[key{mount, f}] && bound.Spend("the paths of the open files", size) == nil {
 			seen[key{mount, f}] = true
 			files.add(mounts[mount], f)
 		}
@@ -77,7 +77,7 @@ func readOpenFiles(images string) (openFiles, error) {
 			handle := watch.Bytes(watchHandle)
 			add(handle.Varint(handleMount), openFile{path: string(handle.Bytes(handlePath))})
 		}
-		return room.Err()
+		return bound.Err()
 	})
 	if err != nil {
 		return nil, fmt.Errorf("failed to read the open files of the checkpoint: %w", err)
@@ -92,11 +92,11 @@ func readMounts(images string) (map[uint64]imagefile.Message, error) {
 	if err != nil {
 		return nil, err
 	}
-	room := budget.Of(maxOpenFiles, 0)
+	bound := budget.Of(maxOpenFiles, 0)
 	for _, name := range names {
 		err := imagefile.Mounts.Each(name, imagefile.MaxEntry, func(m imagefile.Message) error {
 			mounts[m.Varint(mountID)] = m
-			return room.Spend("the mounts", len(m))
+			return bound.Spend("the mounts", len(m))
 		})
 		if err != nil {
 			return nil, fmt.Errorf("failed to read the mounts of the checkpoint: %w", err)

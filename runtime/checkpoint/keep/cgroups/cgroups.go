@@ -79,7 +79,7 @@ func managedCgroups(ct runtime.Checkpoint) map[string]string {
 
 // Save adds the cgroups of a container to the checkpoint in the directory images.
 func Save(ct runtime.Checkpoint, images string) error {
-	l := lister{room: budget.Of(maxDescriptions, 0)}
+	l := lister{bound: budget.Of(maxDescriptions, 0)}
 	for hierarchy, top := range managedCgroups(ct) {
 		if err := l.add(top, subCgroup{Name: ".", Hierarchy: hierarchy}); err != nil {
 			return fmt.Errorf("failed to list the container's cgroups: %w", err)
@@ -97,7 +97,7 @@ func Save(ct runtime.Checkpoint, images string) error {
 // lister collects cgroups, parents first.
 type lister struct {
 	found []subCgroup
-	room  *budget.Budget
+	bound *budget.Budget
 }
 
 // add adds a cgroup and its descendants.
@@ -116,7 +116,7 @@ func (l *lister) add(top string, c subCgroup) error {
 		if err != nil {
 			return err
 		}
-		if err := l.room.Spend("their attributes", len(c.Name)+described.Access.size()); err != nil {
+		if err := l.bound.Spend("their attributes", len(c.Name)+described.Access.size()); err != nil {
 			return err
 		}
 		l.found = append(l.found, described)

@@ -54,7 +54,7 @@ func (d *deletedDump) plan(ct runtime.Checkpoint, init int, pids []int, links []
 		return err
 	}
 	byInode := map[inodeID][]deletedFile{}
-	room := budget.Of(budget.Memory, 0)
+	bound := budget.Of(budget.Memory, 0)
 	for _, l := range links {
 		known := len(d.external)
 		if err := d.add(l, byInode); err != nil {
@@ -62,7 +62,7 @@ func (d *deletedDump) plan(ct runtime.Checkpoint, init int, pids []int, links []
 		}
 		const perFile, copiesOfPath = 1024, 8 // in the plan and in its image
 		size := (len(d.external) - known) * (perFile + copiesOfPath*len(l.target))
-		if err := room.Spend("the deleted files that are in use", size); err != nil {
+		if err := bound.Spend("the deleted files that are in use", size); err != nil {
 			return err
 		}
 	}

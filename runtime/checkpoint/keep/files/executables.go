@@ -25,7 +25,7 @@ const (
 func separateExecutables(images string, remaps []imagefile.Message) error {
 	var lastID uint64
 	pathOnly := map[uint64]imagefile.Message{}
-	room := budget.Of(imagefile.MaxEntry, 0)
+	bound := budget.Of(imagefile.MaxEntry, 0)
 	file := filepath.Join(images, imagefile.FilesName)
 	err := imagefile.Files.Each(file, imagefile.MaxEntry, func(entry imagefile.Message) error {
 		id := entry.Varint(filesID)
@@ -34,7 +34,7 @@ func separateExecutables(images string, remaps []imagefile.Message) error {
 		if regular.Varint(regularFlags)&unix.O_PATH != 0 &&
 			regular.Varint(regularMode)&unix.S_IFMT == unix.S_IFREG {
 			pathOnly[id] = entry
-			return room.Spend("the files that are open with O_PATH", len(entry))
+			return bound.Spend("the files that are open with O_PATH", len(entry))
 		}
 		return nil
 	})

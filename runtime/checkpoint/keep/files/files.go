@@ -30,11 +30,11 @@ type Dump struct {
 // Inspect examines the files of the processes. It is called when they are frozen, and may be called once before that:
 // the second call then need not repeat the searches of the first.
 func (d *Dump) Inspect(ct runtime.Checkpoint, init int, pids []int, layouts proc.Layouts, frozen bool) error {
-	refs := fileRefs{room: budget.Of(maxDeleted, 0)}
+	refs := fileRefs{bound: budget.Of(maxDeleted, 0)}
 	for _, pid := range pids {
 		refs.add(pid, layouts[pid])
 	}
-	if err := refs.room.Err(); err != nil {
+	if err := refs.bound.Err(); err != nil {
 		return err
 	}
 	if frozen { // first, because the searches below can cause events
@@ -92,7 +92,7 @@ func rewriteFiles(images string, edit func(imagefile.Message) imagefile.Message,
 type fileRefs struct {
 	deleted  []procLink
 	watchers []scan.Queue
-	room     *budget.Budget
+	bound    *budget.Budget
 }
 
 // maxDeleted limits the links to deleted files, in bytes. After an update, each process has hundreds of them.
@@ -130,7 +130,7 @@ func (r *fileRefs) addTarget(link, target string) {
 	if !strings.HasSuffix(target, proc.Deleted) || isAnonymous(target) {
 		return
 	}
-	if r.room.Spend("the deleted files that are in use", len(link)+len(target)) == nil {
+	if r.bound.Spend("the deleted files that are in use", len(link)+len(target)) == nil {
 		r.deleted = append(r.deleted, procLink{link, target})
 	}
 }

@@ -17,7 +17,7 @@ func BlockUnreachable(found *runtime.Scan, pids []int) {
 	layouts := proc.ReadLayoutsWithin(budget.New(), pids) // beyond a limit, the scan and the dump fail
 	reachable := map[searchKey]bool{}
 	for _, pid := range pids {
-		refs := fileRefs{room: budget.Of(maxDeleted, 0)}
+		refs := fileRefs{bound: budget.Of(maxDeleted, 0)}
 		refs.add(pid, layouts[pid])
 		for _, l := range refs.deleted {
 			var st unix.Statx_t

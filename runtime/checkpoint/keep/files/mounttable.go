@@ -31,8 +31,8 @@ func storeBinds(ct runtime.Checkpoint) []runtime.Bind {
 
 // readMountTable reads the mount namespaces of init and of the other processes.
 func readMountTable(ct runtime.Checkpoint, init int, others []int) (*mountTable, error) {
-	room := budget.New()
-	own, err := proc.MountsWithin(room, init)
+	bound := budget.New()
+	own, err := proc.MountsWithin(bound, init)
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +50,7 @@ func readMountTable(ct runtime.Checkpoint, init int, others []int) (*mountTable,
 		if namespace == "" || seen[namespace] || proc.Link(pid, "root") != "/" { // a chroot hides mounts
 			continue
 		}
-		if more, err := proc.MountsWithin(room, pid); err == nil { // otherwise the process has exited
+		if more, err := proc.MountsWithin(bound, pid); err == nil { // otherwise the process has exited
 			own = append(own, more...)
 			seen[namespace] = true
 		}
@@ -58,7 +58,7 @@ func readMountTable(ct runtime.Checkpoint, init int, others []int) (*mountTable,
 	for _, m := range own {
 		t.mounts[m.ID] = m
 	}
-	return t, room.Err()
+	return t, bound.Err()
 }
 
 // storeOf returns the store that contains rel, a path relative to m, and the same path relative to that store.

@@ -41,7 +41,8 @@ func (p *watchPins) pin(ct runtime.Checkpoint, init int, watchers []scan.Queue) 
 	var fresh []watch
 	for _, q := range watchers {
 		_ = proc.Lines(fdinfoOf(q), func(line []byte) error { // it may have been closed
-			if w, ok := parseWatch(strings.Fields(string(line))); ok && !p.seen[w.inodeID] && len(p.seen) <= maxWatched {
+			w, ok := parseWatch(strings.Fields(string(line)))
+			if ok && !p.seen[w.inodeID] && len(p.seen) <= maxWatched {
 				p.seen[w.inodeID] = true
 				fresh = append(fresh, w)
 			}
@@ -49,7 +50,8 @@ func (p *watchPins) pin(ct runtime.Checkpoint, init int, watchers []scan.Queue) 
 		})
 	}
 	if len(p.seen) > maxWatched {
-		return fmt.Errorf("it watches more than %d files; stop that, or migrate the container with --offline", maxWatched)
+		return fmt.Errorf("it watches more than %d files; stop that, or migrate the container with --offline",
+			maxWatched)
 	}
 	if len(fresh) == 0 {
 		return nil

@@ -23,22 +23,22 @@ type Firewall struct {
 }
 
 // read reads everything but the conntrack entries.
-func (f *Firewall) read(room *budget.Budget) (err error) {
-	if f.Rules, err = readRuleset(room); err != nil {
+func (f *Firewall) read(bound *budget.Budget) (err error) {
+	if f.Rules, err = readRuleset(bound); err != nil {
 		return err
 	}
-	if f.IPSets, err = readIPSets(room, true); err != nil {
+	if f.IPSets, err = readIPSets(bound, true); err != nil {
 		return err
 	}
-	f.Legacy, err = readLegacy(room)
+	f.Legacy, err = readLegacy(bound)
 	return err
 }
 
 // SaveFirewall writes the Firewall of the current network namespace.
 func SaveFirewall(to io.Writer) error {
-	room := newRoom()
+	bound := newBudget()
 	var f Firewall
-	if err := f.read(room); err != nil {
+	if err := f.read(bound); err != nil {
 		return err
 	}
 	head, err := json.Marshal(f)
@@ -50,7 +50,7 @@ func SaveFirewall(to io.Writer) error {
 	_ = w.WriteByte('[')
 	separator := ""
 	elements := json.NewEncoder(w)
-	err = eachTracked(room, func(request []byte) error {
+	err = eachTracked(bound, func(request []byte) error {
 		_, _ = w.WriteString(separator)
 		separator = ","
 		return elements.Encode(request)

@@ -26,8 +26,8 @@ type HostRules struct {
 
 // ReadHostRules reads the nftables and iptables tables that are not ours.
 func ReadHostRules() (h HostRules, err error) {
-	room := budget.Of(budget.Memory, 0)
-	all, err := readRuleset(room)
+	bound := budget.Of(budget.Memory, 0)
+	all, err := readRuleset(bound)
 	if err != nil {
 		return h, err
 	}
@@ -36,7 +36,7 @@ func ReadHostRules() (h HostRules, err error) {
 		return strings.HasPrefix(s.table(), naming.Table) || family == unix.NFPROTO_BRIDGE ||
 			family == unix.NFPROTO_NETDEV
 	}))
-	h.legacy, err = readLegacy(room)
+	h.legacy, err = readLegacy(bound)
 	return h, err
 }
 

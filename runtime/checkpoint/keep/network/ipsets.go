@@ -34,7 +34,7 @@ func ipsetMessage(attrs ...[]byte) []byte {
 }
 
 // readIPSets lists the ipsets of the current network namespace in index order, with or without their members.
-func readIPSets(room *budget.Budget, members bool) (all []ipset, err error) {
+func readIPSets(bound *budget.Budget, members bool) (all []ipset, err error) {
 	const heads = 4 // IPSET_FLAG_LIST_HEADER
 	request := ipsetMessage()
 	if !members {
@@ -62,7 +62,7 @@ func readIPSets(room *budget.Budget, members bool) (all []ipset, err error) {
 		if members := a.get(nl.IPSET_ATTR_ADT); len(members) > 0 && len(all) > 0 {
 			all[len(all)-1].Members = append(all[len(all)-1].Members, markByteOrder(members, 2))
 		}
-		return room.Spend("the ipsets", len(m)+perMessage)
+		return bound.Spend("the ipsets", len(m)+perMessage)
 	})
 	if unsupported(err) {
 		return nil, nil

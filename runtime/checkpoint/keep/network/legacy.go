@@ -40,12 +40,12 @@ func legacyNames(kind string) []string {
 }
 
 // readLegacy reads the legacy tables of the current network namespace.
-func readLegacy(room *budget.Budget) (all []legacyTable, err error) {
+func readLegacy(bound *budget.Budget) (all []legacyTable, err error) {
 	for _, kind := range []string{"ip", "ip6"} {
 		for _, name := range legacyNames(kind) {
 			t := legacyTable{V6: kind == "ip6"}
 			copy(t.Info.Name[:], name)
-			if err := t.read(room); err != nil {
+			if err := t.read(bound); err != nil {
 				return nil, fmt.Errorf("failed to read table %s of %stables: %w", name, kind, err)
 			}
 			all = append(all, t)
@@ -54,11 +54,11 @@ func readLegacy(room *budget.Budget) (all []legacyTable, err error) {
 	return all, nil
 }
 
-func (t *legacyTable) read(room *budget.Budget) (err error) {
+func (t *legacyTable) read(bound *budget.Budget) (err error) {
 	if t.Info, err = t.current(); err != nil {
 		return err
 	}
-	if err := room.Spend("the iptables rules", int(t.Info.Size)); err != nil {
+	if err := bound.Spend("the iptables rules", int(t.Info.Size)); err != nil {
 		return err
 	}
 	b := make([]byte, legacyEntriesHead+t.Info.Size)

@@ -84,7 +84,7 @@ func (i iface) fallback() bool {
 
 // readInterfaces lists the interfaces of the current network namespace.
 func readInterfaces() (all []iface, err error) {
-	room := newRoom()
+	bound := newBudget()
 	err = Dump(unix.NETLINK_ROUTE, unix.RTM_GETLINK, make([]byte, unix.SizeofIfInfomsg), func(m []byte) error {
 		a, err := parse(m, unix.SizeofIfInfomsg)
 		if err != nil {
@@ -107,7 +107,7 @@ func readInterfaces() (all []iface, err error) {
 		if !i.fallback() {
 			all = append(all, i)
 		}
-		return room.Spend("the network interfaces", len(m))
+		return bound.Spend("the network interfaces", len(m))
 	})
 	return all, err
 }

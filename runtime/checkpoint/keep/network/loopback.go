@@ -31,7 +31,7 @@ func BeyondLoopback() (string, error) {
 	}
 
 	var firewall Firewall
-	if err := firewall.read(newRoom()); err != nil {
+	if err := firewall.read(newBudget()); err != nil {
 		return "", err
 	}
 	if len(firewall.Rules)+len(firewall.IPSets)+len(firewall.Legacy) > 0 {

@@ -51,7 +51,7 @@ const maxKept = 6 << 20
 // perMessage is the memory that a kept message needs besides its bytes.
 const perMessage = 64
 
-func newRoom() *budget.Budget { return budget.Of(maxKept, 0) }
+func newBudget() *budget.Budget { return budget.Of(maxKept, 0) }
 
 // unsupported reports whether err means that the kernel lacks the requested feature.
 func unsupported(err error) bool {

@@ -35,7 +35,7 @@ func (l *Layout) Read(nics []runtime.NIC) (err error) {
 	if len(lost) > 0 {
 		return runtime.UnsupportedError("its network has " + lost[0] + ", which would be lost; remove it")
 	}
-	room := newRoom()
+	bound := newBudget()
 	if l.Interfaces, err = readInterfaces(); err != nil {
 		return err
 	}
@@ -51,19 +51,19 @@ func (l *Layout) Read(nics []runtime.NIC) (err error) {
 		if i.Kind != wireGuardKind {
 			continue
 		}
-		if l.Interfaces[at].WireGuard, err = saveWireGuard(i, room); err != nil {
+		if l.Interfaces[at].WireGuard, err = saveWireGuard(i, bound); err != nil {
 			return err
 		}
 	}
-	l.Listed, err = readListings(room)
+	l.Listed, err = readListings(bound)
 	return err
 }
 
 // readListings reads the entries of all listings.
-func readListings(room *budget.Budget) (_ map[string][][]byte, err error) {
+func readListings(bound *budget.Budget) (_ map[string][][]byte, err error) {
 	listed := map[string][][]byte{}
 	for _, kind := range listings() {
-		if listed[kind.name], err = kind.read(room); err != nil {
+		if listed[kind.name], err = kind.read(bound); err != nil {
 			return nil, err
 		}
 	}
@@ -137,7 +137,7 @@ func findUnmigratable(ends []uint32) (found []string, err error) {
 			found = append(found, what)
 		}
 	}
-	room := newRoom()
+	bound := newBudget()
 	all, err := readInterfaces()
 	for _, i := range all {
 		record(i.createdInside() && !i.migratable(), fmt.Sprintf("the interface %s (%s)", i.Name, i.Kind))
@@ -145,19 +145,19 @@ func findUnmigratable(ends []uint32) (found []string, err error) {
 		record(i.IsNIC && i.Flags&unix.IFF_UP == 0, "the interface "+i.Name+" set to down")
 		record(i.hasToken, "an IPv6 token on the interface "+i.Name)
 		if i.Kind == wireGuardKind {
-			obstacle, unread := wireGuardObstacle(i, room)
+			obstacle, unread := wireGuardObstacle(i, bound)
 			record(obstacle != "", obstacle)
 			err = errors.Join(err, unread)
 		}
 	}
-	_, large := readListings(room)
-	room = newRoom() // for the firewall, without the members of its sets, which take long to list
-	legacy, failed := readLegacy(room)
+	_, large := readListings(bound)
+	bound = newBudget() // for the firewall, without the members of its sets, which take long to list
+	legacy, failed := readLegacy(bound)
 	record(slices.ContainsFunc(legacy, legacyTable.usesOwnerMatch), "an iptables-legacy rule with -m owner")
 	record(len(legacyNames("arp")) > 0, "an arptables-legacy table")
 	record(conntrackSysctl("count") > 0 && expects(), expectation)
-	_, largeSets := readIPSets(room, false)
-	nft, unread := rules.list(room, []byte{unix.AF_UNSPEC, 0, 0, 0})
+	_, largeSets := readIPSets(bound, false)
+	nft, unread := rules.list(bound, []byte{unix.AF_UNSPEC, 0, 0, 0})
 	byCgroup := slices.ContainsFunc(nft, statement.loadsCgroup)
 	record(byCgroup, `an nftables rule with "socket cgroupv2", as for systemd's NFTSet`)
 	lost, unlisted := findLostEntries()

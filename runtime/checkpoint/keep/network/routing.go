@@ -241,7 +241,7 @@ func routeIndexes(_ []byte, a attributes) (at [][]byte) {
 // read lists the entries of the current network namespace in the order in which they must be added. Routes through a
 // gateway come last, because they may depend on another route, but they stay ahead of routes with the same destination
 // and metric. Groups follow their next hops. IPv6 addresses are reversed, because the kernel lists the newest first.
-func (l listing) read(room *budget.Budget) (all [][]byte, err error) {
+func (l listing) read(bound *budget.Budget) (all [][]byte, err error) {
 	var last [][]byte
 	late := map[string]bool{}
 	request := make([]byte, l.head)
@@ -267,7 +267,7 @@ func (l listing) read(room *budget.Budget) (all [][]byte, err error) {
 			to = &last
 		}
 		*to = append(*to, slices.Concat(m[:l.head], a.encode(noneOf(l.derived...))))
-		return room.Spend("the entries of `"+l.command()+"`", len(m)+perMessage)
+		return bound.Spend("the entries of `"+l.command()+"`", len(m)+perMessage)
 	})
 	if unsupported(err) {
 		return nil, nil

@@ -80,9 +80,9 @@ type statement struct {
 }
 
 // readRuleset reads the nftables ruleset of the current network namespace.
-func readRuleset(room *budget.Budget) (all []statement, err error) {
+func readRuleset(bound *budget.Budget) (all []statement, err error) {
 	for _, kind := range []object{tables, chains, sets, objects, flowtables} {
-		found, err := kind.list(room, []byte{unix.AF_UNSPEC, 0, 0, 0})
+		found, err := kind.list(bound, []byte{unix.AF_UNSPEC, 0, 0, 0})
 		if err != nil {
 			return nil, err
 		}
@@ -100,20 +100,20 @@ func readRuleset(room *budget.Budget) (all []statement, err error) {
 		if err != nil {
 			return nil, err
 		}
-		found, err := elements.list(room, name)
+		found, err := elements.list(bound, name)
 		if err != nil {
 			return nil, err
 		}
 		all = append(all, found...)
 	}
-	found, err := rules.list(room, []byte{unix.AF_UNSPEC, 0, 0, 0})
+	found, err := rules.list(bound, []byte{unix.AF_UNSPEC, 0, 0, 0})
 	return append(all, found...), err
 }
 
 // list dumps all objects of a kind.
-func (kind object) list(room *budget.Budget, request []byte) (found []statement, err error) {
+func (kind object) list(bound *budget.Budget, request []byte) (found []statement, err error) {
 	err = Dump(unix.NETLINK_NETFILTER, subsys<<8|int(kind.get), request, func(message []byte) error {
-		if err := room.Spend("the nftables rules and sets", len(message)+2*perMessage); err != nil {
+		if err := bound.Spend("the nftables rules and sets", len(message)+2*perMessage); err != nil {
 			return err
 		}
 		body, err := keepAttributes(message, kind.keep...)

@@ -115,7 +115,7 @@ func (d *sysctlDir) readAll() (map[string]string, error) {
 	// The first three show other sysctls in another unit. The last one affects the whole host.
 	skipped := []string{"base_reachable_time", "retrans_time", "unres_qlen", "nf_hooks_lwtunnel"}
 	all := map[string]string{}
-	room := newRoom()
+	bound := newBudget()
 	err := fs.WalkDir(os.DirFS(d.mount.Name()), ".", func(name string, entry fs.DirEntry, err error) error {
 		if err != nil { // the container has deleted an interface
 			return fs.SkipDir
@@ -125,7 +125,7 @@ func (d *sysctlDir) readAll() (map[string]string, error) {
 		}
 		if value, err := d.read(name); err == nil { // stable_secret has no value until it is set
 			all[name] = value
-			return room.Spend("the sysctls of the network interfaces", len(name)+len(value)+perMessage/2)
+			return bound.Spend("the sysctls of the network interfaces", len(name)+len(value)+perMessage/2)
 		}
 		return nil
 	})

@@ -25,7 +25,7 @@ func conntrackSysctl(name string) int {
 }
 
 // eachTracked passes on a request for each conntrack entry of the current network namespace that recreates it.
-func eachTracked(room *budget.Budget, use func(request []byte) error) error {
+func eachTracked(bound *budget.Budget, use func(request []byte) error) error {
 	if conntrackSysctl("count") == 0 { // a listing makes the kernel walk the entries of all namespaces
 		return nil
 	}
@@ -40,7 +40,7 @@ func eachTracked(room *budget.Budget, use func(request []byte) error) error {
 		case hasEnded(entry, timeWait):
 		case entry.HasMaster():
 			related = append(related, entry.Creation())
-			return room.Spend("the related conntrack entries", len(m)+perMessage)
+			return bound.Spend("the related conntrack entries", len(m)+perMessage)
 		default:
 			return use(entry.Creation())
 		}

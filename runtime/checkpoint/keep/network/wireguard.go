@@ -65,8 +65,8 @@ func withWireGuard(f func(*wgctrl.Client) error) error {
 	return f(client)
 }
 
-// chargePeers charges the peers of an interface to room, because wgctrl does not limit what it reads.
-func chargePeers(i iface, room *budget.Budget) error {
+// chargePeers charges the peers of an interface to bound, because wgctrl does not limit what it reads.
+func chargePeers(i iface, bound *budget.Budget) error {
 	family, err := netlink.GenlFamilyGet(unix.WG_GENL_NAME)
 	if err != nil {
 		return err
@@ -74,13 +74,13 @@ func chargePeers(i iface, room *budget.Budget) error {
 	header := []byte{unix.WG_CMD_GET_DEVICE, unix.WG_GENL_VERSION, 0, 0}
 	request := append(header, attr(unix.WGDEVICE_A_IFINDEX, nl.Uint32Attr(i.Index))...)
 	return Dump(unix.NETLINK_GENERIC, int(family.ID), request, func(m []byte) error {
-		return room.Spend("the WireGuard peers", len(m))
+		return bound.Spend("the WireGuard peers", len(m))
 	})
 }
 
 // readWireGuard returns the configuration of an interface, or describes why it cannot be recreated.
-func readWireGuard(i iface, room *budget.Budget) (w *wireGuard, obstacle string, err error) {
-	if err := chargePeers(i, room); err != nil {
+func readWireGuard(i iface, bound *budget.Budget) (w *wireGuard, obstacle string, err error) {
+	if err := chargePeers(i, bound); err != nil {
 		return nil, "", err
 	}
 	err = withWireGuard(func(client *wgctrl.Client) error {
@@ -157,8 +157,8 @@ func (w *wireGuard) unsupported() string {
 }
 
 // wireGuardObstacle describes why an interface of a running container cannot be recreated, or returns "".
-func wireGuardObstacle(i iface, room *budget.Budget) (string, error) {
-	_, obstacle, err := readWireGuard(i, room)
+func wireGuardObstacle(i iface, bound *budget.Budget) (string, error) {
+	_, obstacle, err := readWireGuard(i, bound)
 	if deleted := errors.Is(err, unix.ENODEV) || errors.Is(err, os.ErrNotExist); deleted {
 		return "", nil
 	}
@@ -166,8 +166,8 @@ func wireGuardObstacle(i iface, room *budget.Budget) (string, error) {
 }
 
 // saveWireGuard returns the configuration of an interface of a frozen container.
-func saveWireGuard(i iface, room *budget.Budget) (*wireGuard, error) {
-	w, obstacle, err := readWireGuard(i, room)
+func saveWireGuard(i iface, bound *budget.Budget) (*wireGuard, error) {
+	w, obstacle, err := readWireGuard(i, bound)
 	if err != nil {
 		return nil, err
 	}

@@ -143,11 +143,11 @@ func (t *task) readOneShots() (out []oneShots, err error) {
 		o := oneShots{Epoll: d.FD}
 		err := t.eachWatch(d.FD, func(w watch) {
 			// A restore holds the entries of all descriptors of a set.
-			if t.room.Spend("the entries of the epoll sets", perWatch) == nil && w.disarmed() {
+			if t.bound.Spend("the entries of the epoll sets", perWatch) == nil && w.disarmed() {
 				o.FDs = append(o.FDs, w.fd)
 			}
 		})
-		if err := cmp.Or(err, t.room.Err()); err != nil {
+		if err := cmp.Or(err, t.bound.Err()); err != nil {
 			return nil, err
 		}
 		if len(o.FDs) > 0 {

@@ -35,10 +35,10 @@ const perSocket = 160
 
 // takeInventory skips processes that have exited. The result must be closed. A restore needs no budget,
 // because the dump has had one.
-func takeInventory(c Container, room *budget.Budget) (*inventory, error) {
+func takeInventory(c Container, bound *budget.Budget) (*inventory, error) {
 	in := &inventory{Container: c, byPID: map[int]*task{}, holders: map[string][]holder{}}
 	for _, pid := range c.PIDs {
-		t, err := openTask(pid, room)
+		t, err := openTask(pid, bound)
 		if err != nil && proc.HasExited(pid) {
 			continue
 		}
@@ -54,7 +54,7 @@ func takeInventory(c Container, room *budget.Budget) (*inventory, error) {
 				in.holders[d.Target] = append(in.holders[d.Target], holder{t, d.FD})
 			}
 		}
-		if err := room.Spend("the sockets and pipes", perSocket*(len(in.holders)-known)); err != nil {
+		if err := bound.Spend("the sockets and pipes", perSocket*(len(in.holders)-known)); err != nil {
 			in.close()
 			return nil, err
 		}
@@ -64,7 +64,7 @@ func takeInventory(c Container, room *budget.Budget) (*inventory, error) {
 	}
 	in.byNamespace = map[string][]*task{}
 	var err error
-	if in.unix, err = listUnixSockets(in.members("net"), room); err != nil {
+	if in.unix, err = listUnixSockets(in.members("net"), bound); err != nil {
 		in.close()
 		return nil, err
 	}

@@ -85,7 +85,7 @@ func (t *task) locks() (out []lockLine, err error) {
 		if err != nil && !os.IsNotExist(err) { // a running process may have closed it
 			return nil, err
 		}
-		if err := t.room.Spend("the file locks", perLock*len(some)); err != nil {
+		if err := t.bound.Spend("the file locks", perLock*len(some)); err != nil {
 			return nil, err
 		}
 		out = append(out, some...)
@@ -200,7 +200,7 @@ func (c *checker) checkMappedLocks() error {
 		return nil
 	}
 	var suspects []lockLine
-	room := budget.Of(proc.MaxFile, 0)
+	bound := budget.Of(proc.MaxFile, 0)
 	err := proc.Lines("/proc/locks", func(line []byte) error {
 		l, ok := parseLock(strings.Fields(string(line)))
 		if !ok || l.Kind == "POSIX" || mapped[l.file] == nil {
@@ -211,7 +211,7 @@ func (c *checker) checkMappedLocks() error {
 			return nil
 		}
 		suspects = append(suspects, l)
-		return room.Spend("the locks on mapped files", 3*len(line))
+		return bound.Spend("the locks on mapped files", 3*len(line))
 	})
 	if err != nil {
 		return err

@@ -19,16 +19,16 @@ type task struct {
 	pidfd       int
 	status      proc.Fields
 	descriptors []proc.Descriptor // sorted by number
-	room        *budget.Budget    // of its inventory
+	bound       *budget.Budget    // of its inventory
 }
 
-func openTask(pid int, room *budget.Budget) (t *task, err error) {
-	t = &task{pid: pid, room: room}
+func openTask(pid int, bound *budget.Budget) (t *task, err error) {
+	t = &task{pid: pid, bound: bound}
 	if t.status, err = proc.ReadStatus(pid); err != nil {
 		return nil, err
 	}
 	t.inner = t.status.InnerPID()
-	if t.descriptors, err = proc.DescriptorsWithin(room, pid); err != nil {
+	if t.descriptors, err = proc.DescriptorsWithin(bound, pid); err != nil {
 		return nil, err
 	}
 	if t.pidfd, err = unix.PidfdOpen(pid, 0); err != nil {

@@ -78,10 +78,10 @@ func (all unixSockets) paired(s *unixSocket) bool {
 }
 
 // listUnixSockets lists the sockets in the network namespaces of processes. All but the first may have exited.
-func listUnixSockets(members []*task, room *budget.Budget) (unixSockets, error) {
+func listUnixSockets(members []*task, bound *budget.Budget) (unixSockets, error) {
 	all := unixSockets{}
 	for i, t := range members {
-		err := all.add(t, room)
+		err := all.add(t, bound)
 		exited := err != nil && i > 0 && t.namespace("net") == ""
 		if err != nil && !exited {
 			return nil, fmt.Errorf("failed to list the unix sockets: %w", err)
@@ -90,7 +90,7 @@ func listUnixSockets(members []*task, room *budget.Budget) (unixSockets, error) 
 	return all, nil
 }
 
-func (all unixSockets) add(t *task, room *budget.Budget) error {
+func (all unixSockets) add(t *task, bound *budget.Budget) error {
 	const (
 		nameAttr, peerAttr, clientsAttr, queueAttr, shutdownAttr = 0, 2, 3, 4, 6
 		header                                                   = 16 // struct unix_diag_msg
@@ -125,7 +125,7 @@ func (all unixSockets) add(t *task, room *budget.Budget) error {
 			return nil
 		}
 		all[s.inode] = s
-		return room.Spend("the unix sockets", 2*len(m))
+		return bound.Spend("the unix sockets", 2*len(m))
 	})
 }
 

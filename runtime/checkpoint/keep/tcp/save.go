@@ -123,7 +123,8 @@ func (r *reader) all(spool *os.File) *state {
 		tooLarge := total+int(c.Size) > maxData || c.Size > maxOwnData
 		if tooLarge || len(s.Connections) == maxConnections {
 			r.Fail(runtime.UnsupportedError(fmt.Sprintf("closed and unaccepted connections are more than %d, or hold "+
-				"more than %d MiB each or %d MiB in all; try again later", maxConnections, maxOwnData>>20, maxData>>20)))
+				"more than %d MiB each or %d MiB in all; try again later",
+				maxConnections, maxOwnData>>20, maxData>>20)))
 			break
 		}
 		data := r.gather(pieces, c.Size)

@@ -55,8 +55,8 @@ func pathOf(fd int) string { return "/proc/self/fd/" + strconv.Itoa(fd) }
 
 // findMounts returns the mounts of the container's own file systems in all its mount namespaces, by device.
 func findMounts(ct runtime.Checkpoint, init int, pids []int) (map[uint64][]proc.Mount, error) {
-	room := budget.New()
-	all, err := proc.MountsWithin(room, init)
+	bound := budget.New()
+	all, err := proc.MountsWithin(bound, init)
 	if err != nil {
 		return nil, err
 	}
@@ -66,7 +66,7 @@ func findMounts(ct runtime.Checkpoint, init int, pids []int) (map[uint64][]proc.
 	seen := map[string]bool{rootOf(init): true}
 	for _, pid := range pids {
 		if id := rootOf(pid); !seen[id] {
-			more, err := proc.MountsWithin(room, pid)
+			more, err := proc.MountsWithin(bound, pid)
 			seen[id] = err == nil // otherwise the process has exited
 			all = append(all, more...)
 		}
@@ -79,7 +79,7 @@ func findMounts(ct runtime.Checkpoint, init int, pids []int) (map[uint64][]proc.
 			found[m.Device()] = append(found[m.Device()], m)
 		}
 	}
-	return found, room.Err()
+	return found, bound.Err()
 }
 
 // topDirectories returns the mounted directories of a file system that lie in no other mounted directory. That is

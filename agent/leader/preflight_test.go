@@ -1,6 +1,7 @@
 package leader_test
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -140,4 +141,33 @@ func TestTargetIsChecked(t *testing.T) {
 	if err := h.OperationLog(t.Context(), "../x", &log); api.CodeOf(err) != api.CodeNotFound {
 		t.Errorf("the log of nothing: %v", err)
 	}
+}
+
+// A container that blocks its check does not keep the result of another one from the replicated state.
+func TestABlockedCheckDoesNotDelayOthers(t *testing.T) {
+	t.Parallel()
+	l := &agenttest.Cluster{T: t}
+	var blocked atomic.Int64 // CTID
+	l.SourceBlockers = func(id int) []api.Blocker {
+		if blocked.CompareAndSwap(0, int64(id)) {
+			<-t.Context().Done()
+		}
+		return []api.Blocker{}
+	}
+	l.Grow(1)
+	h := l.Hosts[0]
+	h.Run("stuck", 64<<20)
+	agenttest.Eventually(t, "the first check", func() error {
+		if blocked.Load() == 0 {
+			return errors.New("it has not begun")
+		}
+		return nil
+	})
+	h.Run("web", 64<<20)
+	agenttest.Eventually(t, "the check of the other container", func() error {
+		if c := h.Node().Store.State().Find("web"); c == nil || c.Preflight == nil {
+			return fmt.Errorf("web is %+v", c)
+		}
+		return nil
+	})
 }

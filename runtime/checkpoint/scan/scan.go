@@ -48,13 +48,13 @@ func Full(r runtime.ScanRequest, has HasExtension) (runtime.Scan, error) {
 	s.networks = networks(r.Init, r.PIDs)
 	s.connections(r.Init)
 	s.waitForTransient()
+	s.coveredFiles()
 	if err := s.budget.Err(); err != nil {
 		return s.scan, err
 	}
 	if err := s.obstacles(r.Shared); err != nil {
 		return s.scan, err
 	}
-	s.coveredFiles()
 	s.binaryFormats()
 	s.systemdMemory()
 	return s.scan, s.budget.Err()

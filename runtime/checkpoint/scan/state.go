@@ -32,6 +32,8 @@ func (s *reader) obstacles(shared []string) error {
 		return err
 	}
 	c.Layouts = s.layouts
+	s.layouts = nil // Check may replace them
+	c.Spent = s.budget.Spent()
 	c.Shared = shared
 	found, err := process.Check(c)
 	for _, o := range found {

@@ -64,6 +64,9 @@ func (b *Budget) Spend(what string, bytes int) error {
 	return b.Err()
 }
 
+// Spent returns the bytes that the operation keeps.
+func (b *Budget) Spent() int { return int(b.used.Load()) }
+
 // Release returns bytes that the operation no longer keeps.
 func (b *Budget) Release(bytes int) {
 	if b != nil {

@@ -19,9 +19,6 @@ type Layouts map[int][]*Mapping
 // maxReaders limits the cores that one container's processes can occupy in the agent.
 const maxReaders = 4
 
-// ReadLayouts is ReadLayoutsWithin no budget.
-func ReadLayouts(pids []int) Layouts { return ReadLayoutsWithin(nil, pids) }
-
 // ReadLayoutsWithin reads /proc/PID/maps of the processes concurrently, and charges the result to b. The kernel needs
 // about a microsecond per mapping, and a server with many workers has 100,000, so callers should share the result.
 func ReadLayoutsWithin(b *budget.Budget, pids []int) Layouts {

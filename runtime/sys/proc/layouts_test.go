@@ -34,7 +34,7 @@ func TestEqualMappingsAreParsedOnce(t *testing.T) {
 
 func TestReadLayoutsSkipsProcessesThatHaveExited(t *testing.T) {
 	const exited = 1 << 30
-	layouts := ReadLayouts([]int{os.Getpid(), exited})
+	layouts := ReadLayoutsWithin(nil, []int{os.Getpid(), exited})
 	if len(layouts[os.Getpid()]) == 0 || len(layouts[exited]) != 0 {
 		t.Errorf("got %d and %d mappings", len(layouts[os.Getpid()]), len(layouts[exited]))
 	}

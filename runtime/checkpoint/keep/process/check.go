@@ -54,7 +54,9 @@ func Check(c Container) ([]Obstacle, error) {
 }
 
 func checkOnce(container Container) ([]Obstacle, error) {
-	in, err := takeInventory(container, budget.Of(budget.Memory, 0))
+	b := budget.Of(budget.Memory, 0)
+	_ = b.Spend("the processes", container.Spent) // the budget keeps the error
+	in, err := takeInventory(container, b)
 	if err != nil {
 		return nil, err
 	}

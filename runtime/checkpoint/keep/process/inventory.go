@@ -88,11 +88,16 @@ func (in *inventory) init() *task {
 }
 
 // layouts reads the mappings of the processes, unless the caller has.
-func (in *inventory) layouts() proc.Layouts {
+func (in *inventory) layouts() (proc.Layouts, error) {
 	if in.Layouts == nil {
-		in.Layouts = proc.ReadLayouts(in.PIDs)
+		b := budget.New()
+		layouts := proc.ReadLayoutsWithin(b, in.PIDs)
+		if err := b.Err(); err != nil {
+			return nil, err
+		}
+		in.Layouts = layouts
 	}
-	return in.Layouts
+	return in.Layouts, nil
 }
 
 // isFirstHolder reports whether a descriptor is the one under which its socket or pipe is recorded.

@@ -188,7 +188,10 @@ func (c *checker) checkMappedLocks() error {
 	if unix.Statfs(c.init().path("root"), &fs) != nil || fs.Type != unix.OVERLAYFS_SUPER_MAGIC {
 		root.Dev = 0
 	}
-	layouts := c.layouts()
+	layouts, err := c.layouts()
+	if err != nil {
+		return err
+	}
 	mapped := map[string][]fileMapping{} // by major:minor:inode
 	for _, t := range c.tasks {
 		for _, m := range mappedFiles(layouts[t.pid], root.Dev) {
@@ -201,7 +204,7 @@ func (c *checker) checkMappedLocks() error {
 	}
 	var suspects []lockLine
 	bound := budget.Of(proc.MaxFile, 0)
-	err := proc.Lines("/proc/locks", func(line []byte) error {
+	err = proc.Lines("/proc/locks", func(line []byte) error {
 		l, ok := parseLock(strings.Fields(string(line)))
 		if !ok || l.Kind == "POSIX" || mapped[l.file] == nil {
 			return nil

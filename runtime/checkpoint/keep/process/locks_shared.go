@@ -66,7 +66,10 @@ func (c *checker) checkSharedLocks() error {
 	}
 	typeOf := func(file string) string { return types[file[:max(0, strings.LastIndexByte(file, ':'))]] }
 	const holds = "it holds a lock on %s in a shared directory"
-	layouts := c.layouts()
+	layouts, err := c.layouts()
+	if err != nil {
+		return err
+	}
 	asked := map[string]bool{}
 	for _, t := range c.tasks {
 		for _, l := range c.locks[t] {

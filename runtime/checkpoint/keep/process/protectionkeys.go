@@ -3,6 +3,7 @@ package process
 import (
 	"fmt"
 	"math/bits"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -75,7 +76,7 @@ func (k protectionKeys) protect(r *remote) error {
 	if len(k.Ranges) == 0 {
 		return nil
 	}
-	mappings := proc.ReadLayouts([]int{r.task.pid})[r.task.pid]
+	mappings := slices.Collect(proc.Mappings(r.task.pid))
 	for _, keyed := range k.Ranges { // both lists are sorted
 		for at := keyed.Start; at < keyed.End; {
 			for len(mappings) > 0 && mappings[0].End <= at {
@@ -84,7 +85,7 @@ func (k protectionKeys) protect(r *remote) error {
 			if len(mappings) == 0 {
 				return unix.ENOMEM
 			}
-			m := detailedMapping{Mapping: *mappings[0]}
+			m := detailedMapping{Mapping: mappings[0]}
 			size := min(m.End, keyed.End) - at
 			_, err := r.Call(unix.SYS_PKEY_MPROTECT, uintptr(at), uintptr(size), m.protection(), uintptr(keyed.Key))
 			if err != nil {

@@ -38,6 +38,8 @@ type Container struct {
 	Shared []string // the mount points of its shared directories; Apply ignores them
 	// Layouts are the current mappings of the processes. If nil, the checks read them.
 	Layouts proc.Layouts
+	// Spent is the part of budget.Memory that the caller of Check keeps for the container, in bytes.
+	Spent int
 }
 
 // state is the content of the image. All ids in it are those that the container sees.

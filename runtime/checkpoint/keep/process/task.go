@@ -27,6 +27,9 @@ func openTask(pid int, bound *budget.Budget) (t *task, err error) {
 	if t.status, err = proc.ReadStatus(pid); err != nil {
 		return nil, err
 	}
+	if err := bound.Spend("the processes", len(t.status)); err != nil { // a long list of groups is a part of it
+		return nil, err
+	}
 	t.inner = t.status.InnerPID()
 	if t.descriptors, err = proc.DescriptorsWithin(bound, pid); err != nil {
 		return nil, err

@@ -35,7 +35,7 @@ func checkListings(pids []int, device uint64, t *tree) error {
 				continue
 			}
 			dir := large[identify(pid, "fd/"+strconv.Itoa(d.FD))]
-			if dir != nil && dir.continuesAt(int64(proc.FDInfo(pid, d.FD).Int("pos"))) {
+			if dir != nil && dir.continuesAt(int64(proc.FDInfoHead(pid, d.FD).Int("pos"))) {
 				return fmt.Errorf("process %s %s is listing %s; try again when it has finished",
 					proc.Guest(pid), proc.Name(pid), d.Target)
 			}

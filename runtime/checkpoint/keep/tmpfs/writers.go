@@ -98,7 +98,7 @@ func findWritten(pids []int) map[fileID]bool {
 	for _, pid := range pids {
 		fds, _ := proc.Descriptors(pid) // the process may have exited
 		for _, d := range fds {
-			if strings.HasPrefix(d.Target, "/") && proc.FDInfo(pid, d.FD).Flags()&unix.O_ACCMODE != unix.O_RDONLY {
+			if strings.HasPrefix(d.Target, "/") && isWritable(pid, d.FD) {
 				written[identify(pid, "fd/"+strconv.Itoa(d.FD))] = true
 			}
 		}
@@ -119,4 +119,8 @@ func identify(pid int, link string) fileID {
 		return fileID{}
 	}
 	return fileID{deviceOf(st.Dev_major, st.Dev_minor), st.Ino}
+}
+
+func isWritable(pid, fd int) bool {
+	return proc.FDInfoHead(pid, fd).Flags()&unix.O_ACCMODE != unix.O_RDONLY
 }

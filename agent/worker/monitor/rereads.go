@@ -37,7 +37,7 @@ func (r *rereads) add(from, to memorySample) {
 // lasting reports whether the container needs more than the cache that it has. A single pass over files that were once
 // cached, such as a backup, does not count: its pages were dropped long ago, and it reads no more than the disk holds.
 func (r *rereads) lasting(cache, disk int64) bool {
-	repeated := r.active > cache || r.refaulted > disk
+	repeated := r.active > cache/2 || r.refaulted > disk
 	return repeated && r.last.Sub(r.since) >= rereadTime
 }
 

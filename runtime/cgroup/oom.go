@@ -45,7 +45,7 @@ func oomKills(dir string, counted int64) int64 {
 }
 
 // OnOOM calls free whenever the containers together or the machine have run out of memory, until ctx is done. The
-// kernel waits for up to four seconds, and kills a process of its own choice only then or if free returns false.
+// kernel waits for up to six seconds, and kills a process of its own choice only then or if free returns false.
 func (m *Manager) OnOOM(ctx context.Context, free func() bool) error {
 	if err := m.createParent(); err != nil {
 		return err

@@ -79,7 +79,7 @@ func shortHost(t *testing.T, free func(*Manager) bool) *Manager {
 	eventually(t, "the decoys wait", func() bool {
 		pids, _ := procsBelow(m.memory.at(m.parent, "decoys"))
 		unready := func(pid int) bool { return proc.Read(pid, "oom_score_adj") != "1000\n" }
-		return len(pids) == 2 && !slices.ContainsFunc(pids, unready)
+		return len(pids) == 3 && !slices.ContainsFunc(pids, unready)
 	})
 	return m
 }

@@ -24,8 +24,8 @@ import (
 const Name = "vz-oom-decoy"
 
 const (
-	// decoys is how many wait. The kernel takes the second one while the first is being replaced.
-	decoys = 2
+	// decoys is how many wait. The kernel takes the next one every two seconds while the first is being replaced.
+	decoys = 3
 	// A decoy has the highest score, and maps the same memory many times. The kernel counts each mapping, so the decoy
 	// also outweighs processes of up to 256 MiB that have the highest score.
 	weightBytes, weightMappings = 8 << 20, 32
@@ -51,49 +51,54 @@ func (t *Trap) Run(ctx context.Context) error {
 	defer t.endAll()
 	handled := t.Kills()
 	for ctx.Err() == nil {
-		if err := t.replenish(); err != nil {
-			return fmt.Errorf("failed to start a decoy for the OOM killer: %w", err)
+		switch {
+		case t.Kills() != handled: // it does not rise if another program has killed a decoy
+			if !t.Free() {
+				t.endAll()
+				_ = wait.Sleep(ctx, kernelsTurn)
+			}
+			handled = t.Kills()
+		case t.alive() < decoys: // one at a time, because that is slow on a busy host
+			d, err := t.start()
+			if err != nil {
+				return fmt.Errorf("failed to start a decoy for the OOM killer: %w", err)
+			}
+			t.decoys = append(t.decoys, d)
+		default:
+			t.endKilled()
+			select {
+			case <-ctx.Done():
+			case <-t.killed:
+			}
 		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-t.killed:
-		}
-		if t.Kills() == handled {
-			continue // another program has killed it
-		}
-		if !t.Free() {
-			t.endAll()
-			_ = wait.Sleep(ctx, kernelsTurn)
-		}
-		handled = t.Kills()
 	}
 	return nil
 }
 
-// replenish ends the killed decoys only after it has started new ones, so that the kernel always finds one.
-func (t *Trap) replenish() error {
-	var spent []*decoy
-	defer func() { end(spent) }()
+func (t *Trap) alive() (n int) {
+	for _, d := range t.decoys {
+		if !d.killed.Load() {
+			n++
+		}
+	}
+	return n
+}
+
+// endKilled lets the killed decoys exit. Until then they hold back the next OOM kill.
+func (t *Trap) endKilled() {
 	t.decoys = slices.DeleteFunc(t.decoys, func(d *decoy) bool {
 		killed := d.killed.Load()
 		if killed {
-			spent = append(spent, d)
+			d.end()
 		}
 		return killed
 	})
-	for len(t.decoys) < decoys {
-		d, err := t.start()
-		if err != nil {
-			return err
-		}
-		t.decoys = append(t.decoys, d)
-	}
-	return nil
 }
 
 func (t *Trap) endAll() {
-	end(t.decoys)
+	for _, d := range t.decoys {
+		d.end()
+	}
 	t.decoys = nil
 }
 
@@ -104,13 +109,11 @@ type decoy struct {
 	exited  chan error
 }
 
-func end(decoys []*decoy) {
-	for _, d := range decoys {
-		_ = d.process.Kill() // it may have been killed already
-		close(d.release)
-		<-d.exited
-		_ = d.process.Release()
-	}
+func (d *decoy) end() {
+	_ = d.process.Kill() // it may have been killed already
+	close(d.release)
+	<-d.exited
+	_ = d.process.Release()
 }
 
 func (t *Trap) start() (*decoy, error) {
@@ -143,7 +146,7 @@ func (t *Trap) start() (*decoy, error) {
 		err = os.WriteFile(proc.Path(d.process.Pid, "oom_score_adj"), []byte("1000"), 0)
 	}
 	if err != nil {
-		end([]*decoy{d})
+		d.end()
 		return nil, err
 	}
 	return d, nil

@@ -95,12 +95,10 @@ func TestCollect(t *testing.T) {
 	upload.CloseWithError(io.ErrUnexpectedEOF)
 	busy.Wait()
 	agenttest.Must(t, err)
-	if len(res.Failed) != 1 || res.Failed[0].Host != "host3" || !hosts[2].TemplateStore.Has(tiny.Digest) ||
-		hosts[1].TemplateStore.Has(tiny.Digest) {
-		t.Errorf("while a template is fetched: %+v", res)
+	if len(res.Failed) > 0 || hosts[2].TemplateStore.Has(tiny.Digest) || hosts[1].TemplateStore.Has(tiny.Digest) {
+		t.Errorf("an open upload has kept an unused copy: %+v", res)
 	}
-	if got := collected(hosts[1], tiny.Digest, old); len(got) != 2 || got[1] != "host3 gone" ||
-		hosts[2].TemplateStore.Has(tiny.Digest) || !hosts[0].TemplateStore.Has(tiny.Digest) {
+	if got := collected(hosts[1], tiny.Digest, old); len(got) != 1 || !hosts[0].TemplateStore.Has(tiny.Digest) {
 		t.Errorf("all of them: %q", got)
 	}
 	if tiny, err = hosts[0].Template(ctx, "tiny"); err != nil || !slices.Equal(tiny.Hosts, []string{"host1"}) {

@@ -27,6 +27,7 @@ type pendingACLs struct {
 	byName   map[string]*tarfile.ACLs
 	distinct map[tarfile.ACLs]*tarfile.ACLs
 	bytes    int
+	accepted bool // see ImportOptions
 }
 
 // record stores the ACLs of an entry, replacing those of an earlier entry with the same name.
@@ -55,7 +56,8 @@ func (p *pendingACLs) record(name string, h *tar.Header) error {
 }
 
 func (p *pendingACLs) keep(name string, acls *tarfile.ACLs) error {
-	if p.bytes += len(name) + pathOverhead; p.bytes > maxACLBytes {
+	p.bytes += len(name) + pathOverhead
+	if p.bytes > maxACLBytes && !p.accepted {
 		return fmt.Errorf("the archive's ACLs and their paths need more than %d MiB of memory; "+
 			"leave some files out, and copy them later", maxACLBytes>>20)
 	}

@@ -39,6 +39,8 @@ type ImportOptions struct {
 
 	isNew bool     // no container uses the archive yet, so it may get the versionMark
 	disk  *diskUse // nil: no limit
+	// The cluster has accepted the archive before, so the limits of memory that an upload has must not refuse it.
+	accepted bool
 }
 
 // diskUse counts the bytes that an import is about to write. It is safe for concurrent use.

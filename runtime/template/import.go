@@ -63,7 +63,7 @@ func (s *Store) Fetch(ctx context.Context, digest string, r io.Reader) (Info, er
 	if info, err := s.Info(digest); err == nil && s.Has(digest) {
 		return info, nil
 	}
-	info, err := s.importArchive(ctx, r, digest, ImportOptions{})
+	info, err := s.importArchive(ctx, r, digest, ImportOptions{accepted: true})
 	if err != nil {
 		return Info{}, fmt.Errorf("failed to fetch template %s: %w", digest, err)
 	}
@@ -100,7 +100,7 @@ func (s *Store) importArchive(ctx context.Context, r io.Reader, want string, o I
 	if err := prepare(filepath.Join(tmp, treeDir), &info, o.Init); err != nil {
 		return info, err
 	}
-	if err := resetNewTimes(ctx, filepath.Join(tmp, treeDir), empty.ModTime()); err != nil {
+	if err := resetNewTimes(ctx, filepath.Join(tmp, treeDir), empty.ModTime(), o.accepted); err != nil {
 		return info, err
 	}
 	if err := pack(ctx, tmp, large); err != nil {

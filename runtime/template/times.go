@@ -13,8 +13,9 @@ import (
 )
 
 // resetNewTimes gives the time epoch to the files and directories that an import has created or changed since it began.
-// A container then sees the same times on every host, and after a restore. It refuses a tree that pack could not list.
-func resetNewTimes(ctx context.Context, tree string, began time.Time) error {
+// A container then sees the same times on every host, and after a restore. It refuses a tree that pack could not list
+// within maxListings, unless the tree was accepted before.
+func resetNewTimes(ctx context.Context, tree string, began time.Time, accepted bool) error {
 	top, err := fstree.Open(tree, ".")
 	if err != nil {
 		return err
@@ -23,7 +24,7 @@ func resetNewTimes(ctx context.Context, tree string, began time.Time) error {
 	now := time.Now()
 	var listed listings
 	return new(fstree.Reader).Walk(ctx, top, func(e *fstree.Entry) error {
-		if err := listed.add(e.Name); err != nil {
+		if err := listed.add(e.Name); err != nil && !accepted {
 			return err
 		}
 		if modified := time.Unix(e.Mtim.Unix()); modified.Before(began) || modified.After(now) {

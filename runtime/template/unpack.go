@@ -72,6 +72,7 @@ func newUnpacker(tree string, limits ImportOptions, large *spool) (*unpacker, er
 		return nil, err
 	}
 	u := &unpacker{root: fstree.Confined{Dir: dir, Resolve: fstree.OneMount}, limits: limits, large: large}
+	u.acls.accepted = limits.accepted
 	u.out = fstree.Writer{Root: u.root, Mode: fstree.Overwrite, MadeParent: u.madeParent}
 	if err := u.out.Write(&tar.Header{Name: ".", Typeflag: tar.TypeDir, Mode: 0o755}, nil); err != nil {
 		return nil, errors.Join(err, dir.Close())

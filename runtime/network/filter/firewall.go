@@ -1,6 +1,7 @@
 package filter
 
 import (
+	"math"
 	"net"
 	"net/netip"
 	"slices"
@@ -10,6 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/host/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/packet"
 )
 
 // A container's firewall has a chain for each direction of a port. A packet passes if it belongs to a flow that the
@@ -27,6 +30,9 @@ func (t *table) addFirewall(port string, nic runtime.NIC) (in, out []expr.Any) {
 		ch := chain{name: w.chain("")}
 		t.addTracking(w, &ch)
 		ch.rules = append(ch.rules, w.neighbourRules(nic)...)
+		if behindNAT := nic.Segment.VNI != 0; behindNAT && !w.out && nic.Firewall.DenyIn {
+			ch.rules = append(ch.rules, formerPeerRules()...)
+		}
 		for _, r := range rulesOf(nic.Firewall, w.out) {
 			ch.rules = append(ch.rules, w.rule(r)...)
 		}
@@ -87,6 +93,20 @@ func (w way) neighbourRules(nic runtime.NIC) [][]expr.Any {
 	for _, near := range onLink {
 		rules = append(rules, join(v6.icmpTypes(firstMessage, neighbourAdvertisement), near, accept),
 			join(v6.icmpTypes(listenerReport2, listenerReport2), near, accept))
+	}
+	return rules
+}
+
+// formerPeerRules accept an acknowledgement without data that a host has routed to an ephemeral port. After a restart
+// or a failover, the hosts make the container's former peers send one, so that the container resets them.
+func formerPeerRules() (rules [][]expr.Any) {
+	const firstEphemeral = 32768
+	routed := join(link(etherSource, naming.RouterMAC(), expr.CmpOpEq), tcpFlags(0xff, packet.ACK),
+		toPorts(firstEphemeral, math.MaxUint16, expr.CmpOpEq))
+	for _, v := range ipVersions() {
+		for _, words := range []byte{5, 8} {
+			rules = append(rules, join(routed, ether(v.etherType), v.withoutData(words), verdict(expr.VerdictAccept)))
+		}
 	}
 	return rules
 }

@@ -68,7 +68,7 @@ func (d *dump) notified(script string, _ int) error {
 // inspectFiles does its work once. A further call waits for the result.
 func (d *dump) inspectFiles() error {
 	d.inspectOnce.Do(func() {
-		if d.layouts, d.inspectErr = readLayouts(d.pids); d.inspectErr == nil {
+		if d.layouts, d.inspectErr = readLayouts(d.pids, d.ct.Lazy); d.inspectErr == nil {
 			d.inspectErr = d.session.files.Inspect(d.ct, d.init, d.pids, d.layouts, true)
 		}
 	})
@@ -79,8 +79,11 @@ func (d *dump) inspectFiles() error {
 // an entry for each page, and holds those of a whole mapping.
 const maxSearched = 2 << 40
 
+// maxLazy limits the same in post-copy, for which CRIU fills 16 bytes of its own memory for each page.
+const maxLazy = 1 << 40
+
 // readLayouts fails if the mappings of the processes are too many or too large for a dump.
-func readLayouts(pids []int) (proc.Layouts, error) {
+func readLayouts(pids []int, lazy bool) (proc.Layouts, error) {
 	bound := budget.Of(budget.Memory, 0)
 	layouts := proc.ReadLayoutsWithin(bound, pids)
 	for pid, mappings := range layouts {
@@ -89,6 +92,10 @@ func readLayouts(pids []int) (proc.Layouts, error) {
 			if !m.Shared() {
 				size += m.End - m.Start
 			}
+		}
+		if size > maxLazy && lazy {
+			return nil, fmt.Errorf("process %s has reserved more than %d TiB of address space, which is too much for "+
+				"post-copy; use the mode live", proc.Guest(pid), maxLazy>>40)
 		}
 		if size > maxSearched && !proc.CanSkipUnused() {
 			return nil, fmt.Errorf("process %s has reserved more than %d TiB of address space, which needs Linux 6.7 "+

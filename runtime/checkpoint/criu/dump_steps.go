@@ -79,13 +79,14 @@ func (d *dump) inspectFiles() error {
 // an entry for each page, and holds those of a whole mapping.
 const maxSearched = 2 << 40
 
-// maxLazy limits the same in post-copy, for which CRIU fills 16 bytes of its own memory for each page.
+// maxLazy limits that of all processes in post-copy, for which CRIU keeps 16 bytes for each page.
 const maxLazy = 1 << 40
 
 // readLayouts fails if the mappings of the processes are too many or too large for a dump.
 func readLayouts(pids []int, lazy bool) (proc.Layouts, error) {
 	bound := budget.Of(budget.Memory, 0)
 	layouts := proc.ReadLayoutsWithin(bound, pids)
+	var total uint64
 	for pid, mappings := range layouts {
 		var size uint64
 		for _, m := range mappings {
@@ -93,9 +94,10 @@ func readLayouts(pids []int, lazy bool) (proc.Layouts, error) {
 				size += m.End - m.Start
 			}
 		}
-		if size > maxLazy && lazy {
-			return nil, fmt.Errorf("process %s has reserved more than %d TiB of address space, which is too much for "+
-				"post-copy; use the mode live", proc.Guest(pid), maxLazy>>40)
+		total += size
+		if total > maxLazy && lazy {
+			return nil, fmt.Errorf("its processes have reserved more than %d TiB of address space, which is too "+
+				"much for post-copy; use the mode live", maxLazy>>40)
 		}
 		if size > maxSearched && !proc.CanSkipUnused() {
 			return nil, fmt.Errorf("process %s has reserved more than %d TiB of address space, which needs Linux 6.7 "+

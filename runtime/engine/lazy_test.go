@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/vzcluster/vzcluster/migrate/memory"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
@@ -168,4 +170,20 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 		h.eventually("process "+i+" resumes", func() bool { return file("n."+i) != n })
 	}
 	must(t, h.Lifecycle.Stop(ctx, 101, 20*time.Second))
+}
+
+func TestLazyDumpSkipsUnusedAddressSpace(t *testing.T) {
+	h, s := newHost(t)
+	root := h.enterState(s, "reserved")
+	images := filepath.Join(h.dir, "images")
+	must(t, os.Mkdir(images, 0o755))
+	must(t, h.Checkpointer.Freeze(t.Context(), s.ID))
+	var before, after unix.Rusage
+	must(t, unix.Getrusage(unix.RUSAGE_CHILDREN, &before))
+	must(t, errorOf(h.Migration.CheckpointLazily(s, root, images, func() {})))
+	must(t, unix.Getrusage(unix.RUSAGE_CHILDREN, &after))
+	const entryPages = 32 << 30 / memory.PageSize * 16 / memory.PageSize // for an entry for each reserved page
+	if faults := after.Minflt - before.Minflt; faults == 0 || faults >= entryPages {
+		t.Errorf("CRIU had %d page faults", faults)
+	}
 }

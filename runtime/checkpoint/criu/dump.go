@@ -148,7 +148,7 @@ func (c *Criu) Begin(ct runtime.Checkpoint, pid int, images string) error {
 	}
 	if pids, err := ct.PIDs(); err == nil {
 		// The processes still change. Dump repeats the inspection, and reports errors.
-		layouts, _ := readLayouts(pids, ct.Lazy)
+		layouts, _ := readLayouts(pids)
 		_ = s.files.Inspect(ct, pid, pids, layouts, false)
 	}
 	err = s.requestDump(ct, pid, images)

@@ -68,7 +68,7 @@ func (d *dump) notified(script string, _ int) error {
 // inspectFiles does its work once. A further call waits for the result.
 func (d *dump) inspectFiles() error {
 	d.inspectOnce.Do(func() {
-		if d.layouts, d.inspectErr = readLayouts(d.pids, d.ct.Lazy); d.inspectErr == nil {
+		if d.layouts, d.inspectErr = readLayouts(d.pids); d.inspectErr == nil {
 			d.inspectErr = d.session.files.Inspect(d.ct, d.init, d.pids, d.layouts, true)
 		}
 	})
@@ -79,25 +79,16 @@ func (d *dump) inspectFiles() error {
 // an entry for each page, and holds those of a whole mapping.
 const maxSearched = 2 << 40
 
-// maxLazy limits that of all processes in post-copy, for which CRIU keeps 16 bytes for each page.
-const maxLazy = 1 << 40
-
 // readLayouts fails if the mappings of the processes are too many or too large for a dump.
-func readLayouts(pids []int, lazy bool) (proc.Layouts, error) {
+func readLayouts(pids []int) (proc.Layouts, error) {
 	bound := budget.Of(budget.Memory, 0)
 	layouts := proc.ReadLayoutsWithin(bound, pids)
-	var total uint64
 	for pid, mappings := range layouts {
 		var size uint64
 		for _, m := range mappings {
 			if !m.Shared() {
 				size += m.End - m.Start
 			}
-		}
-		total += size
-		if total > maxLazy && lazy {
-			return nil, fmt.Errorf("its processes have reserved more than %d TiB of address space, which is too "+
-				"much for post-copy; use the mode live", maxLazy>>40)
 		}
 		if size > maxSearched && !proc.CanSkipUnused() {
 			return nil, fmt.Errorf("process %s has reserved more than %d TiB of address space, which needs Linux 6.7 "+

@@ -3,6 +3,7 @@
 #include <errno.h>
 #include <net/if.h>
 #include <netinet/tcp.h>
+#include <linux/filter.h>
 #include <linux/if_packet.h>
 #include <linux/netfilter/nf_tables.h>
 #include <linux/netfilter/nfnetlink.h>
@@ -395,4 +396,22 @@ static void full_queues(void) {
 		while (queued[i] > 0 && (n = read(receivers[i], chunk, sizeof chunk)) > 0) queued[i] -= n;
 		CHECK(queued[i] == 0);
 	}
+}
+
+// The receiver's filter cuts each segment after its first byte, so the sender keeps one that is partly acknowledged.
+static void partial_ack(void) {
+	char sent[1000], got[sizeof sent];
+	for (int i = 0; i < sizeof sent; i++) sent[i] = i % 251;
+	int listener = listening(ip("127.0.0.1", 0));
+	int sender = at_ip(connect, socket(AF_INET, SOCK_STREAM, 0), name_of(listener));
+	int receiver = accept(listener, NULL, NULL);
+	enum { header_with_timestamps = 32 };
+	struct sock_filter cut = BPF_STMT(BPF_RET, header_with_timestamps + 1);
+	CHECK(!setsockopt(receiver, SOL_SOCKET, SO_ATTACH_FILTER, &(struct sock_fprog){1, &cut}, sizeof(struct sock_fprog)));
+	CHECK(write(sender, sent, sizeof sent) == sizeof sent);
+	CHECK(read(receiver, got, 1) == 1);
+	await_checkpoints();
+	CHECK(!set_int(receiver, SOL_SOCKET, SO_DETACH_FILTER, 0));
+	CHECK(recv(receiver, got + 1, sizeof got - 1, MSG_WAITALL) == sizeof got - 1);
+	CHECK(!memcmp(sent, got, sizeof sent));
 }

@@ -565,6 +565,11 @@ int main(int argc, char **argv) {
 	if (!strcmp(argv[1], "costly")) costly();
 	if (!strcmp(argv[1], "kept-sockets")) kept_sockets();
 	if (!strcmp(argv[1], "full-queues")) full_queues();
+	if (!strcmp(argv[1], "partial-ack")) partial_ack();
+	if (!strcmp(argv[1], "reserved")) {
+		CHECK(mmap(NULL, 32L << 30, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0) != MAP_FAILED);
+		await_checkpoints();
+	}
 	if (!strcmp(argv[1], "refused-sockets")) refused_sockets();
 	if (!strcmp(argv[1], "tmpfs")) in_tmpfs();
 	if (!strcmp(argv[1], "listing")) listing();

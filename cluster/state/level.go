@@ -62,6 +62,17 @@ func (s *State) CheckHostsHave(level cluster.Level) error {
 	return nil
 }
 
+// MayUse reports whether the cluster uses a level, or could begin to: every host has it, and none is down.
+func (s *State) MayUse(level cluster.Level) bool {
+	if s.Level() >= level {
+		return true
+	}
+	down := func(h *cluster.Host) bool {
+		return h.State.Awake() && s.timeline.Condition(h.Name) == cluster.TypeHostDown
+	}
+	return s.CheckHostsHave(level) == nil && !slices.ContainsFunc(s.hostList(), down)
+}
+
 // checkLevelOf fails with ErrNewer if a host is too old or too new to join.
 func (s *State) checkLevelOf(h *cluster.Host) error {
 	level := h.Level.OrFirst()

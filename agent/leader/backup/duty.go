@@ -160,7 +160,7 @@ const yieldTime, insistTime = time.Hour, 5 * time.Minute
 // yields reports whether an operation must let later ones pass now.
 func yields(s *state.State, op *cluster.Operation, now time.Time) bool {
 	insists := now.Sub(op.Started)%(yieldTime+insistTime) >= yieldTime
-	supported := s.Level() >= state.YieldTurn{}.Since()
+	supported := s.MayUse(state.YieldTurn{}.Since())
 	return supported && !insists && s.Backups().HoldsUpOthers(op)
 }
 

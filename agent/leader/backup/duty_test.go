@@ -132,7 +132,7 @@ func (f *fixture) begin(kind cluster.OperationKind, id int, job cluster.BackupJo
 
 func TestAWaitingPruneLetsLaterBackupsPass(t *testing.T) {
 	f := newFixture(t)
-	f.apply(state.UpdateHost{Name: "host1", Level: 3}, state.RaiseLevel{Level: 3})
+	f.apply(state.UpdateHost{Name: "host1", Level: 3}) // upgraded, but nothing new is in use yet
 	slow := f.begin(cluster.OpBackup, 101, cluster.BackupJob{})
 	prune := f.begin(cluster.OpPrune, 0, cluster.BackupJob{})
 	if yields(f.s, prune, minute(1)) {

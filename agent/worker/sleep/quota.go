@@ -24,12 +24,13 @@ func reserveSpace(ctx context.Context, st *store.Store, c *cluster.Container) er
 	reserve := state.ReserveSleep{ID: c.ID, Host: c.Host, Generation: c.Generation}
 	reserve.Bytes = cluster.Charge(c.Limits.RAM) + cluster.Charge(c.Limits.Swap)
 	_, _, err := s.Apply(reserve) // a refusal needs no entry in the log
-	if err == nil && s.Level() >= reserve.Since() {
+	if err == nil && s.MayUse(reserve.Since()) {
 		ctx, cancel := context.WithTimeout(ctx, reserveTimeout)
 		defer cancel()
 		_, err = st.Commit(ctx, reserve)
 	}
 	switch {
+	case errors.Is(err, cluster.ErrNewer): // an upgrade is not complete, so the local check must suffice
 	case errors.Is(err, cluster.ErrLocked), errors.Is(err, cluster.ErrStale):
 		return errors.Join(worker.ErrBusy, err)
 	case err != nil:

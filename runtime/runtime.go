@@ -285,6 +285,8 @@ type CgroupStats interface {
 	Pressure() *Pressure
 	// Beans returns the usage of each resource and how often the container hit its limit.
 	Beans(id int) ([]Bean, error)
+	// LimitsIO reports whether the container or one of its inner cgroups has an I/O limit.
+	LimitsIO(id int) bool
 }
 
 // Usage is the resource usage of a container.

@@ -182,6 +182,12 @@ func TestDiskRates(t *testing.T) {
 			t.Errorf("3 MiB were written to %s in %v, at 1 MiB a second", file, took)
 		}
 	}
+
+	// A process that always waits for the limit does not block a live migration.
+	k.vz("set", "slow", "--read-rate", "8K")
+	k.inside("slow", "setsid sh -c 'for i in $(seq 999); do dd if=/file of=/dev/null bs=1M iflag=direct; done' "+
+		"</dev/null >/dev/null 2>&1 &")
+	k.migrate("slow")
 	k.vz("destroy", "-y", "-f", "--now", "slow")
 	k.vz("volume", "rm", "-y", "slow")
 }

@@ -12,7 +12,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"math"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -179,12 +178,9 @@ func validate(l runtime.Limits) error {
 // maxPIDs is the kernel's upper bound for the number of processes.
 const maxPIDs = 1 << 22
 
-// clamp lowers limits to the kernel's range. The kernel rejects a pids.max above maxPIDs, and v1 truncates IOPS limits
-// to 32 bits.
+// clamp lowers limits to the kernel's range. The kernel rejects a pids.max above maxPIDs.
 func clamp(l runtime.Limits) runtime.Limits {
 	l.PIDs = min(l.PIDs, maxPIDs)
-	l.ReadIOPS = min(l.ReadIOPS, math.MaxUint32)
-	l.WriteIOPS = min(l.WriteIOPS, math.MaxUint32)
 	return l
 }
 

@@ -304,7 +304,7 @@ func TestDelegate(t *testing.T) {
 // limitsOf reads the limit files by base name.
 func limitsOf(t *testing.T, m *Manager) map[string]string {
 	t.Helper()
-	ss, err := m.settings(m.Path(ct), runtime.Limits{}, hardware{disks: []string{"8:0"}})
+	ss, err := m.settings(m.Path(ct), runtime.Limits{}, hardware{disks: []diskLimit{{device: "8:0"}}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -3,6 +3,7 @@ package cgroup
 import (
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/runtime"
@@ -33,8 +34,19 @@ func TestLoopWithDirectIOIsLimitedOnItsDiskOnly(t *testing.T) {
 	m.disk, m.mounts = "/var/lib", func(int) []string { return []string{dir} }
 	for direct, want := range map[string]int{"off": 2, "on": 1} {
 		sh(`losetup --direct-io=` + direct + ` "$(findmnt -no SOURCE "$2")"`)
-		if on, err := m.hardware(ct, runtime.Limits{WriteRate: 1 << 20}); err != nil || len(on.disks) != want {
+		if on, err := m.hardware(ct, runtime.Limits{WriteRate: lowBytes}); err != nil || len(on.disks) != want {
 			t.Errorf("with direct I/O %s, the limit is on %v: %v", direct, on.disks, err)
 		}
+	}
+
+	// A low limit on the disk would make the readers of a shared template wait for this container.
+	sh(`losetup --direct-io=on "$(findmnt -no SOURCE "$2")"`)
+	check(t, m.Create(ct, runtime.Limits{ReadRate: 8192}, 0))
+	if got := limitFiles(m); !strings.Contains(got, "8192") || !strings.Contains(got, number(sharedFactor*lowBytes)) {
+		t.Errorf("a low limit gives %q", got)
+	}
+	check(t, m.Update(ct, runtime.Limits{ReadRate: lowBytes}))
+	if got := limitFiles(m); strings.Count(got, ":") != 1 || !strings.Contains(got, number(lowBytes)) {
+		t.Errorf("after it was raised, the limits are %q", got)
 	}
 }

@@ -16,10 +16,10 @@ import (
 )
 
 // hardware holds the CPUs, memory nodes and disks that a container's limits apply to on this host. CPUs and nodes are
-// kernel lists, empty for all. Disks are device numbers ("8:0"), empty if I/O has no old or new limit.
+// kernel lists, empty for all. Disks is empty if I/O has no old or new limit.
 type hardware struct {
 	cpus, nodes string
-	disks       []string
+	disks       []diskLimit
 	explicit    bool // the user named CPUs or nodes, so a host without cpusets is an error
 }
 
@@ -38,51 +38,8 @@ func (m *Manager) hardware(id int, l runtime.Limits) (on hardware, err error) {
 			return on, err
 		}
 	}
-	limitsRate := l.ReadRate > 0 || l.WriteRate > 0
-	limitsIOPS := l.ReadIOPS > 0 || l.WriteIOPS > 0
-	if !limitsRate && !limitsIOPS {
-		on.disks = m.limitedDisks(id)
-		return on, nil
-	}
-	disk, err := backingDisk(m.disk)
-	if err != nil {
-		return on, runtime.UnsupportedError("cannot limit I/O on this host: " + err.Error())
-	}
-	on.disks = []string{disk}
-	if m.mounts == nil {
-		return on, nil
-	}
-	// A loop device with direct I/O passes each request to the disk in the container's cgroup. A limit on both devices
-	// would make the request wait twice. Through the page cache, the disk does not always learn who has written.
-	for _, dir := range m.mounts(id) {
-		if loop, err := backingDisk(dir); err == nil && !isDirect(loop) {
-			on.disks = append(on.disks, loop)
-		}
-	}
-	return on, nil
-}
-
-// isDirect reports whether a loop device bypasses the page cache of its file.
-func isDirect(device string) bool {
-	n, _ := readNumber("/sys/dev/block/" + device + "/loop/dio")
-	return n == 1
-}
-
-// limitedDisks returns the disks on which a container currently has an I/O limit.
-func (m *Manager) limitedDisks(id int) (disks []string) {
-	files := []string{filepath.Join(m.tree.root, m.Path(id), "io.max")}
-	if !m.tree.v2 {
-		files, _ = filepath.Glob(filepath.Join(m.tree.root, "blkio", m.Path(id), "blkio.throttle.*_device"))
-	}
-	for _, file := range files {
-		b, _ := os.ReadFile(file) // no file means no limit
-		for line := range strings.Lines(string(b)) {
-			if disk, _, ok := strings.Cut(line, " "); ok && !slices.Contains(disks, disk) {
-				disks = append(disks, disk)
-			}
-		}
-	}
-	return disks
+	on.disks, err = m.diskLimits(id, ratesOf(l))
+	return on, err
 }
 
 // place chooses the CPUs and memory nodes of a container.

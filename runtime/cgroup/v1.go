@@ -120,13 +120,13 @@ func (c v1) io(path string, l runtime.Limits, on hardware) []setting {
 		ss[0].file = at("blkio.weight")
 		ss[0].value = number(max(ioWeight(l), 10))
 	}
-	for _, t := range []struct {
-		of string
-		n  int64
-	}{{"read_bps", l.ReadRate}, {"write_bps", l.WriteRate}, {"read_iops", l.ReadIOPS}, {"write_iops", l.WriteIOPS}} {
-		for _, disk := range on.disks {
+	for _, d := range on.disks {
+		for _, t := range []struct {
+			of string
+			n  int64
+		}{{"read_bps", d.readBytes}, {"write_bps", d.writeBytes}, {"read_iops", d.reads}, {"write_iops", d.writes}} {
 			ss = append(ss, setting{
-				file: at("blkio.throttle." + t.of + "_device"), key: disk, value: number(t.n), none: "0",
+				file: at("blkio.throttle." + t.of + "_device"), key: d.device, value: number(t.n), none: "0",
 				resource: "I/O",
 			})
 		}

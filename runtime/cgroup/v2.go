@@ -85,11 +85,11 @@ func (c v2) settings(path string, l runtime.Limits, on hardware) ([]setting, err
 		weight.file = bfq
 	}
 	ss = append(ss, weight)
-	for _, disk := range on.disks {
+	for _, d := range on.disks {
 		ss = append(ss, setting{
-			file: at("io.max"), key: disk, none: "rbps=max wbps=max riops=max wiops=max", resource: "I/O",
-			value: fmt.Sprintf("rbps=%s wbps=%s riops=%s wiops=%s", orMax(l.ReadRate), orMax(l.WriteRate),
-				orMax(l.ReadIOPS), orMax(l.WriteIOPS)),
+			file: at("io.max"), key: d.device, none: "rbps=max wbps=max riops=max wiops=max", resource: "I/O",
+			value: fmt.Sprintf("rbps=%s wbps=%s riops=%s wiops=%s", orMax(d.readBytes), orMax(d.writeBytes),
+				orMax(d.reads), orMax(d.writes)),
 		})
 	}
 	return ss, nil

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -77,6 +78,7 @@ func (s *scanner) scan(id int, mounts []runtime.DirMount) (runtime.Scan, error) 
 		return s.criu.Scan(r)
 	})
 	scan.Processes = session.WithoutHelpers(scan.Processes)
+	s.excuseThrottled(id, scan.Processes)
 	if err == nil {
 		scan.Network, err = s.network.Immovable(id, init)
 	}
@@ -84,6 +86,18 @@ func (s *scanner) scan(id int, mounts []runtime.DirMount) (runtime.Scan, error) 
 		scan.KernelNeeds, err = s.kernelNeeds(id)
 	}
 	return scan, err
+}
+
+// excuseThrottled clears Stuck in a container with I/O limits. Its processes may always be waiting for those limits,
+// which the freeze lifts. The freeze names a process that waits for something else.
+func (s *scanner) excuseThrottled(id int, processes []runtime.Process) {
+	someWait := slices.ContainsFunc(processes, func(p runtime.Process) bool { return p.Stuck })
+	if !someWait || !s.cgroups.LimitsIO(id) {
+		return
+	}
+	for i := range processes {
+		processes[i].Stuck = false
+	}
 }
 
 func (s *scanner) kernelNeeds(id int) ([]string, error) {

@@ -204,6 +204,19 @@ func OriginOf(merged FirewallRule, denials []RuleOrigin) int {
 	})
 }
 
+// Overriding returns the index of an earlier rule with the opposite action that leaves nothing for rule i, or -1.
+func (f *Firewall) Overriding(i int) int {
+	r := f.Rules[i]
+	at := slices.IndexFunc(f.Rules[:i], func(earlier FirewallRule) bool {
+		common, overlap := r.narrow(earlier)
+		return overlap && common == r
+	})
+	if at < 0 || f.Rules[at].Action == r.Action {
+		return -1
+	}
+	return at
+}
+
 // narrow returns r restricted to the connections that o matches too, and whether there are any.
 func (r FirewallRule) narrow(o FirewallRule) (FirewallRule, bool) {
 	otherProtocol := r.Proto != "" && o.Proto != "" && r.Proto != o.Proto

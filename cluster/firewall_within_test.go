@@ -69,3 +69,18 @@ func TestOriginOfMergedRules(t *testing.T) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
+
+func TestOverriding(t *testing.T) {
+	f := Firewall{Rules: []FirewallRule{
+		{Action: Allow, Proto: "tcp", First: 80, Last: 90},
+		{Action: Deny, Proto: "tcp", First: 80, Last: 80, Peer: "10.0.0.5/32"},
+		{Action: Deny, Proto: "tcp", Peer: "10.0.0.5/32"},
+		{Action: Deny, Out: true, Proto: "tcp", First: 80, Last: 80},
+		{Action: Allow, Proto: "tcp", First: 81, Last: 81},
+	}}
+	for i, want := range []int{-1, 0, -1, -1, -1} {
+		if got := f.Overriding(i); got != want {
+			t.Errorf("rule %d is overridden by %d, want %d", i, got, want)
+		}
+	}
+}

@@ -124,6 +124,10 @@ func addRule(action string) command.Action {
 					view.Count(len(f.Rules), "rule"))
 			}
 			f.Rules = slices.Insert(f.Rules, at, r)
+			if n := f.Overriding(at) + 1; n > 0 {
+				e.Progressf("warning: the new rule has no effect, because rule %d matches first; add it with --at %d",
+					n, n)
+			}
 			return nil
 		})
 	}

@@ -144,7 +144,7 @@ func New(c Config) (e Engine) {
 	}
 	restorer := &restorer{
 		oci: c.OCI, cgroups: c.Cgroups, network: c.Network, criu: c.Checkpoints, rootFS: e.RootFS,
-		resources: resources, machine: machine,
+		resources: resources, machine: machine, guests: c.Guests,
 	}
 	e.Suspender = &Suspender{
 		dir: dir, disks: c.Disks, criu: c.Checkpoints, snapshots: e.Snapshots, rootFS: e.RootFS,
@@ -157,6 +157,7 @@ func New(c Config) (e Engine) {
 	e.Preflight = &Preflight{
 		dir: dir, templates: c.Templates, roots: c.Roots, disks: c.Disks, volumes: c.Volumes, cgroups: c.Cgroups,
 		network: c.Network, criu: c.Checkpoints, scanner: scanner, identities: identities, machine: machine,
+		guests: c.Guests,
 	}
 	e.Sleeper = &Sleeper{
 		dir: dir, oci: c.OCI, cgroups: c.Cgroups, network: c.Network, standIns: c.StandIns, suspender: e.Suspender,

@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // Preflight collects the facts that decide whether a container can migrate between two hosts.
@@ -27,6 +28,7 @@ type Preflight struct {
 	disks      Disks
 	volumes    Volumes
 	cgroups    runtime.CgroupStats
+	guests     stall.Guests // may be nil
 	network    runtime.NetworkTransfer
 	criu       runtime.Checkpointer
 	scanner    *scanner
@@ -38,6 +40,9 @@ type Preflight struct {
 // its device files. For a running container it adds memory, open devices and mounted file systems.
 func (p *Preflight) Requirements(s runtime.Spec, volumes ...string) (n runtime.Requirements, err error) {
 	id := s.ID
+	if p.guests != nil { // opening a disk waits for a sync(2) of the container
+		defer p.guests.LiftIO(id)()
+	}
 	devices, systems := drivers("/proc", modulesDir())
 	uses := func(path, device string) {
 		d := runtime.Device{Path: path, Are: driversOf(devices, device)}

@@ -10,12 +10,14 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // restorer recreates the processes of a container from a checkpoint.
 type restorer struct {
 	oci       runtime.OCI
 	cgroups   runtime.Cgroups
+	guests    stall.Guests // may be nil
 	network   runtime.Network
 	criu      runtime.Checkpointer
 	rootFS    *RootFS
@@ -28,6 +30,9 @@ func (r *restorer) restore(
 ) (_ []runtime.StepTime, err error) {
 	if err := r.machine.checkRestore(images); err != nil { // callers check earlier, but every restore passes here
 		return nil, err
+	}
+	if r.guests != nil { // the restored processes read their files within their own limits
+		defer r.guests.LiftIO(s.ID)()
 	}
 	var plug errgroup.Group
 	kills := r.oomKills(s.ID)

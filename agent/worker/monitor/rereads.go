@@ -3,7 +3,7 @@ package monitor
 import "time"
 
 const (
-	leastRereads = 1 << 20          // bytes per second; less is noise
+	leastRereads = 256 << 10        // bytes per second; a rotating disk may deliver little more in random reads
 	rereadTime   = 15 * time.Second // how long a container must read files again
 	rereadPause  = 30 * time.Second // a longer pause ends that
 	// rememberedSizes is about how many times the size of its memory the kernel remembers of the dropped pages.

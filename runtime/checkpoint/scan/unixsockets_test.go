@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"testing"
 
@@ -18,24 +18,25 @@ import (
 // TestUnsettled sees a connection over a unix socket from the moment it is made until it is accepted.
 func TestUnsettled(t *testing.T) {
 	testenv.NeedRoot(t)
-	done := make(chan struct{})
-	go func() { // the thread ends with it, since it is never unlocked
-		defer close(done)
-		runtime.LockOSThread()
-		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-			t.Error(err)
-			return
-		}
-		connecting(t, unix.Gettid())
-	}()
-	<-done
+	const inside = "VZCLUSTER_TEST_OWN_NETWORK"
+	if os.Getenv(inside) != "" {
+		connecting(t, os.Getpid())
+		return
+	}
+	// In the machine's network namespace, the process would see the unread messages of other programs.
+	child := exec.Command(os.Args[0], "-test.run=^TestUnsettled$")
+	child.Env = append(os.Environ(), inside+"=1")
+	child.SysProcAttr = &unix.SysProcAttr{Cloneflags: unix.CLONE_NEWNET}
+	if out, err := child.CombinedOutput(); err != nil {
+		t.Errorf("%v: %s", err, out)
+	}
 }
 
-func connecting(t *testing.T, thread int) {
+func connecting(t *testing.T, pid int) {
 	c := Scanner{}
 	expect := func(want bool, when string) {
 		t.Helper()
-		if got, err := c.Unsettled(thread, []int{os.Getpid()}); err != nil || got != want {
+		if got, err := c.Unsettled(pid, []int{pid}); err != nil || got != want {
 			t.Errorf("%s: %t, %v", when, got, err)
 		}
 	}

@@ -97,6 +97,7 @@ type Spec struct {
 	// Identity, if not nil, holds the device numbers that the container's memory relies on.
 	Identity *Identity
 	Limits   Limits
+	Storage  string `json:",omitempty"` // the storage pool of the private layer; empty: LocalPool
 	NICs     []NIC
 	Mounts   []DirMount // volumes and host directories
 	Devices  []string   // paths of the allowed host devices, the same inside and outside
@@ -164,6 +165,7 @@ type DirMount struct {
 	// Local volumes have a limit in bytes (0: none) and a cluster-wide unique index that selects the device number.
 	Size        int64
 	DeviceIndex int
+	Storage     string `json:",omitempty"` // the storage pool of a local volume; empty: LocalPool
 }
 
 // IsLocalVolume reports whether the source is a volume that the host stores and that migrates with the container.

@@ -41,6 +41,9 @@ const (
 	Btrfs = "Btrfs"
 )
 
+// LocalPool is the name of the storage pool that keeps disks in the data directory.
+const LocalPool = "local"
+
 // MinDisk is the smallest limit of a disk image, in bytes.
 const MinDisk = 16 << 20
 
@@ -138,6 +141,10 @@ type Storage interface {
 	// Share returns the disk to read for a copy of from to an empty image of this host. If the two can share blocks
 	// without breaking a reservation, that disk fills the copy itself; see Changes.Shared. It owns from.
 	Share(from DiskReader, to RawImage, use CopyUse) DiskReader
+	// Rename gives an image another name, durably. Unlike os.Rename, it keeps the image's ChangeMap valid.
+	Rename(from, to string) error
+	// ChangeMap returns the map of an image, which may be in use. It returns the zero map if nothing is known.
+	ChangeMap(image string) ChangeMap
 	// Remove deletes an image (idempotent).
 	Remove(image string) error
 }

@@ -224,6 +224,17 @@ func (s Images) Write(image string, size int64, limit runtime.Space) (runtime.Ra
 	return runtime.RawImage{File: f, Release: func() error { return loop.Unlock(f) }, Reserved: s.reserves(limit)}, nil
 }
 
+// Rename implements runtime.Storage.
+func (Images) Rename(from, to string) error {
+	if err := os.Rename(from, to); err != nil {
+		return err
+	}
+	return atomicfile.Sync(filepath.Dir(to), filepath.Dir(from))
+}
+
+// ChangeMap implements runtime.Storage.
+func (Images) ChangeMap(string) runtime.ChangeMap { return runtime.ChangeMap{} }
+
 // Remove implements runtime.Storage.
 func (Images) Remove(image string) error {
 	// The space of an image is free only when its device is detached, and the caller may need that space now.

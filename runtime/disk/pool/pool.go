@@ -1,0 +1,67 @@
+// Package pool defines a storage pool: a place that keeps the bytes of disks. A pool knows nothing of file systems,
+// containers or copies. Package storage implements those once, for every kind of pool.
+//
+// The one rule for callers: calls that change the same disk must not overlap.
+package pool
+
+import (
+	"context"
+	"errors"
+	"os"
+)
+
+// Ref names a disk. It stays the same for the life of the disk, whatever its owner and its role are.
+type Ref struct {
+	Pool string // the name of the storage pool
+	ID   string // opaque; unique in the pool
+}
+
+// ErrUnavailable reports a pool that cannot be used now, such as a directory whose disk is not mounted. It says nothing
+// about the disks in the pool, so it never matches fs.ErrNotExist.
+var ErrUnavailable = errors.New("the storage pool is not available")
+
+// Pool keeps disks. Its methods return ErrUnavailable if the pool cannot be used, fs.ErrNotExist for a disk that an
+// available pool does not have, and an error that matches ENOSPC if the pool is full. Sizes are in bytes, and are
+// multiples of 1 MiB.
+type Pool interface {
+	// Create creates a disk that reads as zeros. With reserve, writes to it do not fail for lack of space, if the pool
+	// can promise that. Create returns fs.ErrExist if the ID is in use.
+	Create(ctx context.Context, id string, size int64, reserve bool) error
+	// Clone creates a disk with the contents that another one has at one instant, also while that one is in use. It
+	// returns errors.ErrUnsupported if it would have to copy the blocks.
+	Clone(ctx context.Context, from, to string) error
+	// Open opens the bytes of a disk: a regular file or a block device. With write, it waits a few seconds for a disk
+	// that is mounted, and keeps Attach from succeeding until the disk is released or closed.
+	Open(ctx context.Context, id string, write bool) (*Disk, error)
+	// Attach returns the open block device of a disk, and writes nothing. A disk has at most one device. A minor
+	// number other than zero selects it; the error is runtime.ErrDeviceTaken if that number cannot be had.
+	Attach(ctx context.Context, id string, minor uint32) (*os.File, error)
+	// Device returns the open block device of a disk that is in use, or nil. It must be cheap and run no program.
+	Device(id string) (*os.File, error)
+	// Resize sets the size of a disk, and of its device if it has one. Added bytes read as zeros. Without reserve, the
+	// disk may return the space that it has not written.
+	Resize(ctx context.Context, id string, size int64, reserve bool) error
+	// Remove deletes a disk (idempotent).
+	Remove(ctx context.Context, id string) error
+	// List describes the pool and its disks.
+	List(ctx context.Context) (Listing, error)
+	// Path returns the file or device node that an administrator would use for a disk. It need not exist.
+	Path(id string) string
+}
+
+// Disk is the open bytes of a disk. Use Size instead of Stat, which does not know the size of a block device.
+type Disk struct {
+	*os.File
+	Size    int64
+	Release func() error // allows Attach while the disk stays open; nil unless it is open for writing
+}
+
+// Listing describes a pool.
+type Listing struct {
+	Disks     map[string]int64 // the bytes that each disk takes in the pool, by ID
+	Size      int64            // bytes, in total
+	Available int64            // bytes that disks can still take
+	Reserves  bool             // Create and Resize can reserve space
+	Clones    bool             // Clone is supported
+	Warning   string           // a condition that will make writes fail if it lasts, with the remedy; usually empty
+}

@@ -15,6 +15,8 @@ import (
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/bpffs"
 )
 
 // version is part of the name of the pinned program. Raise it with each change, so that an upgrade replaces it.
@@ -28,8 +30,8 @@ func Attach(parent, pins string) error {
 	if err := unix.Stat(parent, &st); err != nil {
 		return fmt.Errorf("failed to find the cgroup %s: %w", parent, err)
 	}
-	if err := mountPins(pins); err != nil {
-		return fmt.Errorf("failed to mount a BPF file system on %s: %w", pins, err)
+	if err := bpffs.Mount(pins); err != nil {
+		return err
 	}
 	pin := filepath.Join(pins, fmt.Sprintf("sysinfo-%d-%d", version, st.Ino))
 	if _, err := os.Stat(pin); err == nil {
@@ -70,15 +72,4 @@ func attach(spec *ebpf.ProgramSpec, pin string) error {
 	}
 	defer attached.Close()
 	return attached.Pin(pin)
-}
-
-func mountPins(dir string) error {
-	var st unix.Statfs_t
-	if unix.Statfs(dir, &st) == nil && st.Type == unix.BPF_FS_MAGIC {
-		return nil
-	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return err
-	}
-	return unix.Mount("bpf", dir, "bpf", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, "mode=700")
 }

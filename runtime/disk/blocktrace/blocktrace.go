@@ -7,22 +7,17 @@ package blocktrace
 
 import (
 	"errors"
-	"fmt"
-	"os"
-	"strconv"
-	"strings"
 	"sync"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-const sectorSize = 512
+// SectorSize is the unit of the block layer, in bytes.
+const SectorSize = 512
 
 // Tracker records the writes to one block device. Its methods must not be called concurrently.
 type Tracker struct {
-	sysfs   string
+	device  uint64
 	counted int64 // sectors written according to the device's counter, at the previous call of Changes
 	trace   *trace
 	reason  error
@@ -45,7 +40,7 @@ func New(device uint64) (*Tracker, error) {
 	}
 	t.trace.run()
 	// The counter is read again after the trace has started, so that every sector counted from now on has an event.
-	if t.counted, err = t.sectorsWritten(); err != nil {
+	if t.counted, _, err = Counters(device); err != nil {
 		return nil, errors.Join(err, t.Close())
 	}
 	return t, nil
@@ -53,14 +48,11 @@ func New(device uint64) (*Tracker, error) {
 
 // NewCounting returns a Tracker that uses no tracepoint: it tells whether the device was written, but not where.
 func NewCounting(device uint64) (t *Tracker, err error) {
-	t = &Tracker{sysfs: fmt.Sprintf("/sys/dev/block/%d:%d/", unix.Major(device), unix.Minor(device))}
-	t.reason = errors.New("tracing is switched off")
-	if on, err := os.ReadFile(t.sysfs + "queue/iostats"); err != nil || strings.TrimSpace(string(on)) != "1" {
-		if err := os.WriteFile(t.sysfs+"queue/iostats", []byte("1"), 0); err != nil {
-			return nil, fmt.Errorf("failed to switch on the I/O counters of a block device: %w", err)
-		}
+	t = &Tracker{device: device, reason: errors.New("tracing is switched off")}
+	if err := EnableCounters(device); err != nil {
+		return nil, err
 	}
-	t.counted, err = t.sectorsWritten()
+	t.counted, _, err = Counters(device)
 	return t, err
 }
 
@@ -70,11 +62,7 @@ func (t *Tracker) Untraced() error { return t.reason }
 // Changes returns the writes that have completed since the previous call. If the result has All set, it has no extents.
 func (t *Tracker) Changes() (c runtime.Changes, err error) {
 	// The order matters. The kernel emits the event of a write first, then counts it, and ends the request last.
-	inFlight, err := t.field("inflight", 1)
-	if err != nil {
-		return c, err
-	}
-	counted, err := t.sectorsWritten()
+	counted, inFlight, err := Counters(t.device)
 	if err != nil {
 		return c, err
 	}
@@ -103,7 +91,7 @@ func (t *Tracker) drain() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	complete := t.trace.read(func(sector, sectors int64) {
-		t.extents = append(t.extents, runtime.Extent{Start: sector * sectorSize, End: (sector + sectors) * sectorSize})
+		t.extents = append(t.extents, runtime.Extent{Start: sector * SectorSize, End: (sector + sectors) * SectorSize})
 		t.surplus += sectors
 	})
 	t.overflow = t.overflow || !complete
@@ -120,19 +108,4 @@ func (t *Tracker) Close() error {
 		t.trace = nil
 	}
 	return nil
-}
-
-// sectorsWritten reads the seventh field of the file stat (the kernel's Documentation/block/stat.rst).
-func (t *Tracker) sectorsWritten() (int64, error) { return t.field("stat", 6) }
-
-func (t *Tracker) field(file string, index int) (int64, error) {
-	b, err := os.ReadFile(t.sysfs + file)
-	if err != nil {
-		return 0, fmt.Errorf("failed to read the I/O counters of a block device: %w", err)
-	}
-	fields := strings.Fields(string(b))
-	if len(fields) <= index {
-		return 0, fmt.Errorf("%s has only %d fields", t.sysfs+file, len(fields))
-	}
-	return strconv.ParseInt(fields[index], 10, 64)
 }

@@ -21,12 +21,21 @@ const (
 	rawOffset = 8 + 4     // a sample starts with its header and the length of the tracepoint's data
 )
 
-// tracepoint holds the id of block_rq_complete and the offsets of its fields, which depend on the kernel.
-type tracepoint struct{ id, sector, sectors int }
+// Tracepoint holds the ID of a tracepoint of the block layer and the offsets of its fields, which depend on the kernel.
+type Tracepoint struct {
+	ID        int
+	Device    int // 4 bytes; see KernelNumber
+	Sector    int // 8 bytes
+	Sectors   int // 4 bytes
+	Operation int // the string rwbs
+}
+
+// KernelNumber returns a device number as the kernel stores it, with 20 bits for the minor number.
+func KernelNumber(device uint64) uint32 { return unix.Major(device)<<20 | unix.Minor(device) }
 
 // Supported returns why this kernel cannot report where a block device is written, or nil if it can.
 func Supported() error {
-	tp, err := readTracepoint()
+	tp, err := FindTracepoint("block_rq_complete")
 	if err != nil {
 		return err
 	}
@@ -37,11 +46,12 @@ func Supported() error {
 	return err
 }
 
-// readTracepoint uses a private mount of tracefs, because hosts need not have one.
-func readTracepoint() (tp tracepoint, err error) {
+// FindTracepoint describes a tracepoint of the block layer. It uses a private mount of tracefs, because hosts need not
+// have one.
+func FindTracepoint(name string) (tp Tracepoint, err error) {
 	defer func() {
 		if err != nil {
-			err = fmt.Errorf("failed to find the tracepoint block_rq_complete: %w", err)
+			err = fmt.Errorf("failed to find the tracepoint %s: %w", name, err)
 		}
 	}()
 	context, err := unix.Fsopen("tracefs", unix.FSOPEN_CLOEXEC)
@@ -57,7 +67,7 @@ func readTracepoint() (tp tracepoint, err error) {
 		return tp, err
 	}
 	defer unix.Close(mount)
-	fd, err := unix.Openat(mount, "events/block/block_rq_complete/format", unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	fd, err := unix.Openat(mount, "events/block/"+name+"/format", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return tp, err
 	}
@@ -68,8 +78,9 @@ func readTracepoint() (tp tracepoint, err error) {
 		return tp, err
 	}
 	for pattern, to := range map[string]*int{
-		`ID: (\d+)`: &tp.id, ` sector;\s+offset:(\d+);\s+size:8;`: &tp.sector,
-		` nr_sector;\s+offset:(\d+);\s+size:4;`: &tp.sectors,
+		`ID: (\d+)`: &tp.ID, ` sector;\s+offset:(\d+);\s+size:8;`: &tp.Sector,
+		` nr_sector;\s+offset:(\d+);\s+size:4;`: &tp.Sectors, ` dev;\s+offset:(\d+);\s+size:4;`: &tp.Device,
+		` rwbs\[\w+\];\s+offset:(\d+);`: &tp.Operation,
 	} {
 		match := regexp.MustCompile(pattern).FindSubmatch(format)
 		if match == nil {
@@ -81,15 +92,13 @@ func readTracepoint() (tp tracepoint, err error) {
 }
 
 // filter selects the requests that change the device. It leaves out reads, and discards, whose blocks are unused.
-// Inside the kernel a device number has 20 bits for the minor number.
 func filter(device uint64) string {
-	return fmt.Sprintf(`dev == %d && nr_sector > 0 && !(rwbs ~ "R*") && !(rwbs ~ "D*")`,
-		unix.Major(device)<<20|unix.Minor(device))
+	return fmt.Sprintf(`dev == %d && nr_sector > 0 && !(rwbs ~ "R*") && !(rwbs ~ "D*")`, KernelNumber(device))
 }
 
 // trace is the tracepoint of one device, opened on every CPU.
 type trace struct {
-	tracepoint
+	Tracepoint
 	rings   []*ring
 	drain   func()
 	quit    int // eventfd
@@ -97,7 +106,7 @@ type trace struct {
 }
 
 func startTrace(device uint64, drain func()) (*trace, error) {
-	tp, err := readTracepoint()
+	tp, err := FindTracepoint("block_rq_complete")
 	if err != nil {
 		return nil, err
 	}
@@ -105,7 +114,7 @@ func startTrace(device uint64, drain func()) (*trace, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := &trace{tracepoint: tp, drain: drain, stopped: make(chan struct{})}
+	t := &trace{Tracepoint: tp, drain: drain, stopped: make(chan struct{})}
 	if t.quit, err = unix.Eventfd(0, unix.EFD_CLOEXEC); err != nil {
 		return nil, err
 	}
@@ -171,7 +180,7 @@ func (t *trace) read(visit func(sector, sectors int64)) (complete bool) {
 	complete = true
 	for _, r := range t.rings {
 		complete = r.read(func(raw []byte) {
-			visit(int64(binary.NativeEndian.Uint64(raw[t.sector:])), int64(binary.NativeEndian.Uint32(raw[t.sectors:])))
+			visit(int64(binary.NativeEndian.Uint64(raw[t.Sector:])), int64(binary.NativeEndian.Uint32(raw[t.Sectors:])))
 		}) && complete
 	}
 	return complete
@@ -183,9 +192,9 @@ type ring struct {
 	memory []byte
 }
 
-func openRing(tp tracepoint, cpu int, filter string) (*ring, error) {
+func openRing(tp Tracepoint, cpu int, filter string) (*ring, error) {
 	attr := unix.PerfEventAttr{
-		Type: unix.PERF_TYPE_TRACEPOINT, Config: uint64(tp.id), Sample: 1, Sample_type: unix.PERF_SAMPLE_RAW,
+		Type: unix.PERF_TYPE_TRACEPOINT, Config: uint64(tp.ID), Sample: 1, Sample_type: unix.PERF_SAMPLE_RAW,
 		Bits: unix.PerfBitDisabled | unix.PerfBitWatermark, Wakeup: ringSize / 4,
 	}
 	attr.Size = uint32(unsafe.Sizeof(attr))

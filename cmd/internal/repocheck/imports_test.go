@@ -107,7 +107,7 @@ func rules() []rule {
 	system := []string{"runtime", "runtime/sys/..."}
 	libraries := slices.Clip(append(system, "runtime/files/fstree", "runtime/files/rootdir", "runtime/files/tarfile",
 		"runtime/disk/anondev", "runtime/disk/blockcopy", "runtime/disk/blocktrace", "runtime/disk/loop",
-		"runtime/rootfs/guest", "runtime/rootfs/idmap", "runtime/rootfs/nested"))
+		"runtime/disk/pool", "runtime/rootfs/guest", "runtime/rootfs/idmap", "runtime/rootfs/nested"))
 	networkLibraries := []string{
 		"runtime/network/host/naming", "runtime/network/packet", "runtime/network/kernel/conntrack",
 		"runtime/network/kernel/flows",
@@ -204,6 +204,8 @@ func rules() []rule {
 				"runtime/rootfs/nested", "runtime/rootfs/guest"),
 			"the engine knows adapters only through interfaces",
 		},
+		{"runtime/disk/pool/pooltest", append(libraries, "runtime/testenv"), "it tests every kind of storage pool"},
+		{"runtime/disk/storage", append(libraries, "runtime/disk/pool/directory"), "the local pool is a directory"},
 		{"runtime/...", libraries, adapter},
 		{
 			"scheduler/simulate",

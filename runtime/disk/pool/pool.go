@@ -7,7 +7,10 @@ package pool
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // Ref names a disk. It stays the same for the life of the disk, whatever its owner and its role are.
@@ -20,9 +23,19 @@ type Ref struct {
 // about the disks in the pool, so it never matches fs.ErrNotExist.
 var ErrUnavailable = errors.New("the storage pool is not available")
 
+// Unavailable returns an ErrUnavailable for the pool with this name. The reason ends with the remedy.
+func Unavailable(name, reason string) error {
+	return unavailable{runtime.UnsupportedError(fmt.Sprintf("the storage pool %s is not available: %s", name, reason))}
+}
+
+// unavailable is both a message for the user and ErrUnavailable.
+type unavailable struct{ runtime.UnsupportedError }
+
+func (e unavailable) Unwrap() []error { return []error{e.UnsupportedError, ErrUnavailable} }
+
 // Pool keeps disks. Its methods return ErrUnavailable if the pool cannot be used, fs.ErrNotExist for a disk that an
 // available pool does not have, and an error that matches ENOSPC if the pool is full. Sizes are in bytes, and are
-// multiples of 1 MiB.
+// multiples of 1 MiB. An ID has at most 32 lowercase letters and digits.
 type Pool interface {
 	// Create creates a disk that reads as zeros. With reserve, writes to it do not fail for lack of space, if the pool
 	// can promise that. Create returns fs.ErrExist if the ID is in use.
@@ -39,21 +52,27 @@ type Pool interface {
 	// Device returns the open block device of a disk that is in use, or nil. It must be cheap and run no program.
 	Device(id string) (*os.File, error)
 	// Resize sets the size of a disk, and of its device if it has one. Added bytes read as zeros. Without reserve, the
-	// disk may return the space that it has not written.
+	// disk may return the space that it has not written. The disk may be open for writing, and may grow while it is
+	// mounted.
 	Resize(ctx context.Context, id string, size int64, reserve bool) error
 	// Remove deletes a disk (idempotent).
 	Remove(ctx context.Context, id string) error
 	// List describes the pool and its disks.
 	List(ctx context.Context) (Listing, error)
-	// Path returns the file or device node that an administrator would use for a disk. It need not exist.
+	// Path returns the file or device node that an administrator would use for a disk. It need not exist. It is
+	// the ID between a fixed prefix and suffix, which no other pool of the host has.
 	Path(id string) string
 }
 
 // Disk is the open bytes of a disk. Use Size instead of Stat, which does not know the size of a block device.
 type Disk struct {
 	*os.File
-	Size    int64
-	Release func() error // allows Attach while the disk stays open; nil unless it is open for writing
+	Size     int64
+	Reserved bool         // it has all of its space, so its file system must not discard blocks
+	Release  func() error // allows Attach while the disk stays open; nil unless it is open for writing
+	// Data returns the parts of a block device outside of which it reads as zeros now. If it is nil, a copy of a
+	// block device may have to read all of it. A regular file tells by SEEK_DATA.
+	Data func() (runtime.Extents, error)
 }
 
 // Listing describes a pool.

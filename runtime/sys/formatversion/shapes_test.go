@@ -57,6 +57,8 @@ var storedTypes = map[string]string{
 	"runtime/checkpoint/keep/files/deleted_restore.go":   "undoRecord",
 	"runtime/checkpoint/keep/descriptors/descriptors.go": "fdState",
 	"runtime/checkpoint/keep/cgroups/cgroups.go":         "subCgroup",
+	"runtime/disk/pool/directory/marker.go":              "pool.Definition",
+	"runtime/disk/pool/set.go":                           "Definition",
 	"runtime/disk/standby/copy.go":                       "state",
 	"runtime/disk/standby/journal.go":                    "DiskInfo",
 	"runtime/engine/identity.go":                         "runtime.Identity",

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -70,16 +71,29 @@ func (a *Agent) updateHostRecord(ctx context.Context) error {
 			a.log.Error("failed to update this host's record", "error", err)
 		}
 	}
+	// A third one: it needs feature level 3.
+	transfers := state.UpdateHost{Name: a.cfg.Name, TransferAddress: &a.cfg.TransferAddress}
+	var due []state.UpdateHost
 	differs := func(s *state.State) bool {
+		due = nil
 		h := s.Host(moved.Name)
 		if h == nil {
 			return false
 		}
-		return h.Address != moved.Address || h.Gossip != moved.Gossip
+		if h.Address != moved.Address || h.Gossip != moved.Gossip {
+			due = append(due, moved)
+		}
+		if h.TransferAddress != a.cfg.TransferAddress {
+			due = append(due, transfers)
+		}
+		return len(due) > 0
 	}
 	for n.store.WaitFor(ctx, differs) == nil {
-		if _, err := n.store.Commit(ctx, moved); err != nil && ctx.Err() == nil {
-			a.log.Error("failed to record this host's new address", "address", moved.Address, "error", err)
+		for _, update := range due {
+			if _, err := n.store.Commit(ctx, update); err != nil && ctx.Err() == nil {
+				a.log.Error("failed to record this host's new address", "address",
+					cmp.Or(update.Address, a.cfg.TransferAddress), "error", err)
+			}
 		}
 		if wait.Sleep(ctx, a.deps.Timing.DeadHost) != nil {
 			return nil

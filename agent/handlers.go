@@ -66,6 +66,7 @@ func (a *Agent) findings(ctx context.Context) []api.Finding {
 	}
 	if n != nil && !n.witness {
 		findings = append(findings, cachedLayersFinding(n.migrator.Runner.CachedLayers()))
+		findings = append(findings, a.transferFindings(ctx, n)...)
 		if fault := n.repairs.Fault(); fault.Exists() {
 			findings = append(findings, api.Finding{
 				Name: "network fault", Found: fault.Reason, Impact: "containers on this host may be unreachable",

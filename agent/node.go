@@ -130,6 +130,13 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 	n := &node{witness: IsWitness(a.cfg), peers: host.Peers}
 	n.listener = peer.NewListener(ln, n.peers, a.log)
 	n.listener.Epoch = n.peers.Epoch
+	if second, err := peer.ListenTransfers(a.ctx, a.cfg.TransferAddress, ln.Addr()); err != nil {
+		// The other hosts fall back and report it, which is better than a host without an agent.
+		a.log.Error("failed to open the transfer port; check transfer_address in the configuration", "error", err)
+	} else if second != nil {
+		opened = append(opened, second)
+		n.listener.Add(second)
+	}
 	conf := a.deps.Raft
 	conf.Level = a.deps.Level
 	n.peers.Level = a.deps.Level
@@ -156,6 +163,7 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 		Store: n.store, Peers: n.peers, Timing: a.deps.Timing, Log: a.log,
 	}
 	n.events = timeline.NewRecorder(a.cfg.Name, n.store, a.eventSpoolPath(), a.log)
+	a.wireTransfers(n)
 	wire := a.wireWorker
 	if n.witness {
 		wire = a.wireWitness
@@ -232,6 +240,7 @@ func (a *Agent) runNode(n *node, key string) {
 	if n.witness {
 		return
 	}
+	a.spawn("transfer addresses", n.peers.Transfers.Run)
 	if a.deps.CoverDevices != nil {
 		a.spawn("device numbers", func(ctx context.Context) error {
 			return reconcile.KeepDeviceNumbers(ctx, n.store, a.deps.CoverDevices, a.log)

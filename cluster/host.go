@@ -57,7 +57,13 @@ type Host struct {
 	Restarting bool `json:"restarting,omitempty"` // its agent is about to restart, so no operation begins on it
 
 	NetworkFault NetworkFault `json:"network_fault,omitzero"` // as its agent last reported it
+
+	// IP:port that migrations, syncs and template transfers try before Address; may be empty
+	TransferAddress string `json:"transfer_address,omitempty" since:"3"`
 }
+
+// Endpoints returns each host:port at which the agent is reached. Some may be empty.
+func (h *Host) Endpoints() []string { return []string{h.Address, h.Gossip, h.TransferAddress} }
 
 // MaxWatts limits the power draw of a host; higher values are probably typos.
 const MaxWatts = 100_000

@@ -30,6 +30,9 @@ type Host struct {
 	// KernelLacks names the features of newer kernels that the host does not have, separated by commas.
 	KernelLacks cluster.KernelFeatures `json:"kernel_lacks,omitempty"`
 
+	// TransferAddress is the IP:port that migrations, syncs and template transfers try before address.
+	TransferAddress string `json:"transfer_address,omitempty"`
+
 	CPUClass string `json:"cpu_class,omitempty"` // live migration needs the same class on both hosts
 	Boot     string `json:"boot,omitempty"`      // changes when the host boots
 	Orphans  int    `json:"orphans,omitempty"`   // number last reported
@@ -105,6 +108,7 @@ func NewHost(h *cluster.Host) Host {
 		Since: h.Since, Detail: h.Detail, Key: h.Key, Joined: h.Joined, Version: h.Version, Boot: h.Boot,
 		Orphans: h.Orphans, Witness: h.Witness, Watts: h.Watts, CPUClass: h.CPUClass, WireGuard: h.WireGuard,
 		Level: h.Level.OrFirst(), Restarting: h.Restarting, NetworkFault: h.NetworkFault,
+		TransferAddress: h.TransferAddress,
 	}
 }
 

@@ -47,6 +47,8 @@ type Config struct {
 	Network      Network           `yaml:"network" doc:"bridge and addresses of containers"`
 	Runtime      Runtime           `yaml:"runtime" doc:"programs and cgroup used to run containers"`
 	Log          Log               `yaml:"log" doc:"the agent's log, written to stderr"`
+
+	TransferAddress string `yaml:"transfer_address" doc:"second IP:port of this host for migrations, syncs and templates, as on a storage network; empty: advertise"`
 }
 
 // Gossip holds the addresses of the gossip protocol.
@@ -214,6 +216,26 @@ func CheckAddress(key, addr string) error {
 	return nil
 }
 
+func (c Config) checkTransferAddress() error {
+	if c.TransferAddress == "" {
+		return nil
+	}
+	parsed, err := netip.ParseAddrPort(c.TransferAddress)
+	if err != nil || parsed.Port() == 0 {
+		return fmt.Errorf("transfer_address: %q is not IP:port, such as 10.10.0.1:7443", c.TransferAddress)
+	}
+	if !parsed.Addr().IsGlobalUnicast() && !parsed.Addr().IsLoopback() {
+		return fmt.Errorf("transfer_address: other hosts cannot reach %s; use an address of this host", parsed.Addr())
+	}
+	if c.TransferAddress == c.Advertise {
+		return errors.New("transfer_address: it is the same as advertise; use a second address, or leave it empty")
+	}
+	if c.Gossip.Bind == c.TransferAddress || c.Gossip.Bind == fmt.Sprint(":", parsed.Port()) {
+		return fmt.Errorf("transfer_address: gossip uses port %d; use that of listen", parsed.Port())
+	}
+	return nil
+}
+
 // CheckPool validates the pool, gateway, near networks and name servers of n.
 func CheckPool(n Network) error {
 	pool, err := netip.ParsePrefix(n.Pool)
@@ -293,6 +315,9 @@ func (c Config) Validate() error {
 		if err := CheckAddress(key, addr); err != nil {
 			return err
 		}
+	}
+	if err := c.checkTransferAddress(); err != nil {
+		return err
 	}
 	if c.DashboardURL != "" && !isHTTPSOrigin(c.DashboardURL) {
 		return fmt.Errorf("dashboard_url: %q is not https://HOST or https://HOST:PORT; leave out any path, even /",

@@ -20,28 +20,38 @@ type socket struct {
 	in      *bufio.Reader // may be nil
 	collect atomic.Bool   // more records follow at once
 	out     []byte        // guarded by the lock that TLS holds for each write
+
+	timedOut func() // called when the network has failed; may be nil
 }
 
 // NetConn returns the underlying connection.
 func (s *socket) NetConn() net.Conn { return s.Conn }
 
+// observe passes on the result of a read or a write.
+func (s *socket) observe(n int, err error) (int, error) {
+	if err != nil && s.timedOut != nil && isTimeout(err) {
+		s.timedOut()
+	}
+	return n, err
+}
+
 func (s *socket) Read(p []byte) (int, error) {
 	if s.in != nil {
-		return s.in.Read(p)
+		return s.observe(s.in.Read(p))
 	}
-	return s.Conn.Read(p)
+	return s.observe(s.Conn.Read(p))
 }
 
 func (s *socket) Write(record []byte) (int, error) {
 	collect := s.collect.Load()
 	if !collect && len(s.out) == 0 {
-		return s.Conn.Write(record)
+		return s.observe(s.Conn.Write(record))
 	}
 	s.out = append(s.out, record...)
 	if collect && len(s.out) < batchSize {
 		return len(record), nil
 	}
-	_, err := s.Conn.Write(s.out)
+	_, err := s.observe(s.Conn.Write(s.out))
 	s.out = s.out[:0]
 	if err != nil {
 		return 0, err

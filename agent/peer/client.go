@@ -65,6 +65,10 @@ type Client struct {
 	Credentials *trust.Credentials
 	// Links holds the connections of this client, and of the Listener that shares it.
 	Links *Links
+	// Transfers dials the connections that carry disks, memory and templates.
+	Transfers *Transfers
+
+	transferTransport *http.Transport
 
 	log    *slog.Logger
 	faults atomic.Pointer[map[string]Fault]
@@ -87,6 +91,15 @@ func NewClient(creds *trust.Credentials, log *slog.Logger) *Client {
 				return p.dial(ctx, host, p.Address(host), ProtoHTTP, &p.leaseHandshakes, deadPeerTimeout)
 			}
 			return p.Dial(ctx, host, p.Address(host), ProtoHTTP)
+		},
+	}
+	p.Transfers = &Transfers{client: p, failed: map[string]failure{}}
+	p.transferTransport = &http.Transport{
+		DisableKeepAlives:  true, // each transfer chooses its address
+		DisableCompression: true,
+		DialTLSContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
+			host, _, _ := net.SplitHostPort(addr)
+			return p.Transfers.Dial(ctx, host, ProtoHTTP)
 		},
 	}
 	return p
@@ -156,6 +169,19 @@ func (p *Client) Call(ctx context.Context, host string, route api.Route, in, out
 func (p *Client) Do(
 	ctx context.Context, host string, route api.Route, header http.Header, body io.Reader,
 ) (*http.Response, error) {
+	return do(ctx, p.Transport, host, route, header, body)
+}
+
+// Transfer is like Do, on a new connection from Transfers.
+func (p *Client) Transfer(
+	ctx context.Context, host string, route api.Route, header http.Header,
+) (*http.Response, error) {
+	return do(ctx, p.transferTransport, host, route, header, nil)
+}
+
+func do(
+	ctx context.Context, transport *http.Transport, host string, route api.Route, header http.Header, body io.Reader,
+) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, route.Method(), "https://"+host+route.Path(), body)
 	if err != nil {
 		return nil, err
@@ -165,7 +191,7 @@ func (p *Client) Do(
 	case api.RoutePeerLeaseGrant, api.RoutePeerLeaseRead, api.RoutePeerFenced, api.RoutePeerFloatingGrant:
 		req.URL.Host = net.JoinHostPort(host, leasePool)
 	}
-	res, err := p.Transport.RoundTrip(req)
+	res, err := transport.RoundTrip(req)
 	if errors.Is(err, ErrDial) {
 		return nil, err // it names the host
 	}

@@ -52,10 +52,12 @@ func watchConn(conn net.Conn, timeout time.Duration) error {
 	return nil
 }
 
-// unacknowledged reports whether retransmitted data has had no ACK for the given time. A live peer with a zero window
-// gets only window probes, so it does not match.
+// unacknowledged reports whether retransmitted data or several window probes have had no ACK for the given time. A live
+// peer with a zero window answers its probes, so it does not match.
 func unacknowledged(i *unix.TCPInfo, timeout time.Duration) bool {
-	return i.Unacked > 0 && i.Retransmits > 0 && time.Duration(i.Last_ack_recv)*time.Millisecond >= timeout
+	retransmits := i.Unacked > 0 && i.Retransmits > 0
+	unanswered := retransmits || i.Probes > 2
+	return unanswered && time.Duration(i.Last_ack_recv)*time.Millisecond >= timeout
 }
 
 // SetUserTimeout sets TCP_USER_TIMEOUT, so that the kernel closes a migration stream that stalls for any reason.

@@ -67,8 +67,25 @@ func TestLostPeerIsNoticed(t *testing.T) {
 	}
 }
 
+// A peer that is lost while its window is closed gets neither retransmissions nor keep-alives.
+func TestLostPeerWithFullBuffersIsNoticed(t *testing.T) {
+	t.Parallel()
+	testenv.NeedRoot(t)
+	a, b := pair(t)
+	must(t, a.SetWriteDeadline(time.Now().Add(300*time.Millisecond)))
+	_, _ = a.Write(make([]byte, 32<<20)) // until the buffers are full
+	cutOff(t, b)
+	must(t, watchConn(a, testPeerTimeout))
+	stop := time.AfterFunc(30*time.Second, func() { a.Close() })
+	defer stop.Stop()
+	if _, err := a.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("it ended with %v", err)
+	}
+}
+
 // A peer that stops reading, such as a paused exec session, is not considered lost.
 func TestSlowPeerIsKept(t *testing.T) {
+	t.Parallel()
 	a, b := pair(t)
 	must(t, watchConn(a, testPeerTimeout))
 	const size = 32 << 20 // more than the kernel buffers

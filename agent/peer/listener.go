@@ -11,6 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/vzcluster/vzcluster/cluster/connlimit"
 	"github.com/vzcluster/vzcluster/cluster/trust"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
@@ -36,26 +38,37 @@ type Listener struct {
 	// Epoch is the ID of this host's cluster epoch. It must be set before Run.
 	Epoch string
 
-	ln    net.Listener
+	ports []net.Listener
 	conf  *tls.Config
 	links *Links
 	log   *slog.Logger
 	out   map[string]*chanListener
 }
 
-// Run accepts connections until ctx is done. It then closes the port and all connections not yet accepted.
+// Run accepts connections until ctx is done. It then closes the ports and all connections not yet accepted.
 func (s *Listener) Run(ctx context.Context) error {
-	stop := context.AfterFunc(ctx, func() { s.ln.Close() })
-	defer stop()
 	defer func() {
-		s.ln.Close() // the function above may not have run yet
 		for _, l := range s.out {
 			l.Close()
 		}
 	}()
 	pool := connlimit.New(strangerLimits())
+	ports, ctx := errgroup.WithContext(ctx)
+	for _, ln := range s.ports {
+		ports.Go(func() error { return s.accept(ctx, ln, pool) })
+	}
+	return ports.Wait()
+}
+
+// Add serves a further port. It must be called before Run.
+func (s *Listener) Add(ln net.Listener) { s.ports = append(s.ports, ln) }
+
+func (s *Listener) accept(ctx context.Context, ln net.Listener, pool *connlimit.Pool) error {
+	stop := context.AfterFunc(ctx, func() { ln.Close() })
+	defer stop()
+	defer ln.Close() // the function above may not have run yet
 	for {
-		conn, err := s.ln.Accept()
+		conn, err := ln.Accept()
 		if ctx.Err() != nil {
 			if err == nil {
 				conn.Close()
@@ -106,7 +119,8 @@ func (s *Listener) dispatch(ctx context.Context, raw net.Conn) {
 // NewListener returns a Listener that serves TLS on ln with the credentials of peers.
 func NewListener(ln net.Listener, peers *Client, log *slog.Logger) *Listener {
 	conf := peers.Credentials.ServerTLS(ProtoHTTP, ProtoRaft, ProtoEpoch, ProtoMigrate)
-	s := &Listener{ln: ln, conf: conf, links: peers.Links, log: log, out: map[string]*chanListener{}}
+	s := &Listener{conf: conf, links: peers.Links, log: log, out: map[string]*chanListener{}}
+	s.Add(ln)
 	for _, p := range conf.NextProtos {
 		s.out[p] = newChanListener(ln.Addr())
 	}

@@ -129,9 +129,11 @@ func pools(s *state.State) (all []runtime.AddressRange) {
 func hostAddresses(s *state.State) (all []netip.Addr) {
 	ipv6 := hasIPv6NAT(s)
 	for _, h := range s.Hosts() {
-		address, _, _ := net.SplitHostPort(h.Address)
-		gossip, _, _ := net.SplitHostPort(h.Gossip)
-		all = append(all, parseAddrs(append([]string{address, gossip}, h.Addresses...))...)
+		for _, endpoint := range h.Endpoints() {
+			address, _, _ := net.SplitHostPort(endpoint)
+			all = append(all, parseAddrs([]string{address})...)
+		}
+		all = append(all, parseAddrs(h.Addresses)...)
 		if ipv6 {
 			all = append(all, substituteAddress(h.Name))
 		}
@@ -172,11 +174,13 @@ func clusterPorts(s *state.State, cfg config.Config, api bool) []runtime.Port {
 			all = append(all, p)
 		}
 	}
-	for _, h := range append(s.Hosts(), &cluster.Host{Address: cfg.Listen, Gossip: cfg.Gossip.Bind}) {
+	own := &cluster.Host{Address: cfg.Listen, Gossip: cfg.Gossip.Bind, TransferAddress: cfg.TransferAddress}
+	for _, h := range append(s.Hosts(), own) {
 		add(unix.IPPROTO_TCP, h.Gossip)
 		add(unix.IPPROTO_UDP, h.Gossip)
 		if api {
 			add(unix.IPPROTO_TCP, h.Address)
+			add(unix.IPPROTO_TCP, h.TransferAddress)
 		}
 	}
 	return all

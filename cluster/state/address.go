@@ -97,7 +97,7 @@ func (s *State) addressOwner(a netip.Addr) string {
 func addressesOf(hosts map[string]*cluster.Host) map[netip.Addr]string {
 	m := map[netip.Addr]string{}
 	for _, h := range hosts {
-		for _, text := range []string{h.Address, h.Gossip} {
+		for _, text := range h.Endpoints() {
 			if ap, err := netip.ParseAddrPort(text); err == nil {
 				m[ap.Addr().Unmap()] = fmt.Sprintf("host %q", h.Name)
 			}
@@ -108,7 +108,7 @@ func addressesOf(hosts map[string]*cluster.Host) map[netip.Addr]string {
 
 // checkHostAddress refuses an address that a container has.
 func (s *State) checkHostAddress(h *cluster.Host) error {
-	for _, text := range []string{h.Address, h.Gossip} {
+	for _, text := range h.Endpoints() {
 		ap, err := netip.ParseAddrPort(text)
 		if err != nil {
 			continue

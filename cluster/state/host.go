@@ -205,6 +205,8 @@ type UpdateHost struct {
 	MACs      []string          `json:"macs,omitempty"`      // as in Host; only with Addresses
 	CPUClass  string            `json:"cpu_class,omitempty"`
 	WireGuard cluster.WireGuard `json:"wireguard,omitzero"`
+
+	TransferAddress *string `json:"transfer_address,omitempty" since:"3"` // "" removes it
 }
 
 func (c UpdateHost) apply(s *State) (any, error) {
@@ -221,6 +223,9 @@ func (c UpdateHost) apply(s *State) (any, error) {
 	setNonZero(&h.Boot, c.Boot)
 	setNonZero(&h.CPUClass, c.CPUClass)
 	setNonZero(&h.WireGuard, c.WireGuard)
+	if c.TransferAddress != nil {
+		h.TransferAddress = *c.TransferAddress
+	}
 	if c.Orphans != nil {
 		h.Orphans = *c.Orphans
 	}
@@ -250,7 +255,7 @@ func (c UpdateHost) apply(s *State) (any, error) {
 
 // sameNetworking reports whether two records of a host agree on how it is reached.
 func sameNetworking(a, b *cluster.Host) bool {
-	sameEndpoints := a.Address == b.Address && a.Gossip == b.Gossip && a.WireGuard == b.WireGuard
+	sameEndpoints := slices.Equal(a.Endpoints(), b.Endpoints()) && a.WireGuard == b.WireGuard
 	return sameEndpoints && slices.Equal(a.Addresses, b.Addresses) && slices.Equal(a.MACs, b.MACs)
 }
 

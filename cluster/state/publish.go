@@ -29,7 +29,7 @@ func (s *State) checkPort(ct *cluster.Container, p cluster.PublishedPort) error 
 		}
 	}
 	for _, h := range s.hosts {
-		for _, text := range []string{h.Address, h.Gossip} {
+		for _, text := range h.Endpoints() {
 			// The host may be a name.
 			if port, err := strconv.ParseUint(text[strings.LastIndex(text, ":")+1:], 10, 16); err == nil {
 				own[uint16(port)] = "the cluster"

@@ -159,7 +159,7 @@ func (s *State) hostsChanged() {
 
 func (s *State) putHost(h *cluster.Host) {
 	if old := s.hosts[h.Name]; old != nil {
-		if old.Address != h.Address || old.Gossip != h.Gossip {
+		if !slices.Equal(old.Endpoints(), h.Endpoints()) {
 			s.containers.free.forgetAddresses()
 		}
 	}

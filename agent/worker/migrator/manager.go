@@ -155,7 +155,7 @@ func (b pageFetcher) Begin(
 }
 
 func (mv *manager) dial(ctx context.Context, host string) (io.ReadWriteCloser, error) {
-	conn, err := mv.host.Peers.Dial(ctx, host, mv.host.Store.AddressOf(host), peer.ProtoMigrate)
+	conn, err := mv.host.Peers.Transfers.Dial(ctx, host, peer.ProtoMigrate)
 	if err != nil {
 		return nil, err
 	}

@@ -97,7 +97,7 @@ func (l *link) run() {
 			retry.Reset()
 		}
 		switch {
-		case l.ctx.Err() != nil:
+		case l.ctx.Err() != nil, errors.Is(err, errRedial):
 		case err == nil:
 			_ = l.wakeSender.Sleep(l.ctx, min(l.interval(), probeInterval))
 		case errors.Is(err, errBusy):
@@ -119,6 +119,9 @@ func (l *link) run() {
 
 // errBusy means that syncs have given way to something else.
 var errBusy = errors.New("syncs wait until the container has started or its operation has ended")
+
+// errRedial ends a session between two syncs, so that the next one uses the transfer address.
+var errRedial = errors.New("the transfer address of the standby's host is available")
 
 // ownFault marks an error that another standby would not cure.
 type ownFault struct{ error }

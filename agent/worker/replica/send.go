@@ -24,6 +24,7 @@ type outgoing struct {
 	stream
 	disks   []runtime.DiskReader
 	replies chan time.Time // when each arrived
+	first   bool           // the connection goes to the first address of the standby's host
 }
 
 // session sends syncs until one is final or something fails. The images had the given fingerprint at the given time.
@@ -37,7 +38,7 @@ func (l *link) session(c *cluster.Container, at time.Time, fingerprint string) (
 		end(nil)
 	}()
 	header := http.Header{"Connection": {"Upgrade"}, "Upgrade": {upgradeProtocol}}
-	res, err := l.Peers.Do(ctx, l.standby, api.RoutePeerStandby.With(l.id), header, nil)
+	res, err := l.Peers.Transfer(ctx, l.standby, api.RoutePeerStandby.With(l.id), header)
 	if err != nil {
 		return err
 	}
@@ -47,6 +48,7 @@ func (l *link) session(c *cluster.Container, at time.Time, fingerprint string) (
 		return fmt.Errorf("host %s did not upgrade the connection", l.standby)
 	}
 	out := &outgoing{link: l, stream: newStream(conn, conn), replies: make(chan time.Time, 1)}
+	out.first = !l.Peers.Transfers.Prefers(l.standby)
 	if current, err := out.greet(at, fingerprint); err != nil || current {
 		return err
 	}
@@ -194,6 +196,9 @@ func (out *outgoing) sendSyncs(ctx context.Context, f *blockcopy.Follower, repli
 			out.final = final
 			out.probed = start
 			return nil
+		}
+		if out.first && out.Peers.Transfers.Prefers(out.standby) {
+			return errRedial
 		}
 		if final, err = out.unmountIfStopped(); err != nil {
 			return ownFault{err}

@@ -307,7 +307,7 @@ func (tc *Cache) fetchFrom(ctx context.Context, from source, digest string) erro
 	}
 	in, err := openBlob(ctx, resumeDelay, func(ctx context.Context, header http.Header) (*http.Response, error) {
 		if from.bundle == "" { // an archive is stored with compression
-			return tc.Peers.Do(ctx, from.host, route, header, nil)
+			return tc.Peers.Transfer(ctx, from.host, route, header)
 		}
 		return tc.getCompressed(ctx, from.host, route, header)
 	})

@@ -57,7 +57,7 @@ func (tc *Cache) getCompressed(
 ) (*http.Response, error) {
 	all := http.Header{formatHeader: {strconv.Itoa(compression.Version)}}
 	maps.Copy(all, header)
-	res, err := tc.Peers.Do(ctx, host, route, all, nil)
+	res, err := tc.Peers.Transfer(ctx, host, route, all)
 	if err != nil {
 		return nil, err
 	}

@@ -44,6 +44,13 @@ func neededTraffic(s *state.State, cfg config.Config, lan string) firewall.Host 
 			peer.Out = slices.Concat(peer.Out, tunnels)
 		}
 		h.Peers = append(h.Peers, peer)
+		hasTransferAddress := self.TransferAddress != "" || other.TransferAddress != ""
+		if hasTransferAddress && !self.Witness && !other.Witness {
+			h.Peers = append(h.Peers, firewall.Peer{
+				Address: addressOf(cmp.Or(other.TransferAddress, other.Address)), Own: addressOf(self.TransferAddress),
+				In: transferPorts(self), Out: transferPorts(other),
+			})
+		}
 	}
 	if len(h.Peers) == 0 {
 		h.Joining = slices.Concat(own, tunnels)
@@ -64,6 +71,15 @@ func agentPorts(api, gossip string) []runtime.Port {
 		return runtime.Port{Proto: proto, Number: uint16(number)}
 	}
 	return []runtime.Port{port(unix.IPPROTO_TCP, api), port(unix.IPPROTO_TCP, gossip), port(unix.IPPROTO_UDP, gossip)}
+}
+
+// transferPorts returns the port of a host's transfer address, if it has one.
+func transferPorts(h *cluster.Host) []runtime.Port {
+	parsed, err := netip.ParseAddrPort(h.TransferAddress)
+	if err != nil {
+		return nil
+	}
+	return []runtime.Port{{Proto: unix.IPPROTO_TCP, Number: parsed.Port()}}
 }
 
 func tunnelPorts(s *state.State) (all []runtime.Port) {

@@ -30,7 +30,7 @@ var allowedKeys = sync.OnceValue(func() map[string]bool {
 		automation window pools prefix cidr first last bridge quota usage used ca installed rotated expires issuer names
 		found impact
 		listen advertise bind data_dir run_dir socket_group ram disk keep hooks_dir trash storage shutdown uplink pool
-		pool_first pool_last near dns runtime runc criu cgroup_parent log level format dashboard_url`) {
+		pool_first pool_last near dns runtime runc criu cgroup_parent log level format dashboard_url transfer_address`) {
 		keys[key] = true
 	}
 	return keys

@@ -129,7 +129,7 @@ func Host(h api.Host) View {
 	}
 	return View{Names: []string{h.Name}, Fields: []string{
 		"name", h.Name, "state", hostState(h), "health", cmp.Or(hostProblem(h), health), "role", role(h),
-		"address", h.Address, "gossip", h.Gossip, "version", h.Version,
+		"address", h.Address, "transfer address", h.TransferAddress, "gossip", h.Gossip, "version", h.Version,
 		"feature level", strconv.Itoa(int(h.Level.OrFirst())), "cpu class", h.CPUClass,
 		"kernel lacks", strings.ReplaceAll(string(h.KernelLacks), ",", ", "),
 		"containers", strconv.Itoa(h.Containers),

@@ -41,6 +41,7 @@ type Network struct {
 // Peer is another host of the cluster.
 type Peer struct {
 	Address netip.Addr
+	Own     netip.Addr     // the address of this host that the peer uses; zero: Host.Address
 	In, Out []runtime.Port // on this host, and on the peer
 }
 

@@ -228,8 +228,9 @@ func (p *planner) planPeer(peer Peer) {
 		return
 	}
 	own := way.source // the advertised address may be that of a NAT router
-	if _, local := p.subnetOf(p.host.Address); local && p.host.Address.Is4() == own.Is4() {
-		own = p.host.Address
+	named := cmp.Or(peer.Own, p.host.Address)
+	if _, local := p.subnetOf(named); local && named.Is4() == own.Is4() {
+		own = named
 	}
 	for _, port := range peer.In {
 		sent := p.add(portName(port)+" from other hosts", peer.Address, own, port,

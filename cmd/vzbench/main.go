@@ -69,7 +69,9 @@ func benchmarks() []benchmark {
 		{name: "drain-unlimited", set: "downtime", runs: 10, run: drainCase{"drain-unlimited", "0", 0}.compare},
 		{name: "drain-sending", set: "downtime", runs: 5, run: drainCase{"drain-sending", "0", 16}.compare},
 		{name: "drain-criu", set: "downtime", runs: 5, run: drainRaw},
-	}, slices.Concat(runcCases(), workloadCases(), storageCases(), nativeCases(), throughputCases())...)
+	}, slices.Concat(
+		runcCases(), workloadCases(), storageCases(), nativeCases(), throughputCases(), largeDiskCases(),
+	)...)
 }
 
 type options struct {

@@ -54,6 +54,9 @@ func Admit(site Candidate, r *Rules, need Resources) string {
 	if why := r.GroupViolation(site.OnHost, site.InZone); why != "" {
 		return why
 	}
+	if why := site.Host.StorageViolation(need.Pools); why != "" {
+		return why
+	}
 	if site.Free.Fits(need) {
 		return ""
 	}

@@ -87,6 +87,9 @@ type RestoreOptions struct {
 	// Trust accepts what gives access to the hosts from a backup file: action scripts, directories, devices and
 	// networks of the hosts. Without it, such a file is refused.
 	Trust bool `json:"trust,omitempty"`
+	// Storage is the storage pool for all restored disks. If it is empty, each disk returns to its storage pool, or
+	// goes to the project's default if that one is missing or not allowed.
+	Storage string `json:"storage,omitempty" since:"3"`
 }
 
 // RestorePlan says what FinishRestore does.

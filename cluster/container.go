@@ -72,19 +72,21 @@ func (c *Container) AwakeNeed() Resources {
 }
 
 func (c *Container) need(need Resources) Resources {
-	need.Disk = c.LayerSpace()
+	need.Disk = 0
+	need = need.WithDisk(c.Storage, c.LayerSpace())
+	for _, m := range c.Mounts {
+		if m.ReadOnly || c.InTrash() { // it reserves nothing for the volume, but may take it along
+			m.Size = 0
+		}
+		need = need.WithDisk(m.Storage, m.Size)
+	}
 	if c.InTrash() {
-		return Resources{Disk: need.Disk, Cores: need.Cores}
+		return Resources{Disk: need.Disk, Cores: need.Cores, Pools: need.Pools}
 	}
 	need.Guaranteed = c.Rules.Guarantee
 	if p := c.Sleep.ReservedPercent; p != 0 {
 		need.RAM = max(need.RAM*p/100, need.Guaranteed)
 		need.MilliCPU = need.MilliCPU * p / 100
-	}
-	for _, m := range c.Mounts {
-		if !m.ReadOnly {
-			need.Disk += m.Size
-		}
 	}
 	return need
 }

@@ -60,6 +60,8 @@ type Host struct {
 
 	// IP:port that migrations, syncs and template transfers try before Address; may be empty
 	TransferAddress string `json:"transfer_address,omitempty" since:"3"`
+
+	Storage []HostStorage `json:"storage,omitempty" since:"3"` // its storage pools except LocalStorage, by name
 }
 
 // Endpoints returns each host:port at which the agent is reached. Some may be empty.

@@ -21,6 +21,8 @@ type Mount struct {
 	Shared bool  `json:"shared,omitempty"`
 	Size   int64 `json:"size,omitempty"`   // the volume's
 	Device int   `json:"device,omitempty"` // the volume's
+
+	Storage string `json:"storage,omitempty" since:"3"` // the volume's
 }
 
 // String formats the mount as a user writes it.

@@ -39,6 +39,12 @@ const Unlimited = 1 << 45
 // ratio. Undeclared network capacity and container counts are unlimited.
 func (p Policy) Offer(h *Host) Resources {
 	have := h.Capacity.Sub(h.Reserve)
+	var pools PoolSpace
+	for _, own := range h.Storage {
+		if own.Fault == "" {
+			pools = pools.Plus(SpaceIn(own.Name, percent(own.Capacity, p.DiskPercent)), 1)
+		}
+	}
 	return Resources{
 		MilliCPU:   percent(have.MilliCPU, p.CPUPercent),
 		RAM:        percent(have.RAM, p.RAMPercent),
@@ -47,6 +53,7 @@ func (p Policy) Offer(h *Host) Resources {
 		Containers: declared(h.MaxContainers, h.MaxContainers),
 		Guaranteed: have.RAM,
 		Cores:      h.Capacity.MilliCPU,
+		Pools:      pools,
 	}
 }
 

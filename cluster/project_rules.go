@@ -18,6 +18,10 @@ type ProjectRules struct {
 	Maxima   Values    `json:"maxima,omitempty"`   // numeric fields of Limits
 	// Networks is the stored form of Grants. Nil grants only the default network.
 	Networks map[string]int64 `json:"networks,omitzero"`
+	// Storage is the default storage pool; see StorageFor. AllowedStorage limits the storage pools for new disks,
+	// unless it is empty. Both spell out LocalStorage.
+	Storage        string   `json:"storage,omitempty" since:"3"`
+	AllowedStorage []string `json:"allowed_storage,omitempty" since:"3"`
 }
 
 // MaxProjectAllowRules limits the allow rules of a project's firewall, because each one is combined with every rule of
@@ -45,6 +49,10 @@ func (r ProjectRules) check() error {
 		if r.Networks[network] < 0 {
 			return Refuse(ErrInvalid, "the address quota of network %s cannot be negative; use 0 for none", network)
 		}
+	}
+	if r.Storage != "" && !r.AllowsStorage(r.Storage) {
+		return Refuse(ErrInvalid, "the default storage pool %s is not among the allowed ones (%s); change both together",
+			r.Storage, strings.Join(r.AllowedStorage, ", "))
 	}
 	limits := ValuesOf(Limits{})
 	for _, values := range []Values{r.Defaults, r.Maxima} {

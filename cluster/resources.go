@@ -26,6 +26,8 @@ type Resources struct {
 	// UsedRAM and UsedDisk are the measured counterparts of RAM and Disk. Only the scheduler sets them, because
 	// measurements are not replicated.
 	UsedRAM, UsedDisk int64 `json:"-"`
+	// Pools is the disk space in the other storage pools. Disk and UsedDisk are about LocalStorage.
+	Pools PoolSpace `json:"-"`
 }
 
 // Add returns r + o.
@@ -33,7 +35,7 @@ func (r Resources) Add(o Resources) Resources {
 	return Resources{
 		r.MilliCPU + o.MilliCPU, r.RAM + o.RAM, r.Disk + o.Disk,
 		r.Network + o.Network, r.Containers + o.Containers, r.Guaranteed + o.Guaranteed, r.Cores,
-		r.UsedRAM + o.UsedRAM, r.UsedDisk + o.UsedDisk,
+		r.UsedRAM + o.UsedRAM, r.UsedDisk + o.UsedDisk, r.Pools.Plus(o.Pools, 1),
 	}
 }
 
@@ -42,7 +44,7 @@ func (r Resources) Sub(o Resources) Resources {
 	return Resources{
 		r.MilliCPU - o.MilliCPU, r.RAM - o.RAM, r.Disk - o.Disk,
 		r.Network - o.Network, r.Containers - o.Containers, r.Guaranteed - o.Guaranteed, r.Cores,
-		r.UsedRAM - o.UsedRAM, r.UsedDisk - o.UsedDisk,
+		r.UsedRAM - o.UsedRAM, r.UsedDisk - o.UsedDisk, r.Pools.Plus(o.Pools, -1),
 	}
 }
 
@@ -55,6 +57,9 @@ func (r Resources) Fits(need Resources) bool {
 		return false
 	}
 	if need.UsedRAM > r.UsedRAM || need.UsedDisk > r.UsedDisk {
+		return false
+	}
+	if need.Pools != "" && r.Pools.lacks(need.Pools) != "" {
 		return false
 	}
 	return need.Cores <= r.Cores || r.Cores == 0
@@ -84,8 +89,26 @@ func (r Resources) Lacks(need Resources) string {
 	case need.UsedDisk > r.UsedDisk:
 		return fmt.Sprintf("disk space in use: needs %s, %s free", Bytes(need.UsedDisk), Bytes(r.UsedDisk))
 	}
+	if pool := r.Pools.lacks(need.Pools); pool != "" {
+		return fmt.Sprintf("storage pool %s: needs %s, %s free", pool, Bytes(need.Pools.In(pool)),
+			Bytes(max(r.Pools.In(pool), 0)))
+	}
 	return ""
 }
+
+// WithDisk returns r with the reservation for one more disk, in a storage pool that is given in its stored form. In a
+// storage pool other than LocalStorage, a disk takes at least one byte, so that it fits only on hosts that have it.
+func (r Resources) WithDisk(pool string, bytes int64) Resources {
+	if pool == "" {
+		r.Disk += bytes
+	} else if bytes > 0 || r.Pools.In(pool) == 0 {
+		r.Pools = r.Pools.Plus(SpaceIn(pool, max(bytes, 1)), 1)
+	}
+	return r
+}
+
+// AllDisk returns the bytes of disk space in all storage pools together.
+func (r Resources) AllDisk() int64 { return r.Disk + r.Pools.Total() }
 
 // String formats the rate in powers of 1000.
 func (b BitRate) String() string {
@@ -156,7 +179,7 @@ func Cores(milli int64) string { return strconv.FormatFloat(float64(milli)/1000,
 func (r Resources) Positive() Resources {
 	return Resources{
 		max(r.MilliCPU, 0), max(r.RAM, 0), max(r.Disk, 0), max(r.Network, 0), max(r.Containers, 0),
-		max(r.Guaranteed, 0), r.Cores, max(r.UsedRAM, 0), max(r.UsedDisk, 0),
+		max(r.Guaranteed, 0), r.Cores, max(r.UsedRAM, 0), max(r.UsedDisk, 0), r.Pools.positive(),
 	}
 }
 

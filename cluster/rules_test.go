@@ -94,7 +94,7 @@ func TestOffer(t *testing.T) {
 		Reserve:  Resources{RAM: gib, Network: 1e8}, MaxContainers: 3,
 	}
 	got := Policy{CPUPercent: 400, RAMPercent: 150}.Offer(&h)
-	if want := (Resources{16000, 7 * gib / 100 * 150, 100 * gib, 9e8, 3, 7 * gib, 4000, 0, 0}); got != want {
+	if want := (Resources{16000, 7 * gib / 100 * 150, 100 * gib, 9e8, 3, 7 * gib, 4000, 0, 0, ""}); got != want {
 		t.Errorf("offers %+v, want %+v", got, want)
 	}
 	if got := (Policy{}).Offer(&Host{}); got.Network != Unlimited || got.Containers != Unlimited || got.RAM != 0 {

@@ -24,6 +24,9 @@ type Spec struct {
 	Rules
 	Application // overrides the template's image
 
+	// Storage is the storage pool of the private layer. Empty means local, and in a request the project's default.
+	Storage string `json:"storage,omitempty" since:"3"`
+
 	Mounts   []Mount  `json:"mounts,omitempty"` // host directories and volumes
 	Features Features `json:"feature,omitempty"`
 

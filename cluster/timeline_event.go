@@ -82,6 +82,12 @@ const (
 	TypeHostRemoved   EventType = "host.removed"
 	TypeHostShort     EventType = "host.short"
 
+	TypeStorageAdded    EventType = "storage.added"
+	TypeStorageRemoved  EventType = "storage.removed"
+	TypeStorageFault    EventType = "storage.fault"
+	TypeStorageWarning  EventType = "storage.warning"
+	TypeStorageRestored EventType = "storage.restored"
+
 	TypeLimitHit EventType = "limit.hit"
 
 	TypeRequestChange EventType = "request.change"
@@ -108,8 +114,17 @@ func EventTypes() []EventType {
 		TypePlanProposed, TypePlanStarted, TypePlanPaused, TypePlanDone, TypePlanFailed,
 		TypeHostJoined, TypeHostChanged, TypeHostDown, TypeHostUnhealthy, TypeHostUp, TypeHostBooted, TypeHostRemoved,
 		TypeHostShort,
+		TypeStorageAdded, TypeStorageRemoved, TypeStorageFault, TypeStorageWarning, TypeStorageRestored,
 		TypeLimitHit, TypeRequestChange, TypeRequestAccess, TypeRequestRefused, TypeRequestFailed, TypeEventsLost,
 	}
+}
+
+// Since implements Leveled.
+func (t EventType) Since() Level {
+	if t.Is("storage") {
+		return 3
+	}
+	return FirstLevel
 }
 
 // Is reports whether t is the named type, or belongs to the named group.

@@ -26,6 +26,8 @@ type Volume struct {
 	HasData     bool      `json:"has_data,omitempty"`     // its data was created, so missing data is an error
 	LostWith    string    `json:"lost_with,omitempty"`    // the removed host that had its data
 	AdoptedFrom string    `json:"adopted_from,omitempty"` // ID of the orphan that it was adopted from
+
+	Storage string `json:"storage,omitempty" since:"3"` // the storage pool; empty: LocalStorage
 }
 
 // StaleWriter is a container that was removed with its host but may still be running there.

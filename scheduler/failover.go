@@ -207,7 +207,8 @@ func (s Snapshot) expectedUse(limits cluster.Resources) (expected Use) {
 	if s.Policy.OvercommitsMemory() || limits.RAM == 0 {
 		expected.Memory = memory.of(limits.RAM)
 	}
-	if s.Policy.DiskPercent > 100 || limits.Disk == 0 {
+	mayExceed := s.Policy.DiskPercent > 100 || limits.Disk == 0
+	if mayExceed && limits.Pools == "" {
 		expected.Disk = disk.of(limits.Disk)
 	}
 	return expected
@@ -290,6 +291,9 @@ func copiesThatFit(m *Model, h int, req Request) int {
 			n = min(n, part[0]/part[1])
 		}
 	}
+	for pool, bytes := range req.Need.Pools.All() {
+		n = min(n, m.free[h].Pools.In(pool)/bytes)
+	}
 	return int(max(n, 0))
 }
 
@@ -297,7 +301,7 @@ func scale(r cluster.Resources, n int64) cluster.Resources {
 	return cluster.Resources{
 		MilliCPU: r.MilliCPU * n, RAM: r.RAM * n, Disk: r.Disk * n,
 		Network: r.Network * cluster.BitRate(n), Containers: r.Containers * n, Guaranteed: r.Guaranteed * n,
-		UsedRAM: r.UsedRAM * n, UsedDisk: r.UsedDisk * n,
+		UsedRAM: r.UsedRAM * n, UsedDisk: r.UsedDisk * n, Pools: cluster.PoolSpace("").Plus(r.Pools, n),
 	}
 }
 

@@ -171,7 +171,7 @@ func (r *preemptSearch) mayTake(host int) bool {
 	if r.req.Pin != "" && m.Name(host) != r.req.Pin {
 		return false
 	}
-	if r.req.Rules.HostViolation(m.hosts[host]) != "" {
+	if r.req.Rules.HostViolation(m.hosts[host]) != "" || m.hosts[host].StorageViolation(r.req.Need.Pools) != "" {
 		return false
 	}
 	return m.capacity[host].Fits(cluster.Resources{Cores: r.req.Need.Cores})
@@ -194,14 +194,19 @@ func (r *preemptSearch) cost(i int) int64 { return r.snap.cost(r.containers[i]).
 
 // shortfall returns the resources that a host lacks for the request. Negative values are a surplus.
 func (r *preemptSearch) shortfall(host int) resourceVector {
-	return vectorOf(r.req.Need.Sub(r.model.free[host]))
+	return r.vectorOf(r.req.Need.Sub(r.model.free[host]))
 }
 
 // resourceVector is cluster.Resources as an array, for loops.
-type resourceVector [6]int64
+type resourceVector [7]int64
 
-func vectorOf(r cluster.Resources) resourceVector {
-	return resourceVector{r.MilliCPU, r.RAM, r.Disk, int64(r.Network), r.Containers, r.Guaranteed}
+// vectorOf converts resources. The last element sums the storage pools that the request needs.
+func (r *preemptSearch) vectorOf(of cluster.Resources) resourceVector {
+	var pools int64
+	for name := range r.req.Need.Pools.All() {
+		pools += max(of.Pools.In(name), 0)
+	}
+	return resourceVector{of.MilliCPU, of.RAM, of.Disk, int64(of.Network), of.Containers, of.Guaranteed, pools}
 }
 
 func (p resourceVector) covered() bool {
@@ -224,7 +229,7 @@ func (r *preemptSearch) minVictims(victims []int, shortfall resourceVector) (lim
 		}
 		gives := make([]int64, len(victims))
 		for i, v := range victims {
-			gives[i] = vectorOf(r.model.items[v].Need)[k]
+			gives[i] = r.vectorOf(r.model.items[v].Need)[k]
 		}
 		slices.SortFunc(gives, func(x, y int64) int { return cmp.Compare(y, x) })
 		taken := 0
@@ -254,7 +259,7 @@ func (r *preemptSearch) exact(host int, left, chosen []int, k int, shortfall res
 		if r.budget < 0 || len(left)-n < k || !r.cheaper(len(chosen)+k, more) {
 			return // later victims cost at least as much
 		}
-		rest := shortfall.sub(vectorOf(r.model.items[v].Need))
+		rest := shortfall.sub(r.vectorOf(r.model.items[v].Need))
 		if r.minVictims(left[n+1:], rest) <= k-1 {
 			r.exact(host, left[n+1:], append(slices.Clip(chosen), v), k-1, rest, more)
 		}
@@ -296,7 +301,7 @@ func (r *preemptSearch) greedy(host int, victims []int) {
 // a bonus if the group limit blocks the request.
 func (r *preemptSearch) gain(v, host int) (sum float64) {
 	shortfall := r.shortfall(host)
-	gives := vectorOf(r.model.items[v].Need)
+	gives := r.vectorOf(r.model.items[v].Need)
 	for k, n := range shortfall {
 		if n > 0 {
 			sum += float64(min(gives[k], n)) / float64(n)

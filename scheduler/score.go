@@ -118,6 +118,9 @@ func (m *Model) score(h int, need *cluster.Resources, policy cluster.Placement) 
 	if size := m.capacity[h].UsedDisk; size > 0 {
 		disk = min(disk, float64(free.UsedDisk-need.UsedDisk)/float64(size))
 	}
+	for pool, bytes := range need.Pools.All() {
+		disk = min(disk, float64(free.Pools.In(pool)-bytes)/float64(max(m.capacity[h].Pools.In(pool), 1)))
+	}
 	least := min(cpu, ram, disk)
 	if policy == cluster.Balanced {
 		return least*freeShareWeight - math.Abs(cpu-ram)

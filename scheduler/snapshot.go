@@ -34,6 +34,8 @@ type HostView struct {
 	Arriving       int64             // bytes of memory that the containers use which are migrating to it
 	HasTemplate    bool              // has the template of the request being placed
 	RecentlyOpened bool              // recently uncordoned or woken; must not be emptied again yet
+
+	Storage []cluster.HostStorage // its storage pools; Capacity has their space
 }
 
 // Free returns the unreserved capacity. Values are negative on a host that lost capacity.
@@ -145,7 +147,7 @@ func (s Snapshot) model() (*Model, []cluster.Container) {
 	for i, v := range views {
 		hosts[i] = &cluster.Host{
 			Name: v.Name, Labels: v.Labels, State: v.State, Watts: v.Watts, CPUClass: v.CPUClass,
-			Power: cluster.Power{Method: v.Power}, WireGuard: cluster.WireGuard{Key: v.WireGuardKey},
+			Power: cluster.Power{Method: v.Power}, WireGuard: cluster.WireGuard{Key: v.WireGuardKey}, Storage: v.Storage,
 		}
 	}
 	m := NewModel(hosts, s.Policy, s.Seed)

@@ -10,11 +10,11 @@ import (
 // withoutTrash returns the snapshot without the containers in the trash, for decisions that neither migrate nor restart
 // them. Their disk space stays unavailable.
 func (s Snapshot) withoutTrash() Snapshot {
-	held := map[string]int64{}
+	held := map[string]cluster.Resources{}
 	kept := make([]cluster.Container, 0, len(s.Containers))
 	for i := range s.Containers {
 		if c := &s.Containers[i]; c.InTrash() {
-			held[c.Host] += c.Need().Disk
+			held[c.Host] = held[c.Host].Add(c.Need())
 		} else {
 			kept = append(kept, *c)
 		}
@@ -23,8 +23,8 @@ func (s Snapshot) withoutTrash() Snapshot {
 	s.Hosts = slices.Clone(s.Hosts)
 	for i := range s.Hosts {
 		h := &s.Hosts[i]
-		h.Capacity.Disk -= held[h.Name]
-		h.Reserved.Disk -= held[h.Name]
+		h.Capacity = h.Capacity.Sub(held[h.Name])
+		h.Reserved = h.Reserved.Sub(held[h.Name])
 	}
 	return s
 }

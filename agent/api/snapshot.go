@@ -66,6 +66,8 @@ type CloneRequest struct {
 	Start       bool              `json:"start,omitempty"`
 	MountFields                   // added to the original's, replacing those with the same path
 	MountDel    []string          `json:"unbind,omitempty"` // paths of the original's mounts to leave out
+	// Storage is the storage pool of the clone and of its new volumes. If it is empty, each is beside its original.
+	Storage string `json:"storage,omitzero"`
 }
 
 // Inherited returns the mounts that the clone takes from the original, or from its snapshot.

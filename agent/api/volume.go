@@ -23,6 +23,8 @@ type Volume struct {
 	HasData     bool      `json:"has_data,omitempty"`     // its data was created
 	LostWith    string    `json:"lost_with,omitempty"`    // the removed host that had its data
 	AdoptedFrom string    `json:"adopted_from,omitempty"` // ID of the orphan that it was created from
+
+	Storage string `json:"storage,omitempty"` // the storage pool of a migrating volume; omitted for local
 }
 
 // VolumeRequest creates a volume.
@@ -33,6 +35,7 @@ type VolumeRequest struct {
 	Host        string `json:"host,omitempty"`    // that has the directory; empty for shared storage
 	MultiWriter bool   `json:"many,omitempty"`    // several containers may write to it
 	Size        int64  `json:"size,omitempty"`    // limit in bytes of a volume without a source; 0 for none
+	Storage     string `json:"storage,omitzero"`  // the storage pool of such a volume; empty: the project's default
 }
 
 // VolumeResizeRequest changes the size of a volume that has no source.
@@ -48,7 +51,7 @@ func NewVolume(v *cluster.Volume) Volume {
 		Name: v.Name, Project: cluster.ProjectName(v.Project), Source: v.Source, Host: v.Host,
 		MultiWriter: v.MultiWriter, Size: v.Size, StaleWriter: v.StaleWriter, Device: v.Device,
 		Created: v.Created, Generation: v.Generation, HasData: v.HasData, LostWith: v.LostWith,
-		AdoptedFrom: v.AdoptedFrom,
+		AdoptedFrom: v.AdoptedFrom, Storage: v.Storage,
 	}
 }
 

@@ -109,7 +109,7 @@ func (d *dryRun) putContainer(req api.CreateRequest) (err error) {
 }
 
 func (d *dryRun) putVolume(req api.VolumeRequest, update bool) error {
-	v, err := newVolume(d.request, req)
+	v, err := newVolume(d.state, d.request, req)
 	if err != nil {
 		return err
 	}

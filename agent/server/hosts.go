@@ -194,7 +194,13 @@ func (ha *hostAPI) handleCapacity(r *http.Request, req api.CreateRequest) (any, 
 	if err := req.Rules.Check(); err != nil {
 		return nil, err
 	}
+	s := ha.Store.State()
+	project := cmp.Or(req.Project, rpc.CallerOf(r.Context()).Project)
 	c := cluster.Container{Spec: cluster.Spec{Limits: req.Limits, Rules: req.Rules}}
+	c.Storage = s.RulesOf(project).StorageFor(req.Storage)
+	if err := s.CheckStorage(project, c.Storage); err != nil {
+		return nil, err
+	}
 	capacity := scheduler.Capacity(ha.Placement.Snapshot(""),
 		scheduler.Request{Need: c.Need(), Rules: req.Rules, HA: req.HighlyAvailable()})
 	return api.CapacityReply{

@@ -20,7 +20,7 @@ func (ra *resourceAPI) handleVolumes(r *http.Request) (any, error) {
 }
 
 func (ra *resourceAPI) handleVolumeCreate(r *http.Request, req api.VolumeRequest) (any, error) {
-	v, err := newVolume(r, req)
+	v, err := newVolume(ra.Store.State(), r, req)
 	if err != nil {
 		return nil, err
 	}
@@ -29,10 +29,10 @@ func (ra *resourceAPI) handleVolumeCreate(r *http.Request, req api.VolumeRequest
 }
 
 // newVolume returns the record for a request.
-func newVolume(r *http.Request, req api.VolumeRequest) (v cluster.Volume, err error) {
+func newVolume(s *state.State, r *http.Request, req api.VolumeRequest) (v cluster.Volume, err error) {
 	v = cluster.Volume{
 		Name: req.Name, Project: req.Project, Source: req.Source, Host: req.Host, MultiWriter: req.MultiWriter,
-		Size: req.Size,
+		Size: req.Size, Storage: req.Storage,
 	}
 	if v.Source != "" && v.Managed() { // it could name the data of another volume
 		return v, api.Errorf(api.CodeUsage,
@@ -48,6 +48,7 @@ func newVolume(r *http.Request, req api.VolumeRequest) (v cluster.Volume, err er
 	if v.Source == "" { // must be unique: an offline host may still have the files of an earlier volume
 		v.Source = v.Name + "." + store.NewID()
 		v.Created = time.Now().UTC()
+		v.Storage = s.RulesOf(v.Project).StorageFor(req.Storage)
 	}
 	return v, nil
 }

@@ -39,6 +39,7 @@ func (b Builder) Build(s *state.State, c *cluster.Container) (runtime.Spec, erro
 		Nesting: slices.Contains(c.Features, cluster.FeatureNesting), Devices: c.Features.Devices(),
 	}
 	spec.FullSandboxes = slices.Contains(c.Features, cluster.FeatureFullSandboxes)
+	spec.Storage = c.Storage
 	spec.WakeOn = wakeOn(c)
 	spec.UserData = c.UserData
 	spec.FQDN = userdata.FQDN(c.UserData, c.Hostname)
@@ -114,6 +115,7 @@ func Mounts(c *cluster.Container) (out []runtime.DirMount) {
 	for _, f := range c.Mounts {
 		out = append(out, runtime.DirMount{
 			Source: f.Source, Path: f.Path, ReadOnly: f.ReadOnly, Shared: f.Shared, Size: f.Size, DeviceIndex: f.Device,
+			Storage: f.Storage,
 		})
 	}
 	return out

@@ -165,6 +165,8 @@ func hostCommand(s *state.State, host string, c state.Command) (result any, allo
 		return &struct{}{}, c.Host == host
 	case state.ReportHostNetwork:
 		return &struct{}{}, c.Host == host
+	case state.ReportStorage:
+		return &struct{}{}, c.Host == host
 	case state.ReportDHCP:
 		return &struct{}{}, c.Host == host
 	case state.ReportStandby:
@@ -230,7 +232,7 @@ func awaitedByFollowers(c state.Command) bool {
 		state.AssignStandby, state.ReportCopy, state.BeginFailover, state.AbortFailover, state.CommitFailover,
 		state.ReportPowerOff, state.ReportDHCP, state.PutNotificationTarget, state.DropNotificationTarget,
 		state.SetQuota, state.SuspendProject, state.ReportRestart,
-		state.ReportDiskFault, state.BlockFailover:
+		state.ReportDiskFault, state.BlockFailover, state.AddStoragePool, state.DropStoragePool:
 		return true
 	}
 	return false

@@ -122,7 +122,7 @@ func RateOf(c *cluster.Container) Rate {
 		need := c.NeedByLimits() // a customer pays for the limits, however the cluster packs them
 		r.RAM = need.RAM / mib
 		r.CPU = need.MilliCPU
-		r.Disk = need.Disk / mib
+		r.Disk = need.AllDisk() / mib
 	}
 	return r
 }

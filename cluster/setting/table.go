@@ -116,6 +116,10 @@ var table = sync.OnceValue(func() []*Setting {
 			Help:    "limit the container's private layer to `SIZE` and reserve that space (0: up to 1T, not reserved)",
 		},
 		{
+			Key: "storage", Kind: plain, Group: Disk, Access: project, Effect: AtCreation,
+			Help: "keep the private layer in the storage pool `NAME` (default: that of the project, or local)",
+		},
+		{
 			Key: "inodes", Kind: count, Group: Disk, Access: project, Min: cluster.MinFiles, Max: cluster.MaxFiles,
 			Help: "allow about `N` files in the private layer; the first start fixes their ratio to --disk (0: one " +
 				"per 8K of --disk)",
@@ -170,8 +174,8 @@ var table = sync.OnceValue(func() []*Setting {
 		},
 		{
 			Key: "ip", Kind: scalar("addresses", ParseIP, formatIP), Group: Network, Access: project,
-			Help: "replace the addresses of eth0 with comma-separated `ADDRS` from the pools, or auto (one per " +
-				"pool), auto4, auto6, dhcp or none",
+			Help: "replace the addresses of eth0 with comma-separated `ADDRS` from the address pools, or auto (one " +
+				"per address pool), auto4, auto6, dhcp or none",
 			NewHelp: "comma-separated `ADDRS` from the address pools, or auto, auto4, auto6, dhcp or none " +
 				"(default: auto)",
 			get: func(s *cluster.Spec) any { return strings.Join(s.AllNICs()[0].AddressRequest(), ",") },

@@ -55,7 +55,11 @@ func (c BeginClusterRestore) apply(s *State) (any, error) {
 
 func (r restorer) addProjects(m *cluster.Manifest) error {
 	for _, p := range m.Projects {
-		switch now := r.s.projects[p.Name]; {
+		now := r.s.projects[p.Name]
+		if now == nil {
+			p = r.withoutMissingStorage(p)
+		}
+		switch {
 		case now == nil && p.Name == cluster.DefaultProject:
 			if err := p.Check(); err != nil {
 				return err
@@ -97,6 +101,7 @@ func (r restorer) addVolumes(m *cluster.Manifest) error {
 		if v.Managed() {
 			v.Source = v.Name + "." + r.op.ID + strconv.Itoa(len(r.s.volumes))
 			v.Host = ""
+			v.Storage = r.s.storageOfCopy(v.Project, "", v.Storage)
 		}
 		if _, err := (AddVolume{Volume: v}).apply(r.s); err != nil {
 			r.note("volume %s was not restored: %v", v.Key(), err)

@@ -116,6 +116,34 @@ func (c *BeginRestore) SharedVolume(s *State, v cluster.Volume) *cluster.Volume 
 	return nil
 }
 
+// layerStorage returns the storage pool of the restored layer. In place, it follows the original, which may have moved.
+func (c *BeginRestore) layerStorage(s *State) string {
+	former := cmp.Or(c.Original(s), c.Manifest.Container)
+	return s.storageOfCopy(c.Project(), c.Options.Storage, former.Storage)
+}
+
+// volumeStorage is like layerStorage for a managed volume of the backup.
+func (c *BeginRestore) volumeStorage(s *State, v cluster.Volume) string {
+	if now := s.volumes[cluster.Qualify(c.Project(), v.Name)]; now != nil && c.Original(s) != nil {
+		v.Storage = now.Storage
+	}
+	return s.storageOfCopy(c.Project(), c.Options.Storage, v.Storage)
+}
+
+// Need returns what the restored container will reserve, in the storage pools of this cluster.
+func (c *BeginRestore) Need(s *State) cluster.Resources {
+	ct := *c.Manifest.Container
+	ct.Storage = c.layerStorage(s)
+	ct.Mounts = slices.DeleteFunc(slices.Clone(ct.Mounts),
+		func(m cluster.Mount) bool { return slices.Contains(c.Options.Unbind, m.Path) })
+	for i, m := range ct.Mounts {
+		if m.Managed() {
+			ct.Mounts[i].Storage = c.volumeStorage(s, cluster.Volume{Name: m.Volume, Storage: m.Storage})
+		}
+	}
+	return ct.Need()
+}
+
 // HostMounts returns the mounts of the restored container that show directories of a host.
 func (c *BeginRestore) HostMounts() []cluster.Mount {
 	return slices.DeleteFunc(slices.Clone(c.Manifest.Container.Mounts), func(m cluster.Mount) bool {
@@ -160,6 +188,9 @@ func (c BeginRestore) apply(s *State) (any, error) {
 		return nil, err
 	}
 	if err := c.addProject(r); err != nil {
+		return nil, err
+	}
+	if err := s.CheckStorage(c.Project(), c.layerStorage(s)); err != nil {
 		return nil, err
 	}
 
@@ -279,7 +310,7 @@ func (c *BeginRestore) addProject(r restorer) error {
 		return cluster.ErrNoProject(c.Project())
 	}
 	r.note("project %s was created", c.Project())
-	_, err := AddProject{Project: c.Manifest.Projects[i]}.apply(r.s)
+	_, err := AddProject{Project: r.withoutMissingStorage(c.Manifest.Projects[i])}.apply(r.s)
 	return err
 }
 
@@ -330,6 +361,11 @@ func (c *BeginRestore) settings(r restorer, original *cluster.Container) cluster
 		ct.Disabled = ct.Disabled || original.Disabled
 	}
 	r.s.copyRules(&ct, old, r.note)
+	ct.Storage = c.layerStorage(r.s)
+	if ct.Storage != old.Storage && o.Storage == "" {
+		r.note("it is in storage pool %s instead of %s", cluster.StorageName(ct.Storage),
+			cluster.StorageName(old.Storage))
+	}
 	if pin := ct.Rules.Pinned; pin != "" && pin != ct.Host {
 		ct.Rules.Pinned = ct.Host
 		r.note("it is pinned to %s instead of %s", ct.Host, pin)
@@ -575,7 +611,11 @@ func (c *BeginRestore) addManagedVolume(
 	}
 	v := cluster.Volume{
 		Name: old.Name, Project: c.Project(), MultiWriter: old.MultiWriter, Size: old.Size,
-		Created: cmp.Or(old.Created, r.op.Started),
+		Created: cmp.Or(old.Created, r.op.Started), Storage: c.volumeStorage(s, old),
+	}
+	if v.Storage != old.Storage && c.Options.Storage == "" {
+		r.note("volume %s is in storage pool %s instead of %s", old.Name, cluster.StorageName(v.Storage),
+			cluster.StorageName(old.Storage))
 	}
 	now := s.volumes[v.Key()]
 	switch {

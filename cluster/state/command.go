@@ -44,7 +44,8 @@ func FreesSpace(c Command) bool {
 		BeginMigration, CommitMigration, AbortMigration, FinishMigration, EndTask, StepPlan, EndPlan,
 		EndBackup, FinishRestore, SkipBackupItem, ReportData, ReportDiskFault, TickTrash, RevokeAPIToken, DropUser,
 		ReportCertificate, AdvanceRotation, SetPassword, DropOIDC, ReportDelivery, DropNotificationTarget,
-		ClaimFloating, ReportDHCP, DropSnapshotSchedule, SkipScheduledSnapshot, ReportRestart, ReportHostNetwork:
+		ClaimFloating, ReportDHCP, DropSnapshotSchedule, SkipScheduledSnapshot, ReportRestart, ReportHostNetwork,
+		ReportStorage:
 		return true
 	case SetDesired:
 		return c.Desired == cluster.WantStopped || c.Desired == cluster.WantDestroyed
@@ -191,6 +192,10 @@ var commandTypes = map[Kind]reflect.Type{
 	180: reflect.TypeFor[RaiseLevel](),
 
 	200: reflect.TypeFor[SetDemands](),
+
+	210: reflect.TypeFor[AddStoragePool](),
+	211: reflect.TypeFor[DropStoragePool](),
+	212: reflect.TypeFor[ReportStorage](),
 }
 
 // kindOf returns a command's kind, or 0 if it is missing from commandTypes.

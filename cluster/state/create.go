@@ -131,6 +131,10 @@ func (s *State) create(ct *cluster.Container, ip string, waits bool) error {
 	if err := cluster.CheckRules(&ct.Rules, ct.Limits); err != nil {
 		return err
 	}
+	ct.Storage = cluster.StoredStorage(ct.Storage)
+	if err := s.CheckStorage(ct.Project, ct.Storage); err != nil {
+		return err
+	}
 	if err := s.MountVolumes(ct); err != nil {
 		return err
 	}

@@ -105,6 +105,7 @@ func (s *State) addHost(h cluster.Host) (*cluster.Host, error) {
 		return nil, err
 	}
 	h.Labels = maps.Clone(h.Labels)
+	h.Storage = nil // only AddStoragePool gives a host a storage pool
 	if h.Witness {
 		h.Capacity = cluster.Resources{}
 	}

@@ -132,6 +132,10 @@ func (a *adopter) volume(o *cluster.Orphan, name string) (*cluster.Volume, error
 	if len(o.Record.Volumes) > 0 {
 		v.MultiWriter = o.Record.Volumes[0].MultiWriter
 		v.Size = o.Record.Volumes[0].Size
+		v.Storage = o.Record.Volumes[0].Storage
+	}
+	if why := s.hosts[a.Orphan.Host].StorageViolation(cluster.Resources{}.WithDisk(v.Storage, 0).Pools); why != "" {
+		return nil, cluster.Refuse(cluster.ErrNoFit, "cannot adopt orphan %s: %s; see 'vzcluster storage ls'", o.ID, why)
 	}
 	if o.Record.Incoming {
 		a.addNote("volume %s was being copied by a migration and may be incomplete", name)

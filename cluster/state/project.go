@@ -67,7 +67,7 @@ type AddProject struct {
 
 func (c AddProject) apply(s *State) (any, error) {
 	p := c.Project
-	if err := cmp.Or(cluster.CheckName("project", p.Name), p.Check()); err != nil {
+	if err := cmp.Or(cluster.CheckName("project", p.Name), p.Check(), s.checkNamedStorage(p.ProjectRules)); err != nil {
 		return nil, err
 	}
 	if strings.Contains(p.Name, ".") { // it is one label of DNS names
@@ -108,7 +108,7 @@ func (c SetQuota) apply(s *State) (any, error) {
 	p.Backups = *cmp.Or(c.Backups, &p.Backups)
 	p.Nesting = *cmp.Or(c.Nesting, &p.Nesting)
 	p.ProjectRules = *cmp.Or(c.Rules, &p.ProjectRules)
-	if err := p.Check(); err != nil {
+	if err := cmp.Or(p.Check(), s.checkNamedStorage(p.ProjectRules)); err != nil {
 		return nil, err
 	}
 	if !reflect.DeepEqual(&p, old) {
@@ -130,15 +130,20 @@ func (c DropProject) apply(s *State) (any, error) {
 		return nil, cluster.ErrNoProject(c.Name)
 	}
 	if left := s.contentsOf(c.Name); len(left) > 0 {
-		const listed = 5
-		if len(left) > listed {
-			left = append(left[:listed], strconv.Itoa(len(left)-listed)+" more")
-		}
 		return nil, cluster.Refuse(cluster.ErrConflict, "project %s still has %s; remove them first", c.Name,
-			strings.Join(left, ", "))
+			listSome(left))
 	}
 	drop(s, &s.projects, c.Name)
 	return nil, nil
+}
+
+// listSome joins the first few of some descriptions, and counts the others.
+func listSome(all []string) string {
+	const listed = 5
+	if len(all) > listed {
+		all = append(all[:listed:listed], strconv.Itoa(len(all)-listed)+" more")
+	}
+	return strings.Join(all, ", ")
 }
 
 // contentsOf describes everything that belongs to a project.

@@ -104,6 +104,7 @@ func (c SetContainer) apply(s *State) (any, error) {
 func EditedKeys() []string {
 	return []string{
 		"template", "network", "labels", "env", "mac", "addresses", "dhcp", "nic", "publish", "feature", "mounts",
+		"storage",
 	}
 }
 
@@ -169,6 +170,10 @@ func (s *State) checkChange(old, ct *cluster.Container) error {
 		return nil // capacity is checked when it is placed
 	}
 	more := ct.Need().Sub(old.Need()).Positive()
+	if why := s.hosts[ct.Host].StorageViolation(more.Pools); why != "" {
+		return cluster.Refuse(cluster.ErrNoFit, "cannot change the disks of %s on host %q: %s; migrate it first",
+			ct.Ref(), ct.Host, why)
+	}
 	if free := s.Free(ct.Host).Positive(); !free.Fits(more) {
 		return cluster.Refuse(cluster.ErrNoFit,
 			"host %q lacks capacity to raise the limits of %s: %s; choose lower limits or migrate it first",

@@ -50,6 +50,8 @@ type snapshot struct {
 
 	SnapshotSchedules []*cluster.SnapshotSchedule `json:"snapshot_schedules,omitempty"`
 
+	StoragePools []*cluster.StoragePool `json:"storage_pools,omitempty" since:"3"`
+
 	Floating     []*cluster.Floating `json:"floating,omitempty"`
 	FloatingTerm uint64              `json:"floating_term,omitempty"`
 
@@ -94,6 +96,8 @@ func (s *State) Snapshot(w io.Writer) error {
 		BackupSchedules: s.Backups().Schedules(),
 
 		SnapshotSchedules: s.SnapshotSchedules(),
+
+		StoragePools: s.StoragePools(),
 
 		Floating:     s.FloatingAddresses(),
 		FloatingTerm: s.floatingTerm,
@@ -159,6 +163,7 @@ func ReadState(r io.Reader) (*State, error) {
 	fill(s.backupTargets, snap.BackupTargets, func(t *cluster.BackupTarget) string { return t.Name })
 	fill(s.backupSchedules, snap.BackupSchedules, func(p *cluster.BackupSchedule) string { return p.Name })
 	fill(s.snapshotSchedules, snap.SnapshotSchedules, func(p *cluster.SnapshotSchedule) string { return p.Name })
+	fill(s.storagePools, snap.StoragePools, func(p *cluster.StoragePool) string { return p.Name })
 	s.hostsChanged()
 	s.changed = false
 	s.writes = nil

@@ -45,6 +45,8 @@ type State struct {
 
 	snapshotSchedules map[string]*cluster.SnapshotSchedule
 
+	storagePools map[string]*cluster.StoragePool // without the local one
+
 	nextID     int    // next CTID to try
 	highID     int    // the highest CTID ever used
 	generation uint64 // the highest generation that a removed container ever had
@@ -95,6 +97,8 @@ func NewState() *State {
 		backupSchedules: map[string]*cluster.BackupSchedule{},
 
 		snapshotSchedules: map[string]*cluster.SnapshotSchedule{},
+
+		storagePools: map[string]*cluster.StoragePool{},
 	}
 	s.hostsChanged()
 	s.touch()

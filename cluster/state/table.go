@@ -130,6 +130,9 @@ func (s *State) Forbids(c *cluster.Container, host string) string {
 	if why := rules.HostViolation(h); why != "" {
 		return why
 	}
+	if why := h.StorageViolation(c.Need().Pools); why != "" {
+		return why
+	}
 	onHost, inZone := s.groupTallies(c, h)
 	return c.Rules.GroupViolation(onHost, inZone)
 }

@@ -150,6 +150,7 @@ func (s *State) beginClone(from *cluster.Container, op *cluster.Operation, as cl
 	if err := s.addCopies(from, &as, op); err != nil {
 		return err
 	}
+	as.Storage = s.storageOfCopy(as.Project, as.Storage, from.Storage)
 	if ip == "" && from.DHCP {
 		ip = strings.Join(s.similarAddresses(from.AllNICs()[0], false), ",")
 	}
@@ -299,7 +300,7 @@ func (s *State) checkSwitch(old *cluster.Container, t *cluster.Task) (growth int
 	if why := s.Free(ct.Host).Positive().Lacks(more); why != "" {
 		return 0, cluster.Refuse(cluster.ErrNoFit,
 			"snapshot %q of %s has disks of %s, for which host %q lacks capacity: %s; "+
-				"migrate the container first", t.Snapshot, ct.Ref(), cluster.Bytes(ct.Need().Disk), ct.Host, why)
+				"migrate the container first", t.Snapshot, ct.Ref(), cluster.Bytes(ct.Need().AllDisk()), ct.Host, why)
 	}
 	if err := s.checkStandbyChange(old, ct); err != nil {
 		return 0, err
@@ -313,5 +314,5 @@ func (s *State) checkSwitch(old *cluster.Container, t *cluster.Task) (growth int
 		after.restoreVolumeSizes(old, t)
 		err = p.Admit(s.Usage(ct.Project), after.Usage(ct.Project).Plus(old.Usage(), -1).Plus(ct.Usage(), 1))
 	}
-	return more.Disk, err
+	return more.AllDisk(), err
 }

@@ -66,7 +66,7 @@ func (s *State) replacesVolume(ct *cluster.Container, v *cluster.Volume) bool {
 }
 
 // addCopies creates a volume for each volume of the original, or of its snapshot, that a mount of the clone names by
-// its Source. The clone mounts the new volumes instead.
+// its Source. The clone mounts the new volumes instead. clone.Storage is the storage pool that the user has named.
 func (s *State) addCopies(from, clone *cluster.Container, op *cluster.Operation) error {
 	originals := from.WrittenVolumes()
 	if snap := from.Snapshot(op.Task.Snapshot); snap != nil {
@@ -92,7 +92,9 @@ func (s *State) addCopies(from, clone *cluster.Container, op *cluster.Operation)
 		v.Source = v.Name + "." + op.ID
 		if original := s.VolumeBySource(m.Source); original != nil {
 			v.MultiWriter = original.MultiWriter
+			m.Storage = original.Storage
 		}
+		v.Storage = s.storageOfCopy(v.Project, clone.Storage, m.Storage)
 		if _, err := (AddVolume{Volume: v}).apply(s); err != nil {
 			return err
 		}

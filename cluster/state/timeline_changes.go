@@ -242,7 +242,7 @@ func hostEvents(old, h *cluster.Host) (events []cluster.TimelineEvent) {
 				Detail: h.Detail,
 			})
 	}
-	return events
+	return append(events, storageEvents(old, h)...)
 }
 
 // Totals returns the totals of a host.

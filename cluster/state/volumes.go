@@ -46,7 +46,7 @@ func (s *State) VolumeBySource(source string) *cluster.Volume {
 func volumeSettings(v *cluster.Volume) cluster.Volume {
 	return cluster.Volume{
 		Name: v.Name, Project: v.Project, Source: v.Source, Host: v.Host, MultiWriter: v.MultiWriter, Size: v.Size,
-		Created: v.Created,
+		Created: v.Created, Storage: cluster.StoredStorage(v.Storage),
 	}
 }
 
@@ -74,6 +74,14 @@ func (c AddVolume) apply(s *State) (any, error) {
 		return nil, cluster.Refuse(cluster.ErrInvalid,
 			"cannot set a size for %s: the size must be positive, and only a volume without a directory has one",
 			v.Source)
+	}
+	if v.Managed() {
+		if err := s.CheckStorage(v.Project, v.Storage); err != nil {
+			return nil, err
+		}
+	} else if c.Volume.Storage != "" {
+		return nil, cluster.Refuse(cluster.ErrInvalid,
+			"cannot put the directory %s into a storage pool; omit either the directory or --storage", v.Source)
 	}
 	if v.Host != "" {
 		if _, err := s.mustHost(v.Host); err != nil {
@@ -272,6 +280,7 @@ func (s *State) MountVolumes(ct *cluster.Container) error {
 	ct.Mounts = slices.Clone(ct.Mounts)
 	for i := range ct.Mounts {
 		m := &ct.Mounts[i]
+		m.Storage = ""
 		if m.Volume == "" {
 			continue
 		}
@@ -287,6 +296,7 @@ func (s *State) MountVolumes(ct *cluster.Container) error {
 		m.Shared = v.Host == "" && !v.Managed()
 		m.Size = v.Size
 		m.Device = v.Device
+		m.Storage = v.Storage
 		if err := s.pinToVolume(v, ct); err != nil {
 			return err
 		}

@@ -151,6 +151,11 @@ func checkSizes(m *cluster.Manifest) error {
 func (c *Controller) chooseHost(begin *state.BeginRestore) (string, error) {
 	s := c.Store.State()
 	want := *begin.Manifest.Container
+	if named := begin.Options.Storage; named != "" {
+		if err := s.CheckStorage(begin.Project(), named); err != nil {
+			return "", err
+		}
+	}
 	if begin.Options.Host != "" {
 		return begin.Options.Host, nil
 	}
@@ -180,7 +185,8 @@ func (c *Controller) chooseHost(begin *state.BeginRestore) (string, error) {
 		want.Rules.Pinned = ""
 	}
 	snapshot := c.Placement.Snapshot(want.Digest)
-	d := scheduler.Place(snapshot, scheduler.Request{Need: want.Need(), Rules: s.Constrained(&want).PlacementRules()})
+	rules := s.Constrained(&want).PlacementRules()
+	d := scheduler.Place(snapshot, scheduler.Request{Need: begin.Need(s), Rules: rules})
 	if d.Host == "" {
 		return "", api.Errorf(api.CodeNoFit, "free capacity or add a host, and try again", "no host can take %s: %s",
 			begin.Name(), d.Why)

@@ -79,7 +79,7 @@ func (cc *Controller) Clone(ctx context.Context, ct string, req api.CloneRequest
 			Name: req.Name, Hostname: req.Hostname, Limits: c.Limits, Rules: c.Rules, Mounts: mounts,
 			Features: c.Features, Network: c.Network, NameServers: c.NameServers, SearchDomains: c.SearchDomains,
 			Labels: map[string]string{}, Text: c.Text,
-			Application: c.Application, SleepSettings: c.SleepSettings, Firewall: c.Firewall,
+			Application: c.Application, SleepSettings: c.SleepSettings, Firewall: c.Firewall, Storage: req.Storage,
 		}, Status: cluster.Status{
 			Desired: cluster.WantStopped, Created: time.Now().UTC(),
 			Placement: "a clone of " + c.Ref() + ", on the same host",

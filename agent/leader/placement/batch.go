@@ -86,6 +86,9 @@ func (ps *Service) noFitHint(why string) string {
 	if strings.Contains(why, "cpu: needs ") {
 		return "use --cpus 0 to reserve no cores, or overcommit them with 'vzcluster settings set --cpu-percent N'"
 	}
+	if strings.Contains(why, "storage pool ") {
+		return "see 'vzcluster storage ls' for the hosts and the free space of each storage pool"
+	}
 	if strings.Contains(why, "disk: needs ") {
 		var trash int64
 		for _, c := range ps.Store.State().Containers() {

@@ -118,6 +118,10 @@ func (o *createRequest) addContainers(s *state.State, req api.CreateRequest) err
 	if err := s.CheckApplication(&want, cluster.Application{}); err != nil {
 		return err
 	}
+	want.Storage = s.RulesOf(want.Project).StorageFor(req.Storage)
+	if err := s.CheckStorage(want.Project, want.Storage); err != nil {
+		return err
+	}
 	if err := s.MountVolumes(&want); err != nil {
 		return err
 	}

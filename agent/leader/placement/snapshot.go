@@ -111,7 +111,7 @@ func (ps *Service) hostViewsWith(s *state.State, used map[string]HostUse) (views
 			Memory:    used[h.Name].Memory, Disk: used[h.Name].Disk, Arriving: used[h.Name].Arriving,
 			Unhealthy: !ps.Peers.Follows(h.Name), DiskFull: ps.Peers.Fault(h.Name).Follows, CPUClass: h.CPUClass,
 			WireGuardKey: h.WireGuard.Key, KernelLacks: ps.Kernels.Lacks(h.Name), NetworkFault: h.NetworkFault.Exists(),
-			WakeOverdue: power.Overdue(h, time.Now()),
+			WakeOverdue: power.Overdue(h, time.Now()), Storage: h.Storage,
 		})
 	}
 	scheduler.AcceptFaultsIfUnavoidable(views)

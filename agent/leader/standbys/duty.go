@@ -130,6 +130,8 @@ func (d *Duty) whyReplace(s *state.State, c *cluster.Container, now time.Time) (
 		return "", false
 	case c.DiskFault != nil && c.HA.Leased(): // the standby may have the only usable copy
 		return "", false
+	case c.HA.Ready && s.Host(c.Host).StorageViolation(c.Need().Pools) != "": // likewise
+		return "", false
 	case c.InTrash():
 		return inTrash, false
 	case standby == "":

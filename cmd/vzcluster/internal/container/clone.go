@@ -32,6 +32,10 @@ func cloneCommand() *cli.Command {
 				Usage: "mount a volume instead of the original's mount at PATH, as `NAME:PATH[:ro]` (repeatable)",
 			},
 			&cli.StringSliceFlag{Name: "unbind", Usage: "omit the original's mount at `PATH` (repeatable)"},
+			&cli.StringFlag{
+				Name:  "storage",
+				Usage: "keep the clone and its new volumes in the storage pool `NAME` (default: like the original)",
+			},
 			&cli.BoolFlag{Name: "start", Usage: "start the clone"}, taskTimeoutFlag(),
 		},
 		Description: `The clone is created on the same host with the same limits. It gets its own address, machine
@@ -62,7 +66,7 @@ Examples:
 func cloneRequest(c *cli.Context) (r api.CloneRequest, err error) {
 	r = api.CloneRequest{
 		Hostname: c.String("hostname"), Snapshot: c.String("snapshot"), Start: c.Bool("start"),
-		MountDel: flags.Paths(c, "unbind"),
+		MountDel: flags.Paths(c, "unbind"), Storage: c.String("storage"),
 	}
 	if r.Volume, err = setting.ParseVolumes(c.StringSlice("volume")); err != nil {
 		return r, command.Usagef(c, "--volume: %v", err)

@@ -328,7 +328,7 @@ func (m *outgoing) recheck() error {
 	if len(blockers) > 0 {
 		return fmt.Errorf("%w: %s", ErrRefused, blockers[0])
 	}
-	return checkpoint.RequireMinors(m.images, found.Processes, m.sameDevices)
+	return checkpoint.RequireDevices(m.images, found.Processes, m.spec.Mounts, m.sameDevices)
 }
 
 func (m *outgoing) prepare(context.Context) error {

@@ -1,6 +1,8 @@
 package runtime
 
 import (
+	"cmp"
+	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -63,7 +65,7 @@ func (d Database) Location(mounts []DirMount) Location {
 type KeepsIdentity func(Location) bool
 
 // CheckpointKeepsIdentity is the KeepsIdentity of suspend, of memory snapshots and of a migration to another kernel.
-// For a tmpfs, the caller must use checkpoint.RequireMinors.
+// For a tmpfs and for a volume, the caller must use checkpoint.RequireDevices.
 func CheckpointKeepsIdentity(l Location) bool { return l == InRoot || l == InVolume || l == InTmpfs }
 
 // Filter returns a copy of the processes without the databases whose identity is kept.
@@ -75,4 +77,39 @@ func (keeps KeepsIdentity) Filter(processes []Process, mounts []DirMount) []Proc
 		})
 	}
 	return out
+}
+
+// VolumeDatabases returns the path of one open database of each local volume that has any, by DirMount.Source.
+func VolumeDatabases(processes []Process, mounts []DirMount) map[string]string {
+	found := map[string]string{}
+	for _, p := range processes {
+		for _, d := range p.Databases {
+			for _, m := range mounts {
+				if m.Path == d.Mount && m.IsLocalVolume() {
+					found[m.Source] = d.Path
+				}
+			}
+		}
+	}
+	return found
+}
+
+// CheckMajor returns an UnsupportedError if processes would be harmed by a volume that has this major device number.
+func (id *Identity) CheckMajor(source string, major uint32) error {
+	if id == nil || !id.Required || id.Volumes[source] == 0 {
+		return nil
+	}
+	was := cmp.Or(id.Majors[source], LoopMajor)
+	if major == was {
+		return nil
+	}
+	name, _, _ := strings.Cut(source, ".")
+	change := fmt.Sprintf("the major device number of volume %s would change from %d to %d", name, was, major)
+	if path, open := id.Databases[source]; open {
+		return UnsupportedError(Database{Path: path}.Problem() + ", and " + change)
+	}
+	if id.Majors == nil { // such a checkpoint does not list its databases
+		return UnsupportedError("its processes may have a database open, and " + change)
+	}
+	return nil
 }

@@ -47,6 +47,14 @@ const LocalPool = "local"
 // MinDisk is the smallest limit of a disk image, in bytes.
 const MinDisk = 16 << 20
 
+// The device numbers of mounted disks.
+const (
+	LoopMajor = 7 // of an image file
+	// FirstFrontMinor is the lowest minor number of a logical volume's front device; see package mapper. The kernel
+	// gives the lowest free numbers to the devices of other programs.
+	FirstFrontMinor = 1 << 15
+)
+
 // ErrDeviceTaken reports that another file system of this kernel has the requested device number.
 var ErrDeviceTaken = errors.New("the device number is in use")
 
@@ -216,7 +224,12 @@ type Identity struct {
 	Kernel   string            `json:"kernel"`            // boot id of the kernel that the container runs on
 	Template string            `json:"template"`          // identifies the numbering of the template's inodes
 	Root     uint32            `json:"root"`              // minor device number of the root; the major number is 0
-	Volumes  map[string]uint32 `json:"volumes,omitempty"` // minor numbers of the loop devices, by DirMount.Source
+	Volumes  map[string]uint32 `json:"volumes,omitempty"` // minor device numbers, by DirMount.Source
+	// Majors holds the major device numbers of the Volumes. They depend on the kind of storage pool and on the boot,
+	// and cannot be chosen. It is nil if the identity was recorded when all volumes had loop devices.
+	Majors map[string]uint32 `json:"majors,omitempty"`
+	// Databases holds the result of VolumeDatabases. The other volumes may change their major numbers.
+	Databases map[string]string `json:"databases,omitempty"`
 	// Tmpfs holds the result of checkpoint.NeededMinors. Only the preflight sets it.
 	Tmpfs []uint32 `json:"tmpfs,omitempty"`
 	// Required makes a mount fail if it cannot have these numbers. Otherwise the mount takes other numbers.

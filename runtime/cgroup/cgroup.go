@@ -25,7 +25,7 @@ type Config struct {
 	Parent string // name of the cgroup above all containers; empty: "vz"
 	Root   string // where the hierarchies are mounted; empty: /sys/fs/cgroup
 	Disk   string // directory of the private layers, whose disk gets the I/O limits; empty: I/O cannot be limited
-	// Mounts returns the mount points of a container's own disks, which are loop devices on Disk. May be nil.
+	// Mounts returns the mount points of a container's own disks, on loop devices or logical volumes. May be nil.
 	Mounts func(id int) []string
 	// Created is called when the cgroup of a container exists, before it has processes. May be nil.
 	Created func()

@@ -19,6 +19,16 @@ func TestLoopRequestsCountOnce(t *testing.T) {
 	}
 }
 
+func TestRequestsOnLogicalVolumesCountOnce(t *testing.T) {
+	var u runtime.Usage
+	addDiskIO(&u, []runtime.DiskIO{
+		{Device: "253:65536", Written: 3}, {Device: "253:1", Written: 3}, {Device: "8:0", Written: 3},
+	})
+	if u.Written != 3 {
+		t.Errorf("%d bytes written, want 3", u.Written)
+	}
+}
+
 // A request that is limited on a loop device and again on its disk gets half the rate.
 func TestLoopWithDirectIOIsLimitedOnItsDiskOnly(t *testing.T) {
 	m := open(t, "")

@@ -78,15 +78,30 @@ func memoryInUse(dir, all, unused, anon, shmem string) runtime.Usage {
 	}
 }
 
-// addDiskIO sets the I/O counters of u. The kernel can charge a request on a loop device to the cgroup a second time,
-// on the disk that holds the image. Each counter is therefore the sum over the loop devices or over the other disks,
-// whichever is larger.
+// classifyDevice returns the major number of a device such as "7:1", and whether it holds the disk of a container.
+func classifyDevice(device string) (major int, own bool) {
+	var minor int
+	_, _ = fmt.Sscanf(device, "%d:%d", &major, &minor) // the kernel writes this form
+	return major, major == runtime.LoopMajor || minor >= runtime.FirstFrontMinor
+}
+
+// addDiskIO sets the I/O counters of u. The kernel can charge a request on a container's own device to the cgroup a
+// second time, on the disk below it. Each counter is therefore the sum over the own devices or over the other disks,
+// whichever is larger. Logical volumes lie between the two, and do not count.
 func addDiskIO(u *runtime.Usage, disks []runtime.DiskIO) {
 	var loops, others runtime.DiskIO
+	ownMajors := map[int]bool{}
+	for _, d := range disks {
+		if major, own := classifyDevice(d.Device); own {
+			ownMajors[major] = true
+		}
+	}
 	for _, d := range disks {
 		sum := &others
-		if strings.HasPrefix(d.Device, "7:") {
+		if major, own := classifyDevice(d.Device); own {
 			sum = &loops
+		} else if ownMajors[major] {
+			continue
 		}
 		sum.Read = sum.Read + d.Read
 		sum.Written = sum.Written + d.Written

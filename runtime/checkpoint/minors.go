@@ -25,8 +25,13 @@ func NeededMinors(processes []runtime.Process, allFiles bool) (minors []uint32) 
 	return slices.Compact(minors)
 }
 
-// RequireMinors writes the NeededMinors, if any, to RequiredMinors.
-func RequireMinors(images string, processes []runtime.Process, allFiles bool) error {
+// RequireDevices records the device numbers on which processes rely, in VolumeDatabases and RequiredMinors.
+func RequireDevices(images string, processes []runtime.Process, mounts []runtime.DirMount, allFiles bool) error {
+	if databases := runtime.VolumeDatabases(processes, mounts); len(databases) > 0 {
+		if err := VolumeDatabases.Write(images, databases); err != nil {
+			return err
+		}
+	}
 	minors := NeededMinors(processes, allFiles)
 	if len(minors) == 0 {
 		return nil

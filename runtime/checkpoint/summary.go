@@ -71,5 +71,10 @@ func LoadFootprint(images string, limit int64) (runtime.Footprint, error) {
 	return f, nil
 }
 
+// VolumeDatabases holds the result of runtime.VolumeDatabases, if that is not empty.
+var VolumeDatabases = File[map[string]string]{
+	Name: "vz-databases.img", Limit: 1 << 20, Encoding: JSON[map[string]string](),
+}
+
 // RequiredMinors lists the minor device numbers of tmpfs file systems without which a restore must fail.
 var RequiredMinors = File[[]uint32]{Name: "vz-minors.img", Limit: 16 << 10, Encoding: JSON[[]uint32]()}

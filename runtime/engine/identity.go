@@ -54,7 +54,7 @@ func (i *identities) require(s runtime.Spec, images string, found []runtime.Proc
 	if err != nil {
 		return err
 	}
-	if err := checkpoint.RequireMinors(images, found, identity.Required); err != nil {
+	if err := checkpoint.RequireDevices(images, found, s.Mounts, identity.Required); err != nil {
 		return err
 	}
 	hasDatabase := slices.ContainsFunc(found, func(p runtime.Process) bool { return len(p.Databases) > 0 })
@@ -63,6 +63,9 @@ func (i *identities) require(s runtime.Spec, images string, found []runtime.Proc
 
 func readIdentity(images string) (*runtime.Identity, error) {
 	identity, err := identityImage.Read(images)
+	if err == nil {
+		identity.Databases, err = checkpoint.VolumeDatabases.Read(images)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("failed to read the device numbers of a checkpoint: %w", err)
 	}

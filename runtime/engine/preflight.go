@@ -109,6 +109,7 @@ func (p *Preflight) Requirements(s runtime.Spec, volumes ...string) (n runtime.R
 		return n, err
 	}
 	identity.Tmpfs = checkpoint.NeededMinors(scan.Processes, true)
+	identity.Databases = runtime.VolumeDatabases(scan.Processes, s.Mounts)
 	n.Identity = &identity
 	if u, err := p.cgroups.Usage(id); err == nil { // otherwise it has just exited
 		n.RAM = u.RAM

@@ -24,9 +24,11 @@ func (r *Roots) Identity(spec runtime.Spec, template string) (id runtime.Identit
 	if id.Template, err = numbering(template); err != nil {
 		return id, err
 	}
-	for _, f := range spec.Mounts {
+	id.Majors = map[string]uint32{}
+	for i, f := range spec.Mounts {
 		if minor := r.storage.Device(r.volumeImage(spec, f.Source)); f.IsLocalVolume() && minor != 0 {
 			id.Volumes[f.Source] = minor
+			id.Majors[f.Source] = majorOf(runtime.MountPoint(root, i))
 		}
 	}
 	id.Root, err = minorOf(root)
@@ -49,6 +51,9 @@ func (r *Roots) verifyIdentity(spec runtime.Spec, template string) error {
 	for name, minor := range have.Volumes {
 		if wanted, ok := want.Volumes[name]; ok && wanted != minor {
 			return volumeDeviceTaken(name, wanted)
+		}
+		if err := want.CheckMajor(name, have.Majors[name]); err != nil {
+			return err
 		}
 	}
 	return checkTemplate(*want, template)
@@ -125,6 +130,13 @@ func numbering(template string) (string, error) {
 	return fmt.Sprintf("%08x%08x", uint32(st.Fsid.Val[0]), uint32(st.Fsid.Val[1])), nil
 }
 
+// majorOf returns 0 unless a path lies on a block device.
+func majorOf(path string) uint32 {
+	var st unix.Stat_t
+	_ = unix.Stat(path, &st)
+	return unix.Major(st.Dev)
+}
+
 func minorOf(path string) (uint32, error) {
 	var st unix.Stat_t
 	if err := unix.Stat(path, &st); err != nil {
@@ -148,6 +160,6 @@ func rootDeviceTaken(minor uint32) error {
 func volumeDeviceTaken(source string, minor uint32) error {
 	name, _, _ := strings.Cut(source, ".")
 	return runtime.UnsupportedError(fmt.Sprintf(
-		"its processes rely on the device number 7:%d of volume %s, which is in use on this host", minor, name,
+		"its processes rely on the minor device number %d of volume %s, which is in use on this host", minor, name,
 	))
 }

@@ -159,8 +159,11 @@ func (r *Roots) mountVolume(spec runtime.Spec, f runtime.DirMount, to string) er
 	if err := r.mountVolumeImage(spec, f, whole); err != nil {
 		return err
 	}
+	err := spec.Identity.CheckMajor(f.Source, majorOf(whole))
 	f.Source = filepath.Join(whole, volumeData)
-	err := os.Chmod(whole, 0o700)
+	if err == nil {
+		err = os.Chmod(whole, 0o700)
+	}
 	if err == nil {
 		err = makeDirs(whole, dir{volumeData, 0o755})
 	}

@@ -39,7 +39,7 @@ func TestSQLiteMigrates(t *testing.T) {
 	_, err := k.try(nil, "migrate", "db")
 	k.on("host1", fmt.Sprintf("losetup -d /dev/loop%s; rm /other", minor))
 	if err == nil || !strings.Contains(err.Error(), "exit status 7") ||
-		!strings.Contains(err.Error(), "device number 7:"+minor) {
+		!strings.Contains(err.Error(), "minor device number "+minor) {
 		t.Errorf("a migration to a host on which the device number is in use: %v", err)
 	}
 	if !testenv.Long() {

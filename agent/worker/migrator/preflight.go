@@ -1,6 +1,7 @@
 package migrator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 	"github.com/vzcluster/vzcluster/migrate/preflight"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 )
 
 // SourceInfo implements Preflight.
@@ -97,13 +99,27 @@ func (mv *manager) targetInfo(
 		}
 	}
 	if want := o.Need.Identity.ForMigration(p.Facts.Kernel); want != nil && o.Live {
-		if err := mv.engine.Facts.CheckIdentity(c.ID, *want, c.Digest); err != nil {
+		if err := cmp.Or(mv.checkMajors(want, spec), mv.engine.Facts.CheckIdentity(c.ID, *want, c.Digest)); err != nil {
 			p.Identity = runtime.Explain(err, p.Host)
 		}
 	}
 	p.Template = mv.host.Templates.Unavailable(c.Digest)
 	p.Network, err = mv.engine.Facts.Ready(ctx, spec.NICs)
 	return p, err
+}
+
+// checkMajors refuses volumes with open databases that would get another major device number on this host.
+func (mv *manager) checkMajors(want *runtime.Identity, spec runtime.Spec) error {
+	for _, f := range spec.Mounts {
+		major := uint32(runtime.LoopMajor)
+		if p := mv.host.Store.State().StoragePool(f.Storage); p != nil && p.Kind == cluster.StorageLVM {
+			major = kernel.MapperMajor()
+		}
+		if err := want.CheckMajor(f.Source, major); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // dataDiskInfo reports whether containers are on a separate file system, and the free bytes in the data directory.

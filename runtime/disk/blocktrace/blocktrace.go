@@ -1,5 +1,6 @@
 // Package blocktrace records which parts of a block device are written. It reads the kernel's tracepoint
 // block:block_rq_complete through perf_event_open(2), and checks the result against the device's I/O counters.
+// The device mapper has no requests, so for its devices the tracepoint is block:block_bio_complete.
 // When events are lost or the kernel has no tracepoints, it reports that anything may have changed.
 //
 // The one rule for callers: create the Tracker first and read the device afterwards, so that no write is missed.
@@ -8,6 +9,9 @@ package blocktrace
 import (
 	"errors"
 	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -21,6 +25,8 @@ type Tracker struct {
 	counted int64 // sectors written according to the device's counter, at the previous call of Changes
 	trace   *trace
 	reason  error
+	mapped  bool // it belongs to the device mapper
+	again   bool // an untraced write that was counted before the previous call may have completed only later
 
 	mu       sync.Mutex
 	extents  runtime.Extents
@@ -35,9 +41,16 @@ func New(device uint64) (*Tracker, error) {
 	if err != nil {
 		return nil, err
 	}
-	if t.trace, t.reason = startTrace(device, t.drain); t.reason != nil {
+	name := "block_rq_complete"
+	if t.mapped {
+		// The event of a split write covers only one part, and the counters then show the rest as missing. The
+		// devices of package mapper split no writes.
+		name = "block_bio_complete"
+	}
+	if t.trace, t.reason = startTrace(name, device, t.drain); t.reason != nil {
 		return t, nil
 	}
+	t.again = false
 	t.trace.run()
 	// The counter is read again after the trace has started, so that every sector counted from now on has an event.
 	if t.counted, _, err = Counters(device); err != nil {
@@ -49,6 +62,8 @@ func New(device uint64) (*Tracker, error) {
 // NewCounting returns a Tracker that uses no tracepoint: it tells whether the device was written, but not where.
 func NewCounting(device uint64) (t *Tracker, err error) {
 	t = &Tracker{device: device, reason: errors.New("tracing is switched off")}
+	t.mapped = unix.Access(Sysfs(device)+"dm", unix.F_OK) == nil
+	t.again = t.mapped
 	if err := EnableCounters(device); err != nil {
 		return nil, err
 	}
@@ -66,11 +81,22 @@ func (t *Tracker) Changes() (c runtime.Changes, err error) {
 	if err != nil {
 		return c, err
 	}
+	written := counted - t.counted
 	t.drain()
+	explained := false
+	if t.mapped && t.trace != nil {
+		if explained, err = t.awaitEvents(written); err != nil {
+			return c, err
+		}
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.surplus -= counted - t.counted
-	c = runtime.Changes{Busy: inFlight > 0, All: t.overflow || t.surplus < 0}
+	t.surplus -= written
+	missing := t.surplus < 0 && !explained
+	c = runtime.Changes{Busy: inFlight > 0 || explained, All: t.overflow || missing || t.again}
+	if t.mapped && t.trace == nil { // before Linux 6.3, the device mapper counts a write when it starts
+		t.again = written > 0 || t.again && inFlight > 0
+	}
 	if c.All {
 		t.surplus = 0
 	} else {
@@ -81,6 +107,28 @@ func (t *Tracker) Changes() (c runtime.Changes, err error) {
 	t.merged = 0
 	t.overflow = false
 	return c, nil
+}
+
+// eventDelay bounds the wait for the event of a write that is no longer in flight.
+const eventDelay = 50 * time.Millisecond
+
+// awaitEvents waits for the events of newly counted sectors, because the device mapper counts a write before it emits
+// the event. It returns true if some are missing while writes are in flight. A later call of Changes then decides.
+func (t *Tracker) awaitEvents(written int64) (pending bool, err error) {
+	for deadline := time.Now().Add(eventDelay); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
+		_, inFlight, err := Counters(t.device)
+		if err != nil {
+			return false, err
+		}
+		t.drain()
+		t.mu.Lock()
+		complete := t.surplus >= written
+		t.mu.Unlock()
+		if complete || inFlight > 0 {
+			return !complete, nil
+		}
+	}
+	return false, nil
 }
 
 // drain moves the events from the kernel's buffers to the Tracker.

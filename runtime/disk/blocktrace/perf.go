@@ -105,8 +105,8 @@ type trace struct {
 	stopped chan struct{}
 }
 
-func startTrace(device uint64, drain func()) (*trace, error) {
-	tp, err := FindTracepoint("block_rq_complete")
+func startTrace(name string, device uint64, drain func()) (*trace, error) {
+	tp, err := FindTracepoint(name)
 	if err != nil {
 		return nil, err
 	}
@@ -216,7 +216,7 @@ func openRing(tp Tracepoint, cpu int, filter string) (*ring, error) {
 	}
 	if err != nil {
 		r.close()
-		return nil, fmt.Errorf("failed to enable the tracepoint block_rq_complete: %w", err)
+		return nil, fmt.Errorf("failed to enable a tracepoint of the block layer: %w", err)
 	}
 	return r, nil
 }

@@ -182,7 +182,7 @@ func (s suite) attach() {
 	}
 	d := s.open("a", true)
 	defer d.Close()
-	testenv.Must(s, d.Release(), exec.Command("mkfs.ext4", "-qF", d.Name()).Run())
+	testenv.Must(s, d.Release(), exec.Command("mkfs.ext4", "-qF", d.Name(), "17m").Run())
 	dev, err := s.Pool.Attach(s.Context(), "a", 0)
 	testenv.Must(s, err)
 	defer dev.Close()

@@ -265,6 +265,7 @@ func (a *Agent) runNode(n *node, key string) {
 	a.spawn("flows", afterReplay(n.translator.Run))
 	a.spawn("anchors", afterReplay(n.anchors.Run))
 	a.spawn("takeovers", afterReplay(n.standby.Run))
+	a.spawn("strays", orphans.Strays{Find: a.deps.Runtime.StrayDisks, Guard: n.guard, Log: a.log}.Run)
 	a.spawn("backups", afterReplay(n.backups.Run))
 	a.spawn("orphans", afterReplay(n.orphans.Run))
 	a.spawn("orphan expiry", afterReplay(n.orphans.Expiry.Run))

@@ -240,7 +240,7 @@ func (a *Agent) wireReconciler(n *node) {
 		Store: n.store, Guard: n.guard, Templates: n.templates, Spec: n.spec, Log: a.log,
 		Go: func(f func(context.Context) error) { a.spawn("backup", f) }, Turns: n.pacer.Copies,
 		Repositories: &backupdata.Repositories{
-			Host: a.cfg.Name, Dir: filepath.Join(a.cfg.DataDir, "backups"), Restic: a.cfg.Runtime.Restic,
+			Host: a.cfg.Name, Dir: a.cfg.BackupsDir(), Restic: a.cfg.Runtime.Restic,
 			Runtime: rt, Templates: a.deps.TemplateStore,
 		},
 	}

@@ -46,7 +46,8 @@ type Layers interface {
 	// for a container without a layer.
 	Layer(id int) (string, error)
 	// CopyLayer starts a copy of the layer and of volumes to new images. All copies get the state of one instant.
-	CopyLayer(spec Spec, to string, withMemory bool, volumes ...VolumeCopy) (LayerCopy, error)
+	// The copy of the layer has no Source.
+	CopyLayer(spec Spec, to VolumeCopy, withMemory bool, volumes ...VolumeCopy) (LayerCopy, error)
 	// ReadDisks opens the layer, which it creates if needed, and then the named volumes.
 	ReadDisks(spec Spec, volumes []string, withMemory bool) ([]DiskReader, error)
 	// WriteDisks opens the same images for writing, with the given sizes in bytes. It keeps what they contain.

@@ -22,8 +22,9 @@ func SnapshotVolumeImage(index int) string { return "volume-" + strconv.Itoa(ind
 
 // VolumeCopy is a disk image that holds, or is to hold, the files of a volume.
 type VolumeCopy struct {
-	Source string // DirMount.Source of the volume
-	Image  string // path of the copy
+	Source  string // DirMount.Source of the volume
+	Image   string // path of the copy
+	Storage string // the storage pool of a new copy; empty: that of the original
 }
 
 // StashedImage returns the name, in the containers' directory, of the layer that a migration has left there.
@@ -31,6 +32,9 @@ func StashedImage(id int) string { return ".parked-" + strconv.Itoa(id) + ".img"
 
 // VolumeImage is the disk image in the directory of a volume.
 const VolumeImage = "volume.img"
+
+// VolumeData is the directory in a VolumeImage that holds the files of the volume.
+const VolumeData = "data"
 
 // Standbys is the subdirectory of the containers' directory that holds the standby copies, one directory per CTID.
 const Standbys = "standbys"
@@ -108,15 +112,36 @@ func (e MountError) Error() string { return e.Err.Error() }
 // Unwrap returns the cause.
 func (e MountError) Unwrap() error { return e.Err }
 
-// Storage manages disk images: regular files that each contain one file system. Private layers, volumes and snapshots
-// are disk images. A limit of zero bytes means that the image has the largest size and reserves no space on the host.
-// Methods return fs.ErrNotExist for an image that does not exist, unless they say that they create it.
+// ImageInfo describes a disk image.
+type ImageInfo struct {
+	Pool  string // the name of its storage pool
+	Size  int64  // bytes
+	Stamp string // changes when the image is mounted, resized or replaced
+}
+
+// StrayDisk is a disk that was found in a storage pool without an entry in the data directory.
+type StrayDisk struct {
+	Image    string // its new entry, which the finder must rename
+	Pool     string
+	IsVolume bool // otherwise it is a layer, or cannot be mounted
+}
+
+// Storage manages disk images, which each contain one file system. Private layers, volumes and snapshots are disk
+// images. A limit of zero bytes means that the image has the largest size and reserves no space on the host.
+//
+// The path of an image is its entry in the data directory, which may be a link to a disk in a storage pool. Callers may
+// rename the directories above an entry, and leave everything else to Storage. Methods return fs.ErrNotExist for an
+// image that does not exist, unless they say that they create it. A pool that is not available causes another error.
 type Storage interface {
+	// In returns a Storage that puts new images into a storage pool; "" is LocalPool.
+	In(pool string) Storage
+	// Stat describes an image.
+	Stat(image string) (ImageInfo, error)
 	// Create creates an empty image, completely or not at all. It leaves an existing image unchanged.
 	Create(image string, limit Space) error
 	// Occupancy measures images and a directory tree together. A shared block counts once, and what is missing as 0.
 	Occupancy(images []string, dir string) Occupancy
-	// Available returns the bytes that images can still take in a directory.
+	// Available returns the bytes that images can still take in a directory, or in the pool given to In.
 	Available(dir string) (int64, error)
 	// Mount mounts an image on dir. A minor number other than zero selects the loop device, and with it the st_dev of
 	// the files. Mount returns ErrDeviceTaken if that device is in use or if the image is mounted from another one.
@@ -143,18 +168,24 @@ type Storage interface {
 	// Read opens an image for copying while it may be in use. The contents of files below the excluded directories,
 	// which are relative to the image's root, are not reported as changes.
 	Read(image string, exclude ...string) (DiskReader, error)
+	// ReadIdle opens an image that is not being written, without mounting it.
+	ReadIdle(image string) (DiskReader, error)
 	// Write opens an image for writing blocks, creates it if needed and sets its size in bytes. It waits a few seconds
-	// for an image that is still mounted.
+	// for an image that is still mounted. After In, an image that lies in another pool is replaced with an empty one.
 	Write(image string, size int64, limit Space) (RawImage, error)
-	// Share returns the disk to read for a copy of from to an empty image of this host. If the two can share blocks
-	// without breaking a reservation, that disk fills the copy itself; see Changes.Shared. It owns from.
-	Share(from DiskReader, to RawImage, use CopyUse) DiskReader
-	// Rename gives an image another name, durably. Unlike os.Rename, it keeps the image's ChangeMap valid.
+	// Copy creates an image for a copy of a disk of this host, in the pool of that disk unless In has chosen one. It
+	// returns the disk to read instead of from, also after an error. If the two images can share blocks without
+	// breaking a reservation, that disk fills the copy itself; see Changes.Shared.
+	Copy(from DiskReader, to string, use CopyUse) (DiskReader, RawImage, error)
+	// Rename gives an image another name, durably. Unlike os.Rename, it keeps the image's ChangeMap valid, and
+	// deletes the disk that had the name.
 	Rename(from, to string) error
 	// ChangeMap returns the map of an image, which may be in use. It returns the zero map if nothing is known.
 	ChangeMap(image string) ChangeMap
-	// Remove deletes an image (idempotent).
+	// Remove deletes an image (idempotent). If its pool is not available, the disk is deleted later.
 	Remove(image string) error
+	// RemoveAll is os.RemoveAll for a path that may be an image or contain images.
+	RemoveAll(path string) error
 }
 
 // CopyUse says what a copy of a disk image is made for.
@@ -182,6 +213,11 @@ type ExtentReader interface {
 	ReadExtents(to []byte, extents Extents) error
 }
 
+// IdleOpener is a DiskReader that can open the other images of its host; see Storage.ReadIdle.
+type IdleOpener interface {
+	ReadIdle(image string) (DiskReader, error)
+}
+
 // Unmounter is a DiskReader that keeps its file system mounted.
 type Unmounter interface {
 	// Unmount unmounts the file system and reports true, unless somebody else has it mounted. Changes goes on to report
@@ -204,10 +240,19 @@ type Changes struct {
 func (c Changes) None() bool { return len(c.Extents) == 0 && !c.All && !c.Busy }
 
 // RawImage is a disk image that is open for writing blocks. It cannot be mounted until Release or Close is called.
+// It may be a block device, so use Size and Resize instead of Stat and Truncate.
 type RawImage struct {
 	*os.File
 	Release  func() error
-	Reserved bool // it must not share its blocks
+	Reserved bool  // it must not share its blocks
+	Size     int64 // bytes, when it was opened
+	Resize   func(size int64) error
+	// Data returns the parts outside of which the image reads as zeros. If it is nil, the file tells by SEEK_DATA.
+	Data func() (Extents, error)
+	// Blank marks a block device that was created just now, so that it has only what is written through this value.
+	Blank bool
+	// Beside creates another image in the same storage pool. It is nil in LocalPool.
+	Beside func(image string, size int64) (RawImage, error)
 }
 
 // LayerCopy copies a private layer and volumes to other images of the same host, in passes.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
@@ -43,11 +44,33 @@ func (e fakeHealth) Check(images []string) map[string]runtime.DiskFault {
 	return faults
 }
 
-func (e *Engine) WriteImage(image string, size int64, _ runtime.Space) (_ runtime.RawImage, err error) {
+func (e *Engine) WriteImage(image, _ string, size int64, _ runtime.Space) (_ runtime.RawImage, err error) {
 	if e.With(func(e *Engine) { err = e.ImageErr }); err != nil {
 		return runtime.RawImage{}, err
 	}
 	return OpenImage(image, size)
+}
+
+func (e *Engine) StatImage(image string) (runtime.ImageInfo, error) { return Files{}.StatImage(image) }
+
+func (e *Engine) RemoveImages(path string) error { return os.RemoveAll(path) }
+
+// Files implements standby.Disks for regular files.
+type Files struct{}
+
+func (Files) WriteImage(image, _ string, size int64, _ runtime.Space) (runtime.RawImage, error) {
+	return OpenImage(image, size)
+}
+
+func (Files) RemoveImages(path string) error { return os.RemoveAll(path) }
+
+func (Files) StatImage(image string) (runtime.ImageInfo, error) {
+	info, err := os.Stat(image)
+	if err != nil {
+		return runtime.ImageInfo{}, err
+	}
+	stamp := fmt.Sprint(info.Sys().(*syscall.Stat_t).Ino, info.Size(), info.ModTime().UnixNano())
+	return runtime.ImageInfo{Pool: runtime.LocalPool, Size: info.Size(), Stamp: stamp}, nil
 }
 
 // OpenImage opens an image, and creates it if it is absent.
@@ -57,9 +80,9 @@ func OpenImage(image string, size int64) (runtime.RawImage, error) {
 		return runtime.RawImage{}, err
 	}
 	if info, err := f.Stat(); err == nil && info.Size() == size {
-		return runtime.RawImage{File: f}, nil
+		return runtime.RawImage{File: f, Size: size, Resize: f.Truncate}, nil
 	}
-	return runtime.RawImage{File: f}, f.Truncate(size)
+	return runtime.RawImage{File: f, Size: size, Resize: f.Truncate}, f.Truncate(size)
 }
 
 func (e *Engine) ReadDisks(spec runtime.Spec, volumes []string, _ bool) (disks []runtime.DiskReader, err error) {

@@ -61,7 +61,8 @@ func (r Replicated) WaitFor(what string, cond func(*cluster.Container) bool) {
 
 // Copy returns the standby copy.
 func (r Replicated) Copy() standby.Copy {
-	return standby.Copy{Dir: filepath.Join(r.Standby.Config.ContainersDir(), runtime.Standbys, fmt.Sprint(r.ID))}
+	dir := filepath.Join(r.Standby.Config.ContainersDir(), runtime.Standbys, fmt.Sprint(r.ID))
+	return standby.Copy{Dir: dir, Disks: Files{}}
 }
 
 // Images returns the paths that the layer and the volume have while a host owns the container.

@@ -120,10 +120,10 @@ func (e *Engine) VolumeFiles(source string) string {
 }
 
 func (e *Engine) CopyLayer(
-	spec runtime.Spec, to string, _ bool, volumes ...runtime.VolumeCopy,
+	spec runtime.Spec, to runtime.VolumeCopy, _ bool, volumes ...runtime.VolumeCopy,
 ) (runtime.LayerCopy, error) {
 	from, err := e.Layer(spec.ID)
-	c := fakeCopy{to: from}
+	c := fakeCopy{to.Image: from}
 	for _, v := range volumes {
 		c[v.Image] = e.VolumeFiles(v.Source)
 		err = errors.Join(err, os.MkdirAll(e.VolumeFiles(v.Source), 0o755))

@@ -427,6 +427,9 @@ func (s *Size) UnmarshalYAML(raw []byte) error {
 // ContainersDir returns the directory that holds the private layers and volumes.
 func (c Config) ContainersDir() string { return filepath.Join(c.DataDir, "containers") }
 
+// BackupsDir returns the directory of the cache and the temporary files of backups.
+func (c Config) BackupsDir() string { return filepath.Join(c.DataDir, "backups") }
+
 // isHTTPSOrigin reports whether s is https://HOST or https://HOST:PORT.
 func isHTTPSOrigin(s string) bool {
 	u, err := url.Parse(s)

@@ -269,7 +269,7 @@ func (g *Guard) FinishRemovals() error {
 }
 
 func (g *Guard) finishRemoval(id string) error {
-	if err := os.RemoveAll(g.Store.orphanPath(id, orphanRemoved)); err != nil {
+	if err := g.Engine.RemoveImages(g.Store.orphanPath(id, orphanRemoved)); err != nil {
 		return fmt.Errorf("failed to delete orphan %s: %w", id, err)
 	}
 	return g.Store.removeDescription(id)

@@ -31,6 +31,8 @@ type Engine interface {
 	DropVolume(source string) (rest func() error, err error)
 	// DropStashed deletes a cached layer (idempotent).
 	DropStashed(id int) error
+	// RemoveImages is runtime.Storage.RemoveAll.
+	RemoveImages(path string) error
 	// MemoryDir is the directory that holds the memory of a container while it is suspended.
 	MemoryDir(id int) string
 }

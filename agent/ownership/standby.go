@@ -62,7 +62,7 @@ func (g *Guard) InstallVolume(c *cluster.Container, source string, version clust
 	case current && slices.ContainsFunc(s.On(g.Host), shares):
 		return nil
 	case r.SupersededBy(want.Stamp) && noOwnWrites:
-		err = os.Remove(to) // cached for a migration, or left by one
+		err = g.Engine.RemoveImages(to) // cached for a migration, or left by one
 	default:
 		err = g.orphanVolume(r, reasonTakeover)
 	}

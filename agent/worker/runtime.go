@@ -31,20 +31,22 @@ type Runtime struct {
 	Layers       runtime.Layers
 	Disks        Disks
 	Images       runtime.Storage // for temporary images, which reserve no space
-	Snapshots    Snapshots
-	Volumes      Volumes
-	Network      runtime.HostNetwork
-	DHCP         runtime.DHCP
-	Flows        runtime.Flows
-	Fencer       Fencer
-	Floating     runtime.FloatingHost
-	Stats        Stats
-	Memory       Memory
-	Pressure     Pressure
-	DiskStats    DiskStats
-	DiskHealth   DiskHealth
-	Data         ownership.Engine
-	Guests       stall.Guests // nil: operations are not watched
+	// StrayDisks finishes the deletions in storage pools, and returns the disks without an owner. It may be nil.
+	StrayDisks func(context.Context) ([]runtime.StrayDisk, error)
+	Snapshots  Snapshots
+	Volumes    Volumes
+	Network    runtime.HostNetwork
+	DHCP       runtime.DHCP
+	Flows      runtime.Flows
+	Fencer     Fencer
+	Floating   runtime.FloatingHost
+	Stats      Stats
+	Memory     Memory
+	Pressure   Pressure
+	DiskStats  DiskStats
+	DiskHealth DiskHealth
+	Data       ownership.Engine
+	Guests     stall.Guests // nil: operations are not watched
 	// TemplateRoot returns the read-only root directory of a template that this host has.
 	TemplateRoot func(digest string) (string, error)
 	// Volatile lists the directories of a container's root that a boot empties.
@@ -214,7 +216,11 @@ type Disks interface {
 	// StashPath returns where the cached layer of a container that has left is, if it exists.
 	StashPath(id int) string
 	// WriteImage opens or creates an image, sets its size in bytes and reserves its space if it has a limit.
-	WriteImage(image string, size int64, limit runtime.Space) (runtime.RawImage, error)
+	// A pool other than "" replaces an image that lies in another one.
+	WriteImage(image, pool string, size int64, limit runtime.Space) (runtime.RawImage, error)
+	// StatImage and RemoveImages are Stat and RemoveAll of runtime.Storage.
+	StatImage(image string) (runtime.ImageInfo, error)
+	RemoveImages(path string) error
 }
 
 // Snapshots locates the directory that holds a container's snapshots and saved memory, and migrates with it.

@@ -80,6 +80,11 @@ func (m *Manager) wantedDiskLimits(id int, want ioRates) ([]diskLimit, error) {
 			continue
 		}
 		limits[0].ioRates = onDisk
+		// The image may lie in a storage pool on another disk.
+		if other := diskOfImage(loop); other != "" &&
+			!slices.ContainsFunc(limits, func(l diskLimit) bool { return l.device == other }) {
+			limits = append(limits, diskLimit{other, onDisk})
+		}
 		if !isDirect(loop) { // through the page cache, the disk does not always learn who has written
 			limits = append(limits, diskLimit{loop, want})
 		} else if onLoop != (ioRates{}) {
@@ -87,6 +92,16 @@ func (m *Manager) wantedDiskLimits(id int, want ioRates) ([]diskLimit, error) {
 		}
 	}
 	return limits, nil
+}
+
+// diskOfImage returns the disk that holds the file of a loop device, or "".
+func diskOfImage(device string) string {
+	image, err := os.ReadFile("/sys/dev/block/" + device + "/loop/backing_file")
+	if err != nil {
+		return ""
+	}
+	disk, _ := backingDisk(filepath.Dir(string(image)))
+	return disk
 }
 
 // isDirect reports whether a loop device bypasses the page cache of its file.

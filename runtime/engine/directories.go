@@ -63,6 +63,9 @@ func (d *Directories) Unstash(id int) error { return d.layers.Unstash(id) }
 // DropStashed deletes a stashed layer (idempotent).
 func (d *Directories) DropStashed(id int) error { return d.layers.DropStashed(id) }
 
+// RemoveImages deletes an image, or a directory that may contain images (idempotent).
+func (d *Directories) RemoveImages(path string) error { return d.layers.RemoveImages(path) }
+
 // DropVolume removes a volume at once. The returned function deletes its data.
 func (d *Directories) DropVolume(name string) (purge func() error, err error) {
 	return d.volumes.DropVolume(name)

@@ -66,6 +66,8 @@ type LayerStash interface {
 	Unstash(id int) error
 	// DropStashed deletes the stashed image (idempotent).
 	DropStashed(id int) error
+	// RemoveImages is runtime.Storage.RemoveAll.
+	RemoveImages(path string) error
 }
 
 // Volumes fills, measures, moves and deletes the volumes of a host. No method creates a volume.

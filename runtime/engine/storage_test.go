@@ -32,7 +32,7 @@ func TestDiskLimit(t *testing.T) {
 		t.Errorf("df shows %v MiB, want 32", f)
 	}
 	saved := filepath.Join(h.dir, "copy.img")
-	c, err := h.layers.CopyLayer(s, saved, false)
+	c, err := h.layers.CopyLayer(s, runtime.VolumeCopy{Image: saved}, false)
 	must(t, err)
 	must(t, h.Checkpointer.WhileFrozen(t.Context(), 101, func() error { return c.Pass(t.Context(), true) }))
 	must(t, c.Finish())

@@ -307,7 +307,7 @@ func TestRestoreOnNextLayer(t *testing.T) {
 	state("old")
 	image, images := filepath.Join(h.dir, "old.img"), filepath.Join(h.Snapshots.SavedDir(101), "memory.switch")
 	must(t, h.Suspender.Suspend(ctx, s))
-	c, err := h.layers.CopyLayer(s, image, true)
+	c, err := h.layers.CopyLayer(s, runtime.VolumeCopy{Image: image}, true)
 	must(t, err)
 	must(t, errors.Join(c.Pass(ctx, true), c.Finish(), c.Close()))
 	must(t, blockcopy.CopyTree(ctx, h.Checkpointer.MemoryDir(101), images))

@@ -14,7 +14,6 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/files/fstree"
-	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
 // The private layer is the image runtime.LayerImage, mounted on layerDir. The next layer is built next to it.
@@ -207,13 +206,14 @@ func (l *Layers) NextLayer(
 	id := spec.ID
 	image, err := l.NextImage(id)
 	if err == nil && from == "" {
-		err = l.storage.Create(image, spec.Limits.Disk)
+		err = l.storage.In(spec.Storage).Create(image, spec.Limits.Disk)
 	} else if err == nil {
-		err = l.copyIdle(ctx, from, image, spec.Limits.Disk)
+		err = l.copyIdle(ctx, from, image, spec.Storage, spec.Limits.Disk)
 	}
 	for _, v := range volumes {
 		if err == nil {
-			err = l.copyIdle(ctx, v.Image, l.NextVolumeImage(id, v.Source), volumeLimit(spec, v.Source))
+			next := l.NextVolumeImage(id, v.Source)
+			err = l.copyIdle(ctx, v.Image, next, volumeOf(spec, v.Source).Storage, volumeLimit(spec, v.Source))
 		}
 	}
 	if err == nil {
@@ -236,7 +236,7 @@ func (l *Layers) DropNextLayer(id int) error {
 
 // HasNextLayer implements runtime.Layers.
 func (l *Layers) HasNextLayer(id int) (bool, error) {
-	absent, err := missing(l.roots.path(id, nextImage))
+	absent, err := missingEntry(l.roots.path(id, nextImage))
 	return absent == "", err
 }
 
@@ -275,10 +275,7 @@ func (l *Layers) exchange(spec runtime.Spec) error {
 	layer := l.roots.path(spec.ID, runtime.LayerImage)
 	next := l.roots.path(spec.ID, nextImage)
 	if spec.OnNextLayer { // its loop device keeps the image open under any name
-		if err := os.Rename(next, layer); err != nil {
-			return err
-		}
-		return atomicfile.Sync(l.roots.path(spec.ID))
+		return l.storage.Rename(next, layer)
 	}
 	if err := l.roots.Unmount(spec.ID); err != nil {
 		return err
@@ -289,10 +286,7 @@ func (l *Layers) exchange(spec runtime.Spec) error {
 	if err := l.prepareNextVolumes(spec); err != nil {
 		return err
 	}
-	if err := os.Rename(next, layer); err != nil {
-		return err
-	}
-	if err := atomicfile.Sync(l.roots.path(spec.ID)); err != nil {
+	if err := l.storage.Rename(next, layer); err != nil {
 		return err
 	}
 	if err := l.reserve(layer, spec.Limits.Disk); err != nil {
@@ -312,11 +306,11 @@ func (l *Layers) prepareNext(image, next string, limit runtime.Space) error {
 
 // reserve waits until an image is unmounted, reserves its space if it has a limit, and writes it to disk.
 func (l *Layers) reserve(image string, limit runtime.Space) error {
-	info, err := os.Stat(image)
+	info, err := l.storage.Stat(image)
 	if err != nil {
 		return err
 	}
-	raw, err := l.storage.Write(image, info.Size(), limit)
+	raw, err := l.storage.Write(image, info.Size, limit)
 	if err != nil {
 		return err
 	}
@@ -325,14 +319,23 @@ func (l *Layers) reserve(image string, limit runtime.Space) error {
 
 // MissingLayer returns the path that the private layer lacks, or "" if the layer exists.
 func (l *Layers) MissingLayer(id int) (string, error) {
-	return missing(l.roots.path(id, runtime.LayerImage))
+	return missing(l.storage, l.roots.path(id, runtime.LayerImage))
 }
 
-// missing returns the path if it does not exist.
-func missing(path string) (string, error) {
-	_, err := os.Stat(path)
+// missing returns the path of an image that does not exist. A storage pool that is not available is an error.
+func missing(storage runtime.Storage, image string) (string, error) {
+	_, err := storage.Stat(image)
 	if errors.Is(err, fs.ErrNotExist) {
-		return path, nil
+		return image, nil
+	}
+	return "", err
+}
+
+// missingEntry is like missing, but does not ask the storage pool.
+func missingEntry(image string) (string, error) {
+	_, err := os.Lstat(image)
+	if errors.Is(err, fs.ErrNotExist) {
+		return image, nil
 	}
 	return "", err
 }

@@ -17,7 +17,7 @@ import (
 func save(t *testing.T, r *Roots, volatile ...runtime.Dir) string {
 	t.Helper()
 	image := filepath.Join(t.TempDir(), runtime.LayerImage)
-	c, err := NewLayers(r, volatile).CopyLayer(spec(101), image, false)
+	c, err := NewLayers(r, volatile).CopyLayer(spec(101), runtime.VolumeCopy{Image: image}, false)
 	must(t, err)
 	must(t, errors.Join(c.Pass(t.Context(), true), c.Finish(), c.Close()))
 	return image

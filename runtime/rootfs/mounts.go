@@ -144,7 +144,7 @@ func (r *Roots) mountVolume(spec runtime.Spec, f runtime.DirMount, to string) er
 		}
 		return err
 	}
-	if err := r.volumes.create(f.Source, volumeLimit(spec, f.Source)); err != nil {
+	if err := r.volumes.create(spec, f.Source); err != nil {
 		return err
 	}
 	// The whole image is mounted next to the other mount points for a moment, where unmountDirs finds it after a crash.

@@ -51,16 +51,12 @@ func (r *Roots) volumeImage(spec runtime.Spec, source string) string {
 // exchangeVolumes moves the next images of volumes into place, unless the next layer still exists. It returns their
 // sources.
 func (r *Roots) exchangeVolumes(id int) ([]string, error) {
-	if absent, err := missing(r.path(id, nextImage)); absent == "" {
+	if absent, err := missingEntry(r.path(id, nextImage)); absent == "" {
 		return nil, err
 	}
 	sources, err := r.nextVolumes(id)
 	for _, source := range sources {
-		image := r.volumes.image(source)
-		failed := os.Rename(r.nextVolume(id, source), image)
-		if failed == nil {
-			failed = atomicfile.Sync(filepath.Dir(image), r.path(id))
-		}
+		failed := r.storage.Rename(r.nextVolume(id, source), r.volumes.image(source))
 		err = errors.Join(err, failed) // the other volumes do not depend on this one
 	}
 	if err != nil {

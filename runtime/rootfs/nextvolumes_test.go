@@ -36,7 +36,7 @@ func TestVolumesFollowTheLayer(t *testing.T) {
 	write("old")
 	layer := filepath.Join(t.TempDir(), runtime.LayerImage)
 	volume := runtime.VolumeCopy{Source: "data.1", Image: filepath.Join(t.TempDir(), runtime.SnapshotVolumeImage(0))}
-	c, err := l.CopyLayer(s, layer, false, volume)
+	c, err := l.CopyLayer(s, runtime.VolumeCopy{Image: layer}, false, volume)
 	must(t, err)
 	must(t, errors.Join(c.Pass(t.Context(), true), c.Finish(), c.Close()))
 	write("new")

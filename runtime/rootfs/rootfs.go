@@ -101,7 +101,7 @@ func New(c Config) (*Roots, error) {
 		if !strings.HasPrefix(e.Name(), removedPrefix) {
 			continue
 		}
-		if err := os.RemoveAll(filepath.Join(dir, e.Name())); err != nil {
+		if err := r.storage.RemoveAll(filepath.Join(dir, e.Name())); err != nil {
 			log.Warn("failed to delete the remains of a removed container", "dir", e.Name(), "error", err)
 		}
 	}
@@ -341,7 +341,7 @@ func (r *Roots) Remove(id int) error {
 		return nil
 	}
 	if err == nil {
-		err = errors.Join(r.storage.Remove(filepath.Join(gone, runtime.LayerImage)), os.RemoveAll(gone))
+		err = errors.Join(r.storage.Remove(filepath.Join(gone, runtime.LayerImage)), r.storage.RemoveAll(gone))
 	}
 	if err != nil {
 		return fmt.Errorf("failed to delete the root of container %d: %w", id, err)
@@ -376,7 +376,7 @@ func (r *Roots) createLayer(spec runtime.Spec) error {
 	if err := r.Create(spec.ID); err != nil {
 		return err
 	}
-	if err := r.storage.Create(r.path(spec.ID, runtime.LayerImage), spec.Limits.Disk); err != nil {
+	if err := r.storage.In(spec.Storage).Create(r.path(spec.ID, runtime.LayerImage), spec.Limits.Disk); err != nil {
 		return fmt.Errorf("failed to create the private layer of container %d: %w", spec.ID, err)
 	}
 	return nil
@@ -419,7 +419,11 @@ func (r *Roots) DiskMounts(id int) []string {
 	var mounts []string
 	for _, at := range append([]string{r.path(id, layerDir)}, dirs...) {
 		var st unix.Stat_t
-		if mounted, _ := mountinfo.Mounted(at); mounted && unix.Stat(at, &st) == nil && unix.Major(st.Dev) == 7 {
+		if mounted, _ := mountinfo.Mounted(at); !mounted || unix.Stat(at, &st) != nil {
+			continue
+		}
+		hasChosenMinor := unix.Major(st.Dev) != 0 && unix.Minor(st.Dev) >= loop.FirstMinor
+		if at == r.path(id, layerDir) || unix.Major(st.Dev) == 7 || hasChosenMinor { // the others are host directories
 			mounts = append(mounts, at)
 		}
 	}

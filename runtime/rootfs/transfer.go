@@ -2,6 +2,7 @@ package rootfs
 
 import (
 	"archive/tar"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,7 +36,7 @@ func (l *Layers) ReadDisks(spec runtime.Spec, volumes []string, withMemory bool)
 	disks := []runtime.DiskReader{layer}
 	for _, name := range volumes {
 		var volume runtime.DiskReader
-		if err = l.volumes.create(name, volumeLimit(spec, name)); err == nil {
+		if err = l.volumes.create(spec, name); err == nil {
 			volume, err = l.storage.Read(l.volumes.image(name))
 		}
 		if err != nil {
@@ -55,7 +56,7 @@ func (l *Layers) WriteDisks(spec runtime.Spec, volumes []string, sizes []int64) 
 	if err := l.roots.Create(spec.ID); err != nil {
 		return nil, err
 	}
-	layer, err := l.storage.Write(l.roots.path(spec.ID, runtime.LayerImage), sizes[0], spec.Limits.Disk)
+	layer, err := l.storage.In(spec.Storage).Write(l.roots.path(spec.ID, runtime.LayerImage), sizes[0], spec.Limits.Disk)
 	if err != nil {
 		return nil, fmt.Errorf("failed to write the layer of container %d: %w", spec.ID, err)
 	}
@@ -63,7 +64,8 @@ func (l *Layers) WriteDisks(spec runtime.Spec, volumes []string, sizes []int64) 
 	for i, name := range volumes {
 		var volume runtime.RawImage
 		if err = l.volumes.createDir(name); err == nil {
-			volume, err = l.storage.Write(l.volumes.image(name), sizes[1+i], volumeLimit(spec, name))
+			storage := l.storage.In(volumeOf(spec, name).Storage)
+			volume, err = storage.Write(l.volumes.image(name), sizes[1+i], volumeLimit(spec, name))
 		}
 		if err != nil {
 			return nil, errors.Join(fmt.Errorf("failed to write the volume %s: %w", name, err),
@@ -75,12 +77,13 @@ func (l *Layers) WriteDisks(spec runtime.Spec, volumes []string, sizes []int64) 
 }
 
 // copyIdle copies an image that is not being written, without mounting it.
-func (l *Layers) copyIdle(ctx context.Context, from, to string, limit runtime.Space) error {
-	disk, err := blockcopy.OpenFile(from)
+func (l *Layers) copyIdle(ctx context.Context, from, to, pool string, limit runtime.Space) error {
+	disk, err := l.storage.ReadIdle(from)
 	if err != nil {
 		return err
 	}
-	c, err := l.beginCopy([]runtime.DiskReader{disk}, []string{to}, runtime.CopyUse{Limit: limit})
+	target := runtime.VolumeCopy{Image: to, Storage: cmp.Or(pool, runtime.LocalPool)}
+	c, err := l.beginCopy([]runtime.DiskReader{disk}, []runtime.VolumeCopy{target}, runtime.CopyUse{Limit: limit})
 	if err != nil {
 		return err
 	}
@@ -91,16 +94,22 @@ func (l *Layers) copyIdle(ctx context.Context, from, to string, limit runtime.Sp
 }
 
 // beginCopy opens one image for each disk. It takes ownership of the disks, even if it fails.
-func (l *Layers) beginCopy(from []runtime.DiskReader, to []string, use runtime.CopyUse) (blockcopy.Local, error) {
+func (l *Layers) beginCopy(
+	from []runtime.DiskReader, to []runtime.VolumeCopy, use runtime.CopyUse,
+) (blockcopy.Local, error) {
 	var sizes []int64
 	var images []runtime.RawImage
 	for i, disk := range from {
-		image, err := l.storage.Write(to[i], disk.Size(), runtime.Space{})
+		storage := l.storage
+		if to[i].Storage != "" {
+			storage = storage.In(to[i].Storage)
+		}
+		disk, image, err := storage.Copy(disk, to[i].Image, use)
 		if err != nil {
 			return blockcopy.Local{}, errors.Join(err, blockcopy.NewReceiver(sizes, images...).Close(),
 				blockcopy.NewSender(from...).Close())
 		}
-		from[i] = l.storage.Share(disk, image, use)
+		from[i] = disk
 		sizes = append(sizes, disk.Size())
 		images = append(images, image)
 	}
@@ -117,10 +126,10 @@ type layerCopy struct {
 
 // CopyLayer implements runtime.Layers.
 func (l *Layers) CopyLayer(
-	spec runtime.Spec, to string, withMemory bool, volumes ...runtime.VolumeCopy,
+	spec runtime.Spec, to runtime.VolumeCopy, withMemory bool, volumes ...runtime.VolumeCopy,
 ) (runtime.LayerCopy, error) {
 	sources := []string{}
-	images := []string{to}
+	images := []string{to.Image}
 	for _, v := range volumes {
 		sources = append(sources, v.Source)
 		images = append(images, v.Image)
@@ -129,7 +138,7 @@ func (l *Layers) CopyLayer(
 	if err != nil {
 		return nil, err
 	}
-	c, err := l.beginCopy(disks, images, runtime.CopyUse{})
+	c, err := l.beginCopy(disks, append([]runtime.VolumeCopy{to}, volumes...), runtime.CopyUse{})
 	if err != nil {
 		return nil, fmt.Errorf("failed to copy the disks of container %d: %w", spec.ID, err)
 	}
@@ -196,10 +205,19 @@ func (l *Layers) ImagePaths(id int, volumes []string) []string {
 	return images
 }
 
-// WriteImage is runtime.Storage.Write.
-func (l *Layers) WriteImage(image string, size int64, limit runtime.Space) (runtime.RawImage, error) {
+// WriteImage is runtime.Storage.Write, after In unless the pool is "".
+func (l *Layers) WriteImage(image, pool string, size int64, limit runtime.Space) (runtime.RawImage, error) {
+	if pool != "" {
+		return l.storage.In(pool).Write(image, size, limit)
+	}
 	return l.storage.Write(image, size, limit)
 }
+
+// StatImage is runtime.Storage.Stat.
+func (l *Layers) StatImage(image string) (runtime.ImageInfo, error) { return l.storage.Stat(image) }
+
+// RemoveImages is runtime.Storage.RemoveAll.
+func (l *Layers) RemoveImages(path string) error { return l.storage.RemoveAll(path) }
 
 // StashPath returns where the stashed image of a container is, if it exists.
 func (l *Layers) StashPath(id int) string {

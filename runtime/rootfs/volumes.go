@@ -17,7 +17,7 @@ import (
 // does not see lost+found. The image is mounted only through the containers that use it.
 const (
 	volumeFile = runtime.VolumeImage
-	volumeData = "data"
+	volumeData = runtime.VolumeData
 )
 
 // Volumes manages the disk images of a host's volumes.
@@ -40,12 +40,12 @@ func (v *Volumes) createDir(name string) error {
 }
 
 // create creates an empty volume if it does not exist.
-func (v *Volumes) create(name string, limit runtime.Space) error {
+func (v *Volumes) create(spec runtime.Spec, name string) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	err := v.createDir(name)
 	if err == nil {
-		err = v.storage.Create(v.image(name), limit)
+		err = v.storage.In(volumeOf(spec, name).Storage).Create(v.image(name), volumeLimit(spec, name))
 	}
 	if err != nil {
 		return fmt.Errorf("failed to create the volume %s: %w", name, err)
@@ -53,11 +53,16 @@ func (v *Volumes) create(name string, limit runtime.Space) error {
 	return nil
 }
 
-func volumeLimit(spec runtime.Spec, name string) runtime.Space {
+// volumeOf returns the mount of a volume, or the zero value.
+func volumeOf(spec runtime.Spec, name string) runtime.DirMount {
 	if i := slices.IndexFunc(spec.Mounts, func(f runtime.DirMount) bool { return f.Source == name }); i >= 0 {
-		return runtime.Space{Bytes: spec.Mounts[i].Size}
+		return spec.Mounts[i]
 	}
-	return runtime.Space{}
+	return runtime.DirMount{}
+}
+
+func volumeLimit(spec runtime.Spec, name string) runtime.Space {
+	return runtime.Space{Bytes: volumeOf(spec, name).Size}
 }
 
 // Volumes returns the names of the volumes.
@@ -79,12 +84,12 @@ func (v *Volumes) DropVolume(name string) (purge func() error, err error) {
 	if err := os.Rename(filepath.Join(v.dir, runtime.Volumes, name), gone); err != nil {
 		return nil, fmt.Errorf("failed to delete the volume %s: %w", name, err)
 	}
-	return func() error { return os.RemoveAll(gone) }, nil
+	return func() error { return v.storage.RemoveAll(gone) }, nil
 }
 
 // MissingVolume returns the path that a volume lacks, or "" if its data exists.
 func (v *Volumes) MissingVolume(name string) (string, error) {
-	return missing(v.image(name))
+	return missing(v.storage, v.image(name))
 }
 
 // MoveVolumeOut renames the directory of a volume.

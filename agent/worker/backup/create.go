@@ -21,6 +21,7 @@ import (
 
 // captured is the tree of a backup that is not stored yet. It no longer depends on its container.
 type captured struct {
+	from      *Repositories
 	dir       string
 	manifest  manifest
 	view      *capture.View
@@ -33,7 +34,7 @@ func (c *captured) close() error {
 	if c.view != nil {
 		err = errors.Join(err, c.view.Close())
 	}
-	return errors.Join(err, removeWorkDir(c.dir))
+	return errors.Join(err, c.from.removeWorkDir(c.dir))
 }
 
 // findParent returns the ID of the newest backup of the same container, or "".
@@ -90,7 +91,7 @@ func withDeadline[T any](
 func (rs *Repositories) capture(
 	ctx context.Context, t *cluster.BackupTarget, m *cluster.Manifest, spec runtime.Spec,
 ) (_ *captured, err error) {
-	c := &captured{manifest: manifest{Manifest: *m, Disks: []disk{{Dir: tree.Layer}}}}
+	c := &captured{from: rs, manifest: manifest{Manifest: *m, Disks: []disk{{Dir: tree.Layer}}}}
 	var known capture.Files
 	if t != nil {
 		c.parent, err = withDeadline(ctx, parentWait,

@@ -121,7 +121,7 @@ func (x *excerpt) try(ctx context.Context, name string, w io.Writer) (done bool,
 	if err != nil {
 		return false, err
 	}
-	defer func() { err = errors.Join(err, removeWorkDir(dir)) }()
+	defer func() { err = errors.Join(err, x.from.removeWorkDir(dir)) }()
 	root := filepath.Join(dir, "root")
 	files := tree.Tree{Dir: filepath.Join(dir, "tree"), Template: x.template, Policy: &tarfile.Policy{}}
 	var host unix.Statfs_t
@@ -135,7 +135,8 @@ func (x *excerpt) try(ctx context.Context, name string, w io.Writer) (done bool,
 	if limit < runtime.MinDisk {
 		return false, tooLarge
 	}
-	if err := x.from.mountNew(filepath.Join(dir, "tree.img"), files.Dir, runtime.Space{}, limit); err != nil {
+	image := filepath.Join(dir, "tree.img")
+	if err := x.from.mountNew(image, files.Dir, runtime.LocalPool, runtime.Space{}, limit); err != nil {
 		return false, err
 	}
 	if err := x.restore(ctx, files); err != nil {

@@ -36,7 +36,7 @@ func TestDownloadsAreLimited(t *testing.T) {
 	}
 	h := newHost(t)
 	at := filepath.Join(h.dir, "limited")
-	must(t, h.mountNew(at+".img", at, runtime.Space{}, 32<<20))
+	must(t, h.mountNew(at+".img", at, "", runtime.Space{}, 32<<20))
 	must(t, os.WriteFile(filepath.Join(at, "small"), make([]byte, 1<<20), 0o600))
 	if err := os.WriteFile(filepath.Join(at, "large"), make([]byte, 48<<20), 0o600); !runtime.IsDiskFull(err) {
 		t.Errorf("a write beyond the limit gives %v", err)

@@ -194,7 +194,7 @@ func (rs *Repositories) SaveManifest(
 	if err != nil {
 		return "", err
 	}
-	defer func() { err = errors.Join(err, removeWorkDir(dir)) }()
+	defer func() { err = errors.Join(err, rs.removeWorkDir(dir)) }()
 	b := m.Backup
 	if b.Bytes, err = (&manifest{Manifest: *m}).write(dir); err == nil {
 		err = rs.Probe(ctx, t)

@@ -16,7 +16,6 @@ import (
 	restic "github.com/vzcluster/vzcluster/runtime/files/restic"
 	"github.com/vzcluster/vzcluster/runtime/files/restic/tree"
 	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
-	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
 // source is a backup that is being read, from a repository or from a file. Its methods are called in this order.
@@ -73,6 +72,7 @@ func (stored) inflates() bool { return true }
 // newDisk is a disk image that a restore fills.
 type newDisk struct {
 	disk
+	pool  string // the storage pool
 	image string // while it is incomplete
 	final string // of a volume
 	limit runtime.Space
@@ -145,10 +145,7 @@ func (rs *Repositories) restore(
 	}
 	for _, d := range disks[1:] {
 		if err == nil {
-			err = os.Rename(d.image, d.final)
-		}
-		if err == nil {
-			err = atomicfile.Sync(filepath.Dir(d.final))
+			err = rs.Runtime.Images.Rename(d.image, d.final)
 		}
 	}
 	if err != nil {
@@ -163,13 +160,14 @@ func (rs *Repositories) planDisks(m *manifest, spec runtime.Spec, volumes map[st
 	if err != nil {
 		return nil, err
 	}
-	disks := []newDisk{{disk: m.Disks[0], image: layer, limit: spec.Limits.Disk}}
+	disks := []newDisk{{disk: m.Disks[0], image: layer, pool: spec.Storage, limit: spec.Limits.Disk}}
 	for _, d := range m.Disks[1:] {
 		for _, mount := range spec.Mounts {
 			if mount.Source == volumes[d.Volume] {
 				final := rs.Runtime.Disks.ImagePaths(spec.ID, []string{mount.Source})[1]
 				disks = append(disks, newDisk{
-					disk: d, image: final + ".restoring", final: final, limit: runtime.Space{Bytes: mount.Size},
+					disk: d, image: final + ".restoring", final: final, pool: mount.Storage,
+					limit: runtime.Space{Bytes: mount.Size},
 				})
 				break
 			}
@@ -190,7 +188,7 @@ func (rs *Repositories) fill(ctx context.Context, from source, m *manifest, disk
 	if files.Dir, err = rs.newWorkDir(); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, removeWorkDir(files.Dir)) }()
+	defer func() { err = errors.Join(err, rs.removeWorkDir(files.Dir)) }()
 	// What a backup writes outside of its disks ends up in this file system.
 	if err := unix.Mount("tmpfs", files.Dir, "tmpfs", 0,
 		fmt.Sprint("mode=700,nr_inodes=1k,size=", tree.MaxStoredDetails)); err != nil {
@@ -201,7 +199,7 @@ func (rs *Repositories) fill(ctx context.Context, from source, m *manifest, disk
 	}
 	var total int64
 	for _, d := range disks {
-		if err := rs.mountNew(d.image, filepath.Join(files.Dir, d.Dir), d.initialSize(), 0); err != nil {
+		if err := rs.mountNew(d.image, filepath.Join(files.Dir, d.Dir), d.pool, d.initialSize(), 0); err != nil {
 			return err
 		}
 		files.Disks = append(files.Disks, d.Dir)
@@ -222,8 +220,8 @@ func (rs *Repositories) fill(ctx context.Context, from source, m *manifest, disk
 
 // mountNew creates an empty image and mounts it for untrusted files. The limit is in bytes and reserves no space; 0:
 // none.
-func (rs *Repositories) mountNew(image, at string, size runtime.Space, limit int64) error {
-	images := rs.Runtime.Images
+func (rs *Repositories) mountNew(image, at, pool string, size runtime.Space, limit int64) error {
+	images := rs.Runtime.Images.In(pool)
 	err := os.MkdirAll(filepath.Dir(image), 0o700)
 	if err == nil {
 		err = os.MkdirAll(at, 0o700)
@@ -257,7 +255,7 @@ func (d newDisk) check(mountPoint string, failed error) error {
 	if err := unix.Fstatfs(int(root.Fd()), &inside); err != nil {
 		return errors.Join(failed, err)
 	}
-	if err := unix.Statfs(filepath.Dir(d.image), &host); err != nil {
+	if err := unix.Statfs(d.image, &host); err != nil {
 		return errors.Join(failed, err)
 	}
 	const little = 4 << 20

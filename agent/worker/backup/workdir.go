@@ -18,7 +18,7 @@ const workDirs = "work"
 
 // removeLeftovers removes the directories of an earlier agent. Only its first call does anything.
 func (rs *Repositories) removeLeftovers() (err error) {
-	rs.cleanOnce.Do(func() { err = removeWorkDir(filepath.Join(rs.Dir, workDirs)) })
+	rs.cleanOnce.Do(func() { err = rs.removeWorkDir(filepath.Join(rs.Dir, workDirs)) })
 	return err
 }
 
@@ -42,11 +42,11 @@ func (rs *Repositories) newWorkDir() (dir string, err error) {
 }
 
 // removeWorkDir unmounts everything below a directory and deletes it (idempotent).
-func removeWorkDir(dir string) error {
+func (rs *Repositories) removeWorkDir(dir string) error {
 	if err := unmountBelow(dir); err != nil {
 		return err
 	}
-	if err := os.RemoveAll(dir); err != nil {
+	if err := rs.Runtime.Disks.RemoveImages(dir); err != nil {
 		return fmt.Errorf("failed to delete a temporary directory: %w", err)
 	}
 	return nil

@@ -167,12 +167,12 @@ func (c *Capturer) open(r Request, needed map[fileID]bool) (disks []*disk, _ blo
 			d.mountPoint = path.Join(VolumesDir, r.Volumes[i-1])
 			d.top = "."
 		}
-		image, err := c.Disks.WriteImage(d.image, sources[i].Size(), runtime.Space{})
+		source, image, err := c.Images.Copy(sources[i], d.image, runtime.CopyUse{Temporary: true})
 		if err != nil {
 			return nil, blockcopy.Local{}, errors.Join(err, blockcopy.NewReceiver(sizes, copies...).Close(),
 				blockcopy.NewSender(sources...).Close())
 		}
-		d.DiskReader = c.Images.Share(sources[i], image, runtime.CopyUse{Temporary: true})
+		d.DiskReader = source
 		disks = append(disks, d)
 		sources[i] = d
 		sizes = append(sizes, d.Size())
@@ -217,7 +217,7 @@ func (c *Capturer) Clean(dir string) error {
 		}
 	}
 	for _, name := range []string{LayerDir, VolumesDir, imagesDir} {
-		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
+		if err := c.Images.RemoveAll(filepath.Join(dir, name)); err != nil {
 			return fmt.Errorf("failed to delete the temporary copy of a disk: %w", err)
 		}
 	}

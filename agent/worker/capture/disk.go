@@ -49,9 +49,9 @@ func (d *disk) Changes() (runtime.Changes, error) {
 		d.started = true
 		d.omitted = d.knownBlocks()
 		c.Extents = c.Extents.Without(d.omitted)
-		err = checkSpace(filepath.Dir(d.image), c.Extents)
+		err = checkSpace(d.image, c.Extents)
 	case c.All && len(d.omitted) > 0: // the trace has lost writes, so everything is copied
-		err = checkSpace(filepath.Dir(d.image), d.omitted)
+		err = checkSpace(d.image, d.omitted)
 		d.omitted = nil
 	case len(d.omitted) > 0:
 		for _, e := range c.Extents {
@@ -206,7 +206,12 @@ func overlaps(sorted runtime.Extents, e runtime.Extent) bool {
 const reserve = 256 << 20
 
 // checkSpace refuses a copy of the extents that would fill the file system of dir.
-func checkSpace(dir string, extents runtime.Extents) error {
+func checkSpace(image string, extents runtime.Extents) error {
+	image, err := filepath.EvalSymlinks(image) // it may lie in a storage pool
+	if err != nil {
+		return err
+	}
+	dir := filepath.Dir(image)
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {
 		return &os.PathError{Op: "statfs", Path: dir, Err: err}

@@ -90,7 +90,7 @@ func (l label) stamps() (all []cluster.Stamp) {
 }
 
 func (k *Keeper) copyOf(id int) standby.Copy {
-	return standby.Copy{Dir: filepath.Join(k.Dir, strconv.Itoa(id)), WriteImage: k.Disks.WriteImage}
+	return standby.Copy{Dir: filepath.Join(k.Dir, strconv.Itoa(id)), Disks: k.Disks}
 }
 
 // read returns the label and the status of a copy. Both are zero if there is none.
@@ -208,7 +208,7 @@ func (k *Keeper) promote(ctx context.Context, c *cluster.Container) error {
 func (k *Keeper) orphanImages(id int, l label, disks []cluster.Stamp, reason string) error {
 	for _, disk := range disks {
 		image := k.copyOf(id).Image(disk.Volume)
-		_, err := os.Stat(image)
+		_, err := os.Lstat(image)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}

@@ -3,12 +3,9 @@ package replica
 import (
 	"context"
 	"errors"
-	"fmt"
-	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -180,11 +177,11 @@ func (l *link) attempt() error {
 func (l *link) fingerprint() string {
 	parts := []string{l.Host}
 	for _, image := range l.Disks.ImagePaths(l.id, l.volumes) {
-		info, err := os.Stat(image)
+		info, err := l.Disks.StatImage(image)
 		if err != nil {
 			return ""
 		}
-		parts = append(parts, fmt.Sprint(info.Sys().(*syscall.Stat_t).Ino, info.Size(), info.ModTime().UnixNano()))
+		parts = append(parts, info.Stamp)
 	}
 	return strings.Join(parts, ",")
 }

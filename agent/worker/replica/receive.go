@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -163,6 +164,7 @@ func (in *incoming) greet(ctx context.Context) error {
 	if now, err = in.makeWay(ctx, c, old, offered.Disks); err != nil {
 		return err
 	}
+	cp.Pools = poolsOf(c)
 	w, err := cp.Open(ctx, disks, func(volume string) *os.File { return in.openSeed(ctx, c, volume) })
 	if err != nil {
 		return err
@@ -202,6 +204,15 @@ func (in *incoming) makeWay(
 		return old, err
 	}
 	return now, cp.SetLabel(now)
+}
+
+// poolsOf returns the storage pools of a container's disks, by volume.
+func poolsOf(c *cluster.Container) map[string]string {
+	pools := map[string]string{"": cmp.Or(c.Storage, runtime.LocalPool)}
+	for _, m := range c.Mounts {
+		pools[m.Source] = cmp.Or(m.Storage, runtime.LocalPool)
+	}
+	return pools
 }
 
 // disksOf checks the sizes of the images. Everything else about them comes from the replicated state.

@@ -138,7 +138,8 @@ func (t *task) snapshot(ctx context.Context) (bytes int64, err error) {
 		return 0, fmt.Errorf("failed to create the snapshot directory: %w", err)
 	}
 	volumes := imagesIn(partial, t.c.WrittenVolumes())
-	if err := t.copyDisks(ctx, filepath.Join(partial, runtime.LayerImage), volumes, partial); err != nil {
+	layer := runtime.VolumeCopy{Image: filepath.Join(partial, runtime.LayerImage)}
+	if err := t.copyDisks(ctx, layer, volumes, partial); err != nil {
 		return 0, err
 	}
 	if bytes, err = worker.DiskUsage(partial); err != nil {
@@ -149,8 +150,10 @@ func (t *task) snapshot(ctx context.Context) (bytes int64, err error) {
 
 // copyDisks copies the layer and volumes, as they are at one instant, to new images. If keep is not empty, the memory
 // of a snapshot goes into that directory.
-func (t *task) copyDisks(ctx context.Context, image string, volumes []runtime.VolumeCopy, keep string) error {
-	disks, err := t.runner.Layers.CopyLayer(t.spec, image, keep != "" && t.params.Memory, volumes...)
+func (t *task) copyDisks(
+	ctx context.Context, layer runtime.VolumeCopy, volumes []runtime.VolumeCopy, keep string,
+) error {
+	disks, err := t.runner.Layers.CopyLayer(t.spec, layer, keep != "" && t.params.Memory, volumes...)
 	if err != nil {
 		return err
 	}
@@ -177,7 +180,7 @@ func (t *task) removeSnapshot(ctx context.Context, dir string) error {
 	if err := t.runner.Checkpointer.ClearImages(ctx, filepath.Join(dir, worker.SnapshotMemory)); err != nil {
 		return err
 	}
-	if err := os.RemoveAll(dir); err != nil {
+	if err := t.runner.Disks.RemoveImages(dir); err != nil {
 		return fmt.Errorf("failed to delete a snapshot: %w", err)
 	}
 	return nil
@@ -265,11 +268,11 @@ func (t *task) clone(ctx context.Context, to runtime.Spec) (err error) {
 	} else {
 		for source, copied := range t.params.Copies {
 			image := t.runner.Layers.NextVolumeImage(to.ID, copied)
-			volumes = append(volumes, runtime.VolumeCopy{Source: source, Image: image})
+			volumes = append(volumes, runtime.VolumeCopy{Source: source, Image: image, Storage: poolOf(to, copied)})
 		}
-		var image string
-		if image, err = t.runner.Layers.NextImage(to.ID); err == nil {
-			err = t.copyDisks(ctx, image, volumes, "")
+		layer := runtime.VolumeCopy{Storage: cmp.Or(to.Storage, runtime.LocalPool)}
+		if layer.Image, err = t.runner.Layers.NextImage(to.ID); err == nil {
+			err = t.copyDisks(ctx, layer, volumes, "")
 		}
 	}
 	if err == nil {

@@ -19,6 +19,16 @@ func imagesIn(dir string, volumes []cluster.Mount) (images []runtime.VolumeCopy)
 	return images
 }
 
+// poolOf returns the storage pool of a volume that a container mounts.
+func poolOf(spec runtime.Spec, source string) string {
+	for _, m := range spec.Mounts {
+		if m.Source == source && m.Storage != "" {
+			return m.Storage
+		}
+	}
+	return runtime.LocalPool
+}
+
 // otherWriters returns the CTIDs of the containers besides c that may write to one of the volumes.
 func otherWriters(s *state.State, c *cluster.Container, volumes []runtime.VolumeCopy) (ids []int) {
 	for _, o := range s.On(c.Host) {

@@ -196,6 +196,10 @@ func DataExtents(f *os.File) (data runtime.Extents, err error) {
 		if errors.Is(err, unix.ENXIO) {
 			return data, nil
 		}
+		if errors.Is(err, unix.EINVAL) && at == 0 { // a block device does not tell
+			at, err = f.Seek(0, io.SeekEnd)
+			return runtime.Extents{{End: at}}, err
+		}
 		if err == nil {
 			at, err = f.Seek(start, unix.SEEK_HOLE)
 		}

@@ -59,14 +59,20 @@ func pipe(write func(io.Writer) error, read func(io.Reader) error) error {
 	return err
 }
 
-// file is a regular file as a Disk.
-type file struct {
+// File is a file as a runtime.DiskReader. Writes to it are not tracked: each pass reads all of its data.
+type File struct {
 	*os.File
 	size  int64
+	data  func() (runtime.Extents, error)
 	stale bool
 }
 
-// OpenFile opens a regular file as a Disk. Writes to it are not tracked: each pass reads all of its data.
+// NewFile returns a File with a size in bytes. Data returns the parts outside of which it reads as zeros.
+func NewFile(f *os.File, size int64, data func() (runtime.Extents, error)) *File {
+	return &File{File: f, size: size, data: data, stale: true}
+}
+
+// OpenFile opens a regular file as a File.
 func OpenFile(name string) (runtime.DiskReader, error) {
 	f, err := os.Open(name)
 	if err != nil {
@@ -76,13 +82,14 @@ func OpenFile(name string) (runtime.DiskReader, error) {
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
-	return &file{File: f, size: info.Size(), stale: true}, nil
+	return NewFile(f, info.Size(), func() (runtime.Extents, error) { return DataExtents(f) }), nil
 }
 
-func (f *file) Size() int64 { return f.size }
+// Size implements runtime.DiskReader.
+func (f *File) Size() int64 { return f.size }
 
 // ReadExtents implements runtime.ExtentReader. It announces scattered reads, so that the disk works on them together.
-func (f *file) ReadExtents(to []byte, extents runtime.Extents) error {
+func (f *File) ReadExtents(to []byte, extents runtime.Extents) error {
 	if len(extents) > 2 { // otherwise the kernel's readahead is better
 		for _, e := range extents {
 			_ = unix.Fadvise(int(f.Fd()), e.Start, e.End-e.Start, unix.FADV_WILLNEED)
@@ -97,16 +104,18 @@ func (f *file) ReadExtents(to []byte, extents runtime.Extents) error {
 	return nil
 }
 
-func (f *file) Flush() error {
+// Flush implements runtime.DiskReader.
+func (f *File) Flush() error {
 	f.stale = true
 	return nil
 }
 
-func (f *file) Changes() (c runtime.Changes, err error) {
+// Changes implements runtime.DiskReader.
+func (f *File) Changes() (c runtime.Changes, err error) {
 	c.All = f.stale
 	f.stale = false
 	if c.All {
-		c.Extents, err = DataExtents(f.File)
+		c.Extents, err = f.data()
 	}
 	return c, err
 }

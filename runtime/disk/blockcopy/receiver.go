@@ -36,12 +36,12 @@ func (r *Receiver) Checksums(ctx context.Context, w io.Writer) error {
 	out := bufio.NewWriter(w) // Flush returns its first error
 	out.Write(key[:])
 	for i, image := range r.images {
-		data, err := DataExtents(image.File)
+		data, err := dataOf(image)
 		if err != nil {
 			return err
 		}
 		err = batches(data, chunkSize, r.sizes[i], func(batch runtime.Extents) error {
-			return readBatch(ctx, &file{File: image.File}, batch, func(offset int64, data []byte) error {
+			return readBatch(ctx, &File{File: image.File}, batch, func(offset int64, data []byte) error {
 				for at := 0; at < len(data); at += chunkSize {
 					if sum := hasher.sum(data[at:min(at+chunkSize, len(data))]); sum != (checksum{}) {
 						if err := (header{kind: kindChecksum, disk: i, offset: offset + int64(at)}).write(out,
@@ -63,6 +63,17 @@ func (r *Receiver) Checksums(ctx context.Context, w io.Writer) error {
 	return out.Flush()
 }
 
+// dataOf returns the parts of an image that may have data, before the first pass.
+func dataOf(image runtime.RawImage) (runtime.Extents, error) {
+	switch {
+	case image.Blank:
+		return nil, nil
+	case image.Data != nil:
+		return image.Data()
+	}
+	return DataExtents(image.File)
+}
+
 // Receive applies one pass and returns the number of data bytes in it. It reads nothing beyond the end of the pass.
 func (r *Receiver) Receive(ctx context.Context, in io.Reader) (received int64, err error) {
 	if r.base.File != nil {
@@ -72,6 +83,7 @@ func (r *Receiver) Receive(ctx context.Context, in io.Reader) (received int64, e
 }
 
 func (r *Receiver) write(disk int, offset int64, data []byte) error {
+	r.images[disk].Blank = false
 	image := r.images[disk]
 	if _, err := image.WriteAt(data, offset); err != nil {
 		return err

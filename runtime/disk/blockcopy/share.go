@@ -66,6 +66,7 @@ func Share(from, to *os.File, part runtime.Extent) error {
 
 // Occupied returns the bytes that files and directory trees take on their file system. It counts a block that they
 // share once, and no block beyond the end of a file on XFS or Btrfs. After an error it has counted the other files.
+// For a link to a disk it counts the disk; of a block device, only the blocks that its file system uses.
 func Occupied(paths ...string) (bytes int64, err error) {
 	var shared runtime.Extents // of the device
 	count := func(path string, e fs.DirEntry, failed error) error {
@@ -73,12 +74,18 @@ func Occupied(paths ...string) (bytes int64, err error) {
 		if failed == nil {
 			failed = unix.Lstat(path, &st)
 		}
+		if failed == nil && isLink(e) {
+			_ = unix.Stat(path, &st) // a disk that cannot be reached counts as the link
+		}
 		if failed != nil {
 			err = errors.Join(err, failed)
 			return nil
 		}
 		own := st.Blocks * 512
-		if e.Type().IsRegular() && FileSystem(path) != "" {
+		if st.Mode&unix.S_IFMT == unix.S_IFBLK {
+			own = usedOn(path)
+		}
+		if st.Mode&unix.S_IFMT == unix.S_IFREG && FileSystem(path) != "" {
 			if exclusive, parts, failed := splitBlocks(path, st.Size); failed == nil {
 				own = exclusive
 				shared = append(shared, parts...)
@@ -91,6 +98,30 @@ func Occupied(paths ...string) (bytes int64, err error) {
 		_ = filepath.WalkDir(path, count) // count keeps the errors
 	}
 	return bytes + shared.Merged().Length(), err
+}
+
+// isLink reports whether a name is the entry of a disk in a storage pool.
+func isLink(e fs.DirEntry) bool {
+	return e.Type() == fs.ModeSymlink && filepath.Ext(e.Name()) == ".img"
+}
+
+// usedOn returns the bytes that the ext4 file system on a device had in use when it was last unmounted, or 0.
+func usedOn(device string) (bytes int64) {
+	const blocks, free, overhead = 1024 + 0x04, 1024 + 0x0c, 1024 + 0x248
+	f, err := os.OpenFile(device, os.O_RDONLY|unix.O_DIRECT, 0)
+	if err != nil {
+		return 0
+	}
+	defer f.Close()
+	_ = withBuffer(alignment, func(b []byte) error {
+		if _, err := f.ReadAt(b, 0); err != nil {
+			return err
+		}
+		field := func(offset int) int64 { return int64(binary.LittleEndian.Uint32(b[offset:])) }
+		bytes = max(field(blocks)-field(free)-field(overhead), 0) * alignment
+		return nil
+	})
+	return bytes
 }
 
 // splitBlocks returns the bytes that only a file has, and where its other blocks lie on the device.
@@ -134,23 +165,27 @@ type Image struct {
 	Path     string
 	Origin   Origin
 	Modified time.Time
+	Link     bool // to a disk in a storage pool
 }
 
-// ImagesBelow lists the disk images in a directory tree, the newest first. It skips what it cannot read.
+// ImagesBelow lists the disk images in a directory tree, the newest first. It skips files that it cannot read. A
+// link to a disk that it cannot read has no origin.
 func ImagesBelow(dir string) (images []Image) {
 	_ = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
-		if err != nil || !e.Type().IsRegular() {
+		if err != nil || !e.Type().IsRegular() && !isLink(e) {
 			return nil
 		}
 		info, err := e.Info()
-		if err != nil || info.Size() < runtime.MinDisk {
+		if err != nil || info.Size() < runtime.MinDisk && !isLink(e) {
 			return nil
 		}
+		image := Image{Path: path, Modified: info.ModTime(), Link: isLink(e)}
 		if f, err := os.Open(path); err == nil {
-			if origin := OriginOf(f); origin != (Origin{}) {
-				images = append(images, Image{path, origin, info.ModTime()})
-			}
+			image.Origin = OriginOf(f)
 			f.Close()
+		}
+		if image.Link || image.Origin != (Origin{}) {
+			images = append(images, image)
 		}
 		return nil
 	})

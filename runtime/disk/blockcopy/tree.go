@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -33,6 +34,7 @@ type entry struct {
 	Size     int64     `json:"size,omitempty"`
 	Modified time.Time `json:"modified,omitzero"`
 	Base     base      `json:"base,omitzero"`
+	Beside   int       `json:"beside,omitempty"` // it gets the storage pool of this image of the receiver, from 1
 }
 
 // base names the data of the receiver that the records of kindBase in a file's pass refer to.
@@ -71,31 +73,52 @@ func (s *Sender) SendTree(ctx context.Context, w io.Writer, dir string) (err err
 	err = new(fstree.Reader).Read(ctx, top, func(e *fstree.Entry, h *tar.Header) error {
 		path := filepath.Join(dir, e.Name)
 		isDir := h.Typeflag == tar.TypeDir
-		if !isDir && h.Typeflag != tar.TypeReg {
+		isImage := slices.ContainsFunc(images, func(i Image) bool { return i.Path == path })
+		if !isDir && !isImage && h.Typeflag != tar.TypeReg {
 			return fmt.Errorf("%s is neither a directory nor a regular file", path)
 		}
 		next := entry{
 			Path: e.Name, Dir: isDir, Mode: h.Mode & 0o777, UID: e.Uid, GID: e.Gid, Size: h.Size, Modified: h.ModTime,
 		}
-		if slices.ContainsFunc(images, func(i Image) bool { return i.Path == path }) {
+		if isImage {
 			deferred[path] = next
 			return nil
 		}
-		return s.sendEntry(ctx, w, dir, next, table{})
+		if isDir {
+			return writeEntry(w, next)
+		}
+		file, err := OpenFile(path)
+		if err != nil {
+			return err
+		}
+		return s.sendFile(ctx, w, next, file, table{})
 	})
 	if err != nil {
 		return err
 	}
 	bases := map[Origin]base{}
+	disks := map[Origin]int{}
 	for i, d := range s.disks {
-		bases[OriginOf(d)] = base{Disk: i + 1, known: s.known[i]}
+		origin := OriginOf(d)
+		bases[origin] = base{Disk: i + 1, known: s.known[i]}
+		disks[origin] = i
 	}
 	for _, image := range images {
+		disk, err := s.openImage(image)
+		if err != nil {
+			return err
+		}
 		e := deferred[image.Path]
+		if image.Link {
+			e.Mode = 0o600
+		}
+		origin := OriginOf(disk)
 		sent := table{}
-		e.Base = bases[image.Origin]
-		bases[image.Origin] = base{Path: e.Path, known: sent}
-		if err := s.sendEntry(ctx, w, dir, e, sent); err != nil {
+		e.Size = disk.Size()
+		e.Beside = disks[origin] + 1 // the copy of a former disk goes with the first one
+		e.Base = bases[origin]
+		bases[origin] = base{Path: e.Path, known: sent}
+		if err := s.sendFile(ctx, w, e, disk, sent); err != nil {
 			return err
 		}
 	}
@@ -103,37 +126,52 @@ func (s *Sender) SendTree(ctx context.Context, w io.Writer, dir string) (err err
 	return err
 }
 
-// sendEntry sends a directory or a file. It stores the checksums of a file in sent.
-func (s *Sender) sendEntry(ctx context.Context, w io.Writer, dir string, e entry, sent table) error {
+func (s *Sender) openImage(image Image) (runtime.DiskReader, error) {
+	if !image.Link {
+		return OpenFile(image.Path)
+	}
+	for _, d := range s.disks {
+		if opener, ok := d.(runtime.IdleOpener); ok {
+			return opener.ReadIdle(image.Path)
+		}
+	}
+	return nil, fmt.Errorf("%s is neither a directory nor a regular file", image.Path)
+}
+
+func writeEntry(w io.Writer, e entry) error {
 	b, err := json.Marshal(e)
 	if err != nil {
 		return err
 	}
-	if _, err := w.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(b))), b...)); err != nil || e.Dir {
-		return err
-	}
-	disk, err := OpenFile(filepath.Join(dir, e.Path))
-	if err != nil {
-		return err
+	_, err = w.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(b))), b...))
+	return err
+}
+
+// sendFile sends a file and closes it. It stores its checksums in sent.
+func (s *Sender) sendFile(ctx context.Context, w io.Writer, e entry, disk runtime.DiskReader, sent table) error {
+	if err := writeEntry(w, e); err != nil {
+		return errors.Join(err, disk.Close())
 	}
 	one := Sender{disks: []runtime.DiskReader{disk}, known: []table{sent}, base: e.Base.known, hasher: s.hasher}
-	_, err = one.Send(ctx, w, false)
+	_, err := one.Send(ctx, w, false)
 	return errors.Join(err, one.Close())
 }
 
 // ReceiveTree writes the output of SendTree to an empty directory, and returns when it is on disk. It writes nothing
 // outside the directory. Equal parts of disk images share their blocks if the file system allows it, except with an
-// image that is reserved.
-func (r *Receiver) ReceiveTree(ctx context.Context, in io.Reader, dir string) error {
+// image that is reserved. A disk image arrives in the storage pool of its disk.
+func (r *Receiver) ReceiveTree(ctx context.Context, stream io.Reader, dir string) error {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return err
 	}
 	defer root.Close()
 	out := fstree.Writer{Root: root}
+	in := treeReceiver{Receiver: r, stream: stream, root: root, pooled: map[string]runtime.RawImage{}}
+	defer in.close()
 	buffer := make([]byte, 1<<16) // for the longest entry
 	for range maxEntries {
-		if err := readFull(in, buffer[:2]); err != nil {
+		if err := readFull(stream, buffer[:2]); err != nil {
 			return err
 		}
 		b := buffer[:binary.BigEndian.Uint16(buffer)]
@@ -144,7 +182,7 @@ func (r *Receiver) ReceiveTree(ctx context.Context, in io.Reader, dir string) er
 			return atomicfile.SyncFS(dir)
 		}
 		var e entry
-		if err := readFull(in, b); err != nil {
+		if err := readFull(stream, b); err != nil {
 			return err
 		}
 		if err := json.Unmarshal(b, &e); err != nil {
@@ -157,19 +195,69 @@ func (r *Receiver) ReceiveTree(ctx context.Context, in io.Reader, dir string) er
 		if e.Dir {
 			h.Typeflag = tar.TypeDir
 		}
-		if err := out.Write(h, func(f *os.File) error { return r.receiveFile(ctx, in, root, e, f) }); err != nil {
+		if create := r.creatorOf(e); create != nil {
+			err = in.receivePooled(ctx, e, create)
+		} else {
+			err = out.Write(h, func(f *os.File) error { return in.receiveFile(ctx, e, runtime.RawImage{File: f}) })
+		}
+		if err != nil {
 			return fmt.Errorf("%.200q: %w", e.Path, err)
 		}
 	}
 	return fmt.Errorf("the stream has more than %d entries", maxEntries)
 }
 
+// creatorOf returns the function that creates the image of an entry in a storage pool, or nil for a regular file.
+func (r *Receiver) creatorOf(e entry) func(string, int64) (runtime.RawImage, error) {
+	if e.Beside < 1 || e.Beside > len(r.images) {
+		return nil
+	}
+	return r.images[e.Beside-1].Beside
+}
+
+// treeReceiver receives the files of one tree.
+type treeReceiver struct {
+	*Receiver
+	stream io.Reader
+	root   *os.Root
+	pooled map[string]runtime.RawImage // by path; they stay open as bases
+}
+
+func (r treeReceiver) close() {
+	for _, image := range r.pooled {
+		image.Close()
+	}
+}
+
+// receivePooled creates an image in a storage pool, fills it, and writes it to disk.
+func (r treeReceiver) receivePooled(
+	ctx context.Context, e entry, create func(string, int64) (runtime.RawImage, error),
+) error {
+	if _, err := r.root.Lstat(e.Path); !errors.Is(err, fs.ErrNotExist) || !filepath.IsLocal(e.Path) {
+		return errors.Join(errors.New("it is not a new name in the directory"), err)
+	}
+	path := filepath.Join(r.root.Name(), e.Path)
+	image, err := create(path, e.Size)
+	if err != nil {
+		return err
+	}
+	r.pooled[e.Path] = image
+	if err := r.receiveFile(ctx, e, image); err != nil {
+		return err
+	}
+	modified := unix.NsecToTimeval(e.Modified.UnixNano()) // it orders the snapshots
+	err = unix.Lutimes(path, []unix.Timeval{modified, modified})
+	return errors.Join(os.NewSyscallError("lutimes", err), image.Sync())
+}
+
 // receiveFile fills the empty file of an entry.
-func (r *Receiver) receiveFile(ctx context.Context, in io.Reader, root *os.Root, e entry, f *os.File) (err error) {
-	one := NewReceiver([]int64{e.Size}, runtime.RawImage{File: f})
+func (r treeReceiver) receiveFile(ctx context.Context, e entry, f runtime.RawImage) (err error) {
+	one := NewReceiver([]int64{e.Size}, runtime.RawImage{File: f.File})
 	switch {
+	case r.pooled[e.Base.Path].File != nil:
+		one.base = r.pooled[e.Base.Path]
 	case e.Base.Path != "":
-		if one.base.File, err = root.Open(e.Base.Path); err != nil {
+		if one.base.File, err = r.root.Open(e.Base.Path); err != nil {
 			return err
 		}
 		defer one.base.Close()
@@ -181,10 +269,12 @@ func (r *Receiver) receiveFile(ctx context.Context, in io.Reader, root *os.Root,
 			_ = unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, NoCOW)
 		}
 	}
-	if err := f.Truncate(e.Size); err != nil {
-		return err
+	if f.Size != e.Size {
+		if err := f.Truncate(e.Size); err != nil {
+			return err
+		}
 	}
-	_, err = one.Receive(ctx, in)
+	_, err = one.Receive(ctx, r.stream)
 	return err
 }
 

@@ -31,11 +31,22 @@ const (
 	partialFile = "journal.part"
 )
 
+// Disks manages the images of a copy; rootfs.Layers implements it.
+type Disks interface {
+	// WriteImage opens or creates an image, sets its size and reserves its space. A pool other than "" replaces an
+	// image that lies in another one.
+	WriteImage(image, pool string, size int64, limit runtime.Space) (runtime.RawImage, error)
+	StatImage(image string) (runtime.ImageInfo, error)
+	// RemoveImages is os.RemoveAll for a path that may be an image.
+	RemoveImages(path string) error
+}
+
 // Copy is the directory of one standby copy. It need not exist.
 type Copy struct {
-	Dir string
-	// WriteImage opens or creates an image, sets its size and reserves its space, like runtime.Storage.Write.
-	WriteImage func(image string, size int64, limit runtime.Space) (runtime.RawImage, error)
+	Dir   string
+	Disks Disks
+	// Pools holds the storage pool that Open gives each image, by volume. An image without one stays where it is.
+	Pools map[string]string
 
 	failpoint func(step string) error // nil outside tests
 }
@@ -100,11 +111,11 @@ func (c Copy) load() (s state, st Status, err error) {
 		st.LabeledAt = label.ModTime()
 	}
 	for _, d := range s.Disks {
-		image, err := os.Stat(c.Image(d.Volume))
+		image, err := c.Disks.StatImage(c.Image(d.Volume))
 		if ignoreMissing(err) != nil {
 			return s, Status{}, err
 		}
-		st.Complete = st.Complete && err == nil && image.Size() >= d.Size
+		st.Complete = st.Complete && err == nil && image.Size >= d.Size
 	}
 	return s, st, nil
 }
@@ -186,7 +197,7 @@ func (c Copy) Release() ([]DiskInfo, error) {
 	}
 	slices.Reverse(s.Disks)
 	return slices.DeleteFunc(s.Disks, func(d DiskInfo) bool {
-		_, err := os.Stat(c.Image(d.Volume))
+		_, err := os.Lstat(c.Image(d.Volume))
 		return errors.Is(err, fs.ErrNotExist)
 	}), nil
 }
@@ -209,7 +220,7 @@ func (c Copy) removeExcept(disks []DiskInfo) error {
 		name := c.path(e.Name())
 		if e.Name() != labelFile && e.Name() != formatversion.Standby.File() &&
 			!slices.ContainsFunc(disks, func(d DiskInfo) bool { return c.Image(d.Volume) == name }) {
-			err = errors.Join(err, os.RemoveAll(name))
+			err = errors.Join(err, c.Disks.RemoveImages(name))
 		}
 	}
 	return ignoreMissing(err)

@@ -87,7 +87,7 @@ func (c Copy) replay(s state, st Status, to *images) error {
 		err = json.Unmarshal(line, &s.Disks)
 	}
 	if err == nil && to == nil {
-		if to, err = c.openImages(s.Disks); err == nil {
+		if to, err = c.openImages(s.Disks, nil); err == nil {
 			defer to.Close()
 		}
 	}

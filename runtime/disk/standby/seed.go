@@ -70,7 +70,7 @@ func copyData(ctx context.Context, image, from *os.File) error {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
-			if err := checkSpace(image); err != nil {
+			if err := checkSpace(image.Name()); err != nil {
 				return err
 			}
 			n, err := io.Copy(io.NewOffsetWriter(image, at), io.NewSectionReader(from, at, min(checkEvery, end-at)))

@@ -29,10 +29,23 @@ var volumes = []string{"", "data.1"}
 
 var must = testenv.Must
 
+// disksOf implements Disks.
+type disksOf struct{ runtime.Storage }
+
+func (d disksOf) WriteImage(image, pool string, size int64, limit runtime.Space) (runtime.RawImage, error) {
+	if pool != "" {
+		d.Storage = d.In(pool)
+	}
+	return d.Write(image, size, limit)
+}
+
+func (d disksOf) StatImage(image string) (runtime.ImageInfo, error) { return d.Stat(image) }
+func (d disksOf) RemoveImages(path string) error                    { return d.RemoveAll(path) }
+
 func noSeed(string) *os.File { return nil }
 
 func newCopy(t *testing.T, dir string) Copy {
-	c := Copy{Dir: filepath.Join(dir, "101"), WriteImage: storage.Images{Thin: true}.Write}
+	c := Copy{Dir: filepath.Join(dir, "101"), Disks: disksOf{storage.Images{Thin: true}}}
 	must(t, c.SetLabel("web"))
 	return c
 }
@@ -258,7 +271,7 @@ func TestFixtureStandby(t *testing.T) {
 		_, err := os.Stat(c.path(journalFile))
 		must(t, err)
 	}, func(t *testing.T, dir string) any {
-		c := Copy{Dir: filepath.Join(dir, "101"), WriteImage: thin.Write}
+		c := Copy{Dir: filepath.Join(dir, "101"), Disks: disksOf{thin}}
 		var label string
 		_, unlabeled := c.Label(&label)
 		st, err := c.Status()

@@ -37,16 +37,17 @@ type images struct {
 	sizes []int64
 }
 
-// openImages creates and grows images. It shrinks none, because the last sync may need the end.
-func (c Copy) openImages(disks []DiskInfo) (*images, error) {
+// openImages creates and grows images. It shrinks none, because the last sync may need the end. An image that lies
+// in another pool than the given one loses its contents.
+func (c Copy) openImages(disks []DiskInfo, pools map[string]string) (*images, error) {
 	var files []runtime.RawImage
 	var sizes []int64
 	for _, d := range disks {
 		size := d.Size
-		if info, err := os.Stat(c.Image(d.Volume)); err == nil && info.Size() > size {
-			size = info.Size() >> 20 << 20
+		if info, err := c.Disks.StatImage(c.Image(d.Volume)); err == nil && info.Size > size {
+			size = info.Size >> 20 << 20
 		}
-		f, err := c.WriteImage(c.Image(d.Volume), size, d.Limit)
+		f, err := c.Disks.WriteImage(c.Image(d.Volume), pools[d.Volume], size, d.Limit)
 		if err != nil {
 			return nil, errors.Join(err, blockcopy.NewReceiver(sizes, files...).Close())
 		}
@@ -59,13 +60,13 @@ func (c Copy) openImages(disks []DiskInfo) (*images, error) {
 // finish shrinks the images to their sizes and writes them to disk.
 func (m *images) finish() error {
 	for i, f := range m.files {
-		info, err := f.Stat()
-		if err == nil && info.Size() > m.sizes[i] {
-			err = f.Truncate(m.sizes[i])
+		if f.Size <= m.sizes[i] {
+			continue
 		}
-		if err != nil {
+		if err := f.Resize(m.sizes[i]); err != nil {
 			return err
 		}
+		m.files[i].Size = m.sizes[i]
 	}
 	return m.Sync()
 }
@@ -91,6 +92,9 @@ func (c Copy) Open(ctx context.Context, disks []DiskInfo, seed func(volume strin
 		!slices.EqualFunc(s.Disks, disks, func(a, b DiskInfo) bool { return a.Volume == b.Volume }) {
 		err = errors.New("the sync has other volumes than the copy")
 	}
+	if slices.ContainsFunc(disks, c.isMisplaced) {
+		st.Complete = false
+	}
 	if err == nil && !st.Complete {
 		err = c.Invalidate()
 		if err == nil {
@@ -108,7 +112,11 @@ func (c Copy) Open(ctx context.Context, disks []DiskInfo, seed func(volume strin
 		journal: &journal{copy: c, disks: disks},
 	}
 	w.buffer = bufio.NewWriterSize(w.journal, bufferSize)
-	if w.images, err = c.openImages(disks); err != nil {
+	pools := c.Pools
+	if st.Complete {
+		pools = nil
+	}
+	if w.images, err = c.openImages(disks, pools); err != nil {
 		return nil, err
 	}
 	for i, f := range w.images.files {
@@ -125,10 +133,16 @@ func (c Copy) Open(ctx context.Context, disks []DiskInfo, seed func(volume strin
 	return w, nil
 }
 
-// checkSpace returns ENOSPC if the file system of f has only the host's reserve left.
-func checkSpace(f *os.File) error {
+// isMisplaced reports whether an image lies in another storage pool than it should.
+func (c Copy) isMisplaced(d DiskInfo) bool {
+	info, err := c.Disks.StatImage(c.Image(d.Volume))
+	return err == nil && c.Pools[d.Volume] != "" && info.Pool != c.Pools[d.Volume]
+}
+
+// checkSpace returns ENOSPC if the file system of a path has only the host's reserve left.
+func checkSpace(path string) error {
 	var st unix.Statfs_t
-	if err := unix.Fstatfs(int(f.Fd()), &st); err != nil {
+	if err := unix.Statfs(path, &st); err != nil {
 		return os.NewSyscallError("statfs", err)
 	}
 	if int64(st.Bavail)*st.Bsize < min(hostReserve, int64(st.Blocks)*st.Bsize/40)+checkEvery {
@@ -167,8 +181,11 @@ func (w *Writer) Receive(ctx context.Context, in io.Reader) error {
 		}
 		if total-checked >= checkEvery {
 			checked = total
-			if w.complete || w.thin[disk] {
-				err = checkSpace(image)
+			if w.complete {
+				err = checkSpace(w.copy.Dir) // for the journal
+			}
+			if err == nil && w.thin[disk] {
+				err = checkSpace(image.Name())
 			}
 		}
 		if err == nil && total-synced >= syncEvery {
@@ -197,7 +214,11 @@ func (w *Writer) writeBehind() error {
 
 func allocate(image *os.File, offset int64, length int) error {
 	for {
-		if err := unix.Fallocate(int(image.Fd()), 0, offset, int64(length)); !errors.Is(err, unix.EINTR) {
+		err := unix.Fallocate(int(image.Fd()), 0, offset, int64(length))
+		if errors.Is(err, errors.ErrUnsupported) { // the journal stays until it has been applied
+			return nil
+		}
+		if !errors.Is(err, unix.EINTR) {
 			return os.NewSyscallError("fallocate", err)
 		}
 	}
@@ -208,7 +229,10 @@ func allocate(image *os.File, offset int64, length int) error {
 func (w *Writer) Commit(at time.Time, final string) error {
 	c := w.copy
 	s, st, err := c.load()
-	if err = errors.Join(err, w.checkImages()); err != nil {
+	if err == nil {
+		err = w.checkImages()
+	}
+	if err != nil {
 		return err
 	}
 	switch {
@@ -241,8 +265,11 @@ func (w *Writer) checkImages() error {
 		if err != nil {
 			return err
 		}
-		if now, err := os.Stat(f.Name()); err != nil || !os.SameFile(open, now) || now.Size() < w.disks[i].Size {
-			return errors.Join(fmt.Errorf("%s was deleted or replaced", f.Name()), w.copy.Invalidate())
+		image := w.copy.Image(w.disks[i].Volume)
+		now, err := os.Stat(image)
+		same := err == nil && os.SameFile(open, now)
+		if !same || now.Mode().IsRegular() && now.Size() < w.disks[i].Size {
+			return errors.Join(fmt.Errorf("%s was deleted or replaced", image), w.copy.Invalidate())
 		}
 	}
 	return nil

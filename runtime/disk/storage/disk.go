@@ -3,6 +3,7 @@ package storage
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -10,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 	"github.com/vzcluster/vzcluster/runtime/disk/blocktrace"
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool"
 )
 
 // disk implements runtime.DiskReader. It keeps the image mounted, so that all writes pass through one traced device.
@@ -21,6 +22,9 @@ type disk struct {
 	root     *os.File // of its file system; nil after Unmount
 	device   *os.File // keeps the image attached from the first Unmount on
 	size     int64
+	images   Images
+	at       place
+	opened   *pool.Disk // has File
 	writes   *blocktrace.Tracker
 	exclude  []string
 	started  bool
@@ -30,7 +34,7 @@ type disk struct {
 
 // Read implements runtime.Storage.
 func (s Images) Read(image string, exclude ...string) (_ runtime.DiskReader, err error) {
-	d := &disk{exclude: exclude}
+	d := &disk{exclude: exclude, images: s}
 	defer func() {
 		if err != nil {
 			d.Close()
@@ -39,13 +43,14 @@ func (s Images) Read(image string, exclude ...string) (_ runtime.DiskReader, err
 	if d.root, err = s.Open(image); err != nil {
 		return nil, err
 	}
-	if d.File, err = openDirect(image); err != nil {
+	if d.at, err = s.locate(image); err != nil {
 		return nil, err
 	}
-	var file, root unix.Stat_t
-	if err := unix.Fstat(int(d.Fd()), &file); err != nil {
+	if d.opened, err = d.at.openDirect(); err != nil {
 		return nil, err
 	}
+	d.File = d.opened.File
+	var root unix.Stat_t
 	if err := unix.Fstat(int(d.root.Fd()), &root); err != nil {
 		return nil, err
 	}
@@ -60,11 +65,28 @@ func (s Images) Read(image string, exclude ...string) (_ runtime.DiskReader, err
 		s.log().Warn("failed to trace the writes to a disk image; it is read completely while its container is frozen",
 			"image", image, "error", err)
 	}
-	d.size = file.Size
+	d.size = d.opened.Size
 	return d, nil
 }
 
 func (d *disk) Size() int64 { return d.size }
+
+func (d *disk) place() place { return d.at }
+
+// ReadIdle implements runtime.IdleOpener.
+func (d *disk) ReadIdle(image string) (runtime.DiskReader, error) { return d.images.ReadIdle(image) }
+
+// currentSize returns the size that the disk has now.
+func (d *disk) currentSize() (int64, error) {
+	if d.at.isFile() {
+		return d.Seek(0, io.SeekEnd)
+	}
+	now, err := d.at.open(false)
+	if err != nil {
+		return 0, err
+	}
+	return now.Size, now.Close()
+}
 
 func (d *disk) Flush() error {
 	if d.root == nil {
@@ -81,13 +103,13 @@ func (d *disk) Changes() (runtime.Changes, error) {
 	if err != nil {
 		return c, err
 	}
-	if info, err := d.Stat(); err != nil || info.Size() != d.size {
+	if size, err := d.currentSize(); err != nil || size != d.size {
 		return c, errors.Join(err, fmt.Errorf("%s was resized while it was copied; try again", d.Name()))
 	}
 	c.All = c.All || !d.started
 	d.started = true
 	if c.All {
-		data, err := blockcopy.DataExtents(d.File)
+		data, err := dataOf(d.opened)
 		if err != nil {
 			return c, err
 		}
@@ -118,7 +140,7 @@ func (d *disk) mayHaveUnused(data runtime.Extents) bool {
 // Unmount implements runtime.Unmounter.
 func (d *disk) Unmount() (_ bool, err error) {
 	if d.device == nil {
-		if d.device, err = loop.Find(d.Name()); d.device == nil {
+		if d.device, err = d.at.pool.Device(d.at.ID); d.device == nil {
 			return false, errors.Join(err, fmt.Errorf("%s was replaced while it was copied", d.Name()))
 		}
 	}
@@ -126,11 +148,11 @@ func (d *disk) Unmount() (_ bool, err error) {
 		d.root.Close()
 		d.root = nil
 	}
-	if _, err := os.Stat(filepath.Join("/sys/fs/ext4", filepath.Base(d.device.Name()))); errors.Is(err,
+	if _, err := os.Stat(filepath.Join("/sys/fs/ext4", kernelName(d.device))); errors.Is(err,
 		fs.ErrNotExist) {
 		return true, nil
 	}
-	d.root, err = loop.OpenRoot(d.device, mountOptions(d.Name()))
+	d.root, err = loop.OpenRoot(d.device, mountOptions(d.opened.Reserved))
 	return false, err
 }
 

@@ -15,7 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/disk/loop"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool/directory"
 )
 
 const (
@@ -47,25 +48,26 @@ func journalSize(limit runtime.Space) int64 { return min(max(capacity(limit)/128
 func checkMinimum(limit runtime.Space) error {
 	if capacity(limit) < runtime.MinDisk {
 		return runtime.UnsupportedError(fmt.Sprintf("a disk needs at least %s; give it a larger size",
-			amount(runtime.MinDisk)))
+			directory.Amount(runtime.MinDisk)))
 	}
 	return nil
 }
 
 // format creates the file system in a file that contains only zeros. The label records the limit of files.
-func format(file string, limit runtime.Space) error {
+func format(file string, size int64, limit runtime.Space) error {
 	inodes := newLayout(limit).options(limit)
 	return run("mkfs.ext4", append(inodes, "-q", "-F", "-T", "default", "-O", features+",meta_bg", "-m", "0",
 		"-b", strconv.Itoa(blockSize), "-I", strconv.Itoa(inodeSize), "-L", strconv.FormatInt(limit.Files, 10),
 		"-J", fmt.Sprintf("size=%d", journalSize(limit)/mib),
-		"-E", "lazy_itable_init=1,lazy_journal_init=1,nodiscard,root_owner=0:0", file)...)
+		"-E", "lazy_itable_init=1,lazy_journal_init=1,nodiscard,root_owner=0:0",
+		file, fmt.Sprint(size/blockSize))...)
 }
 
 // mountOptions returns the options of an image. An image that reserves its space must not discard blocks.
-func mountOptions(image string) string {
+func mountOptions(reserved bool) string {
 	// Loading all block bitmaps after each mount would take 0.2 s of CPU time for an image without a limit.
 	const always = "noinit_itable,no_prefetch_block_bitmaps,errors=remount-ro,"
-	if isReserved(image) {
+	if reserved {
 		return always + "nodiscard"
 	}
 	return always + "discard"
@@ -128,24 +130,38 @@ type superblock struct {
 	hasErrors bool
 }
 
-func readSuperblock(image string) (sb superblock, err error) {
-	f, err := openDirect(image)
+// withFirstBlock calls use with the block that holds the superblock.
+func withFirstBlock(d *pool.Disk, use func(block []byte) error) error {
+	return withAligned(blockSize, func(block []byte) error {
+		if _, err := d.ReadAt(block, 0); err != nil {
+			return fmt.Errorf("failed to read the file system in %s: %w", d.Name(), err)
+		}
+		return use(block)
+	})
+}
+
+// superblock reads the superblock of a disk, and returns the disk's size in bytes too.
+func (p place) superblock() (sb superblock, size int64, err error) {
+	d, err := p.openDirect()
 	if err != nil {
-		return sb, err
+		return sb, 0, err
 	}
-	defer f.Close()
-	block, err := unix.Mmap(-1, 0, blockSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON) // aligned
-	if err != nil {
-		return sb, err
-	}
-	defer unix.Munmap(block)
-	b := block[superblockSize:]
-	_, err = f.ReadAt(block, 0)
-	if isSpare(block) { // see guarded
-		b = block
-	}
+	defer d.Close()
+	sb, err = readSuperblock(d)
+	return sb, d.Size, err
+}
+
+func readSuperblock(d *pool.Disk) (sb superblock, err error) {
+	b := make([]byte, superblockSize)
+	err = withFirstBlock(d, func(block []byte) error {
+		if !isSpare(block) { // see guarded
+			block = block[superblockSize:]
+		}
+		copy(b, block)
+		return nil
+	})
 	if err != nil || binary.LittleEndian.Uint16(b[0x38:]) != unix.EXT4_SUPER_MAGIC {
-		return sb, errors.Join(fmt.Errorf("%s contains no ext4 file system", image), err)
+		return sb, errors.Join(fmt.Errorf("%s contains no ext4 file system", d.Name()), err)
 	}
 	u32 := func(offset int) int64 { return int64(binary.LittleEndian.Uint32(b[offset:])) }
 	blocks := u32(0x04) | u32(0x150)<<32
@@ -160,33 +176,24 @@ func readSuperblock(image string) (sb superblock, err error) {
 	return sb, nil
 }
 
-// openDirect opens an image for reading past the page cache, which a loop device with direct I/O does not keep current.
-func openDirect(image string) (*os.File, error) {
-	f, err := os.OpenFile(image, os.O_RDONLY|unix.O_DIRECT, 0)
-	if errors.Is(err, unix.EINVAL) { // without direct I/O, the loop device uses the page cache too
-		return os.Open(image)
-	}
-	return f, err
-}
-
 // repair runs e2fsck on an image that is not mounted and in which errors are recorded.
-func repair(image string) error {
-	dev, err := loop.Find(image)
+func (p place) repair() error {
+	dev, err := p.pool.Device(p.ID)
 	if dev != nil {
 		return dev.Close()
 	}
 	if err != nil {
 		return err
 	}
-	if sb, err := readSuperblock(image); err != nil || !sb.hasErrors {
+	if sb, _, err := p.superblock(); err != nil || !sb.hasErrors {
 		return err
 	}
-	f, err := openLocked(image)
+	f, err := p.openForPrograms()
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	return guarded(f, check)
+	return guarded(f.File, check)
 }
 
 // check repairs what e2fsck can repair without asking.

@@ -19,10 +19,12 @@ import (
 // no I/O, and it does not block on a disk that has stopped responding. The zero value is ready. It is not safe for
 // concurrent use.
 type Health struct {
+	Images Images
+
 	watched map[string]*watchedImage // by path
 }
 
-// watchedImage is an image with its loop device.
+// watchedImage is an image with its device.
 type watchedImage struct {
 	path, device, sequence string
 
@@ -45,7 +47,7 @@ func (h *Health) Check(images []string) map[string]runtime.DiskFault {
 		w := known[image]
 		// It was attached again.
 		if w == nil || w.sequence == "" || w.sequence != readWord("/sys/block", w.device, "diskseq") {
-			w = watchImage(image, w)
+			w = h.watchImage(image, w)
 		}
 		if w == nil {
 			continue
@@ -60,13 +62,13 @@ func (h *Health) Check(images []string) map[string]runtime.DiskFault {
 
 // watchImage returns nil for an image without a device. It returns old if the kernel does not number the attachments of
 // a device, and the device is the same.
-func watchImage(image string, old *watchedImage) *watchedImage {
-	dev, _ := loop.Find(image)
+func (h *Health) watchImage(image string, old *watchedImage) *watchedImage {
+	dev, _ := h.Images.device(image)
 	if dev == nil {
 		return nil
 	}
 	defer dev.Close()
-	w := &watchedImage{path: image, device: filepath.Base(dev.Name()), messages: "0 0"}
+	w := &watchedImage{path: image, device: kernelName(dev), messages: "0 0"}
 	if w.sequence = readWord("/sys/block", w.device,
 		"diskseq"); w.sequence == "" && old != nil && old.device == w.device {
 		return old
@@ -142,7 +144,7 @@ func probeImage(image, device string) error {
 	if readWord("/sys/fs/ext4", device, "errors_count") == "" {
 		return nil
 	}
-	root, err := loop.OpenRoot(dev, mountOptions(image))
+	root, err := loop.OpenRoot(dev, mountOptions(true))
 	if err != nil {
 		return nil
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool/directory"
 )
 
 // layout holds what mkfs.ext4 fixes for the life of a file system. A resize only adds or removes block groups.
@@ -88,5 +89,5 @@ func (l layout) checkFiles(created int64, limit runtime.Space) error {
 		return nil
 	}
 	return runtime.UnsupportedError(fmt.Sprintf("a disk keeps the ratio of inodes to size that it was created with, "+
-		"so at %s it has %d inodes; set --inodes %[2]d", amount(capacity(limit)), has))
+		"so at %s it has %d inodes; set --inodes %[2]d", directory.Amount(capacity(limit)), has))
 }

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -9,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/disk/loop"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool/directory"
 )
 
 const ext4IocResizeFS = 0x40086610
@@ -18,6 +19,7 @@ const ext4IocResizeFS = 0x40086610
 type resize struct {
 	Images
 	image    string
+	disk     place
 	limit    runtime.Space
 	sb       superblock
 	from, to int64 // sizes of the image in bytes
@@ -25,18 +27,20 @@ type resize struct {
 
 // planResize refuses a limit that the image cannot have.
 func (s Images) planResize(image string, limit runtime.Space) (r resize, err error) {
-	info, err := os.Stat(image)
+	p, err := s.locate(image)
 	if err != nil {
 		return r, err
 	}
-	sb, err := readSuperblock(image)
+	sb, size, err := p.superblock()
 	if err == nil {
 		err = errors.Join(checkMinimum(limit), sb.layout.checkFiles(sb.fileLimit, limit))
 	}
 	if err != nil {
 		return r, err
 	}
-	return resize{Images: s, image: image, limit: limit, sb: sb, from: info.Size(), to: sb.layout.size(limit)}, nil
+	r = resize{Images: s.in(p.Pool), image: image, disk: p, limit: limit, sb: sb, from: size}
+	r.to = sb.layout.size(limit)
+	return r, nil
 }
 
 // grows is also true if a crash has interrupted the growth.
@@ -51,7 +55,7 @@ func (r resize) checkUse() error {
 	if err == nil && u.Bytes > capacity(r.limit) {
 		return runtime.UnsupportedError(fmt.Sprintf("%s of its disk are in use, more than the new limit of %s; "+
 			"delete files first",
-			amount(u.Bytes), amount(r.limit.Bytes)))
+			directory.Amount(u.Bytes), directory.Amount(r.limit.Bytes)))
 	}
 	return err
 }
@@ -63,7 +67,7 @@ func (s Images) CheckResize(image string, limit runtime.Space) error {
 		return err
 	}
 	if r.to > r.from && s.reserves(limit) {
-		return needSpace(image, r.to-r.from)
+		return r.disk.needSpace(r.to - r.from)
 	}
 	return r.checkUse()
 }
@@ -93,62 +97,43 @@ func (s Images) Resize(image string, limit runtime.Space, live bool) error {
 
 // reserve completes a resize, and follows a change of the setting Thin or a copy of the data directory.
 func (r resize) reserve() error {
-	if r.reserves(r.limit) {
-		if err := stopCopyOnWrite(r.image); err != nil {
-			return err
-		}
+	p, err := r.locate(r.image) // a copy may have replaced the disk
+	if err == nil && r.reserves(r.limit) {
+		err = p.stopCopyOnWrite()
 	}
-	f, err := os.OpenFile(r.image, os.O_RDWR, 0)
 	if err != nil {
 		return err
 	}
-	return errors.Join(r.allocate(f, r.to, r.limit), f.Close())
+	return p.resize(r.to, r.reserves(r.limit))
 }
 
 func (r resize) mounted() error {
 	if err := r.checkUse(); err != nil {
 		return err
 	}
-	dev, err := loop.Attach(r.image, loop.Options{})
-	if err != nil {
-		return err
-	}
-	defer dev.Close()
-	root, err := loop.OpenRoot(dev, mountOptions(r.image))
+	root, err := r.Open(r.image)
 	if err != nil {
 		return err
 	}
 	defer root.Close()
 	if r.grows() {
-		if err := r.growMounted(dev, root); err != nil {
+		if err := r.growMounted(root); err != nil {
 			return err
 		}
 	}
 	return enforce(fmt.Sprintf("/proc/self/fd/%d", root.Fd()), r.limit.Bytes)
 }
 
-func (r resize) growMounted(dev, root *os.File) error {
-	f, err := os.OpenFile(r.image, os.O_RDWR, 0)
-	if err != nil {
+func (r resize) growMounted(root *os.File) error {
+	if err := r.disk.resize(max(r.to, r.from), r.reserves(r.limit)); err != nil {
 		return err
-	}
-	defer f.Close()
-	if err := r.allocate(f, max(r.to, r.from), r.limit); err != nil {
-		return err
-	}
-	setCapacity := func() error { return unix.IoctlSetInt(int(dev.Fd()), unix.LOOP_SET_CAPACITY, 0) }
-	if err := f.Sync(); err != nil {
-		return fmt.Errorf("failed to grow %s: %w", r.image, err)
-	}
-	if err := setCapacity(); err != nil {
-		return fmt.Errorf("failed to grow %s: %w", r.image, err)
 	}
 	blocks := uint64(r.to / blockSize)
 	switch err := ioctl(root, ext4IocResizeFS, unsafe.Pointer(&blocks)); {
 	case errors.Is(err, unix.EPERM): // the kernel has changed nothing
 		return errors.Join(runtime.UnsupportedError("the disk of a running container can grow only if the agent has "+
 			"CAP_SYS_RESOURCE, "+
-			"which it lacks on this host; stop the container first"), f.Truncate(r.from), setCapacity())
+			"which it lacks on this host; stop the container first"), r.disk.resize(r.from, r.reserves(r.limit)))
 	case err != nil:
 		return fmt.Errorf("failed to grow the file system of %s: %w", r.image, err)
 	}
@@ -158,43 +143,49 @@ func (r resize) growMounted(dev, root *os.File) error {
 // growInPlace needs only the added space. With meta_bg, resize2fs moves no blocks. If it is interrupted, the old file
 // system remains, and the next mount repairs its bitmaps and counts.
 func (r resize) growInPlace() error {
-	f, err := openLocked(r.image)
+	f, err := r.disk.openForPrograms()
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if err := guarded(f, check); err != nil {
+	if err := guarded(f.File, check); err != nil {
 		return err
 	}
-	if err := r.allocate(f, max(r.to, r.from), r.limit); err != nil {
+	if err := r.disk.resize(max(r.to, r.from), r.reserves(r.limit)); err != nil {
 		return err
 	}
-	return guarded(f, func(file string) error { return run("resize2fs", file, fmt.Sprintf("%dK", r.to>>10)) })
+	return guarded(f.File, func(file string) error { return run("resize2fs", file, fmt.Sprintf("%dK", r.to>>10)) })
 }
 
 // onCopy resizes a copy of the blocks in use, because resize2fs damages the file system if it is interrupted while it
 // moves blocks. The copy reserves nothing until it has replaced the image.
 func (r resize) onCopy() error {
-	old, err := openLocked(r.image)
+	old, err := r.disk.openForPrograms()
 	if err != nil {
 		return err
 	}
 	defer old.Close()
-	if err := guarded(old, check); err != nil {
+	if err := guarded(old.File, check); err != nil {
 		return err
 	}
-	if r.sb, err = readSuperblock(r.image); err != nil { // the counts are current now
+	if r.sb, _, err = r.disk.superblock(); err != nil { // the counts are current now
 		return err
 	}
 	if err := r.checkUse(); err != nil {
 		return err
 	}
 	// A block that moves takes space in both places.
-	if err := needSpace(r.image, 2*r.sb.used.Bytes+r.sb.layout.journal+minFree); err != nil {
+	if err := r.disk.needSpace(2*r.sb.used.Bytes + r.sb.layout.journal + directory.MinFree); err != nil {
 		return err
 	}
-	return replace(r.image, func(f *os.File) error {
-		if err := run("e2image", "-ra", r.image, f.Name()); err != nil {
+	return r.replace(r.image, func(p place) error {
+		if p.Pool != runtime.LocalPool {
+			defer old.Close() // the pool waits for that before it deletes the disk
+		}
+		if err := p.pool.Create(context.Background(), p.ID, max(r.from, r.to), false); err != nil {
+			return err
+		}
+		if err := run("e2image", "-ra", r.disk.path(), p.path()); err != nil {
 			return err
 		}
 		// resize2fs cannot use the space that it frees, and the first groups hold the inode tables of many others. A
@@ -205,27 +196,15 @@ func (r resize) onCopy() error {
 			steps = []int64{first, r.to}
 		}
 		for _, size := range steps {
-			if err := run("resize2fs", "-f", f.Name(), fmt.Sprintf("%dK", size>>10)); err != nil {
+			if err := run("resize2fs", "-f", p.path(), fmt.Sprintf("%dK", size>>10)); err != nil {
 				return err
 			}
 		}
-		if err := f.Truncate(r.to); err != nil {
+		if err := p.resize(r.to, false); err != nil {
 			return err
 		}
-		return check(f.Name())
+		return check(p.path())
 	})
-}
-
-// openLocked opens an image that is not in use, and keeps it from being mounted until the file is closed.
-func openLocked(image string) (*os.File, error) {
-	f, err := os.OpenFile(image, os.O_RDWR, 0)
-	if err != nil {
-		return nil, err
-	}
-	if err := loop.Lock(f); err != nil {
-		return nil, errors.Join(err, f.Close())
-	}
-	return f, nil
 }
 
 func ioctl(f *os.File, request uintptr, arg unsafe.Pointer) error {

@@ -12,11 +12,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool/directory"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 func fullyReserved(image string) bool {
-	return isReserved(image) && shortfall(image) == runtime.Shortfall{}
+	return directory.IsReserved(image) && directory.Shortfall(image) == runtime.Shortfall{}
 }
 
 // hostDisk mounts a new file system of a type until the end of the test.
@@ -91,7 +92,7 @@ func TestLayoutPredictsMkfs(t *testing.T) {
 	} {
 		image := filepath.Join(dir, fmt.Sprint(i))
 		inodes := withFile(t, Images{Thin: true}, image, l, 1)(l)
-		sb, err := readSuperblock(image)
+		sb, _, err := local(image).superblock()
 		if err != nil || sb.layout != newLayout(l) || sb.size != mustSize(t, image) || inodes != sb.layout.inodes(l) ||
 			inodes < l.Files*95/100 {
 			t.Errorf("%+v: %d inodes and %+v, want %+v: %v", l, inodes, sb, newLayout(l), err)
@@ -127,11 +128,11 @@ func testResizeOnAFullHost(t *testing.T, kind string) {
 	host := hostDisk(t, kind, 400)
 	s, image := Images{}, filepath.Join(host, "101", "layer.img")
 	verify := withFile(t, s, image, limit(100), 50*mib)
-	free, err := available(host)
+	free, err := directory.Available(host)
 	must(t, errors.Join(err, run("fallocate", "-l", fmt.Sprint(free-40*mib), filepath.Join(host, "filler"))))
 	must(t, errors.Join(s.CheckResize(image, limit(125)), s.Resize(image, limit(125), false)))
 	if verify(limit(125)); !fullyReserved(image) {
-		t.Errorf("after the growth, %+v is not reserved", shortfall(image))
+		t.Errorf("after the growth, %+v is not reserved", directory.Shortfall(image))
 	}
 	for _, n := range []int64{300, 40} { // more than the host has, and less than the file
 		if err := s.CheckResize(image, limit(n)); !errors.As(err, new(runtime.UnsupportedError)) {
@@ -144,7 +145,7 @@ func testResizeOnAFullHost(t *testing.T, kind string) {
 		}
 	}
 	if verify(limit(125)); !fullyReserved(image) {
-		t.Errorf("after the refusals, %+v is not reserved", shortfall(image))
+		t.Errorf("after the refusals, %+v is not reserved", directory.Shortfall(image))
 	}
 }
 
@@ -166,9 +167,9 @@ func TestInterruptedGrowthLosesNothing(t *testing.T) {
 		image := filepath.Join(dir, "image")
 		verify := withFile(t, s, image, limit(16), 14*mib)
 		must(t, os.Truncate(image, newLayout(limit(16)).size(limit(9<<10))))
-		f, err := openLocked(image)
+		f, err := local(image).openForPrograms()
 		must(t, err)
-		must(t, guarded(f, func(file string) error {
+		must(t, guarded(f.File, func(file string) error {
 			done = run("strace", "-o", "/dev/null", "-e", fmt.Sprint("inject=", call, ":signal=KILL:when=", n), program,
 				"-f", file) == nil
 			return run("cp", file, file+".crashed") // as the agent would leave it if it died too
@@ -213,7 +214,7 @@ func TestCopiedImageIsReservedOnBtrfs(t *testing.T) {
 		t.Errorf("a copy has the shortfall %+v", got)
 	}
 	if must(t, s.Resize(image, limit(64), false)); !fullyReserved(image) {
-		t.Errorf("after a start, %+v is not reserved", shortfall(image))
+		t.Errorf("after a start, %+v is not reserved", directory.Shortfall(image))
 	}
 	writesOnAFullHost(t, host, image)
 	must(t, os.Remove(filepath.Join(host, "filler")))
@@ -232,7 +233,7 @@ func TestClonedImageIsReservedOnXFS(t *testing.T) {
 		t.Errorf("a clone has the shortfall %+v", got)
 	}
 	if must(t, RenewReservations(host)); !fullyReserved(image) {
-		t.Errorf("after the renewal, %+v is not reserved", shortfall(image))
+		t.Errorf("after the renewal, %+v is not reserved", directory.Shortfall(image))
 	}
 	writesOnAFullHost(t, host, image)
 }

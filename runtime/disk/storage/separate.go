@@ -14,6 +14,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool/directory"
 )
 
 // A write to a shared block needs a free block, and no file system can reserve one for it. A reserved image therefore
@@ -64,14 +65,14 @@ func spareOf(f *os.File) (bytes int64) {
 
 // growSpare grows the spare of a file from one size in bytes to another.
 func growSpare(f *os.File, from, to int64) error {
-	return reserveExtents(f, runtime.Extents{{Start: spareOffset + from, End: spareOffset + to}})
+	return directory.ReserveExtents(f, runtime.Extents{{Start: spareOffset + from, End: spareOffset + to}})
 }
 
 // releaseSpare returns the first bytes of a file's spare to the host (idempotent).
 func releaseSpare(f *os.File, bytes int64) error {
 	// XFS needs a few free blocks to punch a hole, and other writers may hold the last ones for a moment.
 	for start := time.Now(); ; time.Sleep(watchInterval) {
-		err := fallocate(f, unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, spareOffset, bytes)
+		err := directory.Fallocate(f, unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, spareOffset, bytes)
 		if !errors.Is(err, unix.ENOSPC) || time.Since(start) > 2*time.Second {
 			return err
 		}
@@ -97,7 +98,7 @@ func (s *separation) watch() error {
 		return os.NewSyscallError("statfs", err)
 	}
 	switch free := int64(st.Bavail) * st.Bsize; {
-	case free >= leftToHost(&st):
+	case free >= directory.LeftToHost(&st):
 		s.since = time.Time{}
 	case s.since.IsZero() || free < s.free-2*separationStep:
 		s.free = free
@@ -196,7 +197,7 @@ func dropCache(f *os.File, bytes int64) { _ = unix.Fadvise(int(f.Fd()), 0, bytes
 // unshare copies a part to new blocks. If another program has taken their space, it waits for the rest of the spare.
 func (s *separation) unshare(e runtime.Extent) error {
 	for start := time.Now(); ; time.Sleep(watchInterval) {
-		err := fallocate(s.File, unix.FALLOC_FL_UNSHARE_RANGE|unix.FALLOC_FL_KEEP_SIZE, e.Start, e.End-e.Start)
+		err := directory.Fallocate(s.File, unix.FALLOC_FL_UNSHARE_RANGE|unix.FALLOC_FL_KEEP_SIZE, e.Start, e.End-e.Start)
 		if !errors.Is(err, unix.ENOSPC) || s.drained || time.Since(start) > time.Minute {
 			return err
 		}
@@ -228,9 +229,6 @@ func shareEqual(from, to *os.File, offset int64, a, b []byte) runtime.Extents {
 // finishSeparations waits for the separations below the containers' directory, and repeats those that have failed or
 // that a former agent has left.
 func finishSeparations(dir string) (err error) {
-	if blockcopy.FileSystem(dir) != runtime.XFS {
-		return nil
-	}
 	images := imagesIn(dir)
 	snapshots, _ := filepath.Glob(filepath.Join(dir, "*", runtime.SavedDir, runtime.SnapshotsDir)) // a valid pattern
 	for _, below := range snapshots {
@@ -239,6 +237,9 @@ func finishSeparations(dir string) (err error) {
 		}
 	}
 	for _, image := range images {
+		if blockcopy.FileSystem(image) != runtime.XFS {
+			continue
+		}
 		f, gone := openForSeparation(image)
 		if gone != nil {
 			continue

@@ -10,26 +10,29 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool/directory"
 )
 
 // shareUnit is the unit in which blocks are shared, in bytes. It equals the unit in which a migration compares images.
 const shareUnit = 32 << 10
 
-// Share implements runtime.Storage.
-func (s Images) Share(from runtime.DiskReader, to runtime.RawImage, use runtime.CopyUse) runtime.DiskReader {
-	named, ok := from.(interface{ Name() string })
-	kind := blockcopy.FileSystem(to.Name())
+// share returns the disk to read for a copy of from to an empty image. If the two can share blocks without breaking a
+// reservation, that disk fills the copy itself.
+func (s Images) share(from runtime.DiskReader, to string, use runtime.CopyUse) runtime.DiskReader {
+	disk, ok := from.(located)
+	kind := blockcopy.FileSystem(to)
 	if !ok || kind == "" {
 		return from
 	}
-	d := &sharedDisk{DiskReader: from, images: s, reserved: isReserved(named.Name()) || s.reserves(use.Limit)}
+	original := disk.place().path()
+	d := &sharedDisk{DiskReader: from, images: s, reserved: directory.IsReserved(original) || s.reserves(use.Limit)}
 	// Only XFS can end the sharing of a file in use. For a temporary copy that would cost more than it has saved.
 	canSeparate := kind == runtime.XFS && !use.Temporary
 	if d.reserved && !canSeparate {
 		return from
 	}
-	if err := d.open(named.Name(), to.Name()); err != nil {
-		s.log().Info("copying a disk image, because its blocks cannot be shared", "image", named.Name(), "reason", err)
+	if err := d.open(original, to); err != nil {
+		s.log().Info("copying a disk image, because its blocks cannot be shared", "image", original, "reason", err)
 		d.from.Close()
 		d.to.Close()
 		return from
@@ -61,7 +64,7 @@ func (d *sharedDisk) open(from, to string) (err error) {
 		// One half is set aside. The other stays free for the blocks that are overwritten before they are separated.
 		data, err := blockcopy.DataExtents(d.from)
 		if err == nil {
-			err = needSpace(to, 2*data.Length()+spareMargin)
+			err = directory.NeedSpace(to, 2*data.Length()+spareMargin)
 		}
 		if err != nil {
 			return err

@@ -13,6 +13,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool/directory"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -52,9 +53,8 @@ func (o *original) copyTo(image string, use runtime.CopyUse, change int) (blockc
 	t := o.t
 	from, err := o.Read(o.image)
 	must(t, errors.Join(err, os.MkdirAll(filepath.Dir(image), 0o700)))
-	to, err := o.Write(image, from.Size(), runtime.Space{})
+	from, to, err := o.Copy(from, image, use)
 	must(t, err)
-	from = o.Share(from, to, use)
 	c := blockcopy.Local{From: blockcopy.NewSender(from), To: blockcopy.NewReceiver([]int64{from.Size()}, to)}
 	t.Cleanup(func() { c.Close() })
 	must(t, c.Pass(t.Context(), false))
@@ -129,12 +129,12 @@ func TestReservedDiskIsCopiedIfItCannotStayReserved(t *testing.T) {
 		"little space": {kind: "xfs", free: 50 * mib},
 	} {
 		o := newOriginal(t, c.kind, Images{})
-		if free, err := available(o.host); c.free > 0 {
+		if free, err := directory.Available(o.host); c.free > 0 {
 			must(t, errors.Join(err, run("fallocate", "-l", fmt.Sprint(free-c.free), filepath.Join(o.host, "other"))))
 		}
 		copied, shared := o.copyTo(o.snapshot("a"), c.use, 3)
 		if must(t, copied.Close()); shared != nil || !fullyReserved(o.image) {
-			t.Errorf("%s: the disk has the shortfall %+v", name, shortfall(o.image))
+			t.Errorf("%s: the disk has the shortfall %+v", name, directory.Shortfall(o.image))
 		}
 		o.verify(o.snapshot("a"), o.kept)
 	}
@@ -146,8 +146,8 @@ func TestReservationHoldsAfterASnapshot(t *testing.T) {
 		t.Run(when, func(t *testing.T) {
 			o := newOriginal(t, "xfs", Images{})
 			c, shared := o.copyTo(o.snapshot("a"), runtime.CopyUse{}, 3)
-			if shortfall(o.image).Shared < 30*mib || !hasSpare(t, o.snapshot("a")) {
-				t.Fatalf("the snapshot has no spare, or shares only %+v", shortfall(o.image))
+			if directory.Shortfall(o.image).Shared < 30*mib || !hasSpare(t, o.snapshot("a")) {
+				t.Fatalf("the snapshot has no spare, or shares only %+v", directory.Shortfall(o.image))
 			}
 			switch when {
 			case "at once":
@@ -163,7 +163,7 @@ func TestReservationHoldsAfterASnapshot(t *testing.T) {
 				must(t, c.Close())
 				fillHost(t, o.host)
 				if must(t, RenewReservations(o.host)); !fullyReserved(o.image) {
-					t.Errorf("the disk has the shortfall %+v", shortfall(o.image))
+					t.Errorf("the disk has the shortfall %+v", directory.Shortfall(o.image))
 				}
 			}
 			overwrite(t, o.dir)
@@ -206,7 +206,7 @@ func TestSnapshotsAreStoredAndSentOnce(t *testing.T) {
 	}
 	saved := filepath.Join(o.host, "101", runtime.SavedDir)
 	if n := occupied(t, saved); n > 40*mib || !fullyReserved(o.image) {
-		t.Errorf("five snapshots take %d MiB, and the disk has the shortfall %+v", n/mib, shortfall(o.image))
+		t.Errorf("five snapshots take %d MiB, and the disk has the shortfall %+v", n/mib, directory.Shortfall(o.image))
 	}
 	for _, to := range []struct {
 		kind string
@@ -230,7 +230,7 @@ func TestSnapshotsAreStoredAndSentOnce(t *testing.T) {
 		stored := occupied(t, image, dir) - occupied(t, image)
 		if sent > 10*mib || stored > to.most*mib || !to.Thin && !fullyReserved(image) {
 			t.Errorf("to %s, %d MiB were sent and %d MiB stored, and the disk has the shortfall %+v", to.kind,
-				sent/mib, stored/mib, shortfall(image))
+				sent/mib, stored/mib, directory.Shortfall(image))
 		}
 		for name, kept := range states {
 			target.verify(target.snapshot(name), kept)

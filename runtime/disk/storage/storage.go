@@ -1,12 +1,14 @@
-// Package storage manages the disk images of one host: private layers, volumes and snapshots. Each image is a regular
-// file with an ext4 file system, mounted through a loop device. The size of the file system is the limit of the
-// container, and a copy of the blocks keeps every inode number.
+// Package storage manages the disks of one host: private layers, volumes and snapshots. Each has an ext4 file system,
+// whose size is the limit of the container, and a copy of the blocks keeps every inode number. A disk lies in a storage
+// pool. Callers name it by its entry in the data directory: the image itself, or a link to a disk of another pool.
 //
 // The package does not interpret the files in an image. The one rule for callers: calls that change the same image
 // must not overlap.
 package storage
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -19,6 +21,8 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool/directory"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
@@ -28,7 +32,10 @@ type Images struct {
 	Thin bool
 	// Untraced switches off the tracing of writes, so that each pass of a copy reads the whole image.
 	Untraced bool
+	Catalog  *Catalog // nil: the host has only the local pool
 	Log      *slog.Logger
+
+	chosen string // the pool given to In, if any
 }
 
 var _ runtime.Storage = Images{}
@@ -39,9 +46,6 @@ func (s Images) log() *slog.Logger {
 	}
 	return s.Log
 }
-
-// incomplete names the file that replaces an image once it is complete.
-func incomplete(image string) string { return image + ".new" }
 
 // creating lets concurrent calls of Create share one image. A second one would replace the first, with its data.
 var creating singleflight.Group
@@ -59,53 +63,26 @@ func (s Images) create(image string, limit runtime.Space) error {
 	if err := checkMinimum(limit); err != nil {
 		return err
 	}
-	return replace(image, func(f *os.File) error {
-		if err := s.allocate(f, newLayout(limit).size(limit), limit); err != nil {
+	return s.replace(image, func(p place) error {
+		size := newLayout(limit).size(limit)
+		if err := p.pool.Create(context.Background(), p.ID, size, s.reserves(limit)); err != nil {
 			return err
 		}
-		return format(f.Name(), limit)
+		return format(p.path(), size, limit)
 	})
-}
-
-// replace has build fill a new file, and then renames that file to image. A crash leaves the old or the new image.
-func replace(image string, build func(*os.File) error) error {
-	if err := os.Remove(incomplete(image)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	f, err := openOrCreate(incomplete(image))
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	if err = build(f); err == nil {
-		err = f.Sync()
-	}
-	if err == nil {
-		err = os.Rename(f.Name(), image)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
-	}
-	return syncParents(image)
-}
-
-// syncParents makes the name of an image durable. The two directories above it may be new as well.
-func syncParents(path string) error {
-	dir := filepath.Dir(path)
-	return atomicfile.Sync(dir, filepath.Dir(dir), filepath.Dir(filepath.Dir(dir)))
 }
 
 // Mount implements runtime.Storage.
 func (s Images) Mount(image, dir string, minor uint32, limit runtime.Space) error {
-	dev, err := s.attach(image, minor)
-	if err != nil && !errors.Is(err, runtime.ErrDeviceTaken) && !errors.Is(err, loop.ErrInUse) {
+	err := s.mount(image, minor, func(dev *os.File, options string) error {
+		return unix.Mount(dev.Name(), dir, "ext4", unix.MS_NODEV, options)
+	})
+	busy := errors.Is(err, runtime.ErrDeviceTaken) || errors.Is(err, loop.ErrInUse)
+	intact := busy || errors.Is(err, pool.ErrUnavailable)
+	if err != nil && !intact && !errors.As(err, new(runtime.MountError)) {
 		return runtime.MountError{Err: err}
 	} else if err != nil {
 		return err
-	}
-	defer dev.Close()
-	if err := unix.Mount(dev.Name(), dir, "ext4", unix.MS_NODEV, mountOptions(image)); err != nil {
-		return explainMount(image, err)
 	}
 	if err := enforce(dir, limit.Bytes); err != nil {
 		return errors.Join(err, loop.Unmount(dir))
@@ -113,22 +90,34 @@ func (s Images) Mount(image, dir string, minor uint32, limit runtime.Space) erro
 	return nil
 }
 
-// attach repairs an unused image in which the kernel has found errors, and returns its device.
-func (s Images) attach(image string, minor uint32) (*os.File, error) {
-	if err := repair(image); errors.Is(err, fs.ErrNotExist) {
-		return nil, err
-	} else if err != nil {
-		s.log().Warn("failed to repair a disk image; stop its container and run e2fsck on it", "image", image,
+// mount calls do with the device of an image and its mount options. Every first mount goes through it. It repairs an
+// unused image in which the kernel has found errors.
+func (s Images) mount(image string, minor uint32, do func(dev *os.File, options string) error) error {
+	p, err := s.locate(image)
+	if err != nil {
+		return err
+	}
+	d, err := p.open(false)
+	if err != nil {
+		return err
+	}
+	d.Close()
+	if err := p.repair(); err != nil {
+		s.log().Warn("failed to repair a disk image; stop its container and run e2fsck on it", "image", p.path(),
 			"error", err)
 	}
-	return loop.Attach(image, loop.Options{Minor: minor})
-}
-
-func explainMount(image string, err error) error {
-	if free, _ := available(filepath.Dir(image)); free == 0 && !isReserved(image) { // the kernel reports an I/O error
-		err = errors.Join(err, unix.ENOSPC)
+	dev, err := p.pool.Attach(context.Background(), p.ID, minor)
+	if err != nil {
+		return err
 	}
-	return runtime.MountError{Err: fmt.Errorf("failed to mount %s: %w", image, err)}
+	defer dev.Close()
+	if err := do(dev, mountOptions(d.Reserved)); err != nil {
+		if !d.Reserved && p.needSpace(1) != nil { // the kernel reports an I/O error
+			err = errors.Join(err, unix.ENOSPC)
+		}
+		return runtime.MountError{Err: fmt.Errorf("failed to mount %s: %w", image, err)}
+	}
+	return nil
 }
 
 // Unmount implements runtime.Storage.
@@ -143,8 +132,8 @@ func (Images) Unmount(dir string) error {
 const loopMajor = 7
 
 // Device implements runtime.Storage.
-func (Images) Device(image string) uint32 {
-	dev, _ := loop.Find(image) // an image that cannot be opened has no device
+func (s Images) Device(image string) uint32 {
+	dev, _ := s.device(image) // an image that cannot be opened has no device
 	if dev == nil {
 		return 0
 	}
@@ -155,40 +144,62 @@ func (Images) Device(image string) uint32 {
 // DeviceFree implements runtime.Storage.
 func (Images) DeviceFree(minor uint32) bool { return loop.Free(minor) }
 
-// Open implements runtime.Storage.
-func (s Images) Open(image string) (*os.File, error) {
-	dev, err := s.attach(image, 0)
+// device returns the open device of an image that is in use, or nil.
+func (s Images) device(image string) (*os.File, error) {
+	p, err := s.locate(image)
 	if err != nil {
 		return nil, err
 	}
-	defer dev.Close()
-	root, err := loop.OpenRoot(dev, mountOptions(image))
-	if err != nil {
-		return nil, explainMount(image, err)
-	}
-	return root, nil
+	return p.pool.Device(p.ID)
+}
+
+// Open implements runtime.Storage.
+func (s Images) Open(image string) (root *os.File, err error) {
+	err = s.mount(image, 0, func(dev *os.File, options string) (err error) {
+		root, err = loop.OpenRoot(dev, options)
+		return err
+	})
+	return root, err
 }
 
 // Usage implements runtime.Storage. After a crash, the counts of an image are out of date until it is mounted again.
-func (Images) Usage(image string) (u runtime.DiskUsage, err error) {
-	var file unix.Stat_t
-	if err := unix.Stat(image, &file); err != nil {
-		return u, &os.PathError{Op: "stat", Path: image, Err: err}
+func (s Images) Usage(image string) (u runtime.DiskUsage, err error) {
+	p, err := s.locate(image)
+	if err != nil {
+		return u, err
 	}
-	u.Own = file.Blocks * 512
-	dev, err := loop.Find(image)
+	d, err := p.openDirect()
+	if err != nil {
+		return u, err
+	}
+	defer d.Close()
+	u.Space, err = p.used(d)
+	var file unix.Stat_t
+	switch {
+	case p.isFile() && unix.Fstat(int(d.Fd()), &file) == nil:
+		u.Own = file.Blocks * 512
+	case d.Reserved:
+		u.Own = d.Size
+	default: // only a listing of the whole pool would tell more
+		u.Own = u.Bytes
+	}
+	return u, err
+}
+
+// used measures the files on an open disk.
+func (p place) used(d *pool.Disk) (u runtime.Space, err error) {
+	dev, err := p.pool.Device(p.ID)
 	if err != nil {
 		return u, err
 	}
 	if dev == nil {
-		sb, err := readSuperblock(image)
-		u.Space = sb.used
-		return u, err
+		sb, err := readSuperblock(d)
+		return sb.used, err
 	}
 	defer dev.Close()
-	root, err := loop.OpenRoot(dev, mountOptions(image))
+	root, err := loop.OpenRoot(dev, mountOptions(d.Reserved))
 	if err != nil {
-		return u, fmt.Errorf("failed to measure %s: %w", image, err)
+		return u, fmt.Errorf("failed to measure %s: %w", d.Name(), err)
 	}
 	defer root.Close()
 	var st unix.Statfs_t
@@ -203,48 +214,86 @@ func (s Images) Write(image string, size int64, limit runtime.Space) (runtime.Ra
 	if size <= 0 || size%mib != 0 {
 		return runtime.RawImage{}, fmt.Errorf("%d bytes is not a valid size for the disk image %s", size, image)
 	}
-	if s.reserves(limit) {
-		if err := stopCopyOnWrite(image); err != nil { // Shortfall reports it
-			s.log().Warn("failed to reserve the space of a disk image", "image", image, "error", err)
-		}
-	}
-	f, err := openOrCreate(image)
+	p, created, err := s.findOrCreate(image, size, limit)
 	if err != nil {
 		return runtime.RawImage{}, err
 	}
-	if err = loop.Lock(f); err == nil {
-		err = s.allocate(f, size, limit)
+	if s.reserves(limit) {
+		if err := p.stopCopyOnWrite(); err != nil { // Shortfall reports it
+			s.log().Warn("failed to reserve the space of a disk image", "image", image, "error", err)
+		}
 	}
-	if err == nil {
+	d, err := p.open(true)
+	if err != nil {
+		return runtime.RawImage{}, err
+	}
+	resize := func(size int64) error {
+		d.Size = size
+		return p.resize(size, s.reserves(limit))
+	}
+	if err = resize(size); err == nil {
 		err = syncParents(image)
 	}
 	if err != nil {
-		return runtime.RawImage{}, errors.Join(err, f.Close())
+		return runtime.RawImage{}, errors.Join(err, d.Close())
 	}
-	return runtime.RawImage{File: f, Release: func() error { return loop.Unlock(f) }, Reserved: s.reserves(limit)}, nil
+	raw := runtime.RawImage{File: d.File, Size: size, Release: d.Release, Resize: resize, Reserved: s.reserves(limit)}
+	raw.Data = func() (runtime.Extents, error) { return dataOf(d) }
+	raw.Blank = created && !p.isFile()
+	if p.Pool != runtime.LocalPool {
+		raw.Beside = func(other string, size int64) (runtime.RawImage, error) {
+			return s.in(p.Pool).Write(other, size, runtime.Space{})
+		}
+	}
+	return raw, nil
+}
+
+// findOrCreate returns the disk of an entry. It creates one of zeros if there is none, or none in the chosen pool.
+func (s Images) findOrCreate(image string, size int64, limit runtime.Space) (p place, created bool, err error) {
+	p, err = s.locate(image)
+	if err != nil && s.chosen == "" {
+		return p, false, err
+	}
+	if s = s.in(cmp.Or(s.chosen, p.Pool)); s.chosen == p.Pool {
+		if _, err := s.Stat(image); !errors.Is(err, fs.ErrNotExist) {
+			return p, false, err
+		}
+	}
+	err = s.replace(image, func(p place) error {
+		return p.pool.Create(context.Background(), p.ID, size, s.reserves(limit))
+	})
+	if err == nil {
+		p, err = s.locate(image)
+	}
+	return p, true, err
 }
 
 // Rename implements runtime.Storage.
-func (Images) Rename(from, to string) error {
-	if err := os.Rename(from, to); err != nil {
-		return err
-	}
-	return atomicfile.Sync(filepath.Dir(to), filepath.Dir(from))
+func (s Images) Rename(from, to string) error {
+	return s.releasing(to, func() error {
+		if err := os.Rename(from, to); err != nil {
+			return err
+		}
+		return atomicfile.Sync(filepath.Dir(to), filepath.Dir(from))
+	})
 }
 
 // ChangeMap implements runtime.Storage.
 func (Images) ChangeMap(string) runtime.ChangeMap { return runtime.ChangeMap{} }
 
 // Remove implements runtime.Storage.
-func (Images) Remove(image string) error {
-	// The space of an image is free only when its device is detached, and the caller may need that space now.
-	if f, err := openLocked(image); err == nil {
-		f.Close()
+func (s Images) Remove(image string) error {
+	target, err := targetOf(image)
+	if err != nil {
+		return err
 	}
-	for _, name := range []string{image, incomplete(image)} {
-		if err := os.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if target == "" {
+		return directory.Pool{}.Remove(context.Background(), image)
+	}
+	return s.Catalog.deleteUnlessLinked(image, target, func() error {
+		if err := os.Remove(image); err != nil {
 			return err
 		}
-	}
-	return nil
+		return atomicfile.Sync(filepath.Dir(image))
+	})
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 	"github.com/vzcluster/vzcluster/runtime/disk/blocktrace"
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool/directory"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -27,6 +28,11 @@ var must = testenv.Must
 func tempDir(t *testing.T) string {
 	testenv.NeedRoot(t)
 	return t.TempDir()
+}
+
+func local(image string) place {
+	p, _ := Images{}.locate(image)
+	return p
 }
 
 func limit(mebibytes int64) runtime.Space { return runtime.Space{Bytes: mebibytes * mib} }
@@ -109,7 +115,7 @@ func TestResize(t *testing.T) {
 		if size, _ := df(t, dir); size < n*mib*95/100 || size > n*mib*110/100 || !bytes.Equal(got, kept) ||
 			!fullyReserved(image) {
 			t.Errorf("resized to %d MiB, df shows %d MiB and %+v is not reserved: %v", n, size/mib,
-				shortfall(image), err)
+				directory.Shortfall(image), err)
 		}
 	}
 }

@@ -69,7 +69,7 @@ type layers struct {
 }
 
 func (l layers) CopyLayer(
-	s runtime.Spec, to string, withMemory bool, volumes ...runtime.VolumeCopy,
+	s runtime.Spec, to runtime.VolumeCopy, withMemory bool, volumes ...runtime.VolumeCopy,
 ) (runtime.LayerCopy, error) {
 	c, err := l.Layers.CopyLayer(s, to, withMemory, volumes...)
 	if err != nil {

@@ -236,9 +236,15 @@ func hostDeps(
 	injector *fault.Injector,
 ) (agent.Deps, error) {
 	containers := cfg.ContainersDir()
+	pools, err := openPools(cfg, injector)
+	if err != nil {
+		return agent.Deps{}, err
+	}
+	disks := openImages(cfg, pools, log)
+	thin := disks
+	thin.Thin = true
 	roots, err := rootfs.New(rootfs.Config{
-		Dir: containers, Storage: storage.Images{Thin: cfg.Storage.Thin, Log: log}, Devices: devices, Log: log,
-		IdmapLayers: cfg.Storage.IdmapLayers,
+		Dir: containers, Storage: disks, Devices: devices, Log: log, IdmapLayers: cfg.Storage.IdmapLayers,
 	})
 	if err != nil {
 		return agent.Deps{}, err
@@ -306,8 +312,9 @@ func hostDeps(
 		Setup: e.Host.Setup, Lifecycle: e.Lifecycle, Inspector: e.Inspector, Updater: e.Updater, Suspender: e.Suspender,
 		Checkpointer: e.Checkpointer, RootFS: e.RootFS, Execer: e.Execer, Snapshots: e.Snapshots, Stats: e.Stats,
 		Fencer: e.Fencer, Data: e.Directories, Network: c.Network, Flows: nics.Flows(), Floating: nics.Floating(),
-		Layers: copies, Disks: layers, DiskStats: layers, Volumes: roots.Volumes(), DiskHealth: &storage.Health{},
-		Images: storage.Images{Thin: true, Log: log}, TemplateRoot: images.Path, Volatile: oci.Volatile(),
+		Layers: copies, Disks: layers, DiskStats: layers, Volumes: roots.Volumes(),
+		DiskHealth: &storage.Health{Images: disks}, StrayDisks: disks.Strays,
+		Images: thin, TemplateRoot: images.Path, Volatile: oci.Volatile(),
 		DHCP: nics.DHCP(), Sleeper: e.Sleeper, Memory: cgroups, Pressure: cgroups, Guests: cgroups,
 	}
 	deps.Migrator = func(h *migrator.Host) (migrator.Runner, migrator.Preflight) {

@@ -43,8 +43,10 @@ func Try(dir string) (Abilities, error) {
 // tried holds the Abilities of each place, so that a listing does not wake an idle disk with writes.
 var tried sync.Map
 
-// knownAbilities is Try, once for a directory and its file system. A failure shows no abilities.
-func knownAbilities(dir string, st *unix.Statfs_t) Abilities {
+// Known is Try, once for a directory and its file system. A failure shows no abilities.
+func Known(dir string) Abilities {
+	var st unix.Statfs_t
+	_ = unix.Statfs(dir, &st) // Try fails too
 	place := [...]any{dir, st.Type, st.Fsid}
 	if can, ok := tried.Load(place); ok {
 		return can.(Abilities)

@@ -214,7 +214,7 @@ func (p Pool) List(context.Context) (l pool.Listing, err error) {
 		if err := unix.Statfs(p.dir, &st); err != nil {
 			return &os.PathError{Op: "statfs", Path: p.dir, Err: err}
 		}
-		can := knownAbilities(p.dir, &st)
+		can := Known(p.dir)
 		l = pool.Listing{Size: int64(st.Blocks) * st.Bsize, Reserves: can.Reserves, Clones: can.Clones}
 		if l.Available, err = Available(p.dir); err != nil {
 			return err

@@ -131,6 +131,9 @@ func LeftToHost(st *unix.Statfs_t) int64 { return min(hostReserve, int64(st.Bloc
 
 // NeedSpace returns an error unless the file system of an image has the given bytes available.
 func NeedSpace(image string, bytes int64) error {
+	if target, err := filepath.EvalSymlinks(image); err == nil {
+		image = target
+	}
 	free, err := Available(filepath.Dir(image))
 	if err == nil && bytes > free {
 		return noSpace{runtime.UnsupportedError(fmt.Sprintf("no space is left on the disk of this host: "+

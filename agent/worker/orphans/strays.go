@@ -1,0 +1,54 @@
+package orphans
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"path/filepath"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
+)
+
+// strayInterval is the time between two looks at the storage pools. Most of them read only two small directories.
+const strayInterval = 10 * time.Second
+
+// Strays makes orphans of the disks in storage pools that nothing in the data directory refers to.
+type Strays struct {
+	Find  func(context.Context) ([]runtime.StrayDisk, error) // also finishes deletions; nil: there are no pools
+	Guard *ownership.Guard
+	Log   *slog.Logger
+}
+
+// Run works until ctx ends.
+func (st Strays) Run(ctx context.Context) error {
+	var previous error
+	for st.Find != nil {
+		found, err := st.Find(ctx)
+		for _, disk := range found {
+			err = errors.Join(err, st.keep(disk))
+		}
+		if err != nil && previous == nil && ctx.Err() == nil {
+			st.Log.Warn("failed to clean up the storage pools", "error", err)
+		}
+		previous = err
+		if wait.Sleep(ctx, wait.Aligned(strayInterval)) != nil {
+			break
+		}
+	}
+	return nil
+}
+
+func (st Strays) keep(disk runtime.StrayDisk) error {
+	var record cluster.OwnerRecord
+	name := runtime.LayerImage
+	if disk.IsVolume {
+		record.Volume = "volume." + filepath.Base(disk.Image)[:8]
+		name = runtime.VolumeImage
+	}
+	reason := "the storage pool " + disk.Pool + " has this disk, and the data directory has no record of it"
+	return st.Guard.OrphanImage(record, reason, disk.Image, name)
+}

@@ -1,0 +1,171 @@
+package vm
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/e2e/identitytest"
+	"github.com/vzcluster/vzcluster/agent/lab/vm"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
+)
+
+// The physical volume and the disk of the host's own ext4 are loop devices, which count their requests.
+const (
+	attachPV  = "losetup --direct-io=on /dev/loop7 /var/pv"
+	createLVM = "truncate -s 3G /var/pv && " + attachPV + ` && vgcreate vg /dev/loop7 &&
+		lvcreate --yes --type thin-pool --size 1G --name thin vg`
+)
+
+// TestLVM uses the kernels, the LVM and the udev of Debian 13 and 12.
+func TestLVM(t *testing.T) {
+	testenv.NeedLong(t)
+	needMachines(t)
+	keepNames := vm.CPU{KernelArgs: "net.ifnames=0"}
+	k := ownLab(t, vm.Options{
+		Hosts: 2, Binary: shared.vzcluster, Memory: 900 << 20, NoProfiles: true, Suites: map[int]string{1: "bookworm"},
+		Packages: []string{"lvm2", "thin-provisioning-tools", "udev", "sqlite3"}, CPUs: []vm.CPU{keepNames, keepNames},
+	})
+	run := func(name string, test func(*kit)) { t.Run(name, func(t *testing.T) { test(&kit{t, k.lab}) }) }
+	run("package", (*kit).testLVMPackage)
+	for _, m := range k.lab.Machines() {
+		k.on(m.Name, createLVM)
+	}
+	k.vz("storage", "create", "plain", "--lvm", "vg")
+	k.vz("storage", "create", "thin", "--lvm", "vg/thin")
+	run("appends", (*kit).countSyncedAppends)
+	run("plain", func(k *kit) { k.liveInLVM("plain") })
+	run("thin", func(k *kit) { k.liveInLVM("thin") })
+	run("directory", (*kit).moveBetweenLVMAndDirectory)
+}
+
+// testLVMPackage runs the tests of the storage pool itself, with the conformance suite, on each machine.
+func (k *kit) testLVMPackage() {
+	path := filepath.Join(k.t.TempDir(), "lvm.test")
+	compile := exec.Command("go", "test", "-c", "-o", path, "../../../runtime/disk/pool/lvm")
+	compile.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := compile.CombinedOutput(); err != nil {
+		k.t.Fatalf("%v: %s", err, out)
+	}
+	for _, m := range k.lab.Machines() {
+		binary, err := os.Open(path)
+		testenv.Must(k.t, err)
+		defer binary.Close()
+		out, err := m.Run(k.t.Context(), `install /dev/stdin /var/tmp/lvm.test &&
+			VZCLUSTER_TEST_LONG=1 TMPDIR=/var/tmp /var/tmp/lvm.test -test.v`, binary)
+		if err != nil || strings.Contains(out, "--- SKIP") {
+			k.t.Errorf("on %s: %v\n%s", m.Name, err, out)
+		}
+	}
+}
+
+func (k *kit) countSyncedAppends() {
+	const appends = `dd if=/dev/zero of=%s/log bs=4k count=1 2>/dev/null; sync; i=0; while [ $((i += 1)) -le 200 ]; do
+		dd if=/dev/zero of=%[1]s/log bs=4k count=1 seek=$i conv=notrunc,fsync 2>/dev/null; done`
+	count := func(device string, do func()) (n [3]float64) {
+		read := func() (writes, sectors, flushes float64) {
+			_, err := fmt.Sscan(k.on("host1", "sync; awk '{print $5, $7, $16}' /sys/block/"+device+"/stat"), &writes,
+				&sectors, &flushes)
+			testenv.Must(k.t, err)
+			return writes, sectors, flushes
+		}
+		w0, s0, f0 := read()
+		do()
+		w1, s1, f1 := read()
+		return [3]float64{w1 - w0, s1 - s0, f1 - f0}
+	}
+	k.on("host1", `truncate -s 1G /var/own && losetup --direct-io=on /dev/loop6 /var/own && mkdir /own &&
+		mkfs.ext4 -q -E lazy_itable_init=0,lazy_journal_init=0 /dev/loop6 && mount /dev/loop6 /own`)
+	native := count("loop6", func() { k.on("host1", "busybox sh -c '"+fmt.Sprintf(appends, "/own")+"'") })
+	k.vz("volume", "create", "log", "--size", "64M", "--storage", "plain")
+	k.vzAfterTest("volume", "rm", "-y", "log")
+	k.run("log", "busybox", "--host", "host1", "--disk", "64M", "--storage", "plain", "--volume", "log:/data")
+	for _, dir := range []string{"/data", "/root"} {
+		got := count("loop7", func() { k.inside("log", fmt.Sprintf(appends, dir)) })
+		k.t.Logf("writes, sectors and flushes of 200 appends: %v in %s, %v on the host", got, dir, native)
+		for i := range got {
+			if got[i] > 1.1*native[i] || got[i] < 200 {
+				k.t.Errorf("counter %d is out of range", i)
+			}
+		}
+	}
+}
+
+// openDatabases starts SQLite in a container with a volume on /data.
+func (k *kit) openDatabases(name string) *identitytest.Subject {
+	return identitytest.Start(k.t, func(stdin io.Reader, script string) string {
+		k.t.Helper()
+		out, err := k.try(stdin, "exec", name, "--", "sh", "-c", script)
+		testenv.Must(k.t, err)
+		return strings.TrimSpace(out)
+	})
+}
+
+func (k *kit) liveInLVM(storage string) {
+	name := "in-" + storage
+	k.vz("volume", "create", name, "--size", "32M", "--storage", storage)
+	k.vzAfterTest("volume", "rm", "-y", name)
+	c := k.run(name, "busybox", "--host", "host2", "--disk", "64M", "--storage", storage, "--volume", name+":/data",
+		"--write-rate", "50M")
+	if loops := k.on("host2", "losetup --list | grep -v templates | grep /var/lib/vzcluster || true"); loops != "" {
+		k.t.Errorf("the container has loop devices: %s", loops)
+	}
+	device := k.inside(name, `awk '$5 == "/data" {print $3}' /proc/self/mountinfo`)
+	if limits := k.on("host2", fmt.Sprintf("cat /sys/fs/cgroup/vz/%d/io.max", c.ID)); !strings.Contains(limits,
+		device+" rbps=max wbps=52428800") {
+		k.t.Errorf("the volume is on %s, and the limits are %q", device, limits)
+	}
+	k.inside(name, "echo before >/data/note")
+	k.vz("snapshot", "create", name, "s")
+	k.inside(name, "echo after >/data/note")
+	k.vz("set", name, "--disk", "128M")
+	k.inside(name, "dd if=/dev/zero of=/large bs=1M count=80 conv=fsync && rm /large")
+
+	db := k.openDatabases(name)
+	for range 2 {
+		k.migrate(name)
+		db.Check("a live migration")
+	}
+	k.vz("suspend", name)
+	testenv.Must(k.t, k.lab.Machines()[1].Reboot(k.t.Context(), k.lab))
+	k.waitForCluster()
+	if _, err := k.try(nil, "resume", name); err == nil {
+		k.t.Error("the container has resumed without its volume group")
+	}
+	k.on("host2", attachPV)
+	k.waitFor("the resume", func() error { _, err := k.try(nil, "resume", name); return err })
+	db.Check("a reboot of the host")
+
+	k.vz("snapshot", "switch", "-y", name, "s")
+	k.vz("stop", name)
+	k.vz("set", name, "--disk", "48M")
+	k.vz("start", name)
+	if note := k.inside(name, "cat /data/note"); note != "before" {
+		k.t.Errorf("the snapshot has the note %q", note)
+	}
+}
+
+// moveBetweenLVMAndDirectory changes the major device number of a volume, which only an open database prevents.
+func (k *kit) moveBetweenLVMAndDirectory() {
+	k.vz("volume", "create", "moving", "--size", "32M")
+	k.vzAfterTest("volume", "rm", "-y", "moving")
+	k.run("moving", "busybox", "--host", "host1", "--disk", "64M", "--volume", "moving:/data")
+	k.openDatabases("moving")
+	if _, err := k.try(nil, "migrate", "moving", "host2", "--storage", "plain"); err == nil ||
+		!strings.Contains(err.Error(), "major device number") {
+		k.t.Errorf("a migration with an open database: %v", err)
+	}
+	k.inside("moving", "killall sqlite3; echo kept >/data/note; setsid sleep 9999 </data/note >/dev/null 2>&1 &")
+	for _, to := range [][2]string{{"host2", "plain"}, {"host2", "thin"}, {"host1", "local"}} {
+		k.vz("migrate", "moving", to[0], "--storage", to[1])
+		c := vzJSON[api.Container](k, "show", "moving")
+		if note := k.inside("moving", "cat /proc/$(pidof sleep)/fd/0"); note != "kept" || c.Restarted != 0 {
+			k.t.Errorf("after a migration to %v, the note is %q, with %d restarts", to, note, c.Restarted)
+		}
+	}
+}

@@ -72,7 +72,7 @@ func allocate(name string, minor uint32) error {
 		if minor == 0 {
 			r.Dev = unix.Mkdev(0, runtime.FirstFrontMinor+rand.Uint32N(runtime.FirstFrontMinor))
 		}
-		if err := r.send(unix.DM_DEV_CREATE); !errors.Is(err, unix.EBUSY) {
+		if err := r.send(unix.DM_DEV_CREATE); !errors.Is(err, unix.ENXIO) { // that means a number in use
 			return err
 		}
 		if minor != 0 {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"time"
 	"unsafe"
@@ -114,16 +115,21 @@ func writeCache(f *os.File) error {
 	return nil
 }
 
-// checkDetached returns loop.ErrInUse while a disk has a front device.
+// checkDetached returns loop.ErrInUse while a front device or a mount holds the volume of a disk.
 func (p *Pool) checkDetached(id string) error {
 	if err := mapper.Detach(p.frontName(id)); err != nil { // after a crash, nothing else would remove it
 		return err
 	}
-	front, err := p.Device(id)
-	if front == nil {
+	f, err := os.OpenFile(p.Path(id), os.O_RDONLY|unix.O_EXCL, 0)
+	switch {
+	case errors.Is(err, unix.EBUSY):
+		return fmt.Errorf("%s: %w", p.Path(id), loop.ErrInUse)
+	case errors.Is(err, fs.ErrNotExist): // it is not active
+		return nil
+	case err != nil:
 		return err
 	}
-	return errors.Join(fmt.Errorf("%s: %w", p.Path(id), loop.ErrInUse), front.Close())
+	return f.Close()
 }
 
 // checkUnlocked returns loop.ErrInUse while a writer holds the lock of a volume.

@@ -82,9 +82,10 @@ func TestNoWriteIsMissed(t *testing.T) {
 // follow compares a device with a copy that it updates during concurrent writes. It counts the reads of everything.
 func follow(t *testing.T, dev *os.File, tracker *blocktrace.Tracker) (rereads int) {
 	var writers errgroup.Group
+	seed := testenv.Seed(t)
 	for i := range uint64(4) {
 		buffer := aligned(t, mib)
-		random := rand.New(rand.NewPCG(testenv.Seed(t), i))
+		random := rand.New(rand.NewPCG(seed, i))
 		writers.Go(func() error { return scribble(dev, buffer, random) })
 	}
 	done := make(chan error, 1)

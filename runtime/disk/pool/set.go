@@ -91,8 +91,14 @@ func OpenSet(dataDir string, kinds map[string]Kind) (*Set, error) {
 	return s, nil
 }
 
+// build keeps the pools that are configured already, because a pool may remember facts about its disks.
 func (s *Set) build(definitions ...Definition) (members []member, err error) {
+	known := s.current()
 	for _, d := range definitions {
+		if i := slices.IndexFunc(known, func(m member) bool { return m.Definition == d }); i >= 0 {
+			members = append(members, known[i])
+			continue
+		}
 		kind := s.kinds[d.Kind]
 		if kind == nil {
 			return nil, fmt.Errorf("the storage pool %s has the unknown kind %q", d.Name, d.Kind)

@@ -7,13 +7,14 @@ import (
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool/directory"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool/lvm"
 	"github.com/vzcluster/vzcluster/runtime/disk/storage"
 	"github.com/vzcluster/vzcluster/runtime/sys/fault"
 )
 
 // openPools returns the storage pools of this host. The fault injector is nil outside tests.
 func openPools(cfg config.Config, injector *fault.Injector) (*pool.Set, error) {
-	kinds := map[string]pool.Kind{pool.KindDir: directory.New}
+	kinds := map[string]pool.Kind{pool.KindDir: directory.New, pool.KindLVM: lvm.New}
 	if injector != nil {
 		for name, kind := range kinds {
 			kinds[name] = pool.WithFailpoints(kind, injector.At)

@@ -41,6 +41,8 @@ type OwnerRecord struct {
 	Settings  *Container `json:"settings,omitempty"`  // nil for a volume
 	Volumes   []Volume   `json:"volumes,omitempty"`   // those that the container mounts, or the volume itself
 	Templates []Template `json:"templates,omitempty"` // of the container and its snapshots
+	// Storage is the storage pool in which a disk without a record was found.
+	Storage string `json:"storage,omitempty" since:"3"`
 }
 
 // Disposition says what a host does with a directory.

@@ -127,7 +127,7 @@ func (a *adopter) volume(o *cluster.Orphan, name string) (*cluster.Volume, error
 	// The new creation time keeps other copies of the volume from being judged as older generations of this one.
 	v := &cluster.Volume{
 		Name: name, Project: a.Orphan.Project(), Source: source, Host: o.Host, Created: a.At, HasData: true,
-		AdoptedFrom: o.ID, Device: s.freeVolumeDevice(),
+		AdoptedFrom: o.ID, Device: s.freeVolumeDevice(), Storage: o.Record.Storage,
 	}
 	if len(o.Record.Volumes) > 0 {
 		v.MultiWriter = o.Record.Volumes[0].MultiWriter
@@ -164,6 +164,7 @@ func (a *adopter) container() error {
 			ID:   o.Record.Container,
 			Spec: cluster.Spec{Template: a.Template, Limits: cluster.Limits{RAM: unrecordedRAM}},
 		}
+		old.Storage = o.Record.Storage
 		a.addNote("it had no settings and got the defaults; change them with 'vzcluster set'")
 	}
 	if o.Record.Incoming {

@@ -43,7 +43,7 @@ func (st Strays) Run(ctx context.Context) error {
 }
 
 func (st Strays) keep(disk runtime.StrayDisk) error {
-	var record cluster.OwnerRecord
+	record := cluster.OwnerRecord{Storage: disk.Pool}
 	name := runtime.LayerImage
 	if disk.IsVolume {
 		record.Volume = "volume." + filepath.Base(disk.Image)[:8]

@@ -52,7 +52,7 @@ func imagesIn(dir string) []string {
 
 // Capacity returns the bytes that the local images below dir may take together, those that they have taken included.
 func Capacity(dir string) (int64, error) {
-	total, err := directory.Available(nearestExisting(dir))
+	total, err := directory.Available(NearestExisting(dir))
 	local := slices.DeleteFunc(imagesIn(dir), func(image string) bool {
 		target, _ := targetOf(image)
 		return target != ""
@@ -66,7 +66,7 @@ func Capacity(dir string) (int64, error) {
 // Available implements runtime.Storage.
 func (s Images) Available(dir string) (int64, error) {
 	if s.chosen == "" || s.chosen == runtime.LocalPool {
-		return directory.Available(nearestExisting(dir))
+		return directory.Available(NearestExisting(dir))
 	}
 	p, err := s.pools().Get(s.chosen)
 	if err != nil {

@@ -133,9 +133,10 @@ func (d *sharedDisk) Close() error {
 }
 
 // Sharing returns runtime.XFS or runtime.Btrfs if the images below dir can share blocks, and otherwise "".
-func Sharing(dir string) string { return blockcopy.Sharing(nearestExisting(dir)) }
+func Sharing(dir string) string { return blockcopy.Sharing(NearestExisting(dir)) }
 
-func nearestExisting(dir string) string {
+// NearestExisting returns a directory if it exists, and otherwise the nearest one above it that does.
+func NearestExisting(dir string) string {
 	for ; dir != "/"; dir = filepath.Dir(dir) {
 		if unix.Access(dir, unix.F_OK) == nil {
 			break

@@ -69,6 +69,8 @@ type Facts struct {
 	NoLoop     bool // the kernel has no loop devices
 	Shortfall  runtime.Shortfall
 	Sharing    string // runtime.XFS or runtime.Btrfs if disk images can share blocks; otherwise empty
+	DataDir    Pool   // what its file system can do
+	Pools      []Pool // the other storage pools
 	TraceError string // why writes to disk images cannot be traced; empty if they can
 }
 
@@ -146,6 +148,9 @@ func Evaluate(c Config, f Facts) []Finding {
 	all = append(all, programs(f)...)
 	all = append(all, cgroups(f), runDir(f), dataDir(c, f), storage(c, f), blockSharing(c, f),
 		fileIdentity(c), writeTracing(f), inspection(f), group(c, f))
+	for _, p := range f.Pools {
+		all = append(all, storagePool(c, p))
+	}
 	all = append(all, sysinfo(c)...)
 	all = append(all, sysctls(f)...)
 	all = append(all, network(c, f)...)

@@ -330,3 +330,13 @@ func TestLimitsMatchThePackage(t *testing.T) {
 		t.Errorf("the package sets %q, and doctor checks %q", got, want)
 	}
 }
+
+func TestStorageIsCalledReservedOnlyAfterATrial(t *testing.T) {
+	for _, p := range []Pool{{Unreserved: true, Clones: true}, {Error: "it is not mounted"}} {
+		for _, f := range []Finding{storage(Config{}, Facts{DataDir: p}), storagePool(Config{}, p)} {
+			if strings.Contains(f.Found, "and reserved") {
+				t.Errorf("for %+v: %s", p, f.Found)
+			}
+		}
+	}
+}

@@ -3,6 +3,7 @@ package doctor
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -17,6 +18,56 @@ type Storage struct {
 	Shortfall    func() runtime.Shortfall // as in Facts; may be nil
 	Sharing      func() string            // as in Facts; may be nil
 	Tracing      func() error             // returns why writes cannot be traced; may be nil
+	// Pools tries the data directory and the other storage pools. It may be nil.
+	Pools func() (dataDir Pool, others []Pool)
+}
+
+// Pool holds what a trial has shown about a storage pool. The zero value has no fault.
+type Pool struct {
+	Name, Source string
+	Error        string // why it could not be tried, with the remedy
+	Warning      string // with the remedy
+	Unreserved   bool   // it cannot reserve space
+	Clones       bool   // disks can share blocks
+	NoHoles      bool
+	NoDirectIO   bool
+}
+
+// describe says what becomes of --disk in a storage pool, and what its file system lacks.
+func (p Pool) describe(thin bool) string {
+	found := "--disk is enforced and reserved"
+	switch {
+	case p.Error != "":
+		return "--disk is enforced; whether space can be set aside is unknown: " + p.Error
+	case thin:
+		found = "--disk is enforced but not reserved"
+	case p.Unreserved:
+		found = "--disk is enforced but not reserved, because this storage cannot set space aside"
+	}
+	if p.NoHoles {
+		found += "; the space of deleted files is not returned, because the file system cannot punch holes"
+	}
+	if p.NoDirectIO {
+		found += "; files are cached twice, because the file system has no direct I/O"
+	}
+	return found
+}
+
+func storagePool(c Config, p Pool) Finding {
+	name := "storage pool " + p.Name
+	switch {
+	case p.Error != "":
+		return warn(name, p.Error, "the containers and volumes in this storage pool",
+			"make "+p.Source+" available on this host")
+	case p.Warning != "":
+		return warn(name, p.Warning, "writes to its disks may fail", "free or add space in "+p.Source)
+	}
+	snapshots := "snapshots are full copies"
+	if p.Clones {
+		snapshots = "snapshots can share blocks"
+	}
+	isDirectory := filepath.IsAbs(p.Source)
+	return good(name, p.Source+": "+p.describe(c.Storage.Thin && isDirectory)+"; "+snapshots)
 }
 
 func (s Storage) probe(f *Facts) {
@@ -27,6 +78,11 @@ func (s Storage) probe(f *Facts) {
 	}
 	if s.Sharing != nil {
 		f.Sharing = s.Sharing()
+	}
+	if s.Pools != nil && f.Root {
+		f.DataDir, f.Pools = s.Pools()
+	} else if s.Pools != nil {
+		f.DataDir.Error = "only root can try it"
 	}
 	if s.Tracing != nil && f.Root {
 		if err := s.Tracing(); err != nil {
@@ -60,10 +116,7 @@ func storage(c Config, f Facts) Finding {
 			"keep that much disk space free; on XFS the agent gives them blocks of their own within minutes; "+
 				"on Btrfs, take no snapshots or reflinked copies of data_dir")
 	}
-	found := "ext4 images; --disk is enforced and reserved"
-	if c.Storage.Thin {
-		found = "ext4 images; --disk is enforced but not reserved"
-	}
+	found := "ext4 images; " + f.DataDir.describe(c.Storage.Thin)
 	if f.Caps&(1<<capSysResource) == 0 {
 		found += "; without CAP_SYS_RESOURCE the disk of a running container cannot grow"
 	}
@@ -76,6 +129,8 @@ func blockSharing(c Config, f Facts) Finding {
 	case f.Sharing != "" && c.Storage.Thin:
 		return good(name, "snapshots, clones and backups share blocks on "+f.Sharing+
 			": they are instant, and only changes take space")
+	case f.Sharing == "" && f.DataDir.Clones && (f.DataDir.Unreserved || c.Storage.Thin):
+		return good(name, "snapshots, clones and backups share blocks: they are instant, and only changes take space")
 	case f.Sharing == runtime.XFS:
 		return good(name, "snapshots and clones are instant on XFS, and the snapshots of a disk share equal blocks")
 	case f.Sharing == runtime.Btrfs:

@@ -129,6 +129,7 @@ func hostDoctor(cfg config.Config, file string, witness bool) func(context.Conte
 			Shortfall: func() runtime.Shortfall { return storage.Shortfall(cfg.ContainersDir()) },
 			Sharing:   func() string { return storage.Sharing(cfg.ContainersDir()) },
 			Tracing:   blocktrace.Supported,
+			Pools:     func() (doctor.Pool, []doctor.Pool) { return tryPools(cfg) },
 		},
 		Inspect: func() error { _, err := taskinfo.Open(); return err },
 		NAT:     cfg.Network.NAT, Group: cfg.Group, Tunnel: tunnel(cfg), WireGuardPort: cluster.WireGuardPort,

@@ -164,6 +164,13 @@ func (m *outgoing) hello(ctx context.Context, source *SourceInfo) (err error) {
 	m.s.Compress()
 	m.unthrottle()
 	m.sameDevices = ready.KeepsIdentity
+	offer := m.s.BulkWriter()
+	if err := m.disks.Offer(offer, m.sendsSnapshots()); err != nil {
+		return err
+	}
+	if err := offer.Close(); err != nil {
+		return err
+	}
 	in := m.s.BulkReader()
 	count := &countingReader{r: in}
 	if err := m.disks.Learn(count); err != nil {
@@ -274,6 +281,13 @@ func (a *incoming) sendReady(ctx context.Context) error {
 		return err
 	}
 	a.s.Decompress()
+	offer := a.s.BulkReader()
+	if err := a.disks.Consider(ctx, offer); err != nil {
+		return err
+	}
+	if err := offer.Drain(); err != nil {
+		return err
+	}
 	w := a.s.BulkWriter()
 	if err := a.disks.Checksums(ctx, w); err != nil {
 		return fmt.Errorf("failed to read the disks of container %d: %w", a.spec.ID, err)

@@ -40,8 +40,9 @@ type helloMsg struct {
 	Disks     []int64       `json:"disks"` // sizes in bytes of the layer's image and of the operation's volumes
 }
 
-// readyMsg is followed by chunks with the checksums of the disk blocks that the target already has. The
-// source's later frames have the format of package compression.
+// readyMsg is answered by chunks with the change maps of the source's disks, and those by chunks with the maps and
+// checksums of what the target already has. From the maps on, the source's frames have the format of package
+// compression.
 type readyMsg struct {
 	Format        int  `json:"format"`         // the target's compression.Version
 	KeepsIdentity bool `json:"keeps_identity"` // the files will have the source's device numbers

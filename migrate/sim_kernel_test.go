@@ -331,6 +331,8 @@ func (k simKernel) Write(runtime.Spec, []string, []int64) (DiskReceiver, error) 
 }
 
 func (simCopy) Sizes() []int64                             { return nil }
+func (simCopy) Offer(io.Writer, bool) error                { return nil }
+func (simCopy) Consider(context.Context, io.Reader) error  { return nil }
 func (simCopy) Learn(io.Reader) error                      { return nil }
 func (simCopy) Checksums(context.Context, io.Writer) error { return nil }
 func (simCopy) Release() error                             { return nil }

@@ -11,6 +11,15 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
+// sendsSnapshots reports whether the target lacks a snapshot. Snapshots are sent as differences from the disks.
+func (m *outgoing) sendsSnapshots() bool {
+	if m.Host.Snapshots == nil {
+		return false
+	}
+	snapshots, _ := os.ReadDir(filepath.Join(m.Host.Snapshots.SavedDir(m.spec.ID), runtime.SnapshotsDir))
+	return len(snapshots) > 0
+}
+
 // sendSnapshots sends the container's snapshots and suspended memory, if it has any.
 func (m *outgoing) sendSnapshots(ctx context.Context) error {
 	if m.Host.Snapshots == nil {
@@ -22,8 +31,7 @@ func (m *outgoing) sendSnapshots(ctx context.Context) error {
 	} else if err != nil {
 		return fmt.Errorf("failed to find the snapshots of container %d: %w", m.spec.ID, err)
 	}
-	if snapshots, _ := os.ReadDir(filepath.Join(dir, runtime.SnapshotsDir)); len(snapshots) > 0 {
-		// Snapshots are sent as differences from the disks.
+	if m.sendsSnapshots() {
 		m.progress.stage(m.need.Disk-m.need.Saved, "copying the layer")
 		if _, err := m.pass(ctx, false); err != nil {
 			return err

@@ -4,8 +4,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"maps"
-	"math"
-	"math/rand/v2"
 	"slices"
 )
 
@@ -14,9 +12,6 @@ const RegionSize = 1 << 20
 
 // Tag names the contents of a region of a disk. The zero value means that they are unknown, and equals no tag.
 type Tag uint64
-
-// NewTag returns a tag that no other region has had at the same offset. It is random, so hosts need not agree on it.
-func NewTag() Tag { return Tag(rand.Uint64N(math.MaxUint64) + 1) }
 
 // ChangeMap gives each region of a disk a Tag, which is replaced after every write to the region. A copy of the disk
 // gets the map together with the data. Two copies that have the same tag for a region have the same data in the blocks
@@ -32,11 +27,19 @@ const pageRegions = 512
 
 type tagPage [pageRegions]Tag
 
-// NewChangeMap returns a map in which all regions have a new tag.
-func NewChangeMap() ChangeMap { return ChangeMap{base: NewTag()} }
-
 // IsZero reports whether m is the zero value.
 func (m ChangeMap) IsZero() bool { return m.base == 0 && len(m.pages) == 0 }
+
+// Completed returns a map in which the unknown regions of the first size bytes have a tag that no map has had.
+func (m ChangeMap) Completed(size int64, unused Tag) ChangeMap {
+	if m.base == 0 {
+		return ChangeMap{base: unused}
+	}
+	return m.With(Extents{{End: size}}.Without(m.Same(m, size)), unused)
+}
+
+// Continues reports whether both maps stem from the same beginning of a disk's tracking.
+func (m ChangeMap) Continues(other ChangeMap) bool { return m.base != 0 && m.base == other.base }
 
 func (m ChangeMap) tag(region int64) Tag {
 	if page := m.pages[region/pageRegions]; page != nil {
@@ -96,11 +99,16 @@ func (m ChangeMap) copyPage(index int64) *tagPage {
 
 // Same returns the parts of the first size bytes in which both maps have the same known tag.
 func (m ChangeMap) Same(other ChangeMap, size int64) (same Extents) {
-	for region := range regionsIn(size) {
+	step := int64(1)
+	for region := int64(0); region < regionsIn(size); region += step {
+		step = 1
+		if index := region / pageRegions; m.pages[index] == nil && other.pages[index] == nil {
+			step = pageRegions
+		}
 		if tag := m.tag(region); tag == 0 || tag != other.tag(region) {
 			continue
 		}
-		part := Extent{Start: region * RegionSize, End: min((region+1)*RegionSize, size)}
+		part := Extent{Start: region * RegionSize, End: min((region+step)*RegionSize, size)}
 		if last := len(same) - 1; last >= 0 && same[last].End == part.Start {
 			same[last].End = part.End
 		} else {

@@ -218,6 +218,27 @@ type IdleOpener interface {
 	ReadIdle(image string) (DiskReader, error)
 }
 
+// MappedReader is a DiskReader whose image has a ChangeMap.
+type MappedReader interface {
+	// ChangeMap returns the map, or the zero map. It describes the data if the next call of Changes finds none.
+	ChangeMap() ChangeMap
+}
+
+// CopyRecord keeps the ChangeMap of a RawImage. The image is sealed while nobody writes to it. A change of a sealed
+// image makes its map the zero map.
+type CopyRecord interface {
+	// Map returns the map of a sealed image.
+	Map() ChangeMap
+	// Unseal must precede a write. It returns the map that the image had.
+	Unseal() (ChangeMap, error)
+	// Seal gives the image a map after the last write. It waits for no sync, and a mount continues that map.
+	Seal(ChangeMap)
+	// Save makes the image and its seal outlast the agent and a reboot. It does nothing unless the image is sealed.
+	Save()
+	// Forget drops the map after a failed write, also if the image is mounted.
+	Forget()
+}
+
 // Unmounter is a DiskReader that keeps its file system mounted.
 type Unmounter interface {
 	// Unmount unmounts the file system and reports true, unless somebody else has it mounted. Changes goes on to report
@@ -253,6 +274,7 @@ type RawImage struct {
 	Blank bool
 	// Beside creates another image in the same storage pool. It is nil in LocalPool.
 	Beside func(image string, size int64) (RawImage, error)
+	Record CopyRecord // may be nil
 }
 
 // LayerCopy copies a private layer and volumes to other images of the same host, in passes.

@@ -24,7 +24,9 @@ import (
 //	hello            ->
 //	                 <-    reply; the session ends if the copy is current
 //	offer            ->
-//	                 <-    reply, checksums
+//	                 <-    reply
+//	change maps      ->
+//	                 <-    change maps, checksums
 //	pass, commit     ->    (repeated)
 //	                 <-    reply
 //
@@ -99,6 +101,11 @@ func (s stream) send(message any) error {
 	if err := json.NewEncoder(s).Encode(message); err != nil {
 		return err
 	}
+	return s.flush()
+}
+
+// flush sends the blocks that were written.
+func (s stream) flush() error {
 	if w, ok := s.Writer.(*compression.Writer); ok {
 		return w.Flush()
 	}

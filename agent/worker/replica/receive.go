@@ -247,6 +247,9 @@ func (in *incoming) receiveSyncs(
 	if err := in.send(reply{}); err != nil {
 		return err
 	}
+	if err := w.Consider(ctx, in.in); err != nil {
+		return err
+	}
 	if err := w.Checksums(ctx, in); err != nil {
 		return err
 	}

@@ -73,11 +73,22 @@ func (l *link) session(c *cluster.Container, at time.Time, fingerprint string) (
 		return err
 	}
 	replied := time.Now()
+	if err := out.offerMaps(f); err != nil {
+		return err
+	}
 	if err := f.Learn(out.in); err != nil {
 		return fmt.Errorf("failed to read the checksums of %s: %w", l.standby, err)
 	}
 	go func() { end(out.readReplies(ctx)) }()
 	return out.sendSyncs(ctx, f, replied)
+}
+
+// offerMaps sends the change maps of the disks.
+func (out *outgoing) offerMaps(f *blockcopy.Follower) error {
+	if err := f.Offer(out, false); err != nil {
+		return err
+	}
+	return out.flush()
 }
 
 // pause freezes the container for a sync. It fails while the container is being stopped, checkpointed or migrated. A

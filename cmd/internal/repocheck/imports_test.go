@@ -206,7 +206,11 @@ func rules() []rule {
 			"the engine knows adapters only through interfaces",
 		},
 		{"runtime/disk/pool/pooltest", append(libraries, "runtime/testenv"), "it tests every kind of storage pool"},
-		{"runtime/disk/storage", append(libraries, "runtime/disk/pool/directory"), "the local pool is a directory"},
+		{"runtime/disk/changes", append(libraries, "runtime/disk/writemap"), "bitmaps feed the change maps"},
+		{
+			"runtime/disk/storage", append(libraries, "runtime/disk/pool/directory", "runtime/disk/changes"),
+			"the local pool is a directory, and every image has a change map",
+		},
 		{"runtime/...", libraries, adapter},
 		{
 			"scheduler/simulate",

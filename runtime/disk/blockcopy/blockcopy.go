@@ -1,6 +1,7 @@
 // Package blockcopy copies disk images while they are in use, to another file or over a stream. The receiver first
-// sends checksums of what it already has. The sender then sends, in passes, only the chunks that differ. A copy by
-// blocks keeps inode numbers, holes, ACLs and extended attributes, because it does not interpret the file system.
+// sends checksums of what it already has, unless change maps prove it equal. The sender then sends, in passes, only
+// the chunks that differ. A copy by blocks keeps inode numbers, holes, ACLs and extended attributes, because it does
+// not interpret the file system.
 //
 // The one rule for callers: a copy is consistent only after a last pass, during which no process writes to the disks.
 package blockcopy
@@ -43,6 +44,7 @@ const (
 	kindChecksum = 3 // the checksum of the chunk at offset follows
 	kindEnd      = 4 // ends a pass, or the checksums
 	kindBase     = 5 // length bytes are those of the base at the same offset; only in a tree
+	kindMap      = 6 // length bytes of a runtime.ChangeMap.Delta follow; the records of a disk are joined
 	headerSize   = 1 + 2 + 4 + 8
 )
 
@@ -84,6 +86,9 @@ func readFull(r io.Reader, b []byte) error {
 
 // checksum identifies the contents of a chunk. The zero value stands for a chunk of zeros.
 type checksum [16]byte
+
+// unknownSum matches no data.
+var unknownSum = checksum{1}
 
 // hasher computes checksums with GMAC (NIST SP 800-38D) under a random key. A container controls the contents of its
 // files. With a hash that it could predict, it could make its own data pass for a block of file system metadata.

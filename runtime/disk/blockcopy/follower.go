@@ -72,7 +72,7 @@ func (f *Follower) Follow(ctx context.Context, w io.Writer, budget time.Duration
 		if err == nil && idle {
 			b.release()
 			p.Bytes = f.sent
-			if err := (header{kind: kindEnd}).write(out, nil); err != nil {
+			if err := f.endPass(out, true); err != nil {
 				return p, err
 			}
 			return p, out.Flush()
@@ -144,7 +144,7 @@ func (f *Follower) Progress() (done, total int64) {
 func (f *Follower) sendBlocks(ctx context.Context, w io.Writer, disk int, written runtime.Extents) error {
 	return f.read(ctx, disk, written, alignment, func(offset int64, data []byte) error {
 		for at := offset / chunkSize * chunkSize; at < offset+int64(len(data)); at += chunkSize {
-			f.known[disk].swap(at, checksum{1}) // matches no data, so a later comparison sends the chunk
+			f.known[disk].swap(at, unknownSum) // a later comparison sends the chunk
 		}
 		h := header{kindData, disk, len(data), offset}
 		if isZero(data) {

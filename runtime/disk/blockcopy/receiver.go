@@ -17,15 +17,31 @@ import (
 type Receiver struct {
 	images []runtime.RawImage
 	sizes  []int64
+	maps   []receiverMap    // by image
 	base   runtime.RawImage // of the file that is received, in a tree; not owned
 }
 
 // NewReceiver returns a Receiver that owns the images. They have the order and the sizes of the sender's disks.
 func NewReceiver(sizes []int64, images ...runtime.RawImage) *Receiver {
-	return &Receiver{images: images, sizes: sizes[:len(images)]}
+	r := &Receiver{images: images, sizes: sizes[:len(images)], maps: make([]receiverMap, len(images))}
+	for i, image := range images {
+		if image.Record != nil {
+			r.maps[i] = receiverMap{record: image.Record, has: image.Record.Map()}
+		}
+	}
+	return r
 }
 
-// Checksums describes the current contents of the images for Sender.Learn. It reads all of their data.
+// Consider reads the output of Sender.Offer, and nothing beyond it.
+func (r *Receiver) Consider(ctx context.Context, in io.Reader) error {
+	_, err := r.Read(ctx, in, func(int, int64, []byte) error {
+		return errors.New("the stream has data where a map of changed blocks is expected")
+	})
+	return err
+}
+
+// Checksums describes the current contents of the images for Sender.Learn. It reads their data, except for the
+// regions that have the same tag in the sender's offer.
 func (r *Receiver) Checksums(ctx context.Context, w io.Writer) error {
 	var key [keySize]byte
 	rand.Read(key[:])
@@ -39,6 +55,11 @@ func (r *Receiver) Checksums(ctx context.Context, w io.Writer) error {
 		data, err := dataOf(image)
 		if err != nil {
 			return err
+		}
+		m := &r.maps[i]
+		if same := m.has.Same(m.offered, r.sizes[i]); len(same) > 0 {
+			data = data.Without(same)
+			_ = writeMap(out, i, r.sizes[i], runtime.ChangeMap{}, m.has)
 		}
 		err = batches(data, chunkSize, r.sizes[i], func(batch runtime.Extents) error {
 			return readBatch(ctx, &File{File: image.File}, batch, func(offset int64, data []byte) error {
@@ -76,13 +97,100 @@ func dataOf(image runtime.RawImage) (runtime.Extents, error) {
 
 // Receive applies one pass and returns the number of data bytes in it. It reads nothing beyond the end of the pass.
 func (r *Receiver) Receive(ctx context.Context, in io.Reader) (received int64, err error) {
-	if r.base.File != nil {
-		return readPass(ctx, in, r.sizes, r.write, r.takeFromBase)
+	pass, err := r.Read(ctx, in, r.Write)
+	if err == nil {
+		err = r.CheckSeals()
 	}
-	return ReadPass(ctx, in, r.sizes, r.write)
+	if err == nil {
+		err = r.Adopt(pass)
+	}
+	return pass.Bytes, err
 }
 
-func (r *Receiver) write(disk int, offset int64, data []byte) error {
+// Received describes a pass that Read has read.
+type Received struct {
+	Bytes    int64 // of data
+	Retagged bool  // it has changed a map
+	maps     deltas
+}
+
+// Read calls write for each record of one pass that has data or zeros, after it has checked that the record lies on a
+// disk. It reads nothing beyond the end of the pass.
+func (r *Receiver) Read(ctx context.Context, in io.Reader, write WriteFunc) (Received, error) {
+	pass, err := r.read(ctx, in, write)
+	if err != nil {
+		return pass, err
+	}
+	for i, delta := range pass.maps {
+		pass.Retagged = pass.Retagged || len(delta) > 0
+		if r.maps[i].offered, err = r.maps[i].offered.Apply(delta, r.sizes[i]); err != nil {
+			return pass, err
+		}
+	}
+	return pass, nil
+}
+
+// Replay writes a pass that was stored, and that may have been written before. The regions that it writes lose their
+// tags. It calls written after each record.
+func (r *Receiver) Replay(ctx context.Context, in io.Reader, written func(bytes int) error) error {
+	_, err := r.read(ctx, in, func(disk int, offset int64, data []byte) error {
+		if err := r.Write(disk, offset, data); err != nil {
+			return err
+		}
+		return written(len(data))
+	})
+	return err
+}
+
+// Adopt gives the images the maps of the last pass that Read has read, if it has any. All of it must be written.
+func (r *Receiver) Adopt(pass Received) error {
+	for i, delta := range pass.maps {
+		m := &r.maps[i]
+		isCurrent := len(delta) == 0 && !m.unsealed && m.has.Delta(m.offered, r.sizes[i]) == nil
+		if isCurrent {
+			continue
+		}
+		if err := m.unseal(); err != nil {
+			return err
+		}
+		m.has = m.offered
+	}
+	return nil
+}
+
+// Unseal must precede a change of an image that leaves its data as it is, such as an allocation.
+func (r *Receiver) Unseal(disk int) error { return r.maps[disk].unseal() }
+
+// Seal stores the maps of the images, so that the next copy can use them. More passes may follow.
+func (r *Receiver) Seal() {
+	for i, image := range r.images {
+		r.maps[i].seal()
+		if image.Record != nil {
+			image.Record.Save()
+		}
+	}
+}
+
+// CheckSeals fails if another program has changed an image since Seal.
+func (r *Receiver) CheckSeals() error {
+	for i := range r.maps {
+		if m := &r.maps[i]; m.record != nil && !m.unsealed {
+			if err := m.check(m.record.Map()); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// WriteFunc writes data at an offset of the disk with an index.
+type WriteFunc func(disk int, offset int64, data []byte) error
+
+// Write is the WriteFunc of the images.
+func (r *Receiver) Write(disk int, offset int64, data []byte) error {
+	if err := r.maps[disk].touch(offset, len(data)); err != nil {
+		return err
+	}
 	r.images[disk].Blank = false
 	image := r.images[disk]
 	if _, err := image.WriteAt(data, offset); err != nil {
@@ -95,25 +203,12 @@ func (r *Receiver) write(disk int, offset int64, data []byte) error {
 	return nil
 }
 
-// ReadPass calls write for each record of one pass, after it has checked that the record lies on a disk with one of the
-// given sizes. It returns the number of data bytes in the pass, and reads nothing beyond its end.
-func ReadPass(
-	ctx context.Context, in io.Reader, sizes []int64, write func(disk int, offset int64, data []byte) error,
-) (received int64, err error) {
-	return readPass(ctx, in, sizes, write, func(int64, []byte) error {
-		return errors.New("the stream refers to data that this host does not have")
-	})
-}
-
-// readPass is ReadPass, and calls fromBase for a record of kindBase with a buffer of its length.
-func readPass(
-	ctx context.Context, in io.Reader, sizes []int64, write func(disk int, offset int64, data []byte) error,
-	fromBase func(offset int64, buffer []byte) error,
-) (received int64, err error) {
+func (r *Receiver) read(ctx context.Context, in io.Reader, write WriteFunc) (Received, error) {
+	pass := Received{maps: deltas{}}
 	for {
-		h, err := readHeader(in, sizes)
+		h, err := readHeader(in, r.sizes)
 		if err = errors.Join(err, ctx.Err()); err != nil || h.kind == kindEnd {
-			return received, err
+			return pass, err
 		}
 		err = withBuffer(h.length, func(data []byte) error {
 			switch h.kind {
@@ -121,36 +216,43 @@ func readPass(
 				if err := readFull(in, data); err != nil {
 					return err
 				}
-				received += int64(h.length)
+				pass.Bytes += int64(h.length)
 			case kindZero:
 				clear(data)
+			case kindMap:
+				return pass.maps.read(in, h, r.sizes)
 			case kindBase:
-				return fromBase(h.offset, data)
+				if r.base.File == nil {
+					return errors.New("the stream refers to data that this host does not have")
+				}
+				return r.takeFromBase(h.offset, data)
 			default:
 				return fmt.Errorf("the stream has a record of the unknown type %d", h.kind)
 			}
 			return write(h.disk, h.offset, data)
 		})
 		if err != nil {
-			return received, err
+			return pass, err
 		}
 	}
 }
 
 // Release allows the images to be mounted. No pass may follow.
 func (r *Receiver) Release() (err error) {
-	for _, image := range r.images {
+	for i, image := range r.images {
 		if image.Release != nil {
 			err = errors.Join(err, image.Release())
 		}
+		r.maps[i].seal()
 	}
 	return err
 }
 
 // Sync returns when everything that was received is on disk. It may run while the images are mounted.
 func (r *Receiver) Sync() error {
-	for _, image := range r.images {
+	for i, image := range r.images {
 		if err := image.Sync(); err != nil {
+			r.maps[i].forget()
 			return err
 		}
 		_ = unix.Fadvise(int(image.Fd()), 0, 0, unix.FADV_DONTNEED) // loop devices do not use this cache
@@ -158,8 +260,9 @@ func (r *Receiver) Sync() error {
 	return nil
 }
 
-// Close closes the images (idempotent).
+// Close seals and closes the images (idempotent).
 func (r *Receiver) Close() (err error) {
+	r.Seal()
 	for _, image := range r.images {
 		err = errors.Join(err, image.Close())
 	}

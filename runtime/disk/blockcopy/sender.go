@@ -24,8 +24,9 @@ const (
 // closed. It is not safe for concurrent use.
 type Sender struct {
 	disks  []runtime.DiskReader
-	known  []table // what the receiver has of each disk
-	base   table   // of the file that is sent, in a tree
+	known  []table     // what the receiver has of each disk
+	maps   []senderMap // by disk
+	base   table       // of the file that is sent, in a tree
 	hasher *hasher
 	sent   int64 // bytes in the current pass
 
@@ -34,7 +35,7 @@ type Sender struct {
 
 // NewSender returns a Sender that owns the disks. Learn must be called before Send.
 func NewSender(disks ...runtime.DiskReader) *Sender {
-	s := &Sender{disks: disks}
+	s := &Sender{disks: disks, maps: make([]senderMap, len(disks))}
 	for range disks {
 		s.known = append(s.known, table{})
 	}
@@ -49,6 +50,22 @@ func (s *Sender) Sizes() (sizes []int64) {
 	return sizes
 }
 
+// Offer writes the change maps of the disks for Receiver.Consider. It is optional, and precedes Learn. With
+// compareAll, the receiver sends all of its checksums, as SendTree needs them, and gets the maps only after a pass.
+func (s *Sender) Offer(w io.Writer, compareAll bool) error {
+	for i, d := range s.disks {
+		m := &s.maps[i]
+		if m.disk, _ = d.(runtime.MappedReader); m.disk == nil || compareAll {
+			continue
+		}
+		m.sent = m.disk.ChangeMap()
+		if err := writeMap(w, i, d.Size(), runtime.ChangeMap{}, m.sent); err != nil {
+			return err
+		}
+	}
+	return header{kind: kindEnd}.write(w, nil)
+}
+
 // Learn reads the output of Receiver.Checksums. It may read beyond the end of that output.
 func (s *Sender) Learn(r io.Reader) (err error) {
 	r = bufio.NewReader(r)
@@ -59,10 +76,21 @@ func (s *Sender) Learn(r io.Reader) (err error) {
 	if s.hasher, err = newHasher(key); err != nil {
 		return err
 	}
-	for sizes := s.Sizes(); ; {
+	sizes := s.Sizes()
+	theirs := deltas{}
+	for {
 		h, err := readHeader(r, sizes)
-		if err != nil || h.kind == kindEnd {
+		if err != nil {
 			return err
+		}
+		if h.kind == kindEnd {
+			return s.assume(theirs)
+		}
+		if h.kind == kindMap {
+			if err := theirs.read(r, h, sizes); err != nil {
+				return err
+			}
+			continue
 		}
 		if h.kind != kindChecksum || h.offset%chunkSize != 0 {
 			return fmt.Errorf("the stream has a record of type %d at offset %d where a checksum is expected", h.kind,
@@ -74,6 +102,35 @@ func (s *Sender) Learn(r io.Reader) (err error) {
 		}
 		s.known[h.disk].swap(h.offset, sum)
 	}
+}
+
+// assume notes the parts for which the receiver has sent its map instead of checksums.
+func (s *Sender) assume(theirs deltas) (err error) {
+	for i, delta := range theirs {
+		m := &s.maps[i]
+		size := s.disks[i].Size()
+		if m.copied, err = (runtime.ChangeMap{}).Apply(delta, size); err != nil {
+			return err
+		}
+		m.assumed = m.copied.Same(m.sent, size)
+		m.relied = len(m.assumed) > 0
+	}
+	return nil
+}
+
+// endPass ends a pass. After an idle round, the maps of that round describe what the receiver has.
+func (s *Sender) endPass(w io.Writer, idle bool) error {
+	for i := range s.maps {
+		m := &s.maps[i]
+		if !idle || m.disk == nil {
+			continue
+		}
+		if err := writeMap(w, i, s.disks[i].Size(), m.sent, m.copied); err != nil {
+			return err
+		}
+		m.sent = m.copied
+	}
+	return header{kind: kindEnd}.write(w, nil)
 }
 
 // Send writes one pass with the chunks that the receiver lacks, and returns the number of data bytes in it.
@@ -98,7 +155,7 @@ func (s *Sender) Send(ctx context.Context, w io.Writer, last bool) (int64, error
 		case err != nil:
 			return s.sent, err
 		case idle || !last:
-			return s.sent, header{kind: kindEnd}.write(w, nil)
+			return s.sent, s.endPass(w, idle)
 		case rounds == maxRounds || stalled:
 			return s.sent, errors.New("the disk is still being written although its container is frozen; " +
 				"end the programs of the host that write to the container's files")
@@ -129,12 +186,9 @@ type sendFunc func(ctx context.Context, w io.Writer, disk int, changes runtime.C
 func (s *Sender) round(ctx context.Context, w io.Writer, send sendFunc) (idle, read bool, err error) {
 	idle = true
 	for i, d := range s.disks {
-		changes, err := d.Changes()
+		changes, err := s.maps[i].changes(d, s.known[i].extents)
 		if err := errors.Join(err, ctx.Err()); err != nil {
 			return false, false, err
-		}
-		if changes.All { // the receiver may have data where this disk has a hole
-			changes.Extents = append(changes.Extents, s.known[i].extents()...)
 		}
 		idle = idle && changes.None()
 		read = read || changes.All || len(changes.Extents) > 0
@@ -182,7 +236,11 @@ func (s *Sender) sendChanged(w io.Writer, disk int, offset int64, data []byte) e
 	for at := 0; at < len(data); at += chunkSize {
 		end := min(at+chunkSize, len(data))
 		sum := s.hasher.sum(data[at:end])
-		switch old := s.known[disk].swap(offset+int64(at), sum); {
+		old := s.known[disk].swap(offset+int64(at), sum)
+		if old == (checksum{}) && s.maps[disk].isAssumed(offset+int64(at)) {
+			old = unknownSum
+		}
+		switch {
 		case sum == old:
 		case sum == checksum{}:
 			add(kindZero, at, end-at)

@@ -152,7 +152,10 @@ func (s *Sender) sendFile(ctx context.Context, w io.Writer, e entry, disk runtim
 	if err := writeEntry(w, e); err != nil {
 		return errors.Join(err, disk.Close())
 	}
-	one := Sender{disks: []runtime.DiskReader{disk}, known: []table{sent}, base: e.Base.known, hasher: s.hasher}
+	one := NewSender(disk)
+	one.known[0] = sent
+	one.base = e.Base.known
+	one.hasher = s.hasher
 	_, err := one.Send(ctx, w, false)
 	return errors.Join(err, one.Close())
 }
@@ -296,7 +299,7 @@ func (r *Receiver) takeFromBase(offset int64, buffer []byte) error {
 		for end = at; end < len(buffer) && !isZero(buffer[end:min(end+alignment, len(buffer))]); {
 			end = min(end+alignment, len(buffer))
 		}
-		if err := r.write(0, offset+int64(at), buffer[at:end]); err != nil {
+		if err := r.Write(0, offset+int64(at), buffer[at:end]); err != nil {
 			return err
 		}
 	}

@@ -64,6 +64,12 @@ type Pool interface {
 	Path(id string) string
 }
 
+// Protector is a Pool of block devices. These have no times that would show a write during an earlier boot.
+type Protector interface {
+	// Protect makes an unused disk read-only, also after a reboot, until it is attached or opened for writing.
+	Protect(ctx context.Context, id string) error
+}
+
 // Disk is the open bytes of a disk. Use Size instead of Stat, which does not know the size of a block device.
 type Disk struct {
 	*os.File

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
@@ -102,9 +101,8 @@ func (c Copy) replay(s state, st Status, to *images) error {
 
 func (c Copy) apply(pass *bufio.Reader, s state, st Status, to *images) error {
 	unsynced := 0
-	_, err := blockcopy.ReadPass(context.Background(), pass, to.sizes, func(disk int, offset int64, data []byte) error {
-		_, err := to.files[disk].WriteAt(data, offset)
-		if unsynced += len(data); err == nil && unsynced >= syncEvery {
+	err := to.Replay(context.Background(), pass, func(bytes int) (err error) {
+		if unsynced += bytes; unsynced >= syncEvery {
 			unsynced = 0
 			err = to.Sync()
 		}

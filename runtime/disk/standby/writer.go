@@ -63,6 +63,9 @@ func (m *images) finish() error {
 		if f.Size <= m.sizes[i] {
 			continue
 		}
+		if err := m.Unseal(i); err != nil {
+			return err
+		}
 		if err := f.Resize(m.sizes[i]); err != nil {
 			return err
 		}
@@ -82,6 +85,7 @@ type Writer struct {
 	journal  *journal
 	buffer   *bufio.Writer
 	changed  bool // the received sync is not empty
+	received blockcopy.Received
 }
 
 // Open returns a Writer for a copy that has a label. The layer is the first disk. A complete copy must have the same
@@ -151,6 +155,9 @@ func checkSpace(path string) error {
 	return nil
 }
 
+// Consider reads the change maps that blockcopy.Sender.Offer has written.
+func (w *Writer) Consider(ctx context.Context, in io.Reader) error { return w.images.Consider(ctx, in) }
+
 // Checksums describes the images for blockcopy.Sender.Learn.
 func (w *Writer) Checksums(ctx context.Context, out io.Writer) error {
 	if err := w.images.Checksums(ctx, out); err != nil {
@@ -171,7 +178,7 @@ func (w *Writer) Receive(ctx context.Context, in io.Reader) error {
 	for _, d := range w.disks {
 		limit += 2 * d.Size
 	}
-	_, err := blockcopy.ReadPass(ctx, in, w.images.sizes, func(disk int, offset int64, data []byte) (err error) {
+	received, err := w.images.Read(ctx, in, func(disk int, offset int64, data []byte) (err error) {
 		image := w.images.files[disk].File
 		w.changed = true
 		if total += max(int64(len(data)), 4096); w.complete && total > limit {
@@ -195,12 +202,16 @@ func (w *Writer) Receive(ctx context.Context, in io.Reader) error {
 		switch {
 		case err != nil:
 		case !w.complete:
-			_, err = image.WriteAt(data, offset)
+			err = w.images.Write(disk, offset, data)
 		case w.thin[disk] && len(data) > 0: // a committed sync must not fail for lack of space
-			err = allocate(image, offset, len(data))
+			if err = w.images.Unseal(disk); err == nil {
+				err = allocate(image, offset, len(data))
+			}
 		}
 		return errors.Join(err, w.copy.step("record received"))
 	})
+	w.received = received
+	w.changed = w.changed || received.Retagged
 	return err
 }
 
@@ -231,6 +242,9 @@ func (w *Writer) Commit(at time.Time, final string) error {
 	s, st, err := c.load()
 	if err == nil {
 		err = w.checkImages()
+	}
+	if err == nil {
+		err = w.images.CheckSeals()
 	}
 	if err != nil {
 		return err
@@ -287,14 +301,20 @@ func (c Copy) Confirm(at time.Time) error { return os.Chtimes(c.path(stateFile),
 
 // Apply writes the committed sync into the images.
 func (w *Writer) Apply() error {
-	if !w.changed {
-		return nil
+	if w.changed {
+		s, st, err := w.copy.load()
+		if err != nil || !st.Complete {
+			return err // the next Commit reports the damage
+		}
+		if err := w.copy.replay(s, st, w.images); err != nil {
+			return err
+		}
 	}
-	s, st, err := w.copy.load()
-	if err != nil || !st.Complete {
-		return err // the next Commit reports the damage
+	if err := w.images.Adopt(w.received); err != nil {
+		return err
 	}
-	return w.copy.replay(s, st, w.images)
+	w.images.Seal()
+	return nil
 }
 
 // Close discards a sync that was not committed.

@@ -40,7 +40,7 @@ func (s Images) Read(image string, exclude ...string) (_ runtime.DiskReader, err
 			d.Close()
 		}
 	}()
-	if d.root, err = s.Open(image); err != nil {
+	if d.root, err = s.openRoot(image); err != nil {
 		return nil, err
 	}
 	if d.at, err = s.locate(image); err != nil {
@@ -87,6 +87,9 @@ func (d *disk) currentSize() (int64, error) {
 	}
 	return now.Size, now.Close()
 }
+
+// ChangeMap implements runtime.MappedReader.
+func (d *disk) ChangeMap() runtime.ChangeMap { return d.images.Changes.Map(d.File) }
 
 func (d *disk) Flush() error {
 	if d.root == nil {
@@ -144,23 +147,41 @@ func (d *disk) Unmount() (_ bool, err error) {
 			return false, errors.Join(err, fmt.Errorf("%s was replaced while it was copied", d.Name()))
 		}
 	}
-	if d.root != nil {
-		d.root.Close()
-		d.root = nil
-	}
+	_ = d.closeRoot()
 	if _, err := os.Stat(filepath.Join("/sys/fs/ext4", kernelName(d.device))); errors.Is(err,
 		fs.ErrNotExist) {
 		return true, nil
 	}
-	d.root, err = loop.OpenRoot(d.device, mountOptions(d.opened.Reserved))
-	return false, err
+	attach := func() (*os.File, error) { return os.Open(d.device.Name()) }
+	return false, d.images.Changes.Mount(d.Name(), attach, func(dev *os.File) (err error) {
+		d.root, err = loop.OpenRoot(dev, mountOptions(d.opened.Reserved))
+		return err
+	})
+}
+
+// closeRoot gives up the reader's mount (idempotent).
+func (d *disk) closeRoot() error {
+	root := d.root
+	if root == nil {
+		return nil
+	}
+	d.root = nil
+	return d.images.Changes.Unmount(deviceOf(root), root.Close)
+}
+
+// deviceOf returns the number of the device that an open file lies on.
+func deviceOf(f *os.File) uint64 {
+	var st unix.Stat_t
+	_ = unix.Fstat(int(f.Fd()), &st) // 0 names no device
+	return st.Dev
 }
 
 func (d *disk) Close() (err error) {
 	if d.writes != nil {
 		err = d.writes.Close()
 	}
-	for _, f := range []*os.File{d.File, d.root, d.device} {
+	err = errors.Join(err, d.closeRoot())
+	for _, f := range []*os.File{d.File, d.device} {
 		if f != nil {
 			err = errors.Join(err, f.Close())
 		}

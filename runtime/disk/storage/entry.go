@@ -27,12 +27,16 @@ func (p place) path() string { return p.pool.Path(p.ID) }
 
 // isFile reports whether the disk is a regular file. Otherwise it is a block device.
 func (p place) isFile() bool {
-	inner := p.pool
-	if wrapper, ok := inner.(interface{ Unwrap() pool.Pool }); ok {
-		inner = wrapper.Unwrap()
-	}
-	_, is := inner.(directory.Pool)
+	_, is := p.unwrapped().(directory.Pool)
 	return is
+}
+
+// unwrapped returns the pool without the wrapper that injects faults.
+func (p place) unwrapped() pool.Pool {
+	if wrapper, ok := p.pool.(interface{ Unwrap() pool.Pool }); ok {
+		return wrapper.Unwrap()
+	}
+	return p.pool
 }
 
 func (p place) open(write bool) (*pool.Disk, error) {
@@ -191,6 +195,7 @@ func (s Images) RemoveAll(path string) error {
 	if err := eachLink(path, func(entry, _ string) { entries = append(entries, entry) }); err != nil {
 		return err
 	}
+	s.Changes.ForgetBelow(path)
 	for _, entry := range entries {
 		if err := s.Remove(entry); err != nil {
 			return err

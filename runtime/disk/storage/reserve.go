@@ -10,6 +10,8 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/changes"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool/directory"
 )
 
@@ -36,10 +38,22 @@ func (p place) stopCopyOnWrite() error {
 // Unreserve implements runtime.Storage. The image must not be in use.
 func (s Images) Unreserve(image string) error {
 	p, err := s.locate(image)
-	if err != nil || !p.isFile() {
+	if err != nil {
 		return err
 	}
-	return directory.Unreserve(p.path())
+	s.Changes.AwaitSeal(p.path())
+	return s.Changes.Keep(p.path(), p.retire)
+}
+
+// retire prepares a disk for lying unused. A file gives up its reservation, and a device becomes read-only.
+func (p place) retire() error {
+	if p.isFile() {
+		return directory.Unreserve(p.path())
+	}
+	if device, ok := p.unwrapped().(pool.Protector); ok {
+		return device.Protect(context.Background(), p.ID)
+	}
+	return nil
 }
 
 // imagesIn lists the images of the layers, volumes and standby copies below the containers' directory.
@@ -109,10 +123,10 @@ func Shortfall(dir string) (s runtime.Shortfall) {
 }
 
 // RenewReservations reserves what Shortfall counts, as far as that is possible while the images are in use.
-func RenewReservations(dir string) error {
+func RenewReservations(dir string, maps *changes.Store) error {
 	err := finishSeparations(dir)
 	for _, image := range imagesIn(dir) {
-		if failed := renew(image); failed != nil {
+		if failed := maps.Keep(image, func() error { return renew(image) }); failed != nil {
 			err = errors.Join(err, fmt.Errorf("failed to reserve space for %s: %w", image, failed))
 		}
 	}

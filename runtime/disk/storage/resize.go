@@ -104,7 +104,8 @@ func (r resize) reserve() error {
 	if err != nil {
 		return err
 	}
-	return p.resize(r.to, r.reserves(r.limit))
+	r.Changes.AwaitSeal(p.path())
+	return r.Changes.Keep(p.path(), func() error { return p.resize(r.to, r.reserves(r.limit)) })
 }
 
 func (r resize) mounted() error {

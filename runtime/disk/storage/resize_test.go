@@ -209,7 +209,7 @@ func TestCopiedImageIsReservedOnBtrfs(t *testing.T) {
 	host := hostDisk(t, "btrfs", 400)
 	s, old, image := Images{}, filepath.Join(tempDir(t), "old"), filepath.Join(host, "101", "layer.img")
 	withFile(t, s, old, limit(64), 30*mib)
-	must(t, errors.Join(run("cp", "-a", old, image), RenewReservations(host)))
+	must(t, errors.Join(run("cp", "-a", old, image), RenewReservations(host, nil)))
 	if got := Shortfall(host); got.CopyOnWrite < 64*mib {
 		t.Errorf("a copy has the shortfall %+v", got)
 	}
@@ -232,7 +232,7 @@ func TestClonedImageIsReservedOnXFS(t *testing.T) {
 	if got := Shortfall(host); got.Shared < 30*mib || got.Missing < 20*mib {
 		t.Errorf("a clone has the shortfall %+v", got)
 	}
-	if must(t, RenewReservations(host)); !fullyReserved(image) {
+	if must(t, RenewReservations(host, nil)); !fullyReserved(image) {
 		t.Errorf("after the renewal, %+v is not reserved", directory.Shortfall(image))
 	}
 	writesOnAFullHost(t, host, image)

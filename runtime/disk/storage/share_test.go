@@ -162,12 +162,12 @@ func TestReservationHoldsAfterASnapshot(t *testing.T) {
 				shared.reserved = false // no separation starts
 				must(t, c.Close())
 				fillHost(t, o.host)
-				if must(t, RenewReservations(o.host)); !fullyReserved(o.image) {
+				if must(t, RenewReservations(o.host, nil)); !fullyReserved(o.image) {
 					t.Errorf("the disk has the shortfall %+v", directory.Shortfall(o.image))
 				}
 			}
 			overwrite(t, o.dir)
-			must(t, errors.Join(os.Remove(filepath.Join(o.host, "filler")), RenewReservations(o.host)))
+			must(t, errors.Join(os.Remove(filepath.Join(o.host, "filler")), RenewReservations(o.host, nil)))
 			o.verify(o.snapshot("a"), o.kept)
 		})
 	}
@@ -202,7 +202,7 @@ func TestSnapshotsAreStoredAndSentOnce(t *testing.T) {
 	for i, name := range []string{"c", "a", "e", "b", "d"} {
 		c, shared := o.copyTo(o.snapshot(name), runtime.CopyUse{}, i)
 		shared.reserved, states[name] = false, o.kept // RenewReservations separates it without a delay
-		must(t, errors.Join(c.Close(), RenewReservations(o.host)))
+		must(t, errors.Join(c.Close(), RenewReservations(o.host, nil)))
 	}
 	saved := filepath.Join(o.host, "101", runtime.SavedDir)
 	if n := occupied(t, saved); n > 40*mib || !fullyReserved(o.image) {

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/changes"
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool/directory"
@@ -32,7 +33,8 @@ type Images struct {
 	Thin bool
 	// Untraced switches off the tracing of writes, so that each pass of a copy reads the whole image.
 	Untraced bool
-	Catalog  *Catalog // nil: the host has only the local pool
+	Catalog  *Catalog       // nil: the host has only the local pool
+	Changes  *changes.Store // nil: every copy compares checksums
 	Log      *slog.Logger
 
 	chosen string // the pool given to In, if any
@@ -85,7 +87,7 @@ func (s Images) Mount(image, dir string, minor uint32, limit runtime.Space) erro
 		return err
 	}
 	if err := enforce(dir, limit.Bytes); err != nil {
-		return errors.Join(err, loop.Unmount(dir))
+		return errors.Join(err, s.Unmount(dir))
 	}
 	return nil
 }
@@ -106,27 +108,26 @@ func (s Images) mount(image string, minor uint32, do func(dev *os.File, options 
 		s.log().Warn("failed to repair a disk image; stop its container and run e2fsck on it", "image", p.path(),
 			"error", err)
 	}
-	dev, err := p.pool.Attach(context.Background(), p.ID, minor)
-	if err != nil {
-		return err
-	}
-	defer dev.Close()
-	if err := do(dev, mountOptions(d.Reserved)); err != nil {
+	attach := func() (*os.File, error) { return p.pool.Attach(context.Background(), p.ID, minor) }
+	return s.Changes.Mount(p.path(), attach, func(dev *os.File) error {
+		err := do(dev, mountOptions(d.Reserved))
+		if err == nil {
+			return nil
+		}
 		if !d.Reserved && p.needSpace(1) != nil { // the kernel reports an I/O error
 			err = errors.Join(err, unix.ENOSPC)
 		}
 		return runtime.MountError{Err: fmt.Errorf("failed to mount %s: %w", image, err)}
-	}
-	return nil
+	})
 }
 
 // Unmount implements runtime.Storage.
-func (Images) Unmount(dir string) error {
+func (s Images) Unmount(dir string) error {
 	var st unix.Stat_t
 	if unix.Stat(dir, &st) == nil && unix.Major(st.Dev) == loopMajor && unix.Minor(st.Dev) >= loop.FirstMinor {
 		defer func() { go loop.Prune() }() // removing a device takes tens of milliseconds
 	}
-	return loop.Unmount(dir)
+	return s.Changes.Unmount(st.Dev, func() error { return loop.Unmount(dir) })
 }
 
 const loopMajor = 7
@@ -154,7 +155,16 @@ func (s Images) device(image string) (*os.File, error) {
 }
 
 // Open implements runtime.Storage.
-func (s Images) Open(image string) (root *os.File, err error) {
+func (s Images) Open(image string) (*os.File, error) {
+	root, err := s.openRoot(image)
+	if err == nil {
+		s.Changes.AwaitUnmount(deviceOf(root))
+	}
+	return root, err
+}
+
+// openRoot is Open for a caller that passes the end of the mount to changes.Store.Unmount.
+func (s Images) openRoot(image string) (root *os.File, err error) {
 	err = s.mount(image, 0, func(dev *os.File, options string) (err error) {
 		root, err = loop.OpenRoot(dev, options)
 		return err
@@ -223,13 +233,17 @@ func (s Images) Write(image string, size int64, limit runtime.Space) (runtime.Ra
 			s.log().Warn("failed to reserve the space of a disk image", "image", image, "error", err)
 		}
 	}
-	d, err := p.open(true)
+	var d *pool.Disk
+	err = s.Changes.Keep(p.path(), func() (err error) { // it makes a protected device writable
+		d, err = p.open(true)
+		return err
+	})
 	if err != nil {
 		return runtime.RawImage{}, err
 	}
 	resize := func(size int64) error {
 		d.Size = size
-		return p.resize(size, s.reserves(limit))
+		return s.Changes.Keep(p.path(), func() error { return p.resize(size, s.reserves(limit)) })
 	}
 	if err = resize(size); err == nil {
 		err = syncParents(image)
@@ -239,6 +253,7 @@ func (s Images) Write(image string, size int64, limit runtime.Space) (runtime.Ra
 	}
 	raw := runtime.RawImage{File: d.File, Size: size, Release: d.Release, Resize: resize, Reserved: s.reserves(limit)}
 	raw.Data = func() (runtime.Extents, error) { return dataOf(d) }
+	raw.Record = changes.Copy{Store: s.Changes, Image: d.File}
 	raw.Blank = created && !p.isFile()
 	if p.Pool != runtime.LocalPool {
 		raw.Beside = func(other string, size int64) (runtime.RawImage, error) {
@@ -271,7 +286,8 @@ func (s Images) findOrCreate(image string, size int64, limit runtime.Space) (p p
 // Rename implements runtime.Storage.
 func (s Images) Rename(from, to string) error {
 	return s.releasing(to, func() error {
-		if err := os.Rename(from, to); err != nil {
+		s.Changes.Forget(to)
+		if err := s.Changes.Keep(from, func() error { return os.Rename(from, to) }); err != nil {
 			return err
 		}
 		return atomicfile.Sync(filepath.Dir(to), filepath.Dir(from))
@@ -279,10 +295,22 @@ func (s Images) Rename(from, to string) error {
 }
 
 // ChangeMap implements runtime.Storage.
-func (Images) ChangeMap(string) runtime.ChangeMap { return runtime.ChangeMap{} }
+func (s Images) ChangeMap(image string) runtime.ChangeMap {
+	p, err := s.locate(image)
+	if err != nil {
+		return runtime.ChangeMap{}
+	}
+	d, err := p.open(false)
+	if err != nil {
+		return runtime.ChangeMap{}
+	}
+	defer d.Close()
+	return s.Changes.Map(d.File)
+}
 
 // Remove implements runtime.Storage.
 func (s Images) Remove(image string) error {
+	s.Changes.Forget(image)
 	target, err := targetOf(image)
 	if err != nil {
 		return err

@@ -198,7 +198,7 @@ func TestReservationIsRenewedAndReleased(t *testing.T) {
 	if Shortfall(dir).Missing < 60*mib {
 		t.Errorf("a sparse copy lacks %+v", Shortfall(dir))
 	}
-	if must(t, RenewReservations(dir)); !fullyReserved(image) {
+	if must(t, RenewReservations(dir, nil)); !fullyReserved(image) {
 		t.Errorf("%+v is still not reserved", Shortfall(dir))
 	}
 	must(t, s.Unreserve(image))

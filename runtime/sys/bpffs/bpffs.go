@@ -22,7 +22,7 @@ func Mount(dir string) error {
 	if unix.Statfs(dir, &st) == nil && st.Type == unix.BPF_FS_MAGIC {
 		return nil
 	}
-	err := os.MkdirAll(dir, 0o700)
+	err := os.MkdirAll(dir, 0o755) // containers need the directory above, and the mount has a mode of its own
 	if err == nil {
 		err = unix.Mount("bpf", dir, "bpf", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, "mode=700")
 	}

@@ -13,9 +13,9 @@ import (
 	"weak"
 )
 
-// Version identifies the format. A protocol exchanges it before the first block. Agents without this package state
-// none.
-const Version = 1
+// Version identifies the format of the blocks and of the streams in them. A protocol exchanges it before the first
+// block.
+const Version = 2
 
 // CheckPeer fails unless the version that a peer has stated is Version. Self and peer are the names of the hosts.
 func CheckPeer(self, peer string, version int) error {

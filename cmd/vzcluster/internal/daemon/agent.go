@@ -36,6 +36,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/criu"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/disk/anondev"
+	"github.com/vzcluster/vzcluster/runtime/disk/changes"
 	"github.com/vzcluster/vzcluster/runtime/disk/storage"
 	"github.com/vzcluster/vzcluster/runtime/engine"
 	"github.com/vzcluster/vzcluster/runtime/host/cpu"
@@ -168,6 +169,7 @@ func runAgent(ctx context.Context, cfg config.Config, file, faults string, n *no
 	var deps agent.Deps
 	fillers := gapFillers{sockets: handover.Receive(filepath.Join(cfg.RunDir, "sockets.json"))}
 	defer fillers.sockets.Close()
+	maps := &changes.Store{Dir: filepath.Join(cfg.DataDir, "changes"), Pins: pinDir(cfg), Log: log}
 	if agent.IsWitness(cfg) {
 		deps.NoRuntime = errors.New("it is a witness")
 	} else if devices, err := anondev.New(cfg.Storage.DeviceNumbers); err != nil {
@@ -177,7 +179,7 @@ func runAgent(ctx context.Context, cfg config.Config, file, faults string, n *no
 		if err := devices.ReserveWindows(); err != nil {
 			log.Warn("the device numbers of /run and /dev/shm may change in migrations", "error", err)
 		}
-		if deps, err = agentDeps(cfg, devices, &fillers, log, injector); err != nil {
+		if deps, err = agentDeps(cfg, maps, devices, &fillers, log, injector); err != nil {
 			deps.NoRuntime = err
 		}
 		deps.CoverDevices = devices.Cover
@@ -210,14 +212,15 @@ func runAgent(ctx context.Context, cfg config.Config, file, faults string, n *no
 				"error", err)
 		}
 	}()
-	go renewReservations(ctx, cfg.ContainersDir(), log)
+	go renewReservations(ctx, cfg.ContainersDir(), maps, log)
 	log.Info("agent started", "host", cfg.Name, "advertise", cfg.Advertise, "version", deps.Version)
 	return runUntilExit(ctx, a, log, fillers.leave)
 }
 
 // agentDeps returns the agent's real dependencies. The fault injector is nil outside tests.
 func agentDeps(
-	cfg config.Config, devices *anondev.Pool, fillers *gapFillers, log *slog.Logger, injector *fault.Injector,
+	cfg config.Config, maps *changes.Store, devices *anondev.Pool, fillers *gapFillers, log *slog.Logger,
+	injector *fault.Injector,
 ) (agent.Deps, error) {
 	// Container users must be able to traverse the directory to reach their root file systems.
 	if err := os.MkdirAll(cfg.DataDir, 0o755); err != nil {
@@ -227,13 +230,17 @@ func agentDeps(
 	if err != nil {
 		return agent.Deps{}, err
 	}
-	return hostDeps(cfg, images, devices, fillers, log, injector)
+	if err := maps.Sweep(cfg.ContainersDir()); err != nil {
+		log.Warn("failed to delete the change maps of deleted disks", "error", err)
+	}
+	go maps.Prepare()
+	return hostDeps(cfg, images, maps, devices, fillers, log, injector)
 }
 
 // hostDeps connects the adapters of this host.
 func hostDeps(
-	cfg config.Config, images *template.Store, devices *anondev.Pool, fillers *gapFillers, log *slog.Logger,
-	injector *fault.Injector,
+	cfg config.Config, images *template.Store, maps *changes.Store, devices *anondev.Pool, fillers *gapFillers,
+	log *slog.Logger, injector *fault.Injector,
 ) (agent.Deps, error) {
 	containers := cfg.ContainersDir()
 	pools, err := openPools(cfg, injector)
@@ -241,6 +248,7 @@ func hostDeps(
 		return agent.Deps{}, err
 	}
 	disks := openImages(cfg, pools, log)
+	disks.Changes = maps
 	thin := disks
 	thin.Thin = true
 	roots, err := rootfs.New(rootfs.Config{
@@ -354,12 +362,12 @@ func (t faultyTemplates) FetchBundle(ctx context.Context, digest, bundle string,
 }
 
 // renewReservations reserves again, until ctx ends, the space that disk images have lost to fstrim or to a copy.
-func renewReservations(ctx context.Context, dir string, log *slog.Logger) {
+func renewReservations(ctx context.Context, dir string, maps *changes.Store, log *slog.Logger) {
 	tick := time.NewTicker(10 * time.Minute)
 	defer tick.Stop()
 	var previous error
 	for {
-		err := storage.RenewReservations(dir)
+		err := storage.RenewReservations(dir, maps)
 		if err != nil && previous == nil {
 			log.Warn("failed to reserve space for disk images; writes will fail if the host's disk fills up",
 				"error", err)

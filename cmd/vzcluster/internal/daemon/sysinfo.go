@@ -44,7 +44,11 @@ func hasRunContainers(cfg config.Config) bool {
 
 // sysinfoFailed reports whether the agent has tried to attach the program, without success.
 func sysinfoFailed(cfg config.Config) bool {
-	_, err := os.ReadDir(pinDir(cfg))
+	tree, err := cgroup.OpenTree("")
+	if err != nil || !tree.V2() {
+		return false
+	}
+	_, err = os.ReadDir(pinDir(cfg))
 	return err == nil && hasRunContainers(cfg) && !sysinfo.Attached(pinDir(cfg))
 }
 

@@ -62,6 +62,19 @@ func (p *Pool) setWritable(ctx context.Context, id string, writable bool) error 
 	return change(ctx, "lvchange", "--permission", permission, p.volumePath(id))
 }
 
+// Protect implements pool.Protector.
+func (p *Pool) Protect(ctx context.Context, id string) error {
+	d := p.lock(id)
+	defer d.Unlock()
+	if err := p.activate(ctx, id, d); err != nil {
+		return err
+	}
+	if err := whileInUse(ctx, func() error { return p.checkDetached(id) }); err != nil {
+		return err
+	}
+	return p.setWritable(ctx, id, false)
+}
+
 // Open implements pool.Pool. The file may be longer than the disk.
 func (p *Pool) Open(ctx context.Context, id string, write bool) (*pool.Disk, error) {
 	d := p.lock(id)

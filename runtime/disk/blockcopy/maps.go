@@ -1,0 +1,156 @@
+package blockcopy
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// A copy can begin with an exchange of change maps: the sender offers those of its disks, and the receiver answers with
+// those of its images. Neither side reads a region for which both have the same tag. Each pass that ends at one
+// instant brings the receiver the maps of that instant.
+
+// ErrChangesLost reports that a copy has relied on a change map which no longer holds. The next copy compares
+// checksums.
+var ErrChangesLost = errors.New("the record of the changed blocks became incomplete during the copy; try again")
+
+// writeMap writes what turns one map of a disk into another. It writes at least one record.
+func writeMap(w io.Writer, disk int, size int64, old, now runtime.ChangeMap) error {
+	delta := now.Delta(old, size)
+	for {
+		part := delta[:min(len(delta), batchSize)]
+		delta = delta[len(part):]
+		if err := (header{kind: kindMap, disk: disk, length: len(part)}).write(w, part); err != nil || len(delta) == 0 {
+			return err
+		}
+	}
+}
+
+// deltas collects the records of kindMap, by disk.
+type deltas map[int][]byte
+
+// read reads the body of a record.
+func (d deltas) read(in io.Reader, h header, sizes []int64) error {
+	before := len(d[h.disk])
+	if int64(before+h.length) > runtime.MaxDeltaSize(sizes[h.disk]) {
+		return fmt.Errorf("the stream has a map of changed blocks that exceeds disk %d", h.disk)
+	}
+	d[h.disk] = append(d[h.disk], make([]byte, h.length)...)
+	return readFull(in, d[h.disk][before:])
+}
+
+// senderMap is what a Sender knows about the change maps of one disk. The zero value sends and assumes nothing.
+type senderMap struct {
+	disk    runtime.MappedReader // nil unless its map was offered
+	sent    runtime.ChangeMap    // the last one that the receiver has got
+	copied  runtime.ChangeMap    // as the last round began; the receiver has each region that keeps its tag
+	assumed runtime.Extents      // the receiver has sent no checksums for these
+	relied  bool                 // a region was left out because of its tag
+}
+
+// now returns the map of the disk.
+func (m *senderMap) now() (runtime.ChangeMap, error) {
+	if m.disk == nil {
+		return runtime.ChangeMap{}, nil
+	}
+	now := m.disk.ChangeMap()
+	if m.relied && !now.Continues(m.copied) {
+		return now, ErrChangesLost
+	}
+	return now, nil
+}
+
+// changes returns what a round must send of a disk. Known lists the parts for which the receiver has a checksum.
+func (m *senderMap) changes(d runtime.DiskReader, known func() runtime.Extents) (runtime.Changes, error) {
+	before, err := m.now()
+	if err != nil {
+		return runtime.Changes{}, err
+	}
+	c, err := d.Changes()
+	if err != nil {
+		return c, err
+	}
+	if c.All {
+		after, err := m.now()
+		if err != nil {
+			return c, err
+		}
+		unchanged := after.Same(m.copied, d.Size())
+		m.relied = m.relied || len(unchanged) > 0
+		// The receiver may have data where the disk has a hole.
+		c.Extents = slices.Concat(c.Extents, known(), m.assumed).Without(unchanged)
+	}
+	m.copied = before
+	return c, nil
+}
+
+// isAssumed reports whether the receiver has left out the checksum for an offset.
+func (m *senderMap) isAssumed(offset int64) bool {
+	i, _ := slices.BinarySearchFunc(m.assumed, offset, func(e runtime.Extent, offset int64) int {
+		if e.End <= offset {
+			return -1
+		}
+		return 1
+	})
+	return i < len(m.assumed) && m.assumed[i].Start <= offset
+}
+
+// receiverMap is the change map of an image that is being written. The zero value keeps none.
+type receiverMap struct {
+	record   runtime.CopyRecord // nil if the image has none
+	has      runtime.ChangeMap  // of the image
+	offered  runtime.ChangeMap  // the last one of the sender
+	unsealed bool
+}
+
+// errChanged ends a copy, because its checksums and maps no longer describe the image.
+var errChanged = errors.New("another program has changed the copy of a disk; the next attempt compares all of it")
+
+// check fails if the image has lost the map that it should have.
+func (m *receiverMap) check(found runtime.ChangeMap) error {
+	if found.IsZero() && !m.has.IsZero() {
+		m.has = found
+		return errChanged
+	}
+	return nil
+}
+
+// unseal must precede each change of the image.
+func (m *receiverMap) unseal() error {
+	if m.record == nil || m.unsealed {
+		return nil
+	}
+	had, err := m.record.Unseal()
+	if err == nil {
+		err = m.check(had)
+	}
+	m.unsealed = err == nil
+	return err
+}
+
+// touch must precede each write of the image.
+func (m *receiverMap) touch(offset int64, length int) error {
+	err := m.unseal()
+	m.has = m.has.With(runtime.Extents{{Start: offset, End: offset + int64(length)}}, 0)
+	return err
+}
+
+// seal follows the last change of the image, or of a pass.
+func (m *receiverMap) seal() {
+	if m.record != nil && m.unsealed {
+		m.record.Seal(m.has)
+		m.unsealed = false
+	}
+}
+
+// forget follows a write that may not have reached the disk. The image gets no map again.
+func (m *receiverMap) forget() {
+	if m.record != nil {
+		m.record.Forget()
+	}
+	m.record = nil
+	m.has = runtime.ChangeMap{}
+}

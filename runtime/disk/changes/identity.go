@@ -1,0 +1,127 @@
+package changes
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/disk/blocktrace"
+	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
+)
+
+// devicePrefix begins the keys of block devices.
+const devicePrefix = "device-"
+
+// identity is what the kernel knows about an image at one time.
+type identity struct {
+	key   string // stays the same when the image is written or renamed, and after a reboot
+	stamp string // changes whenever the image is written
+	size  int64  // bytes
+}
+
+// identify describes an open regular file or block device.
+func identify(image *os.File) (identity, error) {
+	var st unix.Statx_t
+	err := unix.Statx(int(image.Fd()), "", unix.AT_EMPTY_PATH, unix.STATX_BASIC_STATS|unix.STATX_BTIME, &st)
+	if err != nil {
+		return identity{}, os.NewSyscallError("statx", err)
+	}
+	if st.Mode&unix.S_IFMT == unix.S_IFBLK {
+		return identifyDevice(unix.Mkdev(st.Rdev_major, st.Rdev_minor))
+	}
+	var host unix.Statfs_t
+	if err := unix.Fstatfs(int(image.Fd()), &host); err != nil {
+		return identity{}, os.NewSyscallError("statfs", err)
+	}
+	// No program can set the time of the last status change, unlike that of the last modification.
+	return identity{
+		key: digest(host.Fsid, st.Ino, st.Btime), stamp: fmt.Sprint(st.Size, st.Mtime, st.Ctime), size: int64(st.Size),
+	}, nil
+}
+
+// identifyDevice uses the I/O counters, because a device has no times. They begin again at a reboot, which only a
+// read-only device outlasts with the same stamp.
+func identifyDevice(device uint64) (id identity, err error) {
+	uuid := attribute(device, "dm/uuid")
+	if uuid == "" {
+		return id, errors.New("the block device has no UUID")
+	}
+	id.key = devicePrefix + digest(uuid)
+	if _, err := fmt.Sscan(attribute(device, "size"), &id.size); err != nil {
+		return id, err
+	}
+	id.size *= blocktrace.SectorSize
+	if attribute(device, "ro") == "1" {
+		id.stamp = fmt.Sprint("read-only ", id.size)
+		return id, nil
+	}
+	const written, discarded = 6, 13
+	counters := strings.Fields(attribute(device, "stat"))
+	if len(counters) <= discarded || attribute(device, "queue/iostats") != "1" {
+		return id, errors.New("the block device has no I/O counters")
+	}
+	id.stamp = fmt.Sprintln(attachment(device), id.size, counters[written], counters[discarded])
+	return id, nil
+}
+
+func digest(parts ...any) string {
+	sum := sha256.Sum256(fmt.Append(nil, parts...))
+	return fmt.Sprintf("%x", sum[:16])
+}
+
+// attribute reads a file in the sysfs directory of a block device. It returns "" for a missing one.
+func attribute(device uint64, name string) string {
+	text, _ := os.ReadFile(blocktrace.Sysfs(device) + name)
+	return strings.TrimSpace(string(text))
+}
+
+// attachment changes whenever a device gets other contents, as when a loop device is attached again.
+func attachment(device uint64) string { return kernel.BootID() + "/" + attribute(device, "diskseq") }
+
+// numberOf returns the device number of an open block device.
+func numberOf(device *os.File) uint64 {
+	var st unix.Stat_t
+	_ = unix.Fstat(int(device.Fd()), &st) // cannot fail on an open device
+	return st.Rdev
+}
+
+// nodeOf returns the path of a block device, or "" if it does not exist.
+func nodeOf(device uint64) string {
+	target, err := os.Readlink(filepath.Clean(blocktrace.Sysfs(device)))
+	if err != nil {
+		return ""
+	}
+	return "/dev/" + filepath.Base(target)
+}
+
+// imageOf returns the path of the image that a device shows: the file of a loop device, or the one device below it.
+func imageOf(device uint64) string {
+	if file := attribute(device, "loop/backing_file"); file != "" {
+		return file
+	}
+	if below, _ := os.ReadDir(blocktrace.Sysfs(device) + "slaves"); len(below) == 1 {
+		return "/dev/" + below[0].Name()
+	}
+	return ""
+}
+
+// isMounted reports whether a file system may still write to a device.
+func isMounted(device uint64) bool {
+	node := nodeOf(device)
+	if _, err := os.Stat("/sys/fs/ext4/" + filepath.Base(node)); !errors.Is(err, fs.ErrNotExist) {
+		return true
+	}
+	// An unmount removes that directory before its last writes, and gives up its claim on the device after them.
+	claim, err := os.OpenFile(node, os.O_RDONLY|unix.O_EXCL, 0)
+	if err != nil {
+		return true
+	}
+	claim.Close()
+	return false
+}

@@ -1,0 +1,344 @@
+package storage
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/changes"
+	"github.com/vzcluster/vzcluster/runtime/disk/loop"
+	"github.com/vzcluster/vzcluster/runtime/disk/writemap"
+)
+
+// diskHost is a host with one copy of a disk.
+type diskHost struct {
+	Images
+	t          *testing.T
+	dir, image string
+	root       string // where the disk is mounted while this host owns it
+}
+
+var movedLimit = limit(96)
+
+const (
+	movedData = 64 * mib
+	fewBytes  = movedData / 4 // a copy that uses the maps reads less than this
+)
+
+func newDiskHost(t *testing.T) *diskHost {
+	dir := tempDir(t)
+	h := &diskHost{t: t, dir: dir, image: filepath.Join(dir, "disk.img"), root: t.TempDir()}
+	t.Cleanup(func() {
+		must(t, h.Unmount(h.root))
+		h.Changes.Wait()
+		must(t, loop.Unmount(h.Changes.Pins))
+	})
+	h.restartAgent()
+	recorder, err := writemap.Open(h.Changes.Pins)
+	must(t, err)
+	must(t, recorder.Close())
+	return h
+}
+
+// restartAgent drops all that the agent had in memory.
+func (h *diskHost) restartAgent() {
+	if h.Changes != nil {
+		h.Changes.Wait()
+	}
+	h.Changes = &changes.Store{
+		Dir: filepath.Join(h.dir, "changes"), Pins: filepath.Join(h.dir, "bpf"), Log: slog.New(slog.DiscardHandler),
+	}
+	must(h.t, h.Changes.Sweep(h.dir))
+}
+
+// reboot also drops what the kernel had, but keeps the mount.
+func (h *diskHost) reboot() {
+	h.Changes.Wait()
+	must(h.t, loop.Unmount(h.Changes.Pins))
+	h.restartAgent()
+}
+
+func (h *diskHost) start() { must(h.t, h.Mount(h.image, h.root, 0, movedLimit)) }
+func (h *diskHost) stop()  { must(h.t, h.Unmount(h.root)) }
+
+// scribble overwrites a few blocks of the data.
+func (h *diskHost) scribble() {
+	f, err := os.OpenFile(filepath.Join(h.root, "data"), os.O_WRONLY, 0)
+	must(h.t, err)
+	for range 2 {
+		_, err := f.WriteAt(noise(blockSize), rand.Int64N(movedData/blockSize)*blockSize)
+		must(h.t, err)
+	}
+	must(h.t, errors.Join(f.Sync(), f.Close()))
+}
+
+// newOwner returns a host on which the disk is mounted and has data.
+func newOwner(t *testing.T) *diskHost {
+	h := newDiskHost(t)
+	must(t, h.Create(h.image, movedLimit))
+	h.start()
+	must(t, writeSynced(filepath.Join(h.root, "data"), noise(movedData)))
+	return h
+}
+
+// countingDisk counts the bytes that are read.
+type countingDisk struct {
+	*disk
+	bytes int64
+}
+
+func (d *countingDisk) ReadExtents(to []byte, extents runtime.Extents) error {
+	d.bytes += extents.Length()
+	return d.disk.ReadExtents(to, extents)
+}
+
+// transfer is a copy between two hosts.
+type transfer struct {
+	blockcopy.Local
+	source *countingDisk
+	target runtime.RawImage
+}
+
+// begin exchanges the maps and checksums.
+func (h *diskHost) begin(to *diskHost) transfer {
+	t := h.t
+	reader, err := h.Read(h.image)
+	must(t, err)
+	c := transfer{source: &countingDisk{disk: reader.(*disk)}}
+	c.target, err = to.Write(to.image, reader.Size(), movedLimit)
+	must(t, err)
+	c.From = blockcopy.NewSender(c.source)
+	c.To = blockcopy.NewReceiver(c.From.Sizes(), c.target)
+	var offer, sums bytes.Buffer
+	must(t, c.From.Offer(&offer, false))
+	must(t, c.To.Consider(t.Context(), &offer))
+	must(t, c.To.Checksums(t.Context(), &sums))
+	must(t, c.From.Learn(&sums))
+	return c
+}
+
+// finish runs the last pass, and compares the two images.
+func (h *diskHost) finish(c transfer, to *diskHost) {
+	t := h.t
+	t.Helper()
+	must(t, c.Pass(t.Context(), true))
+	must(t, c.To.Sync())
+	free := freeExtents(c.source.root)
+	ours, theirs := readImage(t, h.image), readImage(t, to.image)
+	for _, used := range (runtime.Extents{{End: int64(len(ours))}}).Without(free) {
+		if !bytes.Equal(ours[used.Start:used.End], theirs[used.Start:used.End]) {
+			t.Fatalf("the copy differs in %+v", used)
+		}
+	}
+	must(t, c.To.Release())
+}
+
+func readImage(t *testing.T, image string) []byte {
+	f, err := os.Open(image)
+	must(t, err)
+	defer f.Close()
+	must(t, unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED))
+	data, err := io.ReadAll(f)
+	must(t, err)
+	return data
+}
+
+// copyTo updates the copy of another host, and returns the bytes that this host has read.
+func (h *diskHost) copyTo(to *diskHost) int64 {
+	h.t.Helper()
+	c := h.begin(to)
+	h.finish(c, to)
+	must(h.t, c.Close())
+	return c.source.bytes
+}
+
+// moveTo takes the steps of a migration, and returns the bytes that this host has read.
+func (h *diskHost) moveTo(to *diskHost) int64 {
+	h.t.Helper()
+	c := h.begin(to)
+	must(h.t, c.Pass(h.t.Context(), false))
+	h.scribble()
+	h.finish(c, to)
+	to.start()
+	must(h.t, c.Close())
+	h.stop()
+	cached := h.image + ".cached"
+	must(h.t, h.Rename(h.image, cached))
+	must(h.t, h.Unreserve(cached))
+	must(h.t, h.Rename(cached, h.image))
+	return c.source.bytes
+}
+
+func TestHostWithACopyGetsOnlyTheChanges(t *testing.T) {
+	a, b, c := newOwner(t), newDiskHost(t), newDiskHost(t)
+	if read := a.moveTo(b); read < movedData {
+		t.Fatalf("the first copy read only %d bytes", read)
+	}
+	b.moveTo(c)
+	for _, step := range []struct {
+		name     string
+		from, to *diskHost
+		before   func()
+	}{
+		{"a further move", c, a, func() {}},
+		{"a restart of both agents", a, b, func() { a.scribble(); a.restartAgent(); b.restartAgent() }},
+		{"a reboot of the target", b, c, c.reboot},
+		{"a restart of the container", c, b, func() { c.scribble(); c.stop(); c.start() }},
+		{"a reboot after a stop", b, a, func() { b.scribble(); b.stop(); b.reboot(); b.start() }},
+		{"a look at the map and a restart", a, c, func() {
+			a.ChangeMap(a.image)
+			a.scribble()
+			a.ChangeMap(a.image)
+			a.restartAgent()
+		}},
+	} {
+		step.before()
+		step.from.scribble()
+		if read := step.from.moveTo(step.to); read > fewBytes*2 {
+			t.Errorf("after %s, the source read %d MiB", step.name, read/mib)
+		}
+	}
+}
+
+// damage overwrites the middle of an image directly, and keeps the time of its last modification.
+func damage(t *testing.T, image string) {
+	info, err := os.Stat(image)
+	must(t, err)
+	for time.Since(info.ModTime()) < 20*time.Millisecond { // older kernels have a coarse clock
+		time.Sleep(time.Millisecond)
+	}
+	f, err := os.OpenFile(image, os.O_WRONLY, 0)
+	must(t, err)
+	_, err = f.WriteAt(noise(blockSize), info.Size()/2)
+	must(t, errors.Join(err, f.Close(), os.Chtimes(image, info.ModTime(), info.ModTime())))
+}
+
+func TestDoubtfulCopyIsCompared(t *testing.T) {
+	owner, other := newOwner(t), newDiskHost(t)
+	owner.copyTo(other)
+	for name, fault := range map[string]func(){
+		"the copy is damaged": func() { damage(t, other.image) },
+		"the copy is damaged while no agent runs, and renamed": func() {
+			damage(t, other.image)
+			other.reboot()
+			must(t, other.Rename(other.image, other.image+".2"))
+			must(t, other.Rename(other.image+".2", other.image))
+		},
+		"the stopped disk is changed": func() { owner.stop(); damage(t, owner.image); owner.start() },
+		"the disk is mounted by another program": func() {
+			owner.stop()
+			must(t, Images{}.Mount(owner.image, owner.root, 0, movedLimit))
+			owner.scribble()
+		},
+		"the owner loses the kernel's bitmap": func() { owner.scribble(); owner.reboot() },
+		"the record of the copy is damaged": func() {
+			records, _ := filepath.Glob(filepath.Join(other.Changes.Dir, "*"))
+			must(t, os.Truncate(records[0], 60))
+			other.restartAgent()
+		},
+		"the target's agent dies during a copy": func() {
+			owner.scribble()
+			c := owner.begin(other)
+			must(t, c.Pass(t.Context(), false))
+			must(t, errors.Join(c.From.Close(), c.target.Close()))
+			other.restartAgent()
+		},
+	} {
+		fault()
+		if read := owner.copyTo(other); read < movedData {
+			t.Errorf("%s: the source read only %d MiB", name, read/mib)
+		}
+		if read := owner.copyTo(other); read > fewBytes {
+			t.Errorf("%s: the next copy read %d MiB again", name, read/mib)
+		}
+	}
+}
+
+func TestDamageDuringACopyEndsIt(t *testing.T) {
+	owner, other := newOwner(t), newDiskHost(t)
+	owner.copyTo(other)
+	c := owner.begin(other)
+	damage(t, other.image)
+	if err := c.Pass(t.Context(), true); err == nil {
+		t.Error("the pass succeeded")
+	}
+	must(t, c.Close())
+	owner.copyTo(other)
+}
+
+// An aborted copy has newer data than its map in some regions, and a target that mounts it writes its own.
+func TestAbortedAndDivergedCopiesGetOnlyTheDifferences(t *testing.T) {
+	owner, other := newOwner(t), newDiskHost(t)
+	owner.copyTo(other)
+	original, err := os.ReadFile(filepath.Join(owner.root, "data"))
+	must(t, err)
+
+	c := owner.begin(other)
+	must(t, os.WriteFile(filepath.Join(owner.root, "more"), original[:mib], 0o600))
+	must(t, c.Pass(t.Context(), false))
+	must(t, c.Close())
+	if read := owner.copyTo(other); read > fewBytes {
+		t.Errorf("after an abort, the source read %d MiB", read/mib)
+	}
+
+	other.start()
+	other.scribble()
+	other.stop()
+	owner.scribble()
+	if read := owner.copyTo(other); read > fewBytes {
+		t.Errorf("after both have written, the source read %d MiB", read/mib)
+	}
+}
+
+// Writers run through the handshakes, the passes and the restarts, so writes are pending whenever a map is taken.
+func TestCopiesAreExactUnderLoad(t *testing.T) {
+	rounds := 6
+	if n := os.Getenv("VZ_COPY_ROUNDS"); n != "" {
+		fmt.Sscan(n, &rounds)
+	}
+	owner := newOwner(t)
+	others := []*diskHost{newDiskHost(t), newDiskHost(t)}
+	for round := range rounds {
+		var stop atomic.Bool
+		var writers sync.WaitGroup
+		for range 2 {
+			writers.Go(func() {
+				for i := 0; i < 4 && !stop.Load(); i++ {
+					owner.scribble()
+				}
+			})
+		}
+		owner.Untraced = rand.IntN(3) == 0
+		target := rand.IntN(len(others))
+		for range 20 {
+			owner.ChangeMap(owner.image)
+		}
+		if rand.IntN(2) == 0 {
+			owner.restartAgent()
+		}
+		c := owner.begin(others[target])
+		must(t, c.Pass(t.Context(), false))
+		stop.Store(true)
+		writers.Wait()
+		owner.finish(c, others[target])
+		must(t, c.Close())
+		if round%2 == 1 {
+			owner.stop()
+			owner, others[target] = others[target], owner
+			owner.start()
+		}
+	}
+}

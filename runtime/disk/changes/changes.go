@@ -18,6 +18,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -25,9 +26,6 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/writemap"
 )
-
-// unmountWait bounds the wait for the end of an unmount. The mounts of a container go away after its last process.
-const unmountWait = 10 * time.Second
 
 // Store holds the maps of one host. It is safe for concurrent use. A nil Store knows no map.
 type Store struct {
@@ -39,6 +37,7 @@ type Store struct {
 	writes     *writemap.Recorder // nil if the kernel has none
 	disks      sync.Map           // key -> *disk
 	background sync.WaitGroup
+	closed     atomic.Bool
 }
 
 func (s *Store) recorder() *writemap.Recorder {
@@ -54,8 +53,11 @@ func (s *Store) recorder() *writemap.Recorder {
 // Prepare attaches the kernel's program in advance, so that the first mount need not wait for that.
 func (s *Store) Prepare() { s.recorder() }
 
-// Wait returns when the work that other calls have left to the background is done.
-func (s *Store) Wait() { s.background.Wait() }
+// Close ends the work that other calls have left to the background. The kernel goes on tracking the mounted images.
+func (s *Store) Close() {
+	s.closed.Store(true)
+	s.background.Wait()
+}
 
 // lock returns the locked state of an image and its identity. It returns nil if the image can have no map.
 func (s *Store) lock(image *os.File) (*disk, identity) {
@@ -156,26 +158,15 @@ func (s *Store) Unmount(device uint64, unmount func() error) error {
 	if s == nil || unix.Major(device) == 0 {
 		return unmount()
 	}
-	held, _ := os.Open(nodeOf(device)) // a loop device stays attached, and keeps other writers out, until the seal
-	image, _ := os.Open(imageOf(device))
-	release := func() {
-		image.Close()
-		held.Close()
-	}
+	u := &unmounting{store: s, number: device}
+	u.device, _ = os.Open(nodeOf(device))
+	u.image, _ = os.Open(imageOf(device)) // without it, there is nothing to seal
 	err := unmount()
-	if s.sealIfUnmounted(image, device) {
-		release()
-		return err
+	if u.trySeal() == nil {
+		u.close()
+	} else {
+		s.background.Go(u.await)
 	}
-	s.background.Go(func() {
-		defer release()
-		for start := time.Now(); time.Since(start) < unmountWait; {
-			time.Sleep(time.Millisecond + time.Since(start)/10)
-			if s.sealIfUnmounted(image, device) {
-				return
-			}
-		}
-	})
 	return err
 }
 
@@ -186,31 +177,19 @@ func (s *Store) AwaitUnmount(device uint64) {
 
 // AwaitSeal waits up to a second until an image that has just been unmounted is no longer tracked.
 func (s *Store) AwaitSeal(path string) {
-	for start := time.Now(); time.Since(start) < time.Second; time.Sleep(time.Millisecond) {
-		pending := false
-		s.withPath(path, func(d *disk, _ identity) { pending = d.tracked() })
-		if !pending {
-			return
-		}
-	}
-}
-
-// sealIfUnmounted reports false if the image is still tracked on a device.
-func (s *Store) sealIfUnmounted(image *os.File, device uint64) (done bool) {
-	done = true
-	s.with(image, func(d *disk, _ identity) {
-		if !d.tracked() || d.Device != device {
-			return
-		}
-		if done = d.mounting == 0 && !isMounted(device); !done {
-			return
-		}
-		if now, err := identify(image); err == nil { // after the last write
-			d.seal(now, d.current(now))
-			d.saveSeal(image)
+	var ended <-chan struct{}
+	s.withPath(path, func(d *disk, _ identity) {
+		if d.tracked() {
+			ended = d.ended
 		}
 	})
-	return done
+	if ended == nil {
+		return
+	}
+	select {
+	case <-ended:
+	case <-time.After(time.Second):
+	}
 }
 
 // Keep calls change, which may rename an image or change its reservation or its size, but no data. A sealed image stays

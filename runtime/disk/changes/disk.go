@@ -27,6 +27,7 @@ type disk struct {
 	record
 	loaded    bool
 	bitmap    *writemap.Bitmap // not nil while the image is tracked
+	ended     chan struct{}    // is closed when the bitmap is given up
 	savedSeal bool             // the file has a seal
 	savedAt   time.Time
 	unsaved   bool // the file lacks a part of the record
@@ -51,6 +52,7 @@ func (d *disk) load() {
 		d.record = record{}
 		return
 	}
+	d.ended = make(chan struct{})
 	d.Map = d.Map.With(d.bitmap.Unsaved(), newTag())
 	d.unsaved = true
 }
@@ -59,11 +61,17 @@ func (d *disk) load() {
 // before the image was sealed, because anything may have written to the image since.
 func (d *disk) tracked() bool {
 	if d.bitmap != nil && attachment(d.Device) != d.Attachment {
-		d.bitmap.Close() // the device may have the bitmap of another image
-		d.bitmap = nil
+		d.untrack(d.bitmap.Close) // the device may have the bitmap of another image
 		d.record = record{}
 	}
 	return d.bitmap != nil
+}
+
+// untrack gives up the bitmap, with one of its methods.
+func (d *disk) untrack(end func()) {
+	end()
+	d.bitmap = nil
+	close(d.ended)
 }
 
 // current returns the map of the image, which has an identity now.
@@ -83,7 +91,7 @@ func (d *disk) collect(size int64) {
 	written, complete := d.bitmap.Take()
 	if !complete {
 		d.store.Log.Info("missed writes to a disk; its copies will be compared completely", "image", imageOf(d.Device))
-		d.bitmap.Close()
+		d.untrack(d.bitmap.Close)
 		d.track(d.Device, size, runtime.ChangeMap{})
 		return
 	}
@@ -95,7 +103,6 @@ func (d *disk) collect(size int64) {
 // track begins to record the writes to the device of an image that has a map, or the zero map.
 func (d *disk) track(device uint64, size int64, has runtime.ChangeMap) {
 	d.record = record{}
-	d.bitmap = nil
 	recorder := d.store.recorder()
 	if recorder == nil {
 		return
@@ -107,6 +114,7 @@ func (d *disk) track(device uint64, size int64, has runtime.ChangeMap) {
 		return
 	}
 	d.bitmap = bitmap
+	d.ended = make(chan struct{})
 	d.record = record{
 		Map: has.Completed(size, newTag()), Size: size, Device: device, Attachment: attachment(device), Bitmap: bitmap.ID(),
 	}
@@ -117,8 +125,7 @@ func (d *disk) track(device uint64, size int64, has runtime.ChangeMap) {
 // seal makes a map that of an image which nothing writes to, and ends its tracking. The seal is only in memory.
 func (d *disk) seal(now identity, m runtime.ChangeMap) {
 	if d.tracked() {
-		d.bitmap.Stop()
-		d.bitmap = nil
+		d.untrack(d.bitmap.Stop)
 	}
 	d.record = record{Map: m, Size: now.size, Seal: now.stamp}
 	d.unsaved = true
@@ -169,8 +176,7 @@ func (d *disk) save() (saved bool) {
 // forget drops all that is known about the image.
 func (d *disk) forget() error {
 	if d.tracked() {
-		d.bitmap.Stop()
-		d.bitmap = nil
+		d.untrack(d.bitmap.Stop)
 	}
 	d.record = record{}
 	d.savedSeal = false

@@ -3,7 +3,6 @@ package storage
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
 	"math/rand/v2"
@@ -43,7 +42,7 @@ func newDiskHost(t *testing.T) *diskHost {
 	h := &diskHost{t: t, dir: dir, image: filepath.Join(dir, "disk.img"), root: t.TempDir()}
 	t.Cleanup(func() {
 		must(t, h.Unmount(h.root))
-		h.Changes.Wait()
+		h.Changes.Close()
 		must(t, loop.Unmount(h.Changes.Pins))
 	})
 	h.restartAgent()
@@ -56,7 +55,7 @@ func newDiskHost(t *testing.T) *diskHost {
 // restartAgent drops all that the agent had in memory.
 func (h *diskHost) restartAgent() {
 	if h.Changes != nil {
-		h.Changes.Wait()
+		h.Changes.Close()
 	}
 	h.Changes = &changes.Store{
 		Dir: filepath.Join(h.dir, "changes"), Pins: filepath.Join(h.dir, "bpf"), Log: slog.New(slog.DiscardHandler),
@@ -66,7 +65,7 @@ func (h *diskHost) restartAgent() {
 
 // reboot also drops what the kernel had, but keeps the mount.
 func (h *diskHost) reboot() {
-	h.Changes.Wait()
+	h.Changes.Close()
 	must(h.t, loop.Unmount(h.Changes.Pins))
 	h.restartAgent()
 }
@@ -207,7 +206,7 @@ func TestHostWithACopyGetsOnlyTheChanges(t *testing.T) {
 	} {
 		step.before()
 		step.from.scribble()
-		if read := step.from.moveTo(step.to); read > fewBytes*2 {
+		if read := step.from.moveTo(step.to); read > fewBytes {
 			t.Errorf("after %s, the source read %d MiB", step.name, read/mib)
 		}
 	}
@@ -305,10 +304,7 @@ func TestAbortedAndDivergedCopiesGetOnlyTheDifferences(t *testing.T) {
 
 // Writers run through the handshakes, the passes and the restarts, so writes are pending whenever a map is taken.
 func TestCopiesAreExactUnderLoad(t *testing.T) {
-	rounds := 6
-	if n := os.Getenv("VZ_COPY_ROUNDS"); n != "" {
-		fmt.Sscan(n, &rounds)
-	}
+	const rounds = 6
 	owner := newOwner(t)
 	others := []*diskHost{newDiskHost(t), newDiskHost(t)}
 	for round := range rounds {

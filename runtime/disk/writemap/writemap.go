@@ -72,25 +72,41 @@ func arraySpec(words int) *ebpf.MapSpec {
 	}
 }
 
-func attach(pins string) error {
-	tp, err := blocktrace.FindTracepoint("block_bio_queue")
+// Supported returns why this kernel refuses the program, or nil.
+func Supported() error {
+	_, devices, program, err := load()
 	if err != nil {
-		return err
+		return fmt.Errorf("failed to load a BPF program for the tracepoint block_bio_queue: %w", err)
 	}
-	devices, err := ebpf.NewMap(&ebpf.MapSpec{
+	return errors.Join(program.Close(), devices.Close())
+}
+
+func load() (tp blocktrace.Tracepoint, devices *ebpf.Map, program *ebpf.Program, err error) {
+	if tp, err = blocktrace.FindTracepoint("block_bio_queue"); err != nil {
+		return tp, nil, nil, err
+	}
+	devices, err = ebpf.NewMap(&ebpf.MapSpec{
 		Name: "vz_devices", Type: ebpf.HashOfMaps, KeySize: 4, ValueSize: 4, MaxEntries: maxDevices,
 		Flags: unix.BPF_F_NO_PREALLOC, InnerMap: arraySpec(headerWords),
 	})
 	if err != nil {
-		return err
+		return tp, nil, nil, err
 	}
-	defer devices.Close()
-	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{
+	program, err = ebpf.NewProgram(&ebpf.ProgramSpec{
 		Name: "vz_writemap", Type: ebpf.TracePoint, Instructions: instructions(tp, devices), License: "Dual BSD/GPL",
 	})
 	if err != nil {
+		return tp, nil, nil, errors.Join(err, devices.Close())
+	}
+	return tp, devices, program, nil
+}
+
+func attach(pins string) error {
+	tp, devices, program, err := load()
+	if err != nil {
 		return err
 	}
+	defer devices.Close()
 	defer program.Close()
 
 	// Package link would need a mounted tracefs. The program runs on all CPUs, although the event names one.

@@ -154,8 +154,8 @@ func writeTracing(f Facts) Finding {
 	const name = "write tracing"
 	if f.TraceError != "" {
 		return warn(name, f.TraceError,
-			"short downtime: migrations and snapshots read the whole disk while the container is frozen",
-			"use a kernel with CONFIG_EVENT_TRACING and CONFIG_PERF_EVENTS, and without lockdown=confidentiality")
+			"short migrations: they and snapshots read the whole disk, possibly while the container is frozen",
+			"use a kernel with CONFIG_BPF_EVENTS and CONFIG_PERF_EVENTS, and without lockdown=confidentiality")
 	}
 	return good(name, "migrations and snapshots read only the blocks that were written")
 }

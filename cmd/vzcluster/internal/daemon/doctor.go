@@ -20,6 +20,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/criu"
 	"github.com/vzcluster/vzcluster/runtime/disk/blocktrace"
 	"github.com/vzcluster/vzcluster/runtime/disk/storage"
+	"github.com/vzcluster/vzcluster/runtime/disk/writemap"
 	"github.com/vzcluster/vzcluster/runtime/host/cpu"
 	"github.com/vzcluster/vzcluster/runtime/host/doctor"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
@@ -128,7 +129,7 @@ func hostDoctor(cfg config.Config, file string, witness bool) func(context.Conte
 			Programs: storage.Programs(), Thin: cfg.Storage.Thin, SharedKernel: cfg.Storage.DeviceNumbers == 0,
 			Shortfall: func() runtime.Shortfall { return storage.Shortfall(cfg.ContainersDir()) },
 			Sharing:   func() string { return storage.Sharing(cfg.ContainersDir()) },
-			Tracing:   blocktrace.Supported,
+			Tracing:   checkTracing,
 			Pools:     func() (doctor.Pool, []doctor.Pool) { return tryPools(cfg) },
 		},
 		Inspect: func() error { _, err := taskinfo.Open(); return err },
@@ -198,4 +199,12 @@ func orphanFinding(ids []string, err error) []api.Finding {
 		Impact: "disk space for data that no container or volume uses",
 		Remedy: "list them with 'vzcluster orphan ls', then use 'orphan adopt' or 'orphan rm'",
 	}}
+}
+
+// checkTracing returns why the kernel cannot report the writes during a copy, or those between two copies.
+func checkTracing() error {
+	if err := blocktrace.Supported(); err != nil {
+		return err
+	}
+	return writemap.Supported()
 }

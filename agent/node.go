@@ -36,6 +36,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/netfault"
 	"github.com/vzcluster/vzcluster/agent/worker/orphans"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
+	"github.com/vzcluster/vzcluster/agent/worker/pools"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
 	"github.com/vzcluster/vzcluster/agent/worker/relief"
 	"github.com/vzcluster/vzcluster/agent/worker/replica"
@@ -82,6 +83,7 @@ type node struct {
 	syncer     *replica.Syncer
 	keeper     *replica.Keeper
 	pacer      *pace.Pacer
+	pools      *pools.Keeper
 	renewer    *lease.Renewer
 	enforcer   *lease.Enforcer
 	standby    *lease.Standby
@@ -276,6 +278,7 @@ func (a *Agent) runNode(n *node, key string) {
 	a.spawn("soft limits", afterReplay(n.softLimits.Run))
 	a.spawn("network checks", afterReplay(n.networks.Run))
 	a.spawn("disk checks", afterReplay(n.disks.Run))
+	a.spawn("storage pools", afterReplay(n.pools.Run))
 	a.spawn("sleep", n.sleep.Run)
 	a.spawn("usage", n.usage.Run)
 	a.spawn("memory gauge", afterReplay(n.gauge.Run))

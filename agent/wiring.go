@@ -41,6 +41,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/netfault"
 	"github.com/vzcluster/vzcluster/agent/worker/orphans"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
+	"github.com/vzcluster/vzcluster/agent/worker/pools"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
 	"github.com/vzcluster/vzcluster/agent/worker/relief"
 	"github.com/vzcluster/vzcluster/agent/worker/replica"
@@ -164,7 +165,14 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 	}
 	builder := spec.Builder{Config: a.cfg, Resolver: a.deps.Resolver != nil}
 	sweep := wait.NewBell()
-	n.spec = func(c *cluster.Container) (runtime.Spec, error) { return builder.Build(st.State(), c) }
+	n.pools = &pools.Keeper{
+		Host: host, DataDir: a.cfg.DataDir, Store: st, Pools: rt.Pools, Timing: a.deps.Timing, Log: log,
+		Evict: func(context.Context, string) {},
+	}
+	n.spec = func(c *cluster.Container) (runtime.Spec, error) {
+		n.pools.Configure() // c may be in a storage pool that has just been created
+		return builder.Build(st.State(), c)
+	}
 	n.locks = &lock.Table{Host: host, State: st.State, Log: log}
 	n.pacer = pace.New()
 	n.guard = &ownership.Guard{
@@ -215,7 +223,7 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 	}
 	return paceTransfers(n.pacer.Transfers, []rpc.Handlers{
 		n.templates.Handlers(), n.reconciler.Handlers(), n.orphans.Handlers(), n.migrator.Handlers(),
-		n.backups.Handlers(),
+		n.backups.Handlers(), n.pools.Handlers(),
 		replica.Handlers(n.syncer, n.keeper),
 		n.renewer.Handlers(), n.standby.Handlers(), n.floating.Handlers(), n.translator.Handlers(),
 		n.anchors.Handlers(),

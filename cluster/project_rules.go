@@ -51,7 +51,8 @@ func (r ProjectRules) check() error {
 		}
 	}
 	if r.Storage != "" && !r.AllowsStorage(r.Storage) {
-		return Refuse(ErrInvalid, "the default storage pool %s is not among the allowed ones (%s); change both together",
+		return Refuse(ErrInvalid,
+			"the default storage pool %s is not among the allowed ones (%s); change both together",
 			r.Storage, strings.Join(r.AllowedStorage, ", "))
 	}
 	limits := ValuesOf(Limits{})

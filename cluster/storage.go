@@ -52,7 +52,8 @@ func (p *StoragePool) Check() error {
 		return err
 	}
 	if p.Name == LocalStorage {
-		return Refuse(ErrConflict, "the storage pool %s is the data directory of each host; choose another name", p.Name)
+		return Refuse(ErrConflict,
+			"the storage pool %s is the data directory of each host; choose another name", p.Name)
 	}
 	switch p.Kind {
 	case StorageDir:
@@ -90,6 +91,17 @@ type HostStorage struct {
 	Clones    bool   `json:"clones,omitempty" since:"3"`   // its snapshots are instant
 	Fault     string `json:"fault,omitempty" since:"3"`    // why it cannot be used; the sizes are then older
 	Warning   string `json:"warning,omitempty" since:"3"`  // what will make writes fail if it lasts
+}
+
+// Problem describes the fault or the warning, or returns "".
+func (s HostStorage) Problem() string {
+	switch {
+	case s.Fault != "":
+		return "storage pool " + s.Name + " has a fault: " + s.Fault
+	case s.Warning != "":
+		return "storage pool " + s.Name + " needs attention: " + s.Warning
+	}
+	return ""
 }
 
 // StorageNamed returns the host's record of a storage pool, or nil. There is none for LocalStorage.

@@ -147,7 +147,8 @@ func (s Snapshot) model() (*Model, []cluster.Container) {
 	for i, v := range views {
 		hosts[i] = &cluster.Host{
 			Name: v.Name, Labels: v.Labels, State: v.State, Watts: v.Watts, CPUClass: v.CPUClass,
-			Power: cluster.Power{Method: v.Power}, WireGuard: cluster.WireGuard{Key: v.WireGuardKey}, Storage: v.Storage,
+			Power: cluster.Power{Method: v.Power}, WireGuard: cluster.WireGuard{Key: v.WireGuardKey},
+			Storage: v.Storage,
 		}
 	}
 	m := NewModel(hosts, s.Policy, s.Seed)

@@ -22,6 +22,8 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool/directory"
 )
 
 // Host is one host of a Cluster. Its engine, its templates and its files survive restarts of its agent.
@@ -50,6 +52,14 @@ type Host struct {
 	users sync.Map // the *http.Transport of each User, as keys
 }
 
+// Path returns the file that stands for a path of this host in a storage pool's definition.
+func (h *Host) Path(path string) string { return filepath.Join(filepath.Dir(h.Config.DataDir), path) }
+
+func (h *Host) directoryPool(d pool.Definition) pool.Managed {
+	d.Source = h.Path(d.Source)
+	return directory.New(d)
+}
+
 func (h *Host) deps() agent.Deps {
 	l := h.Cluster
 	name := h.Config.Name
@@ -67,6 +77,9 @@ func (h *Host) deps() agent.Deps {
 			return &f, &f
 		},
 	}
+	pools, err := pool.OpenSet(h.Config.DataDir, map[string]pool.Kind{pool.KindDir: h.directoryPool})
+	Must(h.T, err)
+	deps.Runtime.Pools = pools
 	h.network = make(fakeReconciler, 1)
 	deps.NetworkReconciler = h.network
 	if h.Level != 0 {

@@ -42,6 +42,8 @@ type Host struct {
 
 	NetworkFault cluster.NetworkFault `json:"network_fault,omitzero"` // what it cannot repair of its own network
 
+	Storage []cluster.HostStorage `json:"storage,omitempty"` // its storage pools other than local
+
 	WireGuard cluster.WireGuard `json:"wireguard,omitzero"` // its public key for encrypted networks, or why it has none
 
 	Leader      bool              `json:"leader"`
@@ -108,7 +110,7 @@ func NewHost(h *cluster.Host) Host {
 		Since: h.Since, Detail: h.Detail, Key: h.Key, Joined: h.Joined, Version: h.Version, Boot: h.Boot,
 		Orphans: h.Orphans, Witness: h.Witness, Watts: h.Watts, CPUClass: h.CPUClass, WireGuard: h.WireGuard,
 		Level: h.Level.OrFirst(), Restarting: h.Restarting, NetworkFault: h.NetworkFault,
-		TransferAddress: h.TransferAddress,
+		TransferAddress: h.TransferAddress, Storage: h.Storage,
 	}
 }
 

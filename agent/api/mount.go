@@ -24,4 +24,6 @@ type Disk struct {
 	Memory    int64  `json:"memory"`    // saved memory of a suspended container
 	Volumes   int64  `json:"volumes"`   // volumes that migrate with the container
 	Total     int64  `json:"total"`
+
+	Storage string `json:"storage,omitempty"` // the storage pool of the layer; omitted for local
 }

@@ -45,6 +45,9 @@ type Project struct {
 	Maxima   map[string]string `json:"maxima,omitempty"` // like defaults
 	Networks []NetworkGrant    `json:"networks"`         // sorted by name; the project can also use its own networks
 
+	Storage        string   `json:"storage,omitempty"`         // the default storage pool
+	AllowedStorage []string `json:"allowed_storage,omitempty"` // the storage pools for new disks; omitted: all
+
 	Suspension *cluster.Suspension `json:"suspension,omitempty"` // omitted: it is not suspended
 	// Notes name the containers that exceed a maximum, or that did not start after a resume. A list has none.
 	Notes []string `json:"notes,omitempty"`
@@ -77,6 +80,7 @@ func NewProject(p *cluster.Project, u cluster.Usage, addressesIn func(project, n
 		Usage: ProjectUsage{newAmounts(u.Quota), u.NoCPULimit, u.NoDiskLimit}, Created: p.Created,
 		Firewall: setting.FormatFirewall(p.Firewall), Defaults: setting.FormatLimits(p.Defaults),
 		Maxima: setting.FormatLimits(p.Maxima), Networks: []NetworkGrant{}, Suspension: p.Suspension,
+		Storage: p.Storage, AllowedStorage: p.AllowedStorage,
 	}
 	grants := p.Grants()
 	for _, network := range slices.Sorted(maps.Keys(grants)) {
@@ -117,6 +121,11 @@ type QuotaRequest struct {
 	// GrantNetworks grants networks by name, each with a quota of addresses or 0. Other grants stay.
 	GrantNetworks  map[string]int64 `json:"grant_networks,omitempty"`
 	RevokeNetworks []string         `json:"revoke_networks,omitempty"` // containers that are in them stay there
+
+	// Storage is the default storage pool. Without one, it is local, or else the first allowed one.
+	Storage *string `json:"storage,omitzero"`
+	// AllowedStorage replaces the storage pools in which new disks may be. An empty list allows all.
+	AllowedStorage []string `json:"allowed_storage,omitzero"`
 }
 
 // Change converts r to its stored form.

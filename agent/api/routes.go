@@ -269,6 +269,18 @@ const (
 	RouteOrphanRemove      Route = "DELETE /v1/orphans/{host}/{id}"
 )
 
+// Storage pools.
+const (
+	RouteStoragePools      Route = "GET /v1/storage-pools"
+	RouteStoragePoolCreate Route = "POST /v1/storage-pools"
+	RouteStoragePoolDelete Route = "DELETE /v1/storage-pools/{name}"
+
+	RoutePeerStorage         Route = "GET /v1/local/storage-pools"
+	RoutePeerStorageSetUp    Route = "POST /v1/local/storage-pools/set-up"
+	RoutePeerStorageEmpty    Route = "POST /v1/local/storage-pools/empty"
+	RoutePeerStorageTearDown Route = "POST /v1/local/storage-pools/tear-down"
+)
+
 // Backups.
 const (
 	RouteBackupTargets        Route = "GET /v1/backup-targets"
@@ -763,6 +775,13 @@ func Routes() []RouteInfo {
 			nil, nil,
 		},
 
+		{RouteStoragePools, "List storage pools", ByLeader, ProjectViewer, nil, []StoragePool{}},
+		{
+			RouteStoragePoolCreate, "Create a storage pool, or add hosts to it", ByLeader, ClusterAdmin,
+			StoragePoolRequest{},
+			StoragePool{},
+		},
+		{RouteStoragePoolDelete, "Remove a storage pool (?host=HOST&force=1)", ByLeader, ClusterAdmin, nil, nil},
 		{RouteVolumes, "List volumes", ByLeader, ProjectViewer, nil, []Volume{}},
 		{RouteVolumeCreate, "Create a volume", ByLeader, ProjectOperator, VolumeRequest{}, Volume{}},
 		{RouteVolumeDelete, "Delete a volume", ByLeader, ProjectOperator, nil, nil},
@@ -921,6 +940,10 @@ func Routes() []RouteInfo {
 			RoutePeerRepository, "Work on the repository of a backup target for a witness that leads", ByMember,
 			PeersOnly, nil, nil,
 		},
+		{RoutePeerStorage, "Measure and report the host's storage pools", ByMember, PeersOnly, nil, nil},
+		{RoutePeerStorageSetUp, "Mark the place of a storage pool", ByMember, PeersOnly, nil, nil},
+		{RoutePeerStorageEmpty, "Check that a storage pool has only cached copies", ByMember, PeersOnly, nil, nil},
+		{RoutePeerStorageTearDown, "Remove the mark of a storage pool", ByMember, PeersOnly, nil, nil},
 		{RoutePeerOrphans, "List the host's orphans (?size=1)", ByMember, PeersOnly, nil, nil},
 		{RoutePeerOrphanRemove, "Delete an orphan", ByMember, PeersOnly, nil, nil},
 		{RoutePeerOrphanAdopted, "Wait until the data of an adopted orphan is in place", ByMember, PeersOnly, nil, nil},

@@ -251,7 +251,7 @@ func CheckPool(n Network) error {
 			return fmt.Errorf("network.%s: %q is not an address", key, s)
 		}
 		if n.Pool != "" && !pool.Contains(a) {
-			return fmt.Errorf("network.%s: %q is not an address of the pool %s", key, s, n.Pool)
+			return fmt.Errorf("network.%s: %q is not in the address pool %s", key, s, n.Pool)
 		}
 	}
 	for _, s := range n.Near {

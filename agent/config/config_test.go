@@ -79,7 +79,7 @@ func TestBadConfig(t *testing.T) {
 		"nobody can reach it":   {"advertise: :7443\n", "has no host"},
 		"relative directory":    {"data_dir: data\n", "data_dir: "},
 		"pool":                  {"network: {pool: everything}\n", "network.pool: "},
-		"gateway not in pool":   {"network: {pool: 10.77.0.0/16, gateway: 192.0.2.1}\n", "not an address of the pool"},
+		"gateway not in pool":   {"network: {pool: 10.77.0.0/16, gateway: 192.0.2.1}\n", "not in the address pool"},
 		"cgroup with a slash":   {"runtime: {cgroup_parent: a/b}\n", "cgroup_parent"},
 		"level":                 {"log: {level: loud}\n", "log.level"},
 		"address of the host":   {"network: {address: 10.77.0.1}\n", "prefix length"},

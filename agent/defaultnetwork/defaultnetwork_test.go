@@ -95,7 +95,7 @@ func TestInit(t *testing.T) {
 		"a foreign range": {req: api.InitRequest{PoolFirst: "10.5.0.1"}, want: "in no subnet of this host"},
 		"a range in two LANs": {
 			req:  api.InitRequest{PoolFirst: "192.168.1.100", PoolLast: "192.168.2.9"},
-			want: "not an address of the pool",
+			want: "not in the address pool",
 		},
 		"no address":        {req: api.InitRequest{PoolFirst: "x"}, want: `"x" is not an address`},
 		"the LAN with DHCP": {host: dhcp, req: free, want: "a DHCP client manages it"},

@@ -50,6 +50,24 @@ func (s *scrape) host() {
 		s.emit(metric{"host_disk_" + amount.name + "_bytes", "", "Disk space " + amount.help}, float64(amount.Disk))
 	}
 	s.fills()
+	s.storagePools(h)
+}
+
+// storagePools reports the storage pools other than local.
+func (s *scrape) storagePools(h *cluster.Host) {
+	for _, own := range h.Storage {
+		emit := func(name, help string, value float64) {
+			s.emit(metric{"storage_pool_" + name, "pool", help}, value, own.Name)
+		}
+		emit("fault", "Whether the storage pool cannot be used.", oneIf(own.Fault != ""))
+		emit("warning", "Whether the storage pool has a warning, as when it is nearly full.", oneIf(own.Warning != ""))
+		emit("size_bytes", "The size of the storage pool.", float64(own.Size))
+		emit("available_bytes", "Space that disks can still take in the storage pool.", float64(own.Available))
+		emit("allocatable_bytes", "Space that disks may reserve in the storage pool, with overcommit.",
+			float64(s.state.Policy().Offer(h).Pools.In(own.Name)))
+		emit("reserved_bytes", "Space that is reserved in the storage pool.",
+			float64(s.state.ReservedIn(h.Name, own.Name)))
+	}
 }
 
 // fills reports the memory and the disk space that the containers really use.

@@ -108,6 +108,15 @@ func (fs *findings) ofHost(o observation, h *cluster.Host) {
 		fs.add(cluster.TopicHost, key+"/unhealthy", 0, h.Name+" is unhealthy", why)
 	}
 	fs.ofNetwork(o, h)
+	for _, own := range h.Storage {
+		key := key + "/storage/" + own.Name
+		where := "Storage pool " + own.Name + " on " + h.Name
+		if own.Fault != "" {
+			fs.add(cluster.TopicDisk, key+"/fault", 0, where+" has a fault", own.Fault)
+		} else if own.Warning != "" {
+			fs.add(cluster.TopicDisk, key+"/warning", moment, where+" needs attention", own.Warning)
+		}
+	}
 	usage, measured := o.disks[h.Name]
 	fs.ofDisk(cluster.TopicDisk, key+"/disk", 0, h.Name, usage.Host, measured)
 	fs.ofShortages(o, h.Name, usage.Host.percent() >= fullPercent)

@@ -41,6 +41,15 @@ func changeRules(s *state.State, p *cluster.Project, req api.QuotaRequest) (rule
 	if rules.Networks, err = changeGrants(s, p, req); err != nil {
 		return rules, err
 	}
+	rules.Storage = *cmp.Or(req.Storage, &p.Storage)
+	if req.AllowedStorage != nil {
+		rules.AllowedStorage = nil
+	}
+	for _, name := range req.AllowedStorage {
+		if !slices.Contains(rules.AllowedStorage, cluster.StorageName(name)) {
+			rules.AllowedStorage = append(rules.AllowedStorage, cluster.StorageName(name))
+		}
+	}
 	changed := *p
 	changed.ProjectRules = rules
 	if err := changed.Check(); err != nil {

@@ -133,7 +133,7 @@ func (s *Server) Attach(svc Services, host ...rpc.Handlers) error {
 		backupAPI{svc.Backups}.handlers(), (&userAPI{svc.Store}).handlers(), sessions.handlers(),
 		account.Handlers(svc.Store, svc.Log),
 		(&certificateAPI{svc.Store, svc.Peers}).handlers(), scheduleAPI{svc.Store}.handlers(),
-		reachAPI{svc}.handlers(),
+		reachAPI{svc}.handlers(), (&storageAPI{Services: svc}).handlers(),
 	) {
 		maps.Copy(all, handlers)
 	}

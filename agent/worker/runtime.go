@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool"
 	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
@@ -45,6 +46,7 @@ type Runtime struct {
 	Pressure   Pressure
 	DiskStats  DiskStats
 	DiskHealth DiskHealth
+	Pools      *pool.Set
 	Data       ownership.Engine
 	Guests     stall.Guests // nil: operations are not watched
 	// TemplateRoot returns the read-only root directory of a template that this host has.

@@ -205,7 +205,7 @@ func (s *State) chooseAddresses(ct *cluster.Container, network, ip string, have 
 		return []string{}, nil
 	case len(pools) == 0:
 		return nil, cluster.Refuse(cluster.ErrInvalid,
-			"%s has no address pool; use --ip none, or give it a pool with 'vzcluster network add-pool'", n.Describe())
+			"%s has no address pool; use --ip none, or add one with 'vzcluster network add-pool'", n.Describe())
 	case ip == "":
 		ip = autoAddress
 	}
@@ -418,18 +418,18 @@ func (p *addressPool) check(text string, taken func(netip.Addr) string) (netip.A
 				text, p.prefix)
 		}
 		if prefix.Bits() != p.bits() {
-			return addr, cluster.Refuse(cluster.ErrInvalid, "%s has the wrong prefix length; the pool's network is %s",
-				text, p.prefix)
+			return addr, cluster.Refuse(cluster.ErrInvalid,
+				"%s has the wrong prefix length; the address pool's network is %s", text, p.prefix)
 		}
 		addr = prefix.Addr()
 	}
 	switch {
 	case !p.prefix.Contains(addr):
 		return addr, cluster.Refuse(cluster.ErrInvalid,
-			"%s is not in the pool's network %s; choose an address in it, or auto", addr, p.prefix)
+			"%s is not in the address pool's network %s; choose an address in it, or auto", addr, p.prefix)
 	case p.reserved(addr) != "":
-		return addr, cluster.Refuse(cluster.ErrInvalid, "%s is %s of the pool; choose another address, or auto", addr,
-			p.reserved(addr))
+		return addr, cluster.Refuse(cluster.ErrInvalid, "%s is %s of the address pool; choose another address, or auto",
+			addr, p.reserved(addr))
 	case addr.Less(p.first) || p.last.Less(addr):
 		return addr, cluster.Refuse(cluster.ErrInvalid,
 			"%s is outside the container address range %s to %s; choose an address in it, or auto", addr,

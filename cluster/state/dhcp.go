@@ -41,7 +41,7 @@ func (s *State) checkDHCP(n cluster.NIC) error {
 		return cluster.Refuse(cluster.ErrInvalid, "cannot use DHCP in the %s network %s, which reaches no DHCP server "+
 			"of the LAN; use auto, or a LAN, VLAN or bridge network", network.Kind, network.Name)
 	case len(n.StaticAddresses()) < len(n.Addresses):
-		return cluster.Refuse(cluster.ErrInvalid, "%s cannot have both DHCP and an IPv4 address of the pool; "+
+		return cluster.Refuse(cluster.ErrInvalid, "%s cannot have both DHCP and an IPv4 address of the address pool; "+
 			"combine dhcp only with auto6 or IPv6 addresses", n.Name)
 	}
 	return nil
@@ -139,7 +139,7 @@ func (s *State) leaseConflict(own *cluster.Network, a netip.Addr) string {
 				continue
 			}
 			if n.Key() != own.Key() || p.reserved(a) != "" {
-				who = cmp.Or(who, "the pool of network "+n.Key())
+				who = cmp.Or(who, "the address pool of network "+n.Key())
 			}
 		}
 	}

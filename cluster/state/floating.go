@@ -101,7 +101,8 @@ func (s *State) checkFloating(n *cluster.Network, a netip.Addr) error {
 				"use 'vzcluster network create --overlay --nat'", n.Name)
 	case !slices.ContainsFunc(pools, func(p *addressPool) bool { return p.prefix.Addr().Is4() == a.Is4() }):
 		return cluster.Refuse(cluster.ErrInvalid,
-			"network %s has no pool in the address family of %s; add one with 'vzcluster network add-pool'", n.Name, a)
+			"network %s has no address pool in the address family of %s; add one with 'vzcluster network add-pool'",
+			n.Name, a)
 	case f != nil && f.Network != n.Key():
 		return cluster.Refuse(cluster.ErrConflict, "%s is the floating address of network %s; choose another address",
 			a, f.Network)
@@ -123,7 +124,8 @@ func (s *State) checkFloating(n *cluster.Network, a netip.Addr) error {
 		for _, p := range pools {
 			if p.excludes(o, a) {
 				return cluster.Refuse(cluster.ErrConflict,
-					"%s belongs to the pool %s of network %s; choose a free address of the LAN", a, p.prefix, o.Key())
+					"%s belongs to the address pool %s of network %s; choose a free address of the LAN",
+					a, p.prefix, o.Key())
 			}
 		}
 	}

@@ -247,7 +247,7 @@ func (s *State) checkPool(n *cluster.Network, a cluster.AddressPool) (*addressPo
 	}
 	if n.NAT && a.Gateway == "" {
 		return nil, cluster.Refuse(cluster.ErrInvalid,
-			"the pool %s needs a gateway: the hosts use that address in the overlay for NAT", a.Prefix)
+			"the address pool %s needs a gateway: the hosts use that address in the overlay for NAT", a.Prefix)
 	}
 	for a := range s.hostAddresses() {
 		if n.NAT && pool.prefix.Contains(a) {
@@ -258,7 +258,7 @@ func (s *State) checkPool(n *cluster.Network, a cluster.AddressPool) (*addressPo
 	for _, old := range n.Pools {
 		if p, err := netip.ParsePrefix(old.Prefix); err == nil && p.Addr().Is4() == pool.prefix.Addr().Is4() {
 			return nil, cluster.Refuse(cluster.ErrConflict,
-				"network %s already has the pool %s; a network can have one pool per address family", n.Name,
+				"network %s already has the address pool %s; a network can have one per address family", n.Name,
 				old.Prefix)
 		}
 	}
@@ -270,7 +270,8 @@ func (s *State) checkPool(n *cluster.Network, a cluster.AddressPool) (*addressPo
 			}
 		}
 	}
-	return pool, s.checkNotFloating("the pool "+a.Prefix, func(f netip.Addr) bool { return pool.excludes(n, f) })
+	return pool, s.checkNotFloating("the address pool "+a.Prefix,
+		func(f netip.Addr) bool { return pool.excludes(n, f) })
 }
 
 // addNIC adds an interface to a container. n.Addresses holds requests as in SetContainer.IP.

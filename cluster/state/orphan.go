@@ -135,7 +135,8 @@ func (a *adopter) volume(o *cluster.Orphan, name string) (*cluster.Volume, error
 		v.Storage = o.Record.Volumes[0].Storage
 	}
 	if why := s.hosts[a.Orphan.Host].StorageViolation(cluster.Resources{}.WithDisk(v.Storage, 0).Pools); why != "" {
-		return nil, cluster.Refuse(cluster.ErrNoFit, "cannot adopt orphan %s: %s; see 'vzcluster storage ls'", o.ID, why)
+		return nil, cluster.Refuse(cluster.ErrNoFit,
+			"cannot adopt orphan %s: %s; see 'vzcluster storage ls'", o.ID, why)
 	}
 	if o.Record.Incoming {
 		a.addNote("volume %s was being copied by a migration and may be incomplete", name)

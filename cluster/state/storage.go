@@ -18,6 +18,10 @@ func (s *State) StoragePools() []*cluster.StoragePool {
 		func(a, b *cluster.StoragePool) int { return cmp.Compare(a.Name, b.Name) })
 }
 
+// ReservedIn returns the bytes that are reserved in a storage pool of a host, for display. It rounds away the single
+// bytes of the disks that reserve nothing.
+func (s *State) ReservedIn(host, pool string) int64 { return s.Reserved(host).Pools.In(pool) &^ 4095 }
+
 func (s *State) hasStorage(name string) bool {
 	return cluster.StoredStorage(name) == "" || s.storagePools[name] != nil
 }
@@ -154,7 +158,7 @@ func (c DropStoragePool) apply(s *State) (any, error) {
 			"storage pool %s is used by %s; move or remove them first", c.Name, listSome(users))
 	}
 	for _, old := range s.hostList() {
-		if c.covers(old.Name) && old.StorageNamed(c.Name) != nil {
+		if c.Covers(old.Name) && old.StorageNamed(c.Name) != nil {
 			h := *old
 			h.Storage = slices.DeleteFunc(slices.Clone(h.Storage),
 				func(own cluster.HostStorage) bool { return own.Name == c.Name })
@@ -170,12 +174,13 @@ func (c DropStoragePool) apply(s *State) (any, error) {
 	return nil, nil
 }
 
-func (c DropStoragePool) covers(host string) bool { return c.Host == "" || c.Host == host }
+// Covers reports whether the command applies to a host.
+func (c DropStoragePool) Covers(host string) bool { return c.Host == "" || c.Host == host }
 
 // StorageUsers describes what needs a storage pool on a host, or in the cluster if host is empty. It visits all
 // containers.
 func (s *State) StorageUsers(name, host string) (users []string) {
-	on := DropStoragePool{Host: host}.covers
+	on := DropStoragePool{Host: host}.Covers
 	for _, c := range s.list() {
 		switch {
 		case c.Need().Pools.In(name) == 0:

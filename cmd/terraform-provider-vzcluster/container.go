@@ -75,7 +75,7 @@ func settingAttributes() (all []attribute) {
 		switch {
 		case s.Key == "name" || s.Key == "template":
 			a.mode = required
-		case s.Key == "hostname" || s.Key == "ip":
+		case s.Key == "hostname" || s.Key == "ip" || s.Key == "storage":
 			a.mode = chosen
 		case s.Access.Scope != setting.ProjectScope || slices.Contains(limits, s):
 			a.mode = optional // the project's defaults, an administrator or a mount may set it
@@ -145,7 +145,7 @@ func containerCreation(o object) (api.DryRunStep, error) {
 func containerChange(has, o, changes object) (api.DryRunStep, error) {
 	next := settingsOf(o)
 	next["project"] = o["project"]
-	for _, key := range []string{"ip", "nic", "ram", "cpus", "disk"} { // the cluster may have chosen them
+	for _, key := range []string{"ip", "nic", "ram", "cpus", "disk", "storage"} { // the cluster may have chosen them
 		if !changes.has(key) {
 			next[key] = has[key]
 		}
@@ -187,6 +187,7 @@ func containerObject(ct api.Container) object {
 	for _, s := range setting.Where((*setting.Setting).ForCreate) {
 		o[s.Key] = s.Words(&ct.Spec)
 	}
+	o["storage"] = []string{cluster.StorageName(ct.Storage)}
 	return o
 }
 

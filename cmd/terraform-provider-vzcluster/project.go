@@ -26,6 +26,7 @@ func quotaAttributes() []attribute {
 		define("backups", asSize, enforced, "the quota of backups in each target (0: three times the disk quota)"),
 		define("ports", asText, enforced, "the ports of the hosts that users may publish, such as 20000-20099"),
 		define("nesting", asBool, enforced, "let the project's users enable the feature nesting"),
+		define("storage", asText, enforced, "the default storage pool"),
 	}
 }
 
@@ -52,6 +53,7 @@ func projectKind() kind {
 		attributes: append(quotaAttributes(), networks,
 			define("id", asText, output, "the name"), fixed("name", asText, required, "the name"),
 			define("firewall", asFirewall, optional, "the rules for every container, which its users cannot remove"),
+			define("allowed_storage", asList, optional, "the storage pools in which new disks may be (default: all)"),
 			limitsAttribute("defaults", "the limits of a new container that omits them", setting.MergeDefaults),
 			limitsAttribute("maxima", "the highest limits of a container", setting.MergeMaxima)),
 		check: func(o object) error {
@@ -119,6 +121,9 @@ func quotaRequest(has, changes object) (r api.QuotaRequest, err error) {
 	if changes.has("firewall") {
 		r.Firewall = append([]string{}, changes["firewall"]...) // nil would keep the rules
 	}
+	if changes.has("allowed_storage") {
+		r.AllowedStorage = append([]string{}, changes["allowed_storage"]...) // likewise
+	}
 	r.Defaults = replaceLimits(has, changes, "defaults")
 	r.Maxima = replaceLimits(has, changes, "maxima")
 	if !changes.has("networks") {
@@ -165,6 +170,7 @@ func projectObject(p api.Project) object {
 		"disk": {setting.ExactSize(p.Disk)}, "addresses": {fmt.Sprint(p.Addresses)},
 		"backups": {setting.ExactSize(p.Backups)}, "ports": {string(p.Ports)},
 		"nesting": {strconv.FormatBool(p.Nesting)}, "firewall": p.Firewall, "networks": nil,
+		"storage": {p.Storage}, "allowed_storage": p.AllowedStorage,
 	}
 	for key, limits := range map[string]map[string]string{"defaults": p.Defaults, "maxima": p.Maxima} {
 		o[key] = nil

@@ -18,6 +18,7 @@ func volumeKind() kind {
 			define("size", asSize, enforced, "the limit of a volume without a source, such as 10G (0: none)"),
 			fixed("source", asText, enforced, "a directory of a host (default: the cluster manages the data)"),
 			fixed("host", asText, enforced, "the host that has the source (default: all hosts see it)"),
+			fixed("storage", asText, chosen, "the storage pool of a volume without a source (default: the project's)"),
 			fixed("many", asBool, enforced, "let several containers write to the volume"),
 		},
 		check: func(o object) error {
@@ -56,7 +57,7 @@ func volumeRequest(o object) api.VolumeRequest {
 	size, _ := cluster.ParseSize(o.text("size")) // an omitted one is 0
 	return api.VolumeRequest{
 		Name: o.text("name"), Project: o.text("project"), Source: o.text("source"), Host: o.text("host"),
-		MultiWriter: o.on("many"), Size: size,
+		MultiWriter: o.on("many"), Size: size, Storage: o.text("storage"),
 	}
 }
 
@@ -74,9 +75,10 @@ func volumeObject(v api.Volume) object {
 	if v.Managed() { // these change with a migration or a restore
 		v.Source = ""
 		v.Host = ""
+		v.Storage = cluster.StorageName(v.Storage)
 	}
 	return object{
 		"id": {volumeID(v)}, "project": {v.Project}, "name": {v.Name}, "size": {setting.ExactSize(v.Size)},
-		"source": {v.Source}, "host": {v.Host}, "many": {strconv.FormatBool(v.MultiWriter)},
+		"source": {v.Source}, "host": {v.Host}, "many": {strconv.FormatBool(v.MultiWriter)}, "storage": {v.Storage},
 	}
 }

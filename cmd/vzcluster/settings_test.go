@@ -10,6 +10,7 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -39,6 +40,7 @@ func sampleOf(t *testing.T, s *setting.Setting) sample {
 	const command, group, ha = "--command=/serve", "--group=web", "--ha"
 	if special, ok := map[string]sample{
 		"template": of("other"), "network": of("inner"), "name": of("renamed"), "hostname": of("www.example.org"),
+		"storage":     of("fast"),
 		"description": of(`# it's: "the" site`), "labels": {words: []string{"tier=front", "zone=1.10"}},
 		"cpu_count": of("2"), "cpu_mask": of("0-1,3"), "numa": of("0"), "io_weight": of("50"),
 		"ip": of("10.77.200.4"), "mac": of("bc:24:11:00:00:01"),
@@ -187,6 +189,9 @@ func TestEverySetting(t *testing.T) {
 			switch row.Key {
 			case "network":
 				s.run("", "network", "create", "inner", "--overlay", "--pool", "10.99.0.0/24")
+			case "storage":
+				agenttest.Must(t, os.Mkdir(host.Path("ssd"), 0o700))
+				s.run("", "storage", "create", "fast", "--dir", "/ssd")
 			case "volume":
 				s.run("", "volume", "create", "data", "--size", "64M")
 			}

@@ -43,8 +43,8 @@ func requestFields() map[reflect.Type]fields {
 		},
 
 		reflect.TypeFor[api.MountFields](): {anyone: "Bind Volume"},
-		// The state overwrites the last four.
-		reflect.TypeFor[cluster.Mount](): {anyone: "Volume Path ReadOnly Source Shared Size Device"},
+		// The state overwrites the last five.
+		reflect.TypeFor[cluster.Mount](): {anyone: "Volume Path ReadOnly Source Shared Size Device Storage"},
 		// checkSpec checks MAC.
 		reflect.TypeFor[cluster.NIC]():           {anyone: "Name Network Addresses Index MAC DHCP"},
 		reflect.TypeFor[cluster.PublishedPort](): {anyone: "Host Container Proto"},
@@ -69,12 +69,12 @@ func requestFields() map[reflect.Type]fields {
 		reflect.TypeFor[api.CustomizeRequest](): {anyone: "Passwords Keys TimeZone Check RootAccess"},
 		reflect.TypeFor[api.RootAccess]():       {anyone: "SSHKeys Password"},
 		reflect.TypeFor[api.CloneRequest](): {
-			anyone:    "TaskRequest Name Hostname IP Labels Snapshot Start MountFields MountDel",
+			anyone:    "TaskRequest Name Hostname IP Labels Snapshot Start MountFields MountDel Storage",
 			operators: map[string]string{"ID": ctid},
 		},
 
 		reflect.TypeFor[api.VolumeRequest](): {
-			anyone: "Name Project MultiWriter Size", operators: map[string]string{"Host": "choose a host"},
+			anyone: "Name Project MultiWriter Size Storage", operators: map[string]string{"Host": "choose a host"},
 			admins: map[string]string{"Source": "create a volume from a directory of a host"},
 		},
 		reflect.TypeFor[api.VolumeResizeRequest](): {anyone: "Size Delta"},
@@ -86,7 +86,7 @@ func requestFields() map[reflect.Type]fields {
 		reflect.TypeFor[api.BackupVerifyRequest]():  {operators: all("verify a backup target", "Target ReadData")},
 		reflect.TypeFor[api.BackupRestoreRequest](): {anyone: "Target RestoreOptions"},
 		reflect.TypeFor[cluster.RestoreOptions](): { // Trust gives no rights
-			anyone:    "Name Project Network IP Unbind Replace Start NoScripts Trust",
+			anyone:    "Name Project Network IP Unbind Replace Start NoScripts Trust Storage",
 			operators: all("choose a host", "Host"),
 		},
 

@@ -81,6 +81,11 @@ func (p *policy) FilterResponse(value any, err error) (any, error) {
 		return filterVolume(v), nil
 	case []api.Volume:
 		return each(v, filterVolume), nil
+	case []api.StoragePool:
+		v = slices.DeleteFunc(slices.Clone(v), func(o api.StoragePool) bool { return !p.rules().AllowsStorage(o.Name) })
+		return each(v, func(o api.StoragePool) api.StoragePool {
+			return api.StoragePool{Name: o.Name, Kind: o.Kind, Default: o.Default, Hosts: []api.StorageHost{}}
+		}), nil
 	case []api.Network:
 		return each(v, func(n api.Network) api.Network {
 			n.VLAN = 0

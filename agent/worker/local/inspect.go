@@ -158,6 +158,7 @@ func (ca *ContainerAPI) handleDisk(r *http.Request) (any, error) {
 
 func (ca *ContainerAPI) measureDisk(c *cluster.Container) (api.Disk, error) {
 	d := api.Disk{ID: c.ID, Name: c.Name, Project: cluster.ProjectName(c.Project), Host: ca.Host, Limit: c.Limits.Disk}
+	d.Storage = c.Storage
 	u, err := ca.DiskStats.DiskUsage(c.ID)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // a container that never started has no layer
 		return d, err

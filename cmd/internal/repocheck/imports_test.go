@@ -319,7 +319,8 @@ func rules() []rule {
 		{
 			"agent/worker/...", append(shared, "agent/worker/...", "agent/hooks", "agent/spec", "agent/ownership",
 				"scheduler/load", "migrate/...", "runtime/template", "runtime/disk/blockcopy", "runtime/files/rootdir",
-				"runtime/disk/standby", "runtime/rootfs/nested", "runtime/checkpoint", "runtime/files/fstree"),
+				"runtime/disk/standby", "runtime/rootfs/nested", "runtime/checkpoint", "runtime/files/fstree",
+				"runtime/disk/pool"),
 			"a worker reaches the leader only through the store and peers, and its host only through interfaces",
 		},
 		{

@@ -55,7 +55,7 @@ const setFile = "storage-pools.json"
 // pools, and cannot be changed.
 //
 // To add a pool, call SetUp once, when the administrator asks for it. Then pass it to Configure, together with the
-// others. To remove it, call TearDown and leave it out of Configure. To probe it, call Get and Pool.List.
+// others. To remove it, call TearDown and leave it out of Configure.
 type Set struct {
 	dataDir string
 	kinds   map[string]Kind
@@ -182,6 +182,19 @@ func (s *Set) TearDown(ctx context.Context, d Definition) error {
 		return err
 	}
 	return members[0].pool.TearDown(ctx)
+}
+
+// List calls Pool.List for a pool, which need not be configured.
+func (s *Set) List(ctx context.Context, d Definition) (Listing, error) {
+	members := s.current()
+	if i := slices.IndexFunc(members, func(m member) bool { return m.Definition == d }); i >= 0 {
+		return members[i].pool.List(ctx)
+	}
+	members, err := s.build(d)
+	if err != nil {
+		return Listing{}, err
+	}
+	return members[0].pool.List(ctx)
 }
 
 // Get returns a pool by its name, or ErrUnavailable if it is not configured.

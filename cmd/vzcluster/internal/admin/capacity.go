@@ -19,6 +19,7 @@ import (
 
 func capacityCommand() *cli.Command {
 	settings := append(setting.In(cluster.Limits{}), setting.In(cluster.Rules{})...)
+	settings = append(settings, setting.Find("storage"))
 	return &cli.Command{
 		Name: "capacity", Usage: "show how many more containers of a given size fit in the cluster", ArgsUsage: " ",
 		Description: `Describe the container with the same flags as for 'create'. The output shows how many fit

@@ -37,6 +37,11 @@ func ruleFlags() []cli.Flag {
 			Usage: "let the project use a network, with at most N addresses, as `NAME[=N]` (repeatable)",
 		},
 		&cli.StringSliceFlag{Name: "revoke-network", Usage: "withdraw the grant of the network `NAME` (repeatable)"},
+		&cli.StringFlag{Name: "storage", Usage: "put new disks into the storage pool `NAME` by default (empty: local)"},
+		&cli.StringSliceFlag{
+			Name:  "allowed-storage",
+			Usage: "allow new disks only in the comma-separated storage pools `NAMES` (empty: in all, the default)",
+		},
 	}
 }
 
@@ -47,6 +52,13 @@ func readRules(c *cli.Context, req *api.QuotaRequest) (err error) {
 	}
 	if c.IsSet("revoke-network") {
 		req.RevokeNetworks = c.StringSlice("revoke-network")
+	}
+	if c.IsSet("storage") {
+		req.Storage = new(c.String("storage"))
+	}
+	if c.IsSet("allowed-storage") { // nil would keep the list
+		names := strings.Fields(strings.ReplaceAll(strings.Join(c.StringSlice("allowed-storage"), " "), ",", " "))
+		req.AllowedStorage = append([]string{}, names...)
 	}
 	for flag, to := range map[string]*map[string]string{"default": &req.Defaults, "max": &req.Maxima} {
 		if *to, err = setting.ParseLabels(c.StringSlice(flag)); err != nil {
@@ -83,6 +95,7 @@ func ruleTexts(p api.Project) map[string]string {
 	return map[string]string{
 		"firewall": strings.Join(p.Firewall, ", "), "defaults": limits(p.Defaults), "maxima": limits(p.Maxima),
 		"networks": strings.Join(networks, ", "),
+		"storage":  p.Storage, "allowed-storage": strings.Join(p.AllowedStorage, ", "),
 	}
 }
 

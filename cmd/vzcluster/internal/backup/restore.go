@@ -39,6 +39,10 @@ func containerFlags() []cli.Flag {
 				"start it if it was running, unless it is a copy)",
 		},
 		&cli.StringFlag{Name: "network", Usage: "connect eth0 to the network `NAME` instead of its former one"},
+		&cli.StringFlag{
+			Name:  "storage",
+			Usage: "put the disks into the storage pool `NAME` (default: their former one, or that of the project)",
+		},
 		&cli.StringFlag{Name: "ip", Usage: "give eth0 the address `ADDRESS`"},
 		&cli.StringSliceFlag{Name: "unbind", Usage: "leave out the volume or host directory at `PATH` (repeatable)"},
 		&cli.BoolFlag{Name: "no-scripts", Usage: "leave out the action scripts"},
@@ -49,7 +53,7 @@ func restoreOptions(c *cli.Context) cluster.RestoreOptions {
 	o := cluster.RestoreOptions{
 		Name: c.String("name"), Host: c.String("host"), Network: c.String("network"), IP: c.String("ip"),
 		Unbind: flags.Paths(c, "unbind"), Replace: c.Bool("replace"), NoScripts: c.Bool("no-scripts"),
-		Trust: c.Bool("trust"),
+		Trust: c.Bool("trust"), Storage: c.String("storage"),
 	}
 	if c.IsSet("start") {
 		o.Start = new(c.Bool("start"))

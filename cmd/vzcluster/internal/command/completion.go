@@ -245,6 +245,9 @@ func listNames(ctx context.Context, cl *client.Client, kind string, args []strin
 	case "VOLUME":
 		list, _ := cl.Volumes(ctx)
 		return view.Strings(list, func(v api.Volume) string { return cl.NameOf(v.Project, v.Name) })
+	case "STORAGE":
+		list, _ := cl.StoragePools(ctx)
+		return view.Strings(list, func(p api.StoragePool) string { return p.Name })
 	case "PROJECT":
 		list, _ := cl.Projects(ctx)
 		return view.Strings(list, func(p api.Project) string { return p.Name })

@@ -130,7 +130,6 @@ func foreignWords() []word {
 		{typed: "port-forward|expose", advice: "publish a port with 'vzcluster set CT --publish HOSTPORT:CTPORT'"},
 		{typed: "scale", advice: "create several containers with 'vzcluster run --name NAME --count N'"},
 		{typed: "wait", advice: "wait for a boot with 'vzcluster start CT --wait'"},
-		{typed: "storage", advice: "see 'vzcluster volume ls' and 'vzcluster df'"},
 		{typed: "taint", advice: "use 'vzcluster host cordon', or host labels with 'vzcluster set CT --constraint'"},
 		{
 			typed:  "delete node|nodes",

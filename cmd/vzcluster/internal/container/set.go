@@ -20,7 +20,8 @@ import (
 func setCommand() *cli.Command {
 	return &cli.Command{
 		Name: "set", Usage: "change the settings of containers", ArgsUsage: "CT...",
-		Flags: append(flags.Set(), command.SelectorFlags()...),
+		Flags: slices.Concat(flags.Set(), command.SelectorFlags(),
+			[]cli.Flag{&cli.StringFlag{Name: "storage", Hidden: true}}),
 		Description: `Most changes apply immediately, even to a running container. For each container, either all
 changes are applied or none. A size with a sign is added or subtracted.
 
@@ -35,6 +36,9 @@ Examples:
 func set(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 	if !hasFlagsExcept(c, command.SelectorFlags()) {
 		return command.Usagef(c, "nothing to change; give at least one flag, for example --ram 2G")
+	}
+	if c.IsSet("storage") {
+		return command.Usagef(c, "set cannot move a disk; use 'vzcluster migrate CT --storage NAME'")
 	}
 	names, err := command.SelectArgs(ctx, c, cl)
 	if err != nil {

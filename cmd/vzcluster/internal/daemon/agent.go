@@ -321,7 +321,7 @@ func hostDeps(
 		Checkpointer: e.Checkpointer, RootFS: e.RootFS, Execer: e.Execer, Snapshots: e.Snapshots, Stats: e.Stats,
 		Fencer: e.Fencer, Data: e.Directories, Network: c.Network, Flows: nics.Flows(), Floating: nics.Floating(),
 		Layers: copies, Disks: layers, DiskStats: layers, Volumes: roots.Volumes(),
-		DiskHealth: &storage.Health{Images: disks}, StrayDisks: disks.Strays,
+		DiskHealth: &storage.Health{Images: disks}, StrayDisks: disks.Strays, Pools: pools,
 		Images: thin, TemplateRoot: images.Path, Volatile: oci.Volatile(),
 		DHCP: nics.DHCP(), Sleeper: e.Sleeper, Memory: cgroups, Pressure: cgroups, Guests: cgroups,
 	}

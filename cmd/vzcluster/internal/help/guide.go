@@ -68,7 +68,7 @@ func FlagGroups(command string) []Selection {
 		}
 	case "backup restore":
 		return []Selection{
-			selection("A container", "name host replace start network ip unbind no-scripts"),
+			selection("A container", "name host replace start network ip storage unbind no-scripts"),
 			selection("Single files", "path to"),
 		}
 	case "host set":
@@ -85,6 +85,7 @@ func FlagGroups(command string) []Selection {
 		return []Selection{
 			selection("Quotas", "containers cpus ram disk backups addresses"),
 			selection("Rules", "firewall default max grant-network revoke-network ports nesting"),
+			selection("Storage pools", "storage allowed-storage"),
 		}
 	case "settings set":
 		return []Selection{

@@ -25,7 +25,7 @@ import (
 // Commands returns the commands of this package.
 func Commands() []*cli.Command {
 	shared := slices.DeleteFunc(flags.Create(), func(f cli.Flag) bool {
-		return !slices.Contains([]string{"hostname", "host", "feature", "label"}, f.Names()[0])
+		return !slices.Contains([]string{"hostname", "host", "feature", "label", "storage"}, f.Names()[0])
 	})
 	return []*cli.Command{{
 		Name: "import", Usage: "create a container from an Incus, LXD, Proxmox or OpenVZ archive",
@@ -129,7 +129,8 @@ func applyFlags(c *cli.Context, r *api.CreateRequest) error {
 		r.Spec = r.WithoutMACs()
 	}
 	r.Spec, err = flags.Spec(c, r.Spec, append(setting.In(cluster.Limits{}),
-		setting.Find("ip"), setting.Find("mac"), setting.Find("feature"), setting.Find("labels"))...)
+		setting.Find("ip"), setting.Find("mac"), setting.Find("feature"), setting.Find("labels"),
+		setting.Find("storage"))...)
 	r.Chosen = flags.Chosen(c)
 	return err
 }

@@ -145,7 +145,7 @@ func (n nic) request(w api.Network, exact bool) (addresses, notes []string) {
 		pool := poolOf(w, old)
 		if pool == nil && !exact {
 			needsIPv4 = needsIPv4 || !strings.Contains(old, ":")
-			notes = append(notes, fmt.Sprintf("%sthe address %s: no pool of the network %s has it; "+
+			notes = append(notes, fmt.Sprintf("%sthe address %s: no address pool of the network %s has it; "+
 				"create a network for it, and change the address with 'vzcluster set --ip'", notMapped, old, w.Name))
 			continue
 		}
@@ -154,7 +154,8 @@ func (n nic) request(w api.Network, exact bool) (addresses, notes []string) {
 		}
 		addresses = append(addresses, bare(old))
 		if _, bits, has := strings.Cut(old, "/"); has && pool != nil && !strings.HasSuffix(pool.Prefix, "/"+bits) {
-			notes = append(notes, fmt.Sprintf("%sthe prefix length of %s: the pool is %s", notMapped, old, pool.Prefix))
+			notes = append(notes,
+				fmt.Sprintf("%sthe prefix length of %s: the address pool is %s", notMapped, old, pool.Prefix))
 		}
 	}
 	for _, gateway := range n.gateways {

@@ -25,7 +25,7 @@ var (
 	errPrivileged    = errors.New("every container is unprivileged")
 	errOneRate       = errors.New("only the bandwidth limit of the first interface is kept")
 	errFirewall      = errors.New("all traffic is allowed; set rules with 'vzcluster firewall'")
-	errDynamicIPv6   = errors.New("IPv6 addresses come from a pool; add one with 'vzcluster set --ip-add auto6'")
+	errDynamicIPv6   = errors.New("IPv6 needs an address pool; add an address with 'vzcluster set --ip-add auto6'")
 	errHostDirectory = errors.New(
 		"its data is not in the archive; mount a directory of a host with 'vzcluster set --bind'",
 	)

@@ -239,6 +239,12 @@ func diffSettings(has, wanted map[string][]string) (patch setting.Patch, said []
 		case "template":
 			return nil, nil, fmt.Errorf("template: cannot change the template %s with apply; use 'vzcluster reinstall'",
 				was)
+		case "storage":
+			if want == "" || want == cluster.StorageName(was) {
+				continue
+			}
+			return nil, nil, fmt.Errorf("storage: cannot move the disk out of storage pool %s with apply; "+
+				"use 'vzcluster migrate CT --storage %s'", cluster.StorageName(was), want)
 		case "network":
 			return nil, nil, fmt.Errorf("network: cannot move eth0 out of network %s; "+
 				"use the key nic to add an interface in another network", was)

@@ -91,6 +91,10 @@ func exportDocument(ct api.Container, p api.Project) yaml.MapSlice {
 	has := view.Settings(ct.Spec)
 	fresh["hostname"] = []string{ct.Name}
 	fresh["ip"] = []string{"auto"}
+	rules := cluster.ProjectRules{Storage: p.Storage, AllowedStorage: p.AllowedStorage}
+	if rules.StorageFor("") != "" { // without the key, apply would choose the project's default
+		has["storage"] = []string{cluster.StorageName(ct.Storage)}
+	}
 	for _, key := range slices.Sorted(maps.Keys(has)) {
 		limit := setting.Find(key).Key
 		if !slices.Equal(has[key], fresh[key]) || p.Defaults[limit]+p.Maxima[limit] != "" {

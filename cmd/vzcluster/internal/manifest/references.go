@@ -45,6 +45,7 @@ func references(container string, settings map[string][]string) (out []reference
 	add("template", strings.Join(settings["template"], ","), "")
 	add("host", strings.Join(settings["pin"], ","), "none")
 	add("network", strings.Join(settings["network"], ","), cluster.DefaultNetwork)
+	add("storage", strings.Join(settings["storage"], ","), cluster.LocalStorage)
 	for _, word := range settings["nic"] {
 		nic, _ := setting.ParseNIC(word) // document.changes reports a syntax error
 		add("network", nic.Network, cluster.DefaultNetwork)
@@ -89,7 +90,7 @@ func checkReferences(ctx context.Context, cl *client.Client, all []reference) er
 // candidates returns the qualified names that r can mean. Templates and networks of the default project serve every
 // project.
 func (r reference) candidates(selected string) []string {
-	if r.kind == "host" || r.kind == "project" {
+	if r.kind == "host" || r.kind == "project" || r.kind == "storage" {
 		return []string{r.name}
 	}
 	project, _ := cluster.SplitName(r.container, selected)
@@ -109,6 +110,9 @@ func listNames(ctx context.Context, cl *client.Client, kind string) ([]string, e
 	case "host":
 		all, err := cl.Hosts(ctx)
 		return view.Strings(all, func(h api.Host) string { return h.Name }), err
+	case "storage":
+		all, err := cl.StoragePools(ctx)
+		return view.Strings(all, func(p api.StoragePool) string { return p.Name }), err
 	case "template":
 		all, err := cl.Templates(ctx)
 		return view.Strings(all, func(t api.Template) string { return cluster.Qualify(t.Project, t.Name) }), err

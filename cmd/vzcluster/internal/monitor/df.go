@@ -49,5 +49,5 @@ func diskView(all []api.Disk) view.View {
 			cluster.Bytes(d.Total),
 		})
 	}
-	return v.WithProjects()
+	return v.WithStorage(view.Strings(all, func(d api.Disk) string { return d.Storage })).WithProjects()
 }

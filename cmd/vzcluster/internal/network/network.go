@@ -21,9 +21,9 @@ func networkCommand() *cli.Command {
 		&cli.StringFlag{
 			Name: "first",
 			Usage: "first `ADDR` that containers may use (default: " +
-				"the middle of the pool, or its start in a routed network)",
+				"the middle of the address pool, or its start in a routed network)",
 		},
-		&cli.StringFlag{Name: "last", Usage: "last `ADDR` that containers may use (default: the end of the pool)"},
+		&cli.StringFlag{Name: "last", Usage: "last `ADDR` for containers (default: the end of the address pool)"},
 		&cli.StringFlag{Name: "gateway", Usage: "default gateway `ADDR` of containers"},
 	}
 	floating := &cli.StringFlag{
@@ -56,7 +56,7 @@ func networkCommand() *cli.Command {
 						Usage: "route individual addresses through each container's host, like OpenVZ venet",
 					},
 					&cli.StringFlag{
-						Name: "pool", Usage: "assign addresses from `CIDR` (default: no pool; see add-pool)",
+						Name: "pool", Usage: "assign addresses from `CIDR` (default: no address pool; see add-pool)",
 					},
 					floating,
 				}, poolFlags...),

@@ -40,6 +40,10 @@ func volumeCommand() *cli.Command {
 						Usage: "limit a volume without DIR to `SIZE` and reserve that space (default: " +
 							"up to 1T, not reserved)",
 					},
+					&cli.StringFlag{
+						Name:  "storage",
+						Usage: "keep a volume without DIR in the storage pool `NAME` (default: the project's)",
+					},
 					&cli.BoolFlag{Name: "many", Usage: "allow several containers to write (default: only one)"},
 				},
 				Description: `Without DIR, vzcluster stores the files and migrates them with the container. With DIR, the
@@ -84,7 +88,7 @@ automatically.`,
 func createVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 	v := api.VolumeRequest{
 		Name: c.Args().First(), Source: setting.CleanPath(c.Args().Get(1)), Host: c.String("on"),
-		MultiWriter: c.Bool("many"),
+		MultiWriter: c.Bool("many"), Storage: c.String("storage"),
 	}
 	hasLocation := v.Host != "" || c.Bool("shared")
 	if v.Source == "" && hasLocation {
@@ -225,5 +229,13 @@ func volumeView(vs []api.Volume, cs []api.Container) view.View {
 		v.Names = append(v.Names, cluster.Qualify(vol.Project, vol.Name))
 		v.Rows = append(v.Rows, []string{vol.Name, view.Size(vol.Size), dir, host, view.Dash(strings.Join(users, ","))})
 	}
-	return v.WithProjects()
+	return v.WithStorage(view.Strings(vs, storageOf)).WithProjects()
+}
+
+// storageOf returns the stored form of a volume's storage pool, or a dash for a directory of a host.
+func storageOf(v api.Volume) string {
+	if !v.Managed() {
+		return "-"
+	}
+	return v.Storage
 }

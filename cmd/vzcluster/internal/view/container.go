@@ -170,6 +170,7 @@ func Container(c api.Container, wide bool) View {
 		"dropped frames", droppedFrames(c), "relaxed units", relaxedUnits(c),
 		"features", features(c), "uid base", strconv.FormatUint(uint64(c.UIDBase), 10),
 	}, applicationPairs(c.Application), haPairs(&c), limitPairs(&c.Spec), []string{
+		"storage pool", c.Storage,
 		"demand", demandText(c), "user data", map[bool]string{true: "yes"}[c.UserDataDigest != ""],
 		"labels", labels(c.Labels), "operation", c.Operation, "created", Time(c.Created), "restart",
 		string(c.Restart.OrDefault()), "restarts", restarted, "rules", rulesText(c.Rules), "placement", c.Placement,

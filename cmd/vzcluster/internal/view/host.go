@@ -134,7 +134,8 @@ func Host(h api.Host) View {
 		"kernel lacks", strings.ReplaceAll(string(h.KernelLacks), ",", ", "),
 		"containers", strconv.Itoa(h.Containers),
 		"cpus", cpu.String(), "ram", ram.String(), "disk", disk.String(), "network", bandwidth,
-		"warning", strings.Join(Strings(h.Shortages, shortage), "\n"),
+		"storage pools", strings.Join(Strings(h.Storage, func(s cluster.HostStorage) string { return s.Name }), ", "),
+		"warning", strings.Join(append(Strings(h.Shortages, shortage), storageProblems(h)...), "\n"),
 		"labels", labels(h.Labels), "joined", Time(h.Joined), "wireguard", cmp.Or(h.WireGuard.Fault, h.WireGuard.Key),
 	}}
 }
@@ -144,7 +145,22 @@ func hostProblem(h api.Host) string {
 	if h.Alive && h.NetworkFault.Exists() {
 		return cmp.Or(h.Unhealthy, "network fault: "+h.NetworkFault.Reason)
 	}
+	for _, own := range h.Storage {
+		if h.Alive && own.Fault != "" {
+			return cmp.Or(h.Unhealthy, "storage pool "+own.Name+" has a fault")
+		}
+	}
 	return h.Unhealthy
+}
+
+// storageProblems describes the faults and warnings of the storage pools of a host that is up.
+func storageProblems(h api.Host) (all []string) {
+	for _, own := range h.Storage {
+		if h.Alive && own.Problem() != "" {
+			all = append(all, own.Problem())
+		}
+	}
+	return all
 }
 
 // hostState combines a host's desired state with its liveness.

@@ -40,6 +40,7 @@ func containerColumns() []containerColumn {
 		numberColumn("ram", Size, func(c ct) int64 { return c.Limits.RAM }),
 		numberColumn("cpus", Cores, func(c ct) int64 { return int64(c.Limits.MilliCPU) }),
 		numberColumn("disk", Size, func(c ct) int64 { return c.Limits.Disk }),
+		{"storage", func(c ct) string { return cluster.StorageName(c.Storage) }, nil},
 		{"template", templateName, nil},
 		{"ports", func(c ct) string { return strings.Join(Strings(c.Ports, cluster.PublishedPort.String), ",") }, nil},
 		numberColumn("generation", plain, func(c ct) int64 { return int64(c.Generation) }),

@@ -42,6 +42,9 @@ func healthLines(hosts []api.Host) string {
 			fmt.Fprintf(&b, "warning: %s has a network fault that affects %s: %s\n", h.Name,
 				Count(len(h.NetworkFault.Containers), "container"), h.NetworkFault.Reason)
 		}
+		for _, problem := range storageProblems(h) {
+			fmt.Fprintf(&b, "warning: on %s, %s\n", h.Name, problem)
+		}
 		for _, short := range h.Shortages {
 			fmt.Fprintf(&b, "warning: %s is %s\n", h.Name, shortage(short))
 		}

@@ -70,6 +70,19 @@ func (v View) WithProjects() View {
 	return v
 }
 
+// WithStorage appends a STORAGE column, unless all disks are in the storage pool local. Each row has the stored form of
+// its storage pool, or a dash if it has none.
+func (v View) WithStorage(stored []string) View {
+	if !slices.ContainsFunc(stored, func(name string) bool { return name != "" && name != "-" }) {
+		return v
+	}
+	v.Header = append(v.Header, "STORAGE")
+	for i, name := range stored {
+		v.Rows[i] = append(v.Rows[i], cluster.StorageName(name))
+	}
+	return v
+}
+
 // AsFields returns the first row of a table as fields, including its wide columns.
 func (v View) AsFields() View {
 	out := View{Names: v.Names}

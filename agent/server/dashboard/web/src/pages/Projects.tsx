@@ -2,9 +2,10 @@ import { Boxes, Pause, Pencil, Play, Plus, Shield } from "lucide-preact";
 import { api, path, useAccess, useQuery, type Project } from "../api";
 import { bytes, cores, count, sizeInput } from "../format";
 import { Button, Checkbox, Empty, FormDialog, Loaded, Meter, openDialog, Page, Panel, TextField } from "../kit";
-import { Badge, confirm, Facts, TextArea, toast, useForm } from "../kit";
+import { SelectField, Badge, confirm, Facts, TextArea, toast, useForm } from "../kit";
 import { DeleteButton } from "./resources/shared";
 import { parseSize } from "./resources/size";
+import { useStoragePools } from "./resources/storage";
 import { sizes } from "./settings/Fields";
 import { useSettings } from "./settings/Settings";
 import { FirewallTable } from "./settings/Tables";
@@ -106,6 +107,8 @@ function ProjectPanel({ project }: { project: Project }) {
           Firewall: project.firewall?.join(", ") || "allows all traffic",
           Defaults: <Defaults key={JSON.stringify([project.defaults, project.maxima])} project={project} />,
           Maxima: pairs(project.maxima).join(", ") || "none",
+          "Default storage pool": project.storage,
+          "Allowed storage pools": project.allowed_storage?.join(", "),
         }}
       />
       {notes.length > 0 && <small>{notes.join(" ")}</small>}
@@ -178,7 +181,10 @@ function changes(label: string, text: string, old: Record<string, string> = {}) 
 }
 
 function RulesDialog({ project }: { project: Project }) {
+  const pools = useStoragePools().map(({ name }) => name);
   const [form, bind] = useForm({
+    storage: project.storage ?? "",
+    allowed: project.allowed_storage?.join("\n") ?? "",
     firewall: project.firewall?.join("\n") ?? "",
     defaults: pairs(project.defaults).join("\n"),
     maxima: pairs(project.maxima).join("\n"),
@@ -197,6 +203,8 @@ function RulesDialog({ project }: { project: Project }) {
       firewall: lines(form.firewall),
       defaults: changes("Defaults", form.defaults, project.defaults),
       maxima: changes("Maxima", form.maxima, project.maxima),
+      storage: form.storage,
+      allowed_storage: lines(form.allowed),
       grant_networks: granted,
       revoke_networks: grants(project)
         .map((g) => g.network)
@@ -219,6 +227,16 @@ function RulesDialog({ project }: { project: Project }) {
         hint="The networks that the project may use besides its own, one per line. public=4 allows four addresses."
         {...bind("networks")}
       />
+      {pools.length > 0 && (
+        <>
+          <SelectField
+            label="Default storage pool"
+            options={[{ value: "", label: "none" }, ...pools]}
+            {...bind("storage")}
+          />
+          <TextArea label="Allowed storage pools" hint="One per line. Empty: all." {...bind("allowed")} />
+        </>
+      )}
     </FormDialog>
   );
 }

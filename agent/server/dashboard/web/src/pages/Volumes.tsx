@@ -6,6 +6,7 @@ import { Table, TextField, toast, useForm } from "../kit";
 import { HostLink } from "./hosts/shared";
 import { addressOf, DeleteButton, keyOf, nameColumn, projectColumn, ProjectField, UsedBy } from "./resources/shared";
 import { parseSize } from "./resources/size";
+import { StorageField, StoragePanel } from "./resources/storage";
 import { report } from "./settings/Settings";
 
 const managed = (v: Volume) => !v.source.startsWith("/");
@@ -89,6 +90,11 @@ export function Volumes() {
                     </span>
                   ),
                 },
+                volumes.some((v) => v.storage) && {
+                  title: "Storage pool",
+                  hide: "phone",
+                  cell: (v) => (managed(v) ? (v.storage ?? "local") : none),
+                },
                 cluster && { title: "Host", hide: "phone", cell: (v) => <HostLink name={v.host} /> },
                 { title: "Used by", hide: "phone", cell: (v) => <UsedBy containers={users(v)} /> },
                 operate && { title: "Actions", actions: true, cell: actions },
@@ -97,6 +103,7 @@ export function Volumes() {
           </Panel>
         )}
       </Loaded>
+      {cluster && <StoragePanel />}
     </Page>
   );
 }
@@ -111,11 +118,21 @@ function CreateDialog() {
   const access = useAccess();
   const hosts = useStatus().data?.hosts?.filter((h) => !h.witness) ?? [];
   const project = access.project ?? "default";
-  const [form, bind] = useForm({ name: "", project, type: "managed", size: "1G", source: "", host: "", many: false });
+  const [form, bind] = useForm({
+    name: "",
+    project,
+    type: "managed",
+    size: "1G",
+    storage: "",
+    source: "",
+    host: "",
+    many: false,
+  });
   const submit = async () => {
     const { name, project, source, host, many } = form;
-    const storage = form.type === "managed" ? { size: parseSize("Size", form.size) } : { source, host, many };
-    await api.post("/v1/volumes", { name, project, ...storage });
+    const storage = form.storage || undefined;
+    const place = form.type === "managed" ? { size: parseSize("Size", form.size), storage } : { source, host, many };
+    await api.post("/v1/volumes", { name, project, ...place });
     toast(`Created volume ${name}.`);
   };
   const types = [
@@ -128,7 +145,10 @@ function CreateDialog() {
       <ProjectField {...bind("project")} />
       {access.admin && <SelectField label="Type" options={types} {...bind("type")} />}
       {form.type === "managed" ? (
-        <SizeField {...bind("size")} />
+        <>
+          <SizeField {...bind("size")} />
+          <StorageField project={form.project} {...bind("storage")} />
+        </>
       ) : (
         <>
           <TextField label="Directory" required placeholder="/srv/data" {...bind("source")} />

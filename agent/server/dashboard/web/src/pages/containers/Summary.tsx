@@ -49,6 +49,7 @@ function Details({ container: c }: Props) {
           Project: c.project,
           Host: cluster && c.host && <a href={href("hosts", c.host)}>{c.host}</a>,
           Template: c.template,
+          "Storage pool": c.storage,
           Hostname: c.hostname || c.name,
           Network: c.network,
           Addresses: lines([...(c.addresses ?? []), ...(c.nic ?? []).flatMap((nic) => nic.addresses ?? [])]),

@@ -29,6 +29,10 @@ function ofHost(host: Host): Finding[] {
   return [
     !host.healthy && ["bad", because("is unhealthy", host.unhealthy)],
     !!host.network_fault && ["bad", because("has a network fault", host.network_fault.reason)],
+    ...(host.storage ?? []).flatMap(({ name, fault, warning }): Finding[] => [
+      !!fault && ["bad", because(`cannot use storage pool ${name}`, fault)],
+      !!warning && ["warn", because(`has a warning for storage pool ${name}`, warning)],
+    ]),
     ...(host.shortages ?? []).map((shortage): Finding => ["warn", describeShortage(shortage)]),
     host.state === "cordoned" && ["info", "is cordoned and gets no new containers"],
     !!host.orphans && ["warn", `has ${count(host.orphans, "orphan")}; see 'vzcluster orphan ls'`],

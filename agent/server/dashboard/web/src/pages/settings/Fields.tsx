@@ -2,6 +2,7 @@ import { path, reword, titleOf, useAccess, useQuery, useStatus } from "../../api
 import type { Network, Project, Setting } from "../../api";
 import { sentence } from "../../format";
 import { Checkbox, Field, SelectField, TextField } from "../../kit";
+import { StorageField } from "../resources/storage";
 import { meaningOfUnset } from "./defaults";
 import { linesOf, type Values } from "./model";
 import { FirewallTable, InterfaceTable, PortTable, VolumeTable, type Bound } from "./Tables";
@@ -163,6 +164,7 @@ function SettingField(props: Bound & { setting: Setting; project: string; locked
   if (key === "firewall") return <FirewallTable {...bound} />;
   if (key === "publish") return <PortTable granted={rules?.ports} {...bound} />;
   if (key === "nic") return <InterfaceTable networks={networks?.map(({ name }) => name!) ?? []} {...bound} />;
+  if (key === "storage") return <StorageField project={project} {...bound} />;
   if (key === "volume") return <VolumeTable project={project} {...bound} />;
   if (key === "feature") return <Features nesting={rules?.nesting} {...bound} />;
   if (kind === "boolean") {

@@ -11,6 +11,7 @@ const meanings: Record<string, string> = {
   ...all("none", "swap guarantee net_reserved"),
   ...all("that of the image", "entrypoint command user workdir stop_signal"),
   hostname: "its name",
+  storage: "local",
   cpuunits: "1024",
   cpu_count: "automatic",
   cpu_mask: "chosen by the host",

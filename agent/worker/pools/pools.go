@@ -1,0 +1,210 @@
+// Package pools keeps a host's storage pools equal to its record in the replicated state. It measures them, reports
+// their space and their faults, and sets them up and tears them down when the leader asks.
+//
+// The one rule for callers: only an administrator's request may set up a storage pool, because an empty mount point
+// looks like any other directory.
+package pools
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"os"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sync/singleflight"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
+)
+
+// Keeper manages the storage pools of one host. All exported fields must be set.
+type Keeper struct {
+	Host    string
+	DataDir string
+	Store   *store.Store
+	Pools   *pool.Set
+	Timing  config.Timing
+	Log     *slog.Logger
+	// Evict gives up the cached copies that have a disk in a storage pool.
+	Evict func(ctx context.Context, pool string)
+
+	configuring sync.Mutex         // keeps an older state from overwriting a newer one
+	probes      singleflight.Group // by ID, so that a disk that hangs blocks only one goroutine
+}
+
+func (k *Keeper) definition(s *state.State, p *cluster.StoragePool) pool.Definition {
+	return pool.Definition{
+		Name: p.Name, ID: p.ID, Kind: string(p.Kind), Source: p.Source, Cluster: s.Settings().ID, Host: k.Host,
+	}
+}
+
+// Configure gives the host the storage pools of its record. It is cheap if they are unchanged. Until the replica has
+// caught up, the host keeps those that the last agent has stored.
+func (k *Keeper) Configure() {
+	k.configuring.Lock()
+	defer k.configuring.Unlock()
+	if !k.Store.Replayed() {
+		return
+	}
+	s := k.Store.State()
+	h := s.Host(k.Host)
+	if h == nil {
+		return
+	}
+	var definitions []pool.Definition
+	for _, own := range h.Storage {
+		definitions = append(definitions, k.definition(s, s.StoragePool(own.Name)))
+	}
+	if err := k.Pools.Configure(definitions); err != nil {
+		k.Log.Error("failed to configure the storage pools", "error", err)
+	}
+}
+
+// Run configures, measures and reports the storage pools until ctx is done.
+func (k *Keeper) Run(ctx context.Context) error {
+	var checks sync.WaitGroup
+	defer checks.Wait()
+	configured := wait.NewBell()
+	checks.Go(func() { k.watch(ctx, configured) })
+	for {
+		changed := k.Store.Changed()
+		k.Configure()
+		configured.Ring()
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// watch checks the storage pools periodically. Without any, it waits for the bell.
+func (k *Keeper) watch(ctx context.Context, configured wait.Bell) {
+	for ctx.Err() == nil {
+		if len(k.check(ctx)) > 0 {
+			_ = wait.Sleep(ctx, k.Timing.Measure/3)
+			continue
+		}
+		select {
+		case <-configured:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// check measures all storage pools at once, and reports those that have changed.
+func (k *Keeper) check(ctx context.Context) []cluster.HostStorage {
+	definitions := k.Pools.Definitions()
+	all := make([]cluster.HostStorage, len(definitions))
+	var probes sync.WaitGroup
+	for i, d := range definitions {
+		probes.Go(func() {
+			was := cluster.HostStorage{Name: d.Name}
+			if h := k.Store.State().Host(k.Host); h != nil && h.StorageNamed(d.Name) != nil {
+				was = *h.StorageNamed(d.Name)
+			}
+			listing, err := k.list(ctx, d)
+			all[i] = describe(was, listing, err)
+			if ctx.Err() == nil && worthReporting(was, all[i]) {
+				k.report(ctx, state.ReportStorage{Host: k.Host, ID: d.ID, Storage: all[i]})
+			}
+		})
+	}
+	probes.Wait()
+	return all
+}
+
+// list lists a storage pool, and gives up after a time even if a system call does not return.
+func (k *Keeper) list(ctx context.Context, d pool.Definition) (pool.Listing, error) {
+	limit := k.Timing.Fault
+	answer := k.probes.DoChan(d.ID, func() (any, error) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
+		defer cancel()
+		return k.Pools.List(ctx, d)
+	})
+	select {
+	case a := <-answer:
+		return a.Val.(pool.Listing), a.Err
+	case <-time.After(limit):
+		return pool.Listing{}, fmt.Errorf("%s has not answered for %s; check its disk", d.Source, limit)
+	case <-ctx.Done():
+		return pool.Listing{}, ctx.Err()
+	}
+}
+
+// report fails without a quorum. The next check tries again.
+func (k *Keeper) report(ctx context.Context, c state.ReportStorage) {
+	ctx, cancel := context.WithTimeout(ctx, k.Timing.Quorum)
+	defer cancel()
+	if _, err := k.Store.Commit(ctx, c); err != nil {
+		k.Log.Debug("failed to report a storage pool", "pool", c.Storage.Name, "error", err)
+	}
+}
+
+// Handlers returns the handlers that the leader calls.
+func (k *Keeper) Handlers() rpc.Handlers {
+	return rpc.Handlers{
+		api.RoutePeerStorage:         rpc.JSON(func(r *http.Request) (any, error) { return k.check(r.Context()), nil }),
+		api.RoutePeerStorageSetUp:    rpc.WithBody(k.setUp),
+		api.RoutePeerStorageEmpty:    rpc.WithBody(k.empty),
+		api.RoutePeerStorageTearDown: rpc.WithBody(k.tearDown),
+	}
+}
+
+// setUp fails with api.CodeNotFound if the host does not have the directory or the volume group.
+func (k *Keeper) setUp(r *http.Request, p cluster.StoragePool) (any, error) {
+	if err := p.Check(); err != nil {
+		return nil, err
+	}
+	d := k.definition(k.Store.State(), &p)
+	err := k.Pools.SetUp(r.Context(), d)
+	if errors.Is(err, pool.ErrAbsent) {
+		return nil, api.Errorf(api.CodeNotFound, "", "%v", err)
+	} else if err != nil {
+		return nil, err
+	}
+	listing, err := k.list(r.Context(), d)
+	return peer.StorageSetUp{
+		Storage:    describe(cluster.HostStorage{Name: p.Name}, listing, nil),
+		OnDataDisk: p.Kind == cluster.StorageDir && sameFileSystem(p.Source, k.DataDir),
+	}, err
+}
+
+func sameFileSystem(a, b string) bool {
+	x, errA := os.Stat(a)
+	y, errB := os.Stat(b)
+	return errA == nil && errB == nil && x.Sys().(*syscall.Stat_t).Dev == y.Sys().(*syscall.Stat_t).Dev
+}
+
+// empty gives up the cached copies in a storage pool, and fails with api.CodeConflict if other disks remain. It waits
+// a little, because the host deletes disks shortly after the state has dropped their owners.
+func (k *Keeper) empty(r *http.Request, p cluster.StoragePool) (any, error) {
+	d := k.definition(k.Store.State(), &p)
+	k.Evict(r.Context(), p.Name)
+	for deadline := time.Now().Add(k.Timing.Quorum); ; {
+		listing, err := k.list(r.Context(), d)
+		if err != nil || len(listing.Disks) == 0 {
+			return nil, err
+		}
+		if time.Now().After(deadline) || wait.Sleep(r.Context(), k.Timing.Retry) != nil {
+			return nil, api.Errorf(api.CodeConflict, "delete its orphans first; see 'vzcluster orphan ls'",
+				"storage pool %s still has %s in disks on %s", p.Name, cluster.Bytes(taken(listing)), k.Host)
+		}
+	}
+}
+
+func (k *Keeper) tearDown(r *http.Request, p cluster.StoragePool) (any, error) {
+	return nil, k.Pools.TearDown(r.Context(), k.definition(k.Store.State(), &p))
+}

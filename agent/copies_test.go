@@ -81,7 +81,7 @@ type episode struct {
 func newEpisode(t *testing.T, seed uint64) *episode {
 	w := &copyWorld{
 		engines: map[string]*agenttest.Engine{}, running: map[string]bool{}, changed: map[string]time.Time{},
-		cached: map[string]bool{}, written: make([]time.Time, 1),
+		written: make([]time.Time, 1),
 	}
 	e := &episode{t: t, world: w, rand: rand.New(rand.NewPCG(seed, 0)), backup: map[*agenttest.Host]string{}}
 	e.lab = &agenttest.Cluster{T: t, Mover: w, Lease: worldLease, RestartDelay: 100 * time.Millisecond}
@@ -260,8 +260,7 @@ func (e *episode) off(h *agenttest.Host) {
 	h.Engine.Forget()
 	e.world.mu.Lock()
 	defer e.world.mu.Unlock()
-	e.world.running[h.Config.Name], e.world.changed[h.Config.Name], e.world.cached[h.Config.Name] =
-		false, time.Now(), false
+	e.world.running[h.Config.Name], e.world.changed[h.Config.Name] = false, time.Now()
 }
 
 func (e *episode) on(h *agenttest.Host) {
@@ -333,9 +332,8 @@ func (e *episode) restore(h *agenttest.Host) {
 func (e *episode) passDays() {
 	e.logf("days pass")
 	for _, h := range e.running() {
-		e.world.mu.Lock()
-		e.world.cached[h.Config.Name] = false
-		e.world.mu.Unlock()
+		longAgo := time.Now().AddDate(0, -1, 0)
+		_ = os.Chtimes(filepath.Join(h.Engine.Dir, "cached", fmt.Sprint(e.world.id, ".json")), longAgo, longAgo)
 		sweeper := h.Node().Orphans
 		sweeper.Wake.Ring()
 		all, _ := sweeper.Guard.Store.Orphans()

@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/agenttest"
-	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
@@ -41,13 +40,12 @@ type copyWorld struct {
 	mu         sync.Mutex           // taken after the mutex of an engine
 	running    map[string]bool      // by host
 	changed    map[string]time.Time // when each host was last switched on or off
-	cached     map[string]bool
-	written    []time.Time // by number
-	last       []uint32    // the layer after the latest write
-	seen       holdings    // at the last check
-	takenOver  uint64      // at the last start
-	accepted   bool        // a user has accepted any loss since the last start
-	restored   bool        // a host was restored from a backup since the last start
+	written    []time.Time          // by number
+	last       []uint32             // the layer after the latest write
+	seen       holdings             // at the last check
+	takenOver  uint64               // at the last start
+	accepted   bool                 // a user has accepted any loss since the last start
+	restored   bool                 // a host was restored from a backup since the last start
 	violations []string
 	failovers  int
 }
@@ -205,21 +203,11 @@ func (w *copyWorld) span(writes []uint32) (d time.Duration) {
 	return d
 }
 
-// CachedOn lists the layer that a host keeps in its cache.
-func (w *copyWorld) CachedOn(host string) []api.CachedLayer {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if !w.cached[host] {
-		return nil
-	}
-	return []api.CachedLayer{{Container: w.id}}
-}
-
 // Migrate is an offline migration. It calls the guards of both hosts as package migrate does, and copies the images
 // itself.
 func (w *copyWorld) Migrate(ctx context.Context, source *migrator.Host, op *cluster.Operation) {
 	defer source.Enqueue(w.id)
-	from, err := w.engines[op.From], errors.New("the agent was restarted")
+	err := errors.New("the agent was restarted")
 	if time.Since(op.Started) < time.Second {
 		err = w.copyDisks(ctx, source, op)
 	}
@@ -232,12 +220,7 @@ func (w *copyWorld) Migrate(ctx context.Context, source *migrator.Host, op *clus
 			return
 		}
 	}
-	w.mu.Lock()
-	w.cached[op.From] = true
-	w.mu.Unlock()
-	_ = source.Guard.Cache(w.id, func() error {
-		return errors.Join(os.Rename(from.ImagePaths(w.id, nil)[0], from.StashPath(w.id)), from.Destroy(ctx, w.id))
-	})
+	_, _ = source.Guard.Cache(ctx, w.id)
 	_, _ = source.Store.Commit(ctx, state.FinishMigration{Operation: op.ID, At: time.Now()})
 }
 
@@ -255,10 +238,7 @@ func (w *copyWorld) copyDisks(ctx context.Context, source *migrator.Host, op *cl
 		return err
 	}
 	from.Exit(w.id)
-	w.mu.Lock()
-	w.cached[op.To] = false
-	w.mu.Unlock()
-	err := errors.Join(to.Destroy(ctx, w.id), to.DropStashed(w.id), target.Guard.Receive(ctx, c, op.Volumes))
+	err := errors.Join(to.Destroy(ctx, w.id), target.Guard.Receive(ctx, c, op.Volumes), target.Guard.Uncache(w.id))
 	for i, image := range from.ImagePaths(w.id, op.Volumes) {
 		raw, failed := os.ReadFile(image)
 		if err = errors.Join(err, failed); err == nil {

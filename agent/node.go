@@ -25,6 +25,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	"github.com/vzcluster/vzcluster/agent/worker/backup"
+	"github.com/vzcluster/vzcluster/agent/worker/cache"
 	"github.com/vzcluster/vzcluster/agent/worker/dhcp"
 	"github.com/vzcluster/vzcluster/agent/worker/floating"
 	"github.com/vzcluster/vzcluster/agent/worker/lease"
@@ -80,6 +81,7 @@ type node struct {
 	translator *nat.Translator
 	anchors    *nat.Anchors
 	orphans    *orphans.Sweeper
+	cache      *cache.Cache
 	syncer     *replica.Syncer
 	keeper     *replica.Keeper
 	pacer      *pace.Pacer
@@ -270,6 +272,7 @@ func (a *Agent) runNode(n *node, key string) {
 	a.spawn("strays", orphans.Strays{Find: a.deps.Runtime.StrayDisks, Guard: n.guard, Log: a.log}.Run)
 	a.spawn("backups", afterReplay(n.backups.Run))
 	a.spawn("orphans", afterReplay(n.orphans.Run))
+	a.spawn("cached copies", afterReplay(n.cache.Run))
 	a.spawn("orphan expiry", afterReplay(n.orphans.Expiry.Run))
 	a.spawn("syncs", afterReplay(n.syncer.Run))
 	a.spawn("standby copies", afterReplay(n.keeper.Run))

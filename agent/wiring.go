@@ -31,6 +31,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/timeline"
 	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	backupdata "github.com/vzcluster/vzcluster/agent/worker/backup"
+	"github.com/vzcluster/vzcluster/agent/worker/cache"
 	"github.com/vzcluster/vzcluster/agent/worker/dhcp"
 	"github.com/vzcluster/vzcluster/agent/worker/local"
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
@@ -179,6 +180,10 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 		Host: host, Store: ownership.Store{Dir: a.cfg.ContainersDir()}, Engine: rt.Data, Cluster: st, Log: log,
 		Removed: n.applied.Remove, OrphansChanged: sweep.Ring,
 	}
+	n.cache = &cache.Cache{
+		Host: host, Store: st, Guard: n.guard, Log: log, Measure: rt.Disks.StashedSpace,
+		Limits: cache.Limits{Age: time.Duration(a.cfg.Keep.Minutes) * time.Minute, Bytes: int64(a.cfg.Keep.Disk)},
+	}
 	n.templates = &templates.Cache{
 		Host: host, Store: st, Peers: peers, Log: log, Local: a.deps.TemplateStore, Inspector: rt.Inspector,
 		Owners: n.guard.Store, Turns: n.pacer.Transfers,
@@ -202,7 +207,7 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 	n.anchors = &nat.Anchors{Host: host, Store: st, Peers: peers, Flows: rt.Flows, Timing: a.deps.Timing, Log: log}
 	n.orphans = &orphans.Sweeper{
 		Host: host, Store: st, Log: log, Guard: n.guard, Templates: n.templates, Volumes: rt.Volumes,
-		Locks: n.locks, CachedLayers: n.migrator.Runner.CachedLayers, Wake: sweep,
+		Locks: n.locks, Wake: sweep,
 		Expiry: &orphans.Expiry{
 			Host: host, Store: st, Peers: peers, Log: log, Guard: n.guard, Retention: a.failoverRetention(),
 		},
@@ -281,7 +286,7 @@ func (a *Agent) wireMigrator(n *node) {
 		Config: a.cfg, Store: n.store, Peers: n.peers, Log: a.log, Templates: n.templates, Reconciler: rc,
 		Locks: n.locks, Leases: n.renewer, Keeper: n.keeper, Guard: n.guard, Scripts: rc.Scripts, Scripted: rc.Scripted,
 		Spec: n.spec, RootFS: rt.RootFS, Suspender: rt.Suspender, Recheck: make(chan int, 64),
-		ReportUsage: n.meter.Flush,
+		ReportUsage: n.meter.Flush, Cache: n.cache,
 	}
 	runner, preflight := a.deps.Migrator(host)
 	n.checker = &migrator.PreflightChecker{

@@ -40,6 +40,12 @@ func (c *Container) NeedsStandby() bool {
 // AwaitsStandby reports whether the container should have a ready standby and has none.
 func (c *Container) AwaitsStandby() bool { return c.NeedsStandby() && !c.HA.Ready }
 
+// MayGetStandbyOn reports whether a host is, or may soon be, sent the first sync of the container's next standby.
+func (c *Container) MayGetStandbyOn(host string) bool {
+	candidate := c.HA.Standby == host || c.HA.Standby == ""
+	return c.AwaitsStandby() && c.Host != host && candidate
+}
+
 // FormerOwner returns the host from which the container last migrated or failed over, or "", and whether it has left
 // because of a disk fault.
 func (c *Container) FormerOwner() (host string, diskFailed bool) {

@@ -257,21 +257,22 @@ func (m *outgoing) catchUp(ctx context.Context) error {
 // return.
 func (m *outgoing) leave(ctx context.Context) {
 	m.closeDisks()
-	kept, err := m.Cache.put(ctx, m.spec.ID, m.op.Volumes)
-	if !kept {
-		err = errors.Join(err, m.Host.Destroy(ctx, m.spec.ID))
-	}
-	if err != nil {
+	if err := remove(ctx, m.Host, m.Cache, m.spec.ID); err != nil {
 		m.Log.Error("failed to remove the source's copy", "container", m.spec.ID, "error", err)
 	}
 }
 
 // loadCached takes the container's layer from the cache, and decides which device numbers it gets.
-func (a *incoming) loadCached(hello helloMsg) error {
+func (a *incoming) loadCached(hello helloMsg) {
 	if hello.Source != nil && hello.Source.Live {
 		a.spec.Identity = hello.Source.Need.Identity.ForMigration(kernel.BootID())
 	}
-	return a.Cache.take(a.spec.ID)
+	if a.Cache == nil {
+		return
+	}
+	if err := a.Cache.Uncache(a.spec.ID); err != nil {
+		a.Log.Warn("failed to reuse a cached copy, copying the disks in full", "container", a.spec.ID, "error", err)
+	}
 }
 
 // sendReady tells the source to start, and which blocks it can skip.

@@ -67,11 +67,6 @@ func (mgr *Manager) Run(ctx context.Context) error {
 	}
 	var all sync.WaitGroup
 	defer all.Wait()
-	if cache := mgr.source.Cache; cache != nil {
-		all.Go(func() {
-			cache.Run(ctx, func(container int) bool { return mgr.agent.State().Container(container) != nil })
-		})
-	}
 	for {
 		changed := mgr.agent.Changed()
 		state := mgr.agent.State()

@@ -38,7 +38,7 @@ func (t *Target) recoverWithReason(ctx context.Context, op *cluster.Operation, s
 		return err
 	}
 	if outcome != Committed {
-		return a.discard(ctx)
+		return a.rollBack(ctx)
 	}
 	now, ct, err := t.Coordinator.Read(ctx, op.ID)
 	if err != nil {

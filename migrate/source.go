@@ -36,7 +36,7 @@ type Source struct {
 	// NewPageSource serves post-copy pages from the frozen processes pids. Nil disables post-copy.
 	NewPageSource func(send *memory.Sender, pids []int) (PageSource, error)
 	Dial          func(ctx context.Context, host string) (io.ReadWriteCloser, error)
-	Cache         *LayerCache // nil disables caching
+	Cache         Cache // nil disables caching
 	// Spec builds the runtime specification of a container.
 	Spec func(ct *cluster.Container) (runtime.Spec, error)
 	// Describe reports this host's properties and the container's requirements. If nil, the target checks nothing.

@@ -37,7 +37,7 @@ type Target struct {
 	Dir            string // on Disk; holds checkpoints and journals
 	Hook           Hook
 	Log            *slog.Logger
-	Cache          *LayerCache // nil disables caching
+	Cache          Cache // nil disables caching
 	// Spec builds the runtime specification of a container and fetches its template if necessary.
 	Spec func(ctx context.Context, ct *cluster.Container) (runtime.Spec, error)
 	// Record stores the ownership record of a container before its layer arrives. It may be nil.
@@ -116,7 +116,7 @@ func (t *Target) Serve(
 	if err != nil {
 		a.sendError(conn, err)
 		if a.spec.ID != 0 { // setUp has started
-			return errors.Join(err, a.discard(ctx))
+			return errors.Join(err, a.rollBack(ctx))
 		}
 		return err
 	}
@@ -230,14 +230,12 @@ func (a *incoming) setUp(
 	if err := a.Host.Destroy(ctx, a.spec.ID); err != nil {
 		return err
 	}
-	if err := a.loadCached(hello); err != nil {
-		return err
-	}
 	if a.Record != nil {
 		if err := a.Record(ct); err != nil {
 			return err
 		}
 	}
+	a.loadCached(hello)
 	if a.Seed != nil {
 		if err := a.Seed(ctx, ct, op.Volumes); err != nil {
 			a.Log.Warn("failed to reuse a standby copy, copying the disks in full", "container", ct.ID, "error", err)
@@ -503,29 +501,14 @@ func (a *incoming) sync() error {
 	return nil
 }
 
-// rollBack removes the copy of a failed migration. It caches the layer if possible, because the source may try again.
+// rollBack removes the copy of a failed migration. It caches the disks, because the source may try again.
 func (a *incoming) rollBack(ctx context.Context) error {
-	return a.tearDown(ctx, func(ctx context.Context) error {
-		kept, err := a.Cache.put(ctx, a.spec.ID, a.op.Volumes)
-		if kept {
-			return err
-		}
-		return errors.Join(err, a.Host.Destroy(ctx, a.spec.ID))
-	})
-}
-
-// discard removes the copy of an aborted migration, including its layer.
-func (a *incoming) discard(ctx context.Context) error {
-	return a.tearDown(ctx, func(ctx context.Context) error { return a.Host.Destroy(ctx, a.spec.ID) })
-}
-
-func (a *incoming) tearDown(ctx context.Context, remove func(context.Context) error) error {
 	ctx = context.WithoutCancel(ctx)
 	a.closeDisks()
 	if err := a.Hook.at(FailpointTargetDiscard, a.op.ID); err != nil {
 		return err
 	}
-	if err := errors.Join(a.Host.WaitForCRIU(ctx, a.images), remove(ctx)); err != nil {
+	if err := errors.Join(a.Host.WaitForCRIU(ctx, a.images), remove(ctx, a.Host, a.Cache, a.spec.ID)); err != nil {
 		return fmt.Errorf("failed to remove the copy of an aborted migration: %w", err)
 	}
 	if err := a.Hook.at(FailpointTargetDiscarded, a.op.ID); err != nil {

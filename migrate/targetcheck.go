@@ -37,14 +37,6 @@ type TargetInfo struct {
 	Template        string // why the template is unavailable, or ""
 }
 
-// WithoutCached returns p as it would be after the given layers were evicted. The cache must never block a migration.
-func (p TargetInfo) WithoutCached(kept ...CachedLayer) TargetInfo {
-	for _, k := range kept {
-		p.Free.Disk += k.Disk
-	}
-	return p
-}
-
 // oldestCRIU is CRIU 4.2, the first release that works on current kernels.
 const oldestCRIU = 40200
 

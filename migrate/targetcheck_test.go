@@ -63,11 +63,6 @@ func TestCheckTarget(t *testing.T) {
 				p.SeparateDisk, p.CheckpointSpace = true, 1<<20
 			}, "the checkpoint needs 512M and b has 1M free in its data directory", true,
 		},
-		{"a cached layer counts as free", func(_ *SourceInfo, p *TargetInfo) {
-			p.SeparateDisk, p.Free.Disk = true, 0
-			p.CheckpointSpace = 512 << 20
-			*p = p.WithoutCached(CachedLayer{Disk: 512 << 20})
-		}, "needs 1G of disk space and b has 512M free", false},
 		{
 			"no memory", func(_ *SourceInfo, p *TargetInfo) { p.Free.RAM = 1 << 20 },
 			"needs 512M of memory and b has 1M free", true,

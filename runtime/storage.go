@@ -30,6 +30,9 @@ type VolumeCopy struct {
 // StashedImage returns the name, in the containers' directory, of the layer that a migration has left there.
 func StashedImage(id int) string { return ".parked-" + strconv.Itoa(id) + ".img" }
 
+// StashedSaved returns the name, beside StashedImage, of the SavedDir that a migration has left.
+func StashedSaved(id int) string { return ".parked-" + strconv.Itoa(id) + ".saved" }
+
 // VolumeImage is the disk image in the directory of a volume.
 const VolumeImage = "volume.img"
 

@@ -1,6 +1,7 @@
 package agenttest
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -26,6 +27,21 @@ func (e *Engine) ImagePaths(id int, volumes []string) []string {
 }
 
 func (e *Engine) StashPath(id int) string { return filepath.Join(e.Dir, runtime.StashedImage(id)) }
+
+func (e *Engine) Stash(ctx context.Context, id int, _ []string) error {
+	if err := os.Rename(e.ImagePaths(id, nil)[0], e.StashPath(id)); err != nil {
+		return err
+	}
+	return e.Destroy(ctx, id)
+}
+
+func (e *Engine) Unstash(id int) error { return os.Rename(e.StashPath(id), e.ImagePaths(id, nil)[0]) }
+
+func (e *Engine) StashedSpace(_ int, volumes []string) runtime.Occupancy {
+	return runtime.Occupancy{Used: int64(1+len(volumes)) * ImageSize}
+}
+
+func (e *Engine) RenameImage(from, to string) error { return os.Rename(from, to) }
 
 func (e *Engine) DropStashed(id int) error { return os.RemoveAll(e.StashPath(id)) }
 

@@ -20,8 +20,6 @@ type Mover interface {
 	// Migrate runs on the source. It also gets the unfinished migrations of a former agent, and must finish or abort
 	// each.
 	Migrate(ctx context.Context, source *migrator.Host, op *cluster.Operation)
-	// CachedOn lists the layers that migrations have left on a host.
-	CachedOn(host string) []api.CachedLayer
 }
 
 // fakeMigrator commits every migration immediately. The source copies the container to the target's fake kernel. The
@@ -123,12 +121,7 @@ func (f *fakeMigrator) Progress(operation string) cluster.Progress {
 	return cluster.Progress{Stages: []cluster.Stage{{Name: operation + " on " + f.a.Config.Name, Bytes: 1, Of: 2}}}
 }
 
-func (f *fakeMigrator) CachedLayers() []api.CachedLayer {
-	if f.mover == nil {
-		return nil
-	}
-	return f.mover.CachedOn(f.a.Config.Name)
-}
+func (f *fakeMigrator) CachedLayers() []api.CachedLayer { return f.a.CachedLayers() }
 
 func (f *fakeMigrator) Handle(_ context.Context, conn net.Conn, peer string) {
 	_, _ = io.WriteString(conn, "from "+peer)

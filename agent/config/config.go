@@ -39,7 +39,7 @@ type Config struct {
 	Capacity     Capacity          `yaml:"capacity" doc:"resources that this host offers to containers"`
 	CPUTag       string            `yaml:"cpu_tag" doc:"any text; hosts with different tags are in different CPU classes, even if their CPUs are equal"`
 	TrackWrites  bool              `yaml:"track_writes" doc:"track the pages that a container writes during a migration, so that only those are read while it is frozen"`
-	Keep         Keep              `yaml:"keep" doc:"cache of the private layers of containers that migrated away, to speed up their return"`
+	Keep         Keep              `yaml:"keep" doc:"cached copies of containers that migrated away, to speed up their return"`
 	HooksDir     string            `yaml:"hooks_dir" doc:"directory for power and maintenance hooks and their password files"`
 	Trash        Trash             `yaml:"trash" doc:"retention of destroyed containers, so that they can be restored"`
 	Storage      Storage           `yaml:"storage" doc:"disk images of private layers and volumes"`
@@ -65,11 +65,10 @@ type Capacity struct {
 	NetworkMbit int64   `yaml:"network_mbit" doc:"bandwidth that containers can reserve with --net-reserved, in Mbit/s; 0: unlimited"`
 }
 
-// Keep limits the cache of layers of containers that migrated away. The cache uses the 10% of the disk that is not
-// offered to containers.
+// Keep limits the cached copies of containers that migrated away.
 type Keep struct {
-	Minutes int  `yaml:"minutes" doc:"how long a layer stays cached; 0: disable the cache"`
-	Disk    Size `yaml:"disk" doc:"maximum total size; the oldest layers are evicted first"`
+	Minutes int  `yaml:"minutes" doc:"how long a copy stays cached; 0: disable the cache"`
+	Disk    Size `yaml:"disk" doc:"maximum total size; the oldest copies are evicted first; 0: as much as is free"`
 
 	// IgnoredMemory has no effect. It lets a file load that still has the key.
 	IgnoredMemory bool `yaml:"memory,omitempty" doc:"-"`
@@ -143,7 +142,7 @@ func Default() Config {
 		RunDir:  "/run/vzcluster",
 		Group:   "vzcluster",
 		Labels:  map[string]string{}, TrackWrites: true,
-		Keep:  Keep{Minutes: 10, Disk: 8 << 30},
+		Keep:  Keep{Minutes: 7 * 24 * 60},
 		Trash: Trash{Hours: 24, FailoverHours: 24}, Shutdown: ShutdownSuspend,
 		Storage:  Storage{DeviceNumbers: 4096},
 		Network:  Network{Bridge: "vzbr0", Near: []string{}, DNS: []string{}, DrainSeconds: 30},

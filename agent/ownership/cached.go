@@ -8,8 +8,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -24,15 +26,43 @@ func (s Store) cachedRecord(id int) string {
 
 func (s Store) cachedImage(id int) string { return filepath.Join(s.Dir, runtime.StashedImage(id)) }
 
-// Cached returns the CTIDs that have a cached layer, or only its record.
-func (s Store) Cached() (ids []int, err error) {
-	entries, err := readDir(filepath.Join(s.Dir, cachedRecords))
+// CachedCopy describes the data that a migration has left on this host.
+type CachedCopy struct {
+	cluster.Stamp          // of the layer
+	Volumes       []string // the sources of the volumes that are kept with it
+	Since         time.Time
+}
+
+// Cached lists the cached copies. It skips what it cannot read, and removes records whose layers are gone.
+func (g *Guard) Cached() (all []CachedCopy) {
+	entries, _ := readDir(filepath.Join(g.Store.Dir, cachedRecords))
 	for _, e := range entries {
-		if id, err := strconv.Atoi(strings.TrimSuffix(e.Name(), ".json")); err == nil {
-			ids = append(ids, id)
+		id, notRecord := strconv.Atoi(strings.TrimSuffix(e.Name(), ".json"))
+		info, err := e.Info()
+		if notRecord != nil || err != nil || !g.hasCached(id) {
+			continue
 		}
+		r := g.Store.readCached(id)
+		k := CachedCopy{Stamp: r.Stamp, Since: info.ModTime()}
+		if r.Settings != nil {
+			k.Volumes = g.Cluster.State().StrayVolumes(g.Host, r.Settings.ReplicatedVolumes())
+		}
+		all = append(all, k)
 	}
-	return ids, err
+	return all
+}
+
+// hasCached reports whether a container has a cached layer. If not, it removes the rest of the cached copy.
+func (g *Guard) hasCached(id int) bool {
+	if exists(g.Store.cachedImage(id)) {
+		return true
+	}
+	defer g.lock(id)() // the layer may be on its way
+	if exists(g.Store.cachedImage(id)) {
+		return true
+	}
+	_ = g.dropCached(id) // the next call tries again
+	return false
 }
 
 // readCached returns the record of a cached layer. One that cannot be read has no cluster.
@@ -45,19 +75,33 @@ func (s Store) readCached(id int) (r cluster.OwnerRecord) {
 	return r
 }
 
-func (s Store) forgetCached(id int) error {
-	if err := os.Remove(s.cachedRecord(id)); !errors.Is(err, fs.ErrNotExist) {
+// dropCached deletes the cached layer of a locked container, its snapshots and its record.
+func (g *Guard) dropCached(id int) error {
+	if err := g.Engine.DropStashed(id); err != nil {
+		return err
+	}
+	if err := os.Remove(g.Store.cachedRecord(id)); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil
 }
 
-// Cache keeps the record of a container's layer while stash turns the layer into a cached one.
-func (g *Guard) Cache(id int, stash func() error) error {
+// Cache removes a container from this host, and keeps its layer, volumes and snapshots as a cached copy. It reports
+// false if the container is still here, because it has no layer or after an error.
+func (g *Guard) Cache(ctx context.Context, id int) (removed bool, err error) {
 	defer g.lock(id)()
+	return g.cache(ctx, id)
+}
+
+func (g *Guard) cache(ctx context.Context, id int) (removed bool, err error) {
 	r, _, err := g.readContainer(id)
+	hasLayer := r.Settings != nil && exists(g.Store.imagePath(r.Stamp))
+	if err != nil || !hasLayer {
+		return false, err
+	}
+	err = g.replaceCached(r.Stamp)
 	if err == nil {
-		err = g.replaceCached(r.Stamp)
+		err = g.dropCached(id)
 	}
 	if err == nil {
 		err = makeDir(filepath.Dir(g.Store.cachedRecord(id)))
@@ -65,10 +109,26 @@ func (g *Guard) Cache(id int, stash func() error) error {
 	if err == nil {
 		err = writeJSON(g.Store.cachedRecord(id), r)
 	}
-	if err != nil {
-		return fmt.Errorf("failed to record the cached layer of container %d: %w", id, err)
+	if err == nil {
+		err = g.Engine.Stash(ctx, id, r.Settings.ReplicatedVolumes())
 	}
-	return stash()
+	if err != nil {
+		return false, fmt.Errorf("failed to cache the disks of container %d: %w", id, err)
+	}
+	return true, nil
+}
+
+// Uncache gives the cached layer and snapshots, if there are any, to a container that migrates to this host. Call
+// Receive first.
+func (g *Guard) Uncache(id int) error {
+	defer g.lock(id)()
+	if !exists(g.Store.cachedImage(id)) {
+		return nil
+	}
+	if err := g.Engine.Unstash(id); err != nil {
+		return err
+	}
+	return g.dropCached(id)
 }
 
 // replaceCached makes an orphan of a locked container's cached layer, unless the copy that replaces it covers it.
@@ -86,27 +146,37 @@ func (g *Guard) orphanCached(r cluster.OwnerRecord, why string) error {
 		runtime.LayerImage); err != nil {
 		return err
 	}
-	return g.Store.forgetCached(r.Container)
+	return g.dropCached(r.Container)
 }
 
-// DisposeCached deletes a cached layer, makes it an orphan, or returns ErrAwaitsProof.
-func (g *Guard) DisposeCached(ctx context.Context, id int) error {
-	asked := g.Store.readCached(id)
-	rulings, err := g.Rule(ctx, asked.Stamp)
+// DisposeCached deletes a cached copy, makes orphans of it, or returns ErrAwaitsProof.
+func (g *Guard) DisposeCached(ctx context.Context, k CachedCopy) error {
+	if err := g.disposeCachedLayer(ctx, k.Stamp); err != nil || len(k.Volumes) == 0 {
+		return err
+	}
+	// A migration records a volume only when the replica shows the operation, and not while do runs.
+	return g.DisposeVolumes(ctx, k.Volumes, func(do func()) bool {
+		unused := slices.Equal(g.Cluster.State().StrayVolumes(g.Host, k.Volumes), k.Volumes)
+		if unused {
+			do()
+		}
+		return unused
+	})
+}
+
+func (g *Guard) disposeCachedLayer(ctx context.Context, asked cluster.Stamp) error {
+	rulings, err := g.Rule(ctx, asked)
 	if err != nil {
 		return err
 	}
+	id := asked.Container
 	defer g.lock(id)()
+	r := g.Store.readCached(id)
 	switch ruling := rulings[0]; {
-	case !exists(g.Store.cachedImage(id)):
-	case g.Store.readCached(id).Stamp != asked.Stamp, ruling.Disposition == cluster.AwaitProof:
+	case r.Stamp != asked, ruling.Disposition == cluster.AwaitProof:
 		return ErrAwaitsProof
-	case ruling.Disposition != cluster.DeleteData:
-		return g.orphanCached(asked, ruling.Reason)
-	default:
-		if err := g.Engine.DropStashed(id); err != nil {
-			return err
-		}
+	case ruling.Disposition != cluster.DeleteData && exists(g.Store.cachedImage(id)):
+		return g.orphanCached(r, ruling.Reason)
 	}
-	return g.Store.forgetCached(id)
+	return g.dropCached(id)
 }

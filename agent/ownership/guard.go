@@ -29,10 +29,15 @@ type Engine interface {
 	Destroy(ctx context.Context, id int) error
 	// DeleteVolume detaches a volume's directory immediately. rest then deletes its files.
 	DropVolume(source string) (rest func() error, err error)
-	// DropStashed deletes a cached layer (idempotent).
+	// Stash kills a container and removes it from this host, but keeps its layer, its snapshots and the named volumes.
+	// Unstash gives the layer and the snapshots to a container that has none, and DropStashed deletes them (idempotent).
+	Stash(ctx context.Context, id int, volumes []string) error
+	Unstash(id int) error
 	DropStashed(id int) error
 	// RemoveImages is runtime.Storage.RemoveAll.
 	RemoveImages(path string) error
+	// RenameImage is runtime.Storage.Rename.
+	RenameImage(from, to string) error
 	// MemoryDir is the directory that holds the memory of a container while it is suspended.
 	MemoryDir(id int) string
 }
@@ -397,10 +402,7 @@ func (g *Guard) Receive(ctx context.Context, c *cluster.Container, volumes []str
 	layer := s.ContainerRecord(c)
 	layer.Incoming = true
 	layer.Version = source[0].Version
-	if !exists(g.Store.cachedImage(c.ID)) { // the migration has taken it
-		err = g.Store.forgetCached(c.ID)
-	}
-	if err = errors.Join(err, g.Store.install(layer)); err != nil {
+	if err := g.Store.install(layer); err != nil {
 		return err
 	}
 	g.volumes.Lock()

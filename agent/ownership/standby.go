@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
 var reasonTakeover = cluster.Ruling{Reason: "a takeover needed its directory"}
@@ -38,7 +37,7 @@ func (g *Guard) InstallLayer(
 	if err != nil {
 		return err
 	}
-	return moveImage(from, to)
+	return g.moveImage(from, to)
 }
 
 // InstallVolume is InstallLayer for one of the container's volumes. It leaves the image where it is if the volume no
@@ -72,14 +71,14 @@ func (g *Guard) InstallVolume(c *cluster.Container, source string, version clust
 	if err != nil {
 		return err
 	}
-	return moveImage(from, to)
+	return g.moveImage(from, to)
 }
 
 // OrphanImage makes an orphan of an image of a standby copy or a cached one. Name is the file name that such an image
 // has when in use.
 func (g *Guard) OrphanImage(r cluster.OwnerRecord, reason, image, name string) error {
 	id, err := g.Store.addOrphan(cluster.Orphan{Record: r, Reason: reason}, func(to string) error {
-		return moveImage(image, filepath.Join(to, name))
+		return g.moveImage(image, filepath.Join(to, name))
 	})
 	if err != nil {
 		return err
@@ -89,17 +88,14 @@ func (g *Guard) OrphanImage(r cluster.OwnerRecord, reason, image, name string) e
 	return nil
 }
 
-// moveImage renames a file durably, and creates the directory that it goes to.
-func moveImage(from, to string) error {
+// moveImage renames an image durably, and creates the directory that it goes to.
+func (g *Guard) moveImage(from, to string) error {
 	err := makeDir(filepath.Dir(to))
 	if err == nil {
-		err = os.Rename(from, to)
+		err = g.Engine.RenameImage(from, to)
 	}
 	if err != nil {
 		return fmt.Errorf("failed to move a copy: %w", err)
 	}
-	if err := atomicfile.Sync(filepath.Dir(to)); err != nil {
-		return err
-	}
-	return atomicfile.Sync(filepath.Dir(from))
+	return nil
 }

@@ -46,6 +46,14 @@ func (s Store) containerDir(id int) string { return filepath.Join(s.Dir, strconv
 
 func (s Store) volumeDir(source string) string { return filepath.Join(s.Dir, runtime.Volumes, source) }
 
+// imagePath returns where the image of a layer or volume is while its container is on this host.
+func (s Store) imagePath(of cluster.Stamp) string {
+	if of.Volume != "" {
+		return filepath.Join(s.volumeDir(of.Volume), runtime.VolumeImage)
+	}
+	return filepath.Join(s.containerDir(of.Container), runtime.LayerImage)
+}
+
 // recordPath returns the file of the record that has a stamp.
 func (s Store) recordPath(st cluster.Stamp) string {
 	if st.Volume != "" {

@@ -217,6 +217,8 @@ type Disks interface {
 	ImagePaths(id int, volumes []string) []string
 	// StashPath returns where the cached layer of a container that has left is, if it exists.
 	StashPath(id int) string
+	// StashedSpace measures that layer and its snapshots, together with the named volumes.
+	StashedSpace(id int, volumes []string) runtime.Occupancy
 	// WriteImage opens or creates an image, sets its size in bytes and reserves its space if it has a limit.
 	// A pool other than "" replaces an image that lies in another one.
 	WriteImage(image, pool string, size int64, limit runtime.Space) (runtime.RawImage, error)

@@ -44,18 +44,19 @@ func (d *Directories) forgetNetwork(id int) error {
 	return d.resources.stats.reset(id, d.network.Forget)
 }
 
-// Stash kills a container and removes it from this host, but keeps its layer. It returns the bytes that the layer and
-// the named volumes take.
-func (d *Directories) Stash(ctx context.Context, id int, volumes []string) (int64, error) {
+// Stash kills a container and removes it from this host, but keeps its layer, its snapshots and the named volumes.
+func (d *Directories) Stash(ctx context.Context, id int, volumes []string) error {
 	if err := errors.Join(d.resources.release(ctx, id), d.waitForCRIU(ctx, id)); err != nil {
-		return 0, err
+		return err
 	}
-	bytes, err := d.layers.Stash(id, volumes)
-	if err != nil {
-		return 0, err
+	if err := d.layers.Stash(id, volumes); err != nil {
+		return err
 	}
-	return bytes, d.remove(id)
+	return d.remove(id)
 }
+
+// RenameImage is runtime.Storage.Rename.
+func (d *Directories) RenameImage(from, to string) error { return d.layers.RenameImage(from, to) }
 
 // Unstash makes the stashed layer the layer of a container that is not on this host.
 func (d *Directories) Unstash(id int) error { return d.layers.Unstash(id) }

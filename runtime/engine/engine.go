@@ -59,9 +59,10 @@ type Disks interface {
 type LayerStash interface {
 	// MissingLayer returns the path that the private layer lacks, or "" if the layer exists.
 	MissingLayer(id int) (path string, err error)
-	// Stash removes a container's directory but keeps the layer's image for a later Unstash. It returns
-	// the bytes that the layer and the named volumes take on the host.
-	Stash(id int, volumes []string) (int64, error)
+	// RenameImage is runtime.Storage.Rename.
+	RenameImage(from, to string) error
+	// Stash removes a container's directory but keeps the layer's image and the snapshots for a later Unstash.
+	Stash(id int, volumes []string) error
 	// Unstash makes the stashed image the layer of a container that has none.
 	Unstash(id int) error
 	// DropStashed deletes the stashed image (idempotent).

@@ -53,7 +53,7 @@ func TestStash(t *testing.T) {
 	r, template := fixture(t)
 	must(t, os.WriteFile(filepath.Join(mount(t, r, spec(101), template), "file"), []byte("kept"), 0o600))
 	l := NewLayers(r, nil)
-	if bytes, err := l.Stash(101, nil); err != nil || bytes == 0 || bytes > 16<<20 {
+	if err, bytes := l.Stash(101, nil), l.StashedSpace(101, nil).Used; err != nil || bytes == 0 || bytes > 16<<20 {
 		t.Fatalf("a nearly empty layer takes %d bytes when it is parked: %v", bytes, err)
 	}
 	if path, _ := l.MissingLayer(101); path == "" {
@@ -63,7 +63,7 @@ func TestStash(t *testing.T) {
 	if got := read(t, filepath.Join(mount(t, r, spec(101), template), "file")); got != "kept" {
 		t.Errorf("the file contains %q", got)
 	}
-	_, err := l.Stash(101, nil)
+	err := l.Stash(101, nil)
 	must(t, err)
 	if err := NewLayers(open(t, r.dir), nil).Unstash(101); err != nil { // it may be the last copy
 		t.Errorf("a new process has deleted a parked layer: %v", err)

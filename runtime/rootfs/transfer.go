@@ -224,43 +224,57 @@ func (l *Layers) StashPath(id int) string {
 	return filepath.Join(l.roots.dir, runtime.StashedImage(id))
 }
 
-// Stash is like Roots.Remove but keeps the layer's image for a later Unstash. It returns the bytes that
-// the layer and the named volumes take on the host.
-func (l *Layers) Stash(id int, volumes []string) (bytes int64, err error) {
+func (l *Layers) stashedSaved(id int) string {
+	return filepath.Join(l.roots.dir, runtime.StashedSaved(id))
+}
+
+// RenameImage is runtime.Storage.Rename.
+func (l *Layers) RenameImage(from, to string) error { return l.storage.Rename(from, to) }
+
+// Stash is like Roots.Remove but keeps the layer's image and the snapshots for a later Unstash. The layer and the named
+// volumes lose their reservations.
+func (l *Layers) Stash(id int, volumes []string) error {
 	if err := errors.Join(l.roots.Unmount(id), l.DropStashed(id)); err != nil {
-		return 0, err
+		return err
 	}
-	if err := os.Rename(l.roots.path(id, runtime.LayerImage), l.StashPath(id)); err != nil {
-		return 0, fmt.Errorf("failed to stash the layer of container %d: %w", id, err)
+	if err := l.storage.Rename(l.roots.path(id, runtime.LayerImage), l.StashPath(id)); err != nil {
+		return fmt.Errorf("failed to stash the layer of container %d: %w", id, err)
 	}
-	images := []string{l.StashPath(id)}
-	for _, name := range volumes {
-		images = append(images, l.volumes.image(name))
-	}
-	for _, image := range images {
+	_ = os.Rename(l.roots.path(id, runtime.SavedDir), l.stashedSaved(id)) // missing snapshots are sent again
+	for _, image := range l.stashedImages(id, volumes) {
 		if err := l.storage.Unreserve(image); err != nil {
 			l.log.Warn("failed to release the reserved space of a stashed image", "image", image, "error", err)
 		}
-		u, _ := l.storage.Usage(image) // Own is right even if the image was received only in part
-		bytes += u.Own
 	}
-	return bytes, l.roots.Remove(id)
+	return l.roots.Remove(id)
 }
 
-// Unstash makes the stashed image the layer of a container that has none.
+func (l *Layers) stashedImages(id int, volumes []string) []string {
+	images := l.ImagePaths(id, volumes)
+	images[0] = l.StashPath(id)
+	return images
+}
+
+// StashedSpace measures what Stash has kept.
+func (l *Layers) StashedSpace(id int, volumes []string) runtime.Occupancy {
+	return l.storage.Occupancy(l.stashedImages(id, volumes), l.stashedSaved(id))
+}
+
+// Unstash gives the stashed layer and snapshots to a container that has none.
 func (l *Layers) Unstash(id int) error {
 	if err := l.roots.Create(id); err != nil {
 		return err
 	}
-	if err := os.Rename(l.StashPath(id), l.roots.path(id, runtime.LayerImage)); err != nil {
+	_ = os.Rename(l.stashedSaved(id), l.roots.path(id, runtime.SavedDir)) // missing snapshots are sent again
+	if err := l.storage.Rename(l.StashPath(id), l.roots.path(id, runtime.LayerImage)); err != nil {
 		return fmt.Errorf("failed to restore the stashed layer of container %d: %w", id, err)
 	}
 	return nil
 }
 
-// DropStashed deletes the stashed image (idempotent).
+// DropStashed deletes the stashed layer and snapshots (idempotent).
 func (l *Layers) DropStashed(id int) error {
-	if err := l.storage.Remove(l.StashPath(id)); err != nil {
+	if err := errors.Join(os.RemoveAll(l.stashedSaved(id)), l.storage.Remove(l.StashPath(id))); err != nil {
 		return fmt.Errorf("failed to delete the stashed layer of container %d: %w", id, err)
 	}
 	return nil

@@ -371,8 +371,6 @@ func TestTrashIsDrained(t *testing.T) {
 // refusingMover refuses every migration, for a reason that the periodic preflight does not find.
 type refusingMover struct{}
 
-func (refusingMover) CachedOn(string) []api.CachedLayer { return nil }
-
 func (refusingMover) Migrate(ctx context.Context, source *migrator.Host, op *cluster.Operation) {
 	_, _ = source.Store.Commit(ctx,
 		state.AbortMigration{Operation: op.ID, Reason: "a nested container runs", Refused: true, At: time.Now()})

@@ -16,6 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/cache"
 	"github.com/vzcluster/vzcluster/agent/worker/lease"
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
@@ -39,6 +40,7 @@ type Host struct {
 	Locks      *lock.Table
 	Leases     *lease.Renewer
 	Keeper     *replica.Keeper
+	Cache      *cache.Cache
 	Scripts    *hooks.Scripts
 	Scripted   *reconcile.ScriptedLifecycle
 	Spec       worker.SpecFunc
@@ -75,6 +77,15 @@ type Preflight interface {
 	SourceInfo(id int, live bool) (migrate.SourceInfo, error)
 	// CheckTarget lists what blocks the migration of a container to this host.
 	CheckTarget(ctx context.Context, c *cluster.Container, o migrate.SourceInfo) []migrate.Blocker
+}
+
+// CachedLayers lists the cached copies of containers that have left.
+func (mh *Host) CachedLayers() []api.CachedLayer {
+	kept := []api.CachedLayer{}
+	for _, k := range mh.Cache.List() {
+		kept = append(kept, api.CachedLayer{Container: k.Container, Disk: k.Bytes, Since: k.Since})
+	}
+	return kept
 }
 
 // rateLimit returns this host's migration bandwidth: the lower of the per-host and cluster limits, or 0 for no limit.

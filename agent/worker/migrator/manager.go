@@ -25,7 +25,6 @@ import (
 type Engine struct {
 	Containers migrate.Host
 	Tmpfs      migrate.TmpfsHost
-	Layers     migrate.LayerStore
 	Disks      migrate.DiskHost
 	Facts      HostFacts
 	Tracer     memory.Tracer // nil disables write tracking
@@ -50,7 +49,6 @@ type manager struct {
 	host       *Host
 	engine     Engine
 	migrations *migrate.Manager
-	cache      *migrate.LayerCache
 	progress   *migrate.ProgressTracker
 	limiter    *rateLimiter
 }
@@ -64,12 +62,8 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 	dir := journalDir(cfg)
 	disk := hook.Disk(migrate.LocalDisk{})
 	coordinator := &migrate.ClusterCoordinator{Host: cfg.Name, Cluster: h.Store}
-	cache := &migrate.LayerCache{
-		Store: guardedLayers{engine.Layers, h.Guard}, TTL: time.Duration(cfg.Keep.Minutes) * time.Minute,
-		MaxBytes: int64(cfg.Keep.Disk), Log: h.Log,
-	}
 	mv := &manager{
-		host: h, engine: engine, cache: cache, progress: &migrate.ProgressTracker{},
+		host: h, engine: engine, progress: &migrate.ProgressTracker{},
 		limiter: newRateLimiter(h.rateLimit),
 	}
 	source := &migrate.Source{
@@ -77,7 +71,7 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 		Copy: migrate.BlockCopier{Host: engine.Disks},
 		Disk: disk, Dir: dir, Hook: hook, Log: h.Log, Tmpfs: engine.Tmpfs,
 		Dial: mv.dial, Spec: h.Spec, Before: h.beforeMigration, KeepsIdentity: h.keepsIdentity, Describe: mv.SourceInfo,
-		Progress: mv.progress, Cache: cache, EndSessions: h.Suspender.EndSessions,
+		Progress: mv.progress, Cache: h.Guard, EndSessions: h.Suspender.EndSessions,
 		Memory: func() migrate.Memory { return memory.NewReader(engine.Tracer) },
 		NewPageSource: func(send *memory.Sender, pids []int) (migrate.PageSource, error) {
 			return memory.NewPageSource(send, pids)
@@ -90,7 +84,7 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 		Host: h.withScripts(engine.Containers), Coordinator: coordinator, Copy: migrate.BlockCopier{Host: engine.Disks},
 		Disk: disk, Dir: dir, Hook: hook, Log: h.Log, Tmpfs: engine.Tmpfs,
 		Name: cfg.Name, Memory: openPages, MemoryComplete: memory.Complete, Spec: mv.spec, Record: h.receive,
-		Seed: h.Keeper.SeedMigration, NewPageFetcher: mv.newPageFetcher, Cache: cache, Check: mv.admit,
+		Seed: h.Keeper.SeedMigration, NewPageFetcher: mv.newPageFetcher, Cache: h.Guard, Check: mv.admit,
 		FetchSize: func(c *cluster.Container) int64 { return h.Templates.FetchSize(c.Digest) },
 	}
 	mv.migrations = migrate.NewManager(h, source, target)
@@ -195,13 +189,7 @@ func (mv *manager) Handle(ctx context.Context, conn net.Conn, source string) {
 }
 
 // CachedLayers implements Runner.
-func (mv *manager) CachedLayers() []api.CachedLayer {
-	kept := []api.CachedLayer{}
-	for _, k := range mv.cache.List() {
-		kept = append(kept, api.CachedLayer{Container: k.Container, Disk: k.Disk, Since: k.Since})
-	}
-	return kept
-}
+func (mv *manager) CachedLayers() []api.CachedLayer { return mv.host.CachedLayers() }
 
 // Progress implements Runner.
 func (mv *manager) Progress(operation string) cluster.Progress {

@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/spec"
+	"github.com/vzcluster/vzcluster/agent/worker/cache"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/migrate/preflight"
@@ -50,17 +51,25 @@ func (mv *manager) SourceInfo(id int, live bool) (migrate.SourceInfo, error) {
 
 // CheckTarget implements Preflight.
 func (mv *manager) CheckTarget(ctx context.Context, c *cluster.Container, o migrate.SourceInfo) []migrate.Blocker {
-	return mv.checkTarget(ctx, c, o, mv.cache.List())
+	return mv.checkTarget(ctx, c, o, mv.host.Cache.List())
 }
 
-// admit is CheckTarget for an actual incoming migration: it evicts cached layers if the container needs their space.
-func (mv *manager) admit(ctx context.Context, c *cluster.Container, o migrate.SourceInfo) []migrate.Blocker {
-	return mv.cache.EvictFor(c.ID,
-		func(free []migrate.CachedLayer) []migrate.Blocker { return mv.checkTarget(ctx, c, o, free) })
+// admit is CheckTarget for an actual incoming migration: it evicts cached copies if the container needs their space.
+func (mv *manager) admit(ctx context.Context, c *cluster.Container, o migrate.SourceInfo) (found []migrate.Blocker) {
+	own := slices.DeleteFunc(mv.host.Cache.List(), func(k cache.Copy) bool { return k.Container != c.ID })
+	if found = mv.checkTarget(ctx, c, o, own); len(found) == 0 {
+		return nil
+	}
+	if found = mv.CheckTarget(ctx, c, o); len(found) > 0 { // no eviction would help
+		return found
+	}
+	mv.host.Cache.Evict(c.ID, func() bool { return len(mv.checkTarget(ctx, c, o, own)) == 0 })
+	return mv.checkTarget(ctx, c, o, own)
 }
 
+// checkTarget counts some cached copies as free space.
 func (mv *manager) checkTarget(
-	ctx context.Context, c *cluster.Container, o migrate.SourceInfo, free []migrate.CachedLayer,
+	ctx context.Context, c *cluster.Container, o migrate.SourceInfo, free []cache.Copy,
 ) []migrate.Blocker {
 	p, err := mv.targetInfo(ctx, c, o)
 	if err != nil {
@@ -69,7 +78,10 @@ func (mv *manager) checkTarget(
 			Remedy: "run 'vzcluster doctor' on that host",
 		}}
 	}
-	return migrate.CheckTarget(o, p.WithoutCached(free...))
+	for _, k := range free {
+		p.Free.Disk += k.Bytes
+	}
+	return migrate.CheckTarget(o, p)
 }
 
 // targetInfo describes this host as a target for c.

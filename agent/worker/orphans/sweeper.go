@@ -11,13 +11,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
-	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
@@ -25,7 +23,7 @@ import (
 // sweepInterval is the longest time between two sweeps.
 const sweepInterval = 30 * time.Second
 
-// Sweeper finishes adoptions, releases unneeded volumes and cached layers, and reports the number of orphans.
+// Sweeper finishes adoptions, releases unneeded volumes, and reports the number of orphans.
 type Sweeper struct {
 	Host      string
 	Store     *store.Store
@@ -36,8 +34,6 @@ type Sweeper struct {
 	Locks     *lock.Table
 	Expiry    *Expiry
 	Wake      wait.Bell // triggers a sweep
-	// CachedLayers lists the cached layers of containers that have left.
-	CachedLayers func() []api.CachedLayer
 }
 
 // Run finishes adoptions, disposes of the volumes that this host does not need, and reports the number of orphans,
@@ -58,7 +54,6 @@ func (sw *Sweeper) Run(ctx context.Context) error {
 		changed := sw.Store.Changed()
 		warn("failed to finish an adoption", sw.Guard.FinishAdoptions(ctx, sw.Store.State()))
 		warn("failed to dispose of unneeded volumes", sw.disposeVolumes(ctx))
-		warn("failed to dispose of cached layers", sw.disposeCached(ctx))
 		warn("failed to report the number of orphans", sw.reportOrphans(ctx))
 		select {
 		case <-ctx.Done():
@@ -71,30 +66,16 @@ func (sw *Sweeper) Run(ctx context.Context) error {
 }
 
 func (sw *Sweeper) disposeVolumes(ctx context.Context) error {
+	ifIdle := sw.Locks.WatchVolumes() // first, because a migration that ends meanwhile caches its volumes
 	stray, err := sw.strayVolumes()
 	if err != nil || len(stray) == 0 {
 		return err
 	}
-	return sw.Guard.DisposeVolumes(ctx, stray, sw.Locks.WatchVolumes())
-}
-
-// disposeCached disposes of the layers that the cache has given up, or that an earlier agent has cached.
-func (sw *Sweeper) disposeCached(ctx context.Context) error {
-	ids, err := sw.Guard.Store.Cached() // before the cache is asked, which waits for an entry that is being added
-	if len(ids) == 0 {
-		return err
-	}
-	kept := sw.CachedLayers()
-	for _, id := range ids {
-		if !slices.ContainsFunc(kept, func(k api.CachedLayer) bool { return k.Container == id }) {
-			err = errors.Join(err, sw.Guard.DisposeCached(ctx, id))
-		}
-	}
-	return err
+	return sw.Guard.DisposeVolumes(ctx, stray, ifIdle)
 }
 
 // strayVolumes returns the volumes on this host that the replica assigns elsewhere or does not know. It omits those
-// that are cached, with a container's layer, for the container's return.
+// that belong to a cached copy, or that a new standby may take over.
 func (sw *Sweeper) strayVolumes() ([]string, error) {
 	here, err := sw.Volumes.Volumes()
 	if err != nil {
@@ -105,14 +86,18 @@ func (sw *Sweeper) strayVolumes() ([]string, error) {
 	if len(stray) == 0 {
 		return stray, nil
 	}
-	for _, k := range sw.CachedLayers() {
-		if ct := s.Container(k.Container); ct != nil {
-			stray = slices.DeleteFunc(stray, func(source string) bool {
-				return slices.ContainsFunc(ct.Mounts, func(m cluster.Mount) bool { return m.Source == source })
-			})
+	var kept []string
+	for _, k := range sw.Guard.Cached() {
+		kept = append(kept, k.Volumes...)
+	}
+	for _, c := range s.HighlyAvailable() {
+		if c.MayGetStandbyOn(sw.Host) {
+			kept = append(kept, c.ReplicatedVolumes()...)
 		}
 	}
-	return stray, nil
+	return slices.DeleteFunc(stray, func(source string) bool {
+		return s.VolumeBySource(source) != nil && slices.Contains(kept, source)
+	}), nil
 }
 
 // reportOrphans commits the number of this host's orphans if the replica shows another one.

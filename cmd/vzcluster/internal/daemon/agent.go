@@ -333,7 +333,7 @@ func hostDeps(
 				DiskChecker: c.Disks, Snapshots: e.Snapshots, Usage: e.Stats.Usage, WaitBooted: e.Inspector.WaitBooted,
 				Guests: cgroups,
 			},
-			Tmpfs: e.Migration, Layers: e.Directories, Disks: copies, Facts: e.Preflight, Tracer: tracer,
+			Tmpfs: e.Migration, Disks: copies, Facts: e.Preflight, Tracer: tracer,
 		}, hook)
 	}
 	deps.ProcFS = newProcFS(cfg, e.Inspector, log)

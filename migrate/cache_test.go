@@ -6,12 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
-	"maps"
 	"net"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -20,7 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
-// store is the LayerStore of one host.
+// store is the Cache of one host.
 type store struct {
 	a   *agent
 	dir string
@@ -28,23 +25,29 @@ type store struct {
 
 func (s store) stashPath(id int) string { return filepath.Join(s.dir, fmt.Sprint(id)) }
 
-func (s store) Stash(ctx context.Context, id int, _ []string) (int64, error) {
-	layer := s.a.images()[0]
-	info, err := os.Stat(layer)
-	if err := errors.Join(err, os.Rename(layer, s.stashPath(id))); err != nil {
-		return 0, err
+func (s store) Cache(ctx context.Context, id int) (bool, error) {
+	if os.Rename(s.a.images()[0], s.stashPath(id)) != nil {
+		return false, nil
 	}
-	return info.Size(), s.a.Destroy(ctx, id)
+	_ = os.Rename(s.a.SavedDir(id), s.stashPath(id)+".saved")
+	return true, s.a.Destroy(ctx, id)
 }
 
-func (s store) Unstash(id int) error { return os.Rename(s.stashPath(id), s.a.images()[0]) }
+func (s store) Uncache(id int) error {
+	_ = os.Rename(s.stashPath(id)+".saved", s.a.SavedDir(id))
+	_ = os.Rename(s.stashPath(id), s.a.images()[0])
+	return nil
+}
 
-func (s store) DropStashed(id int) error { return os.RemoveAll(s.stashPath(id)) }
+func (s store) hasCopy() bool {
+	_, err := os.Stat(s.stashPath(ctid))
+	return err == nil
+}
 
 // trip is a world whose container migrates back and forth.
 type trip struct {
 	*run
-	caches   map[string]*LayerCache
+	caches   map[string]store
 	stashes  map[string]string
 	contents []byte // of the layer
 	legs     int
@@ -52,14 +55,12 @@ type trip struct {
 
 func newTrip(t *testing.T) *trip {
 	tr := &trip{
-		run: newRun(t, cluster.ModeLive), caches: map[string]*LayerCache{},
+		run: newRun(t, cluster.ModeLive), caches: map[string]store{},
 		stashes: map[string]string{},
 	}
 	for host, a := range tr.agents {
 		tr.stashes[host] = t.TempDir()
-		tr.caches[host] = &LayerCache{
-			Store: store{a, tr.stashes[host]}, TTL: time.Hour, MaxBytes: 1 << 30, Log: slog.New(slog.DiscardHandler),
-		}
+		tr.caches[host] = store{a, tr.stashes[host]}
 	}
 	tr.contents = bytes.Repeat([]byte("x"), 1_000_000)
 	tr.write("a", 0, "")
@@ -124,8 +125,8 @@ func TestQuickReturn(t *testing.T) {
 		t.Fatal(err)
 	}
 	first := tr.bytes()
-	if kept := tr.caches["a"].List(); len(kept) != 1 || kept[0].Container != ctid || kept[0].Disk < 1_000_000 {
-		t.Fatalf("cached on a: %+v", kept)
+	if !tr.caches["a"].hasCopy() {
+		t.Fatal("a has cached nothing")
 	}
 	tr.write("b", 140_000, "changed there")
 	tr.begin("b", "a")
@@ -135,7 +136,7 @@ func TestQuickReturn(t *testing.T) {
 	if back := tr.bytes(); back > first*15/100 {
 		t.Errorf("coming back took %d bytes, going %d", back, first)
 	}
-	if entries, _ := os.ReadDir(tr.stashes["a"]); len(entries) != 0 || len(tr.caches["a"].List()) != 0 {
+	if tr.caches["a"].hasCopy() {
 		t.Error("the layer is still cached after the return")
 	}
 	if c := tr.copies["a"]; c.memory != "counter=42" {
@@ -274,7 +275,7 @@ func TestRetryReusesReceivedBlocks(t *testing.T) {
 	if err := tr.migrate("a", "b", nil); err == nil {
 		t.Fatal("the migration did not fail")
 	}
-	if len(tr.caches["b"].List()) != 1 {
+	if !tr.caches["b"].hasCopy() {
 		t.Fatal("b has cached nothing")
 	}
 	tr.begin("a", "b")
@@ -285,78 +286,4 @@ func TestRetryReusesReceivedBlocks(t *testing.T) {
 		t.Errorf("%d bytes were sent again", n)
 	}
 	tr.check()
-}
-
-// newCache returns a cache of 100,000 bytes. Park adds a layer and reports whether it was cached.
-func newCache(t *testing.T, dir string) (s *LayerCache, park func(id, size int) bool) {
-	w := newWorld(t)
-	s = &LayerCache{
-		Store: store{w.newAgent("a"), dir}, TTL: time.Minute, MaxBytes: 100_000, Log: slog.New(slog.DiscardHandler),
-	}
-	return s, func(id int, size int) bool {
-		err := os.WriteFile(s.Store.(store).a.images()[0], make([]byte, size), 0o600)
-		_, parkErr := s.put(context.Background(), id, nil)
-		if err := errors.Join(err, parkErr); err != nil {
-			t.Fatal(err)
-		}
-		_, cached := s.entries[id]
-		return cached
-	}
-}
-
-func TestEvictFor(t *testing.T) {
-	for _, tt := range []struct {
-		name         string
-		needs, frees int // in layers: needed by container 102, and freed by an eviction
-		left         []int
-		fits         bool
-	}{
-		{"its own entry frees enough", 1, 1, []int{102, 104, 106}, true},
-		{"the oldest is evicted", 2, 1, []int{102, 106}, true},
-		{"no useless eviction", 4, 1, []int{102, 104, 106}, false},
-		{"a deletion frees nothing yet", 2, 0, []int{102}, false},
-	} {
-		s, park := newCache(t, t.TempDir())
-		for _, id := range []int{102, 104, 106} {
-			park(id, 20_000)
-		}
-		found := s.EvictFor(102, func(free []CachedLayer) []Blocker {
-			if len(free)+tt.frees*(3-len(s.List())) < tt.needs {
-				return []Blocker{{What: "disk full"}}
-			}
-			return nil
-		})
-		if left := slices.Sorted(maps.Keys(s.entries)); !slices.Equal(left, tt.left) || (len(found) == 0) != tt.fits {
-			t.Errorf("%s: cached %v, blockers %v", tt.name, left, found)
-		}
-	}
-}
-
-func TestLayerCacheLimits(t *testing.T) {
-	dir := t.TempDir()
-	s, park := newCache(t, dir)
-	if park(101, 200_000) {
-		t.Error("a layer larger than the cache was cached")
-	}
-	if !park(102, 60_000) || !park(103, 60_000) {
-		t.Error("a small layer was not cached")
-	}
-	if kept := s.List(); len(kept) != 1 || kept[0].Container != 103 || kept[0].Disk != 60_000 {
-		t.Errorf("the cache exceeds its limit, or the newest entry was evicted: %+v", kept)
-	}
-	if err := s.prune(time.Now().Add(59*time.Second), func(int) bool { return true }); err != nil ||
-		len(s.List()) != 1 {
-		t.Errorf("pruned too early: %v", err)
-	}
-	if err := s.prune(time.Now().Add(61*time.Second), func(int) bool { return true }); err != nil ||
-		len(s.List()) != 0 {
-		t.Errorf("kept too long: %v", err)
-	}
-	park(104, 1000)
-	if err := s.prune(time.Now(), func(int) bool { return false }); err != nil {
-		t.Error(err)
-	}
-	if entries, _ := os.ReadDir(dir); len(entries) != 0 {
-		t.Errorf("files left in the store: %v", entries)
-	}
 }

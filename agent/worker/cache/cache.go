@@ -1,0 +1,135 @@
+// Package cache decides how long a host keeps the cached copies of containers that have left it or have failed to
+// arrive. A later migration or a new standby takes such a copy over, and then needs only the changes. The copies and
+// their records are on disk, so they outlast the agent. Package ownership owns them.
+//
+// The one rule for callers: never rely on a cached copy, because it gives way whenever its space is needed.
+package cache
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// proofTimeout limits how long an eviction, and with it the work that needs the space, waits for the proof of a newer
+// copy.
+const proofTimeout = 3 * time.Second
+
+// Limits bounds the cached copies of a host.
+type Limits struct {
+	Age   time.Duration
+	Bytes int64 // of all copies; 0: only the free space limits them
+}
+
+// Cache evicts the cached copies of a host. All exported fields must be set. It is safe for concurrent use.
+type Cache struct {
+	Host   string
+	Limits Limits
+	Store  *store.Store
+	Guard  *ownership.Guard
+	Log    *slog.Logger
+	// Measure returns the space of a container's cached layer and snapshots, together with some volumes.
+	Measure func(id int, volumes []string) runtime.Occupancy
+
+	sizes sync.Map // CTID -> Copy, as last measured
+}
+
+// Copy is a cached copy with its size.
+type Copy struct {
+	ownership.CachedCopy
+	Bytes int64 // that its layer, volumes and snapshots take on the host
+}
+
+// List returns the cached copies, the oldest first.
+func (c *Cache) List() []Copy {
+	var all []Copy
+	for _, k := range c.Guard.Cached() {
+		known, _ := c.sizes.Load(k.Container)
+		last, _ := known.(Copy)
+		measured := Copy{k, last.Bytes}
+		if !last.Since.Equal(k.Since) || !slices.Equal(last.Volumes, k.Volumes) {
+			space := c.Measure(k.Container, k.Volumes)
+			measured.Bytes = space.Used + space.Reserved
+			c.sizes.Store(k.Container, measured)
+		}
+		all = append(all, measured)
+	}
+	slices.SortFunc(all, func(a, b Copy) int { return a.Since.Compare(b.Since) })
+	return all
+}
+
+// Evict gives up the oldest copies until enough reports true. It spares that of the container with the CTID spare, and
+// those whose owners do not prove that they have a newer one. Enough must measure the free space on every call.
+func (c *Cache) Evict(spare int, enough func() bool) {
+	for _, k := range c.List() {
+		if enough() {
+			return
+		}
+		if k.Container != spare {
+			c.dispose(context.Background(), k)
+		}
+	}
+}
+
+// Run gives up the copies that are no longer wanted, until ctx is done. The replica must have caught up.
+func (c *Cache) Run(ctx context.Context) error {
+	for {
+		changed := c.Store.Changed()
+		all := c.List()
+		for _, k := range c.Limits.unwanted(c.Store.State(), c.Host, all, time.Now()) {
+			c.dispose(ctx, k)
+		}
+		pause := time.Minute
+		if len(all) > 0 {
+			pause = ownership.ProofRetry
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		case <-time.After(pause):
+		}
+	}
+}
+
+// unwanted returns those of the copies, which are sorted by age, that a host should give up.
+func (l Limits) unwanted(s *state.State, host string, all []Copy, now time.Time) (unwanted []Copy) {
+	var total int64
+	for _, k := range slices.Backward(all) {
+		ct := s.Container(k.Container)
+		tooLarge := l.Bytes > 0 && total+k.Bytes > l.Bytes
+		switch {
+		case ct == nil, !k.Same(s.ContainerStamp(ct)), ct.InTrash(), ct.Desired == cluster.WantDestroyed:
+		case s.ActiveMigration(ct.ID) != nil, ct.MayGetStandbyOn(host): // it is about to be taken over
+			continue
+		case ct.State == cluster.Failed: // it becomes an orphan if the owner has lost the data
+		case ct.Host == host, tooLarge, now.Sub(k.Since) >= l.Age:
+		default:
+			total += k.Bytes
+			continue
+		}
+		unwanted = append(unwanted, k)
+	}
+	return unwanted
+}
+
+func (c *Cache) dispose(ctx context.Context, k Copy) {
+	limited, cancel := context.WithTimeout(ctx, proofTimeout)
+	defer cancel()
+	err := c.Guard.DisposeCached(limited, k.CachedCopy)
+	switch {
+	case err == nil:
+		c.sizes.Delete(k.Container)
+	case ctx.Err() == nil && !errors.Is(err, ownership.ErrAwaitsProof):
+		c.Log.Warn("failed to dispose of a cached copy", "container", k.Container, "error", err)
+	}
+}

@@ -9,7 +9,9 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -51,6 +53,7 @@ type trip struct {
 	stashes  map[string]string
 	contents []byte // of the layer
 	legs     int
+	borrow   func(context.Context, int, []string) (func() error, error) // nil: the target is no standby
 }
 
 func newTrip(t *testing.T) *trip {
@@ -82,6 +85,9 @@ func (tr *trip) migrate(from, to string, wrap func(net.Conn, int) net.Conn) erro
 	ctx := testContext(tr.t)
 	target := tr.target(tr.agents[to])
 	target.Name, target.Dir, target.Cache = to, tr.dirs[to], tr.caches[to]
+	if tr.borrow != nil {
+		target.Borrow, target.Coordinator = tr.borrow, withStandby{target.Coordinator}
+	}
 	source := tr.source(tr.agents[from])
 	source.Dir, source.Cache = tr.dirs[from], tr.caches[from]
 	busy := make(chan struct{}, 1)
@@ -286,4 +292,116 @@ func TestRetryReusesReceivedBlocks(t *testing.T) {
 		t.Errorf("%d bytes were sent again", n)
 	}
 	tr.check()
+}
+
+// A snapshot that the target still has is not sent again, unless it was changed on either host.
+func TestCachedSnapshots(t *testing.T) {
+	const size = 300_000
+	text := func(c string) []byte { return bytes.Repeat([]byte(c), size) }
+	forge := func(file string) error {
+		info, err := os.Stat(file)
+		time.Sleep(20 * time.Millisecond) // change times have the resolution of a clock tick
+		return errors.Join(err, os.WriteFile(file, text("!"), 0o600), os.Chtimes(file, time.Time{}, info.ModTime()))
+	}
+	for name, tt := range map[string]struct {
+		change func(cached, current string) error
+		sent   int64 // snapshots
+		want   []byte
+	}{
+		"unchanged": {func(_, _ string) error { return nil }, 0, text("1")},
+		"damaged":   {func(cached, _ string) error { return forge(cached) }, 1, text("1")},
+		"replaced":  {func(_, current string) error { return os.WriteFile(current, text("3"), 0o600) }, 1, text("3")},
+		"deleted":   {func(_, current string) error { return os.RemoveAll(filepath.Dir(current)) }, 0, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			tr := newTrip(t)
+			file := func(saved, name string) string { return filepath.Join(saved, "snapshots", name, "layer.img") }
+			for _, name := range []string{"1", "2"} {
+				path := file(tr.agents["a"].SavedDir(ctid), name)
+				err := os.MkdirAll(filepath.Dir(path), 0o700)
+				past := time.Now().Add(-time.Hour)
+				if err := errors.Join(err, os.WriteFile(path, text(name), 0o600), os.Chtimes(path, past, past)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if err := tr.migrate("a", "b", nil); err != nil {
+				t.Fatal(err)
+			}
+			err := tt.change(file(tr.caches["a"].stashPath(ctid)+".saved", "1"), file(tr.agents["b"].SavedDir(ctid), "1"))
+			tr.begin("b", "a")
+			if err := errors.Join(err, tr.migrate("b", "a", nil)); err != nil {
+				t.Fatal(err)
+			}
+			saved := tr.agents["a"].SavedDir(ctid)
+			first, _ := os.ReadFile(file(saved, "1"))
+			second, _ := os.ReadFile(file(saved, "2"))
+			if !bytes.Equal(first, tt.want) || !bytes.Equal(second, text("2")) || tr.bytes()/size != tt.sent {
+				t.Errorf("the snapshots have %.1q and %.1q after %d bytes", first, second, tr.bytes())
+			}
+		})
+	}
+}
+
+// The standby copy is taken after the memory rounds. A failure at any step gives it back only as a consistent image.
+func TestBorrowedStandbyCopy(t *testing.T) {
+	given := map[Failpoint]bool{}
+	for _, point := range Failpoints() {
+		tr := newTrip(t)
+		old := bytes.Clone(tr.contents)
+		tr.write("a", 500_000, "after the last sync")
+		var passed []Failpoint
+		var mu sync.Mutex
+		tr.hook = func(at Failpoint, _ string) error {
+			mu.Lock()
+			defer mu.Unlock()
+			passed = append(passed, at)
+			if at == FailpointSourceFreeze {
+				tr.write("a", 0, "between two passes")
+			}
+			if at == point {
+				return errors.New("a fault")
+			}
+			return nil
+		}
+		tr.borrow = func(context.Context, int, []string) (func() error, error) {
+			mu.Lock()
+			defer mu.Unlock()
+			if !slices.Contains(passed, FailpointSourceMemory) {
+				t.Errorf("%s: the copy is taken before the memory is sent", point)
+			}
+			return func() error {
+				given[point] = true
+				got, err := os.ReadFile(tr.caches["b"].stashPath(ctid))
+				if !bytes.Equal(got, old) && !bytes.Equal(got, tr.contents) {
+					t.Errorf("%s: the copy is neither the old nor the new one: %v", point, err)
+				}
+				return nil
+			}, os.WriteFile(tr.layer("b"), old, 0o600)
+		}
+		_ = tr.migrate("a", "b", nil)
+		if tr.container().Host == "b" {
+			tr.check()
+			if given[point] {
+				t.Errorf("%s: the disks of a committed migration were given back", point)
+			}
+		}
+	}
+	for _, point := range []Failpoint{FailpointTargetDisks, FailpointSourceCopy, FailpointTargetHeld} {
+		if !given[point] {
+			t.Errorf("%s: the copy was not given back", point)
+		}
+	}
+}
+
+// withStandby shows the container with its standby on b.
+type withStandby struct{ Coordinator }
+
+func (c withStandby) Read(ctx context.Context, id string) (*cluster.Operation, *cluster.Container, error) {
+	op, ct, err := c.Coordinator.Read(ctx, id)
+	if err != nil {
+		return nil, nil, err
+	}
+	protected := *ct
+	protected.HA.Standby = "b"
+	return op, &protected, nil
 }

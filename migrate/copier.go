@@ -21,7 +21,7 @@ type DiskSender interface {
 	Offer(w io.Writer, compareAll bool) error
 	Learn(checksums io.Reader) error
 	Send(ctx context.Context, w io.Writer, last bool) (bytes int64, err error)
-	SendTree(ctx context.Context, w io.Writer, dir string) error
+	SendTree(ctx context.Context, w io.Writer, dir string, skip ...string) error
 	io.Closer
 }
 

@@ -68,6 +68,32 @@ func (m *outgoing) tryCopy(ctx context.Context) error {
 		return err
 	}
 	m.clock.lap("hello")
+	if m.disksLast {
+		return nil
+	}
+	return m.sendDisks(ctx)
+}
+
+// staleMemory is the time after which the memory rounds are repeated, because the container has written since.
+const staleMemory = time.Second
+
+// copyDisksLast copies the disks after the memory, if copyDisks has left them out.
+func (m *outgoing) copyDisksLast(ctx context.Context) error {
+	if !m.disksLast {
+		return nil
+	}
+	began := time.Now()
+	if err := m.sendDisks(ctx); err != nil || time.Since(began) < staleMemory {
+		return err
+	}
+	return m.memoryRounds(ctx, 1)
+}
+
+// sendDisks sends what the target lacks of the disks and snapshots.
+func (m *outgoing) sendDisks(ctx context.Context) error {
+	if err := m.openDisks(ctx); err != nil {
+		return err
+	}
 	if err := m.Hook.at(FailpointSourceCopy, m.op.ID); err != nil {
 		return err
 	}
@@ -140,20 +166,15 @@ func (m *outgoing) describe() (*SourceInfo, error) {
 	return &offer, nil
 }
 
-// hello announces the operation and receives the checksums of the blocks that the target already has.
+// hello announces the operation, and learns what the target has of the container.
 func (m *outgoing) hello(ctx context.Context, source *SourceInfo) (err error) {
 	msg := helloMsg{Level: cluster.CurrentLevel, Format: compression.Version, Operation: m.op.ID, Source: source}
-	m.closeDisks() // left open by a broken connection
-	// Read creates a missing disk, so it must follow Describe, which refuses a container that has lost one.
-	if m.disks, err = m.Copy.Read(m.spec, m.op.Volumes); err != nil {
-		return err
-	}
-	msg.Disks = m.disks.Sizes()
+	msg.Snapshots = fingerprintSnapshots(m.Host.savedDir(m.spec.ID), false)
 	m.progress.stage(0, "checking %s", m.op.To)
 	if err := m.s.Send(msgHello, msg); err != nil {
 		return err
 	}
-	defer stall.Exempt(ctx)() // the target may fetch a template and read large disks, and reports no progress
+	defer stall.Exempt(ctx)() // the target may fetch a template, and reports no progress
 	ready, err := m.waitReady()
 	if err != nil {
 		return err
@@ -164,8 +185,25 @@ func (m *outgoing) hello(ctx context.Context, source *SourceInfo) (err error) {
 	m.s.Compress()
 	m.unthrottle()
 	m.sameDevices = ready.KeepsIdentity
+	m.disksLast = ready.Standby && m.live
+	m.keptSnapshots = ready.Snapshots
+	m.needsBase = len(ready.Snapshots) < len(msg.Snapshots)
+	return nil
+}
+
+// openDisks opens the disks on both hosts, and learns which blocks the target already has.
+func (m *outgoing) openDisks(ctx context.Context) (err error) {
+	m.closeDisks() // left open by a broken connection
+	// Read creates a missing disk, so it must follow Describe, which refuses a container that has lost one.
+	if m.disks, err = m.Copy.Read(m.spec, m.op.Volumes); err != nil {
+		return err
+	}
+	if err := m.s.Send(msgDisks, disksMsg{Sizes: m.disks.Sizes()}); err != nil {
+		return err
+	}
+	defer stall.Exempt(ctx)() // the target may read large disks, and reports no progress
 	offer := m.s.BulkWriter()
-	if err := m.disks.Offer(offer, m.sendsSnapshots()); err != nil {
+	if err := m.disks.Offer(offer, m.needsBase); err != nil {
 		return err
 	}
 	if err := offer.Close(); err != nil {
@@ -257,6 +295,7 @@ func (m *outgoing) catchUp(ctx context.Context) error {
 // return.
 func (m *outgoing) leave(ctx context.Context) {
 	m.closeDisks()
+	sealSnapshots(m.Host.savedDir(m.spec.ID))
 	if err := remove(ctx, m.Host, m.Cache, m.spec.ID); err != nil {
 		m.Log.Error("failed to remove the source's copy", "container", m.spec.ID, "error", err)
 	}
@@ -275,13 +314,43 @@ func (a *incoming) loadCached(hello helloMsg) {
 	}
 }
 
-// sendReady tells the source to start, and which blocks it can skip.
-func (a *incoming) sendReady(ctx context.Context) error {
-	ready := readyMsg{Format: compression.Version, KeepsIdentity: a.spec.Identity != nil}
+// sendReady tells the source to start, and which of its snapshots it can skip.
+func (a *incoming) sendReady(offered fingerprints) error {
+	kept, err := keepSealedSnapshots(a.Host.savedDir(a.spec.ID), offered)
+	if err != nil {
+		return fmt.Errorf("failed to remove the outdated snapshots of container %d: %w", a.spec.ID, err)
+	}
+	a.snapshotsChecked = true
+	ready := readyMsg{
+		Format: compression.Version, KeepsIdentity: a.spec.Identity != nil, Snapshots: kept, Standby: a.isStandby,
+	}
 	if err := a.s.Send(msgReady, ready); err != nil {
 		return err
 	}
 	a.s.Decompress()
+	return nil
+}
+
+// openDisks opens the disks, and tells the source which blocks it can skip.
+func (a *incoming) openDisks(ctx context.Context, body []byte) (err error) {
+	var msg disksMsg
+	if err := json.Unmarshal(body, &msg); err != nil {
+		return fmt.Errorf("failed to decode a message from %s: %w", a.peer, err)
+	}
+	if a.disks != nil {
+		return fmt.Errorf("host %s sent unexpected message %d", a.peer, msgDisks)
+	}
+	if a.isStandby {
+		if a.giveBack, err = a.Borrow(ctx, a.spec.ID, a.op.Volumes); err != nil {
+			return fmt.Errorf("failed to take the standby copy of container %d: %w", a.spec.ID, err)
+		}
+	}
+	if err := a.Hook.at(FailpointTargetDisks, a.op.ID); err != nil {
+		return err
+	}
+	if a.disks, err = a.Copy.Write(a.spec, a.op.Volumes, msg.Sizes); err != nil {
+		return err
+	}
 	offer := a.s.BulkReader()
 	if err := a.disks.Consider(ctx, offer); err != nil {
 		return err
@@ -312,7 +381,7 @@ func (a *incoming) receivePass(ctx context.Context, body []byte) error {
 	if err := json.Unmarshal(body, &msg); err != nil {
 		return fmt.Errorf("failed to decode a message from %s: %w", a.peer, err)
 	}
-	if a.copied { // the disks may be mounted
+	if a.disks == nil || a.copied { // the disks may be mounted
 		return fmt.Errorf("host %s sent unexpected message %d", a.peer, msgPass)
 	}
 	point := FailpointTargetCopy
@@ -323,6 +392,7 @@ func (a *incoming) receivePass(ctx context.Context, body []byte) error {
 	if err := a.Hook.at(point, a.op.ID); err != nil {
 		return err
 	}
+	a.torn = true
 	in := a.s.BulkReader()
 	_, err := a.disks.Receive(ctx, in)
 	if err == nil {

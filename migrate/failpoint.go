@@ -34,6 +34,7 @@ const (
 	FailpointSourceRecover     Failpoint = "source.recover" // recovery starts
 	FailpointSourceSettled     Failpoint = "source.settled" // the previous agent's CRIU has exited
 	FailpointTargetHello       Failpoint = "target.hello"
+	FailpointTargetDisks       Failpoint = "target.disks" // a standby copy was taken, and the disks are not open yet
 	FailpointTargetCopy        Failpoint = "target.copy"
 	FailpointTargetPrepare     Failpoint = "target.prepare"
 	FailpointTargetMemory      Failpoint = "target.memory"
@@ -76,7 +77,7 @@ func Failpoints() []Failpoint {
 		FailpointSourcePredict, FailpointSourceFreeze, FailpointSourceFrozen, FailpointSourceDump, FailpointSourceDelta,
 		FailpointSourceImages, FailpointSourceAssert, FailpointSourceAllow, FailpointSourceResumed, FailpointSourceEnd,
 		FailpointSourceFinish, FailpointSourceFinished, FailpointTargetHello, FailpointTargetCleared,
-		FailpointTargetCopy,
+		FailpointTargetDisks, FailpointTargetCopy,
 		FailpointTargetPrepare, FailpointTargetPrepared, FailpointTargetMemory, FailpointTargetDelta,
 		FailpointTargetImages,
 		FailpointTargetStage, FailpointTargetStaged, FailpointTargetRestore, FailpointTargetHeld, FailpointTargetSynced,

@@ -109,3 +109,11 @@ type SnapshotStore interface {
 	SavedDir(id int) string
 	CreateSavedDir(id int) (string, error)
 }
+
+// savedDir returns the directory of a container's snapshots and suspended memory, or "" if the host keeps none.
+func (h Host) savedDir(id int) string {
+	if h.Snapshots == nil {
+		return ""
+	}
+	return h.Snapshots.SavedDir(id)
+}

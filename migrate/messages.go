@@ -30,6 +30,7 @@ const (
 	msgComplete                            // target: post-copy has fetched all memory
 	msgReconnect                           // source: reconnectMsg; a new connection for post-copy
 	msgTmpfs                               // source: the chunks of one round over the tmpfs mounts follow
+	msgDisks                               // source: disksMsg; the target answers with chunks that describe what it has of the disks
 )
 
 type helloMsg struct {
@@ -37,15 +38,22 @@ type helloMsg struct {
 	Format    int           `json:"format"` // the source's compression.Version
 	Operation string        `json:"operation"`
 	Source    *SourceInfo   `json:"source,omitempty"`
-	Disks     []int64       `json:"disks"` // sizes in bytes of the layer's image and of the operation's volumes
+	Snapshots fingerprints  `json:"snapshots,omitempty"`
 }
 
-// readyMsg is answered by chunks with the change maps of the source's disks, and those by chunks with the maps and
-// checksums of what the target already has. From the maps on, the source's frames have the format of package
-// compression.
+// disksMsg is followed by chunks with the change maps of the source's disks.
+type disksMsg struct {
+	Sizes []int64 `json:"sizes"` // in bytes, of the layer's image and of the operation's volumes
+}
+
+// readyMsg answers helloMsg. The source's later frames have the format of package compression.
 type readyMsg struct {
 	Format        int  `json:"format"`         // the target's compression.Version
 	KeepsIdentity bool `json:"keeps_identity"` // the files will have the source's device numbers
+	// Snapshots names those that the target still has.
+	Snapshots []string `json:"snapshots,omitempty"`
+	// Standby means that msgDisks takes the standby copy, so that the container cannot fail over from then on.
+	Standby bool `json:"standby,omitempty"`
 }
 
 // fetchMsg announces that the target must fetch the container's template first.

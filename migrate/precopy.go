@@ -54,13 +54,16 @@ type precopy struct {
 }
 
 // copyMemory sends the memory in rounds while the container runs.
-func (m *outgoing) copyMemory(ctx context.Context) error {
+func (m *outgoing) copyMemory(ctx context.Context) error { return m.memoryRounds(ctx, 0) }
+
+// memoryRounds sends rounds from the one with the number first. Round 0 has all pages.
+func (m *outgoing) memoryRounds(ctx context.Context, first int) error {
 	if m.precopy == nil {
 		return nil
 	}
 	before := int64(math.MaxInt64)
 	tookBefore := time.Duration(0)
-	for i := range maxMemoryRounds {
+	for i := first; i < maxMemoryRounds; i++ {
 		started := time.Now()
 		paused := m.throttledTime()
 		sentBefore := m.s.Sent()

@@ -11,15 +11,6 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// sendsSnapshots reports whether the target lacks a snapshot. Snapshots are sent as differences from the disks.
-func (m *outgoing) sendsSnapshots() bool {
-	if m.Host.Snapshots == nil {
-		return false
-	}
-	snapshots, _ := os.ReadDir(filepath.Join(m.Host.Snapshots.SavedDir(m.spec.ID), runtime.SnapshotsDir))
-	return len(snapshots) > 0
-}
-
 // sendSnapshots sends the container's snapshots and suspended memory, if it has any.
 func (m *outgoing) sendSnapshots(ctx context.Context) error {
 	if m.Host.Snapshots == nil {
@@ -31,7 +22,11 @@ func (m *outgoing) sendSnapshots(ctx context.Context) error {
 	} else if err != nil {
 		return fmt.Errorf("failed to find the snapshots of container %d: %w", m.spec.ID, err)
 	}
-	if m.sendsSnapshots() {
+	var skip []string
+	for _, name := range m.keptSnapshots {
+		skip = append(skip, filepath.Join(runtime.SnapshotsDir, name))
+	}
+	if m.needsBase {
 		m.progress.stage(m.need.Disk-m.need.Saved, "copying the layer")
 		if _, err := m.pass(ctx, false); err != nil {
 			return err
@@ -42,7 +37,7 @@ func (m *outgoing) sendSnapshots(ctx context.Context) error {
 		return err
 	}
 	w := m.s.BulkWriter()
-	if err := m.disks.SendTree(ctx, w, dir); err != nil {
+	if err := m.disks.SendTree(ctx, w, dir, skip...); err != nil {
 		return fmt.Errorf("failed to send the snapshots and memory of container %d: %w", m.spec.ID, err)
 	}
 	if err := w.Close(); err != nil {
@@ -56,7 +51,7 @@ func (a *incoming) receiveSnapshots(ctx context.Context) error {
 	if a.Host.Snapshots == nil {
 		return errors.New("this host cannot store snapshots")
 	}
-	if a.copied { // the disks may be mounted
+	if a.disks == nil || a.copied { // the disks may be mounted
 		return fmt.Errorf("host %s sent unexpected message %d", a.peer, msgSnapshots)
 	}
 	dir, err := a.Host.Snapshots.CreateSavedDir(a.spec.ID)

@@ -100,6 +100,10 @@ type outgoing struct {
 	pageSource PageSource              // nil until post-copy starts
 
 	sameDevices bool // the target has confirmed that files keep their device numbers
+	disksLast   bool // the disks follow the memory, so that the standby on the target stays ready meanwhile
+
+	keptSnapshots []string // that the target still has
+	needsBase     bool     // the others are sent as differences from the disks
 
 	progress  *progress
 	need      runtime.Requirements // as sent to the target
@@ -212,6 +216,7 @@ func (m *outgoing) runUntilAllowed(ctx context.Context) error {
 		{FailpointSourcePrepare, "prepare", m.prepare},
 		{"", "", m.copyTmpfs},
 		{FailpointSourceMemory, "memory", m.copyMemory},
+		{"", "", m.copyDisksLast},
 		{"", "", m.catchUpTmpfs},
 		{"", "catch-up", m.catchUp},
 		{FailpointSourcePredict, "", m.predict},

@@ -16,6 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/migrate/memory"
 	"github.com/vzcluster/vzcluster/migrate/wire"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/sys/compression"
 )
 
@@ -42,8 +43,9 @@ type Target struct {
 	Spec func(ctx context.Context, ct *cluster.Container) (runtime.Spec, error)
 	// Record stores the ownership record of a container before its layer arrives. It may be nil.
 	Record func(ct *cluster.Container) error
-	// Seed creates the missing disks of a container from an earlier version, so that less must be sent. It may be nil.
-	Seed func(ctx context.Context, ct *cluster.Container, volumes []string) error
+	// Borrow makes this host's standby copy the disks of a container. If giveBack is not nil, it undoes that once the
+	// disks are cached, provided that they hold the state of one instant. Borrow may be nil.
+	Borrow func(ctx context.Context, id int, volumes []string) (giveBack func() error, err error)
 	// Check returns what blocks the migration to this host. It may be nil.
 	Check func(ctx context.Context, ct *cluster.Container, o SourceInfo) []Blocker
 	// FetchSize returns the size in bytes of the template that Spec must fetch, or 0. It may be nil.
@@ -82,6 +84,12 @@ type incoming struct {
 	running         bool // the container must run after the migration
 	// The root is mounted and the last disk pass is synced while the checkpoint arrives.
 	root, synced errgroup.Group
+
+	isStandby bool         // the disks start as this host's standby copy
+	giveBack  func() error // see Target.Borrow
+	torn      bool         // the disks may hold parts of different instants
+
+	snapshotsChecked bool // those from the cache were compared with their seals
 
 	tmpfsRounds int   // received so far
 	sharedPages int64 // bytes by which the checkpoint exceeds the memory in use; Check has found disk space for them
@@ -131,7 +139,10 @@ func (t *Target) Serve(
 		abandonErr := a.abandon(ctx, err)
 		err = errors.Join(err, salvageErr, abandonErr)
 		a.sendError(conn, err)
-		_ = a.synced.Wait() // likewise, but the source need not wait for it
+		syncErr := a.synced.Wait() // likewise, but the source need not wait for it
+		if a.giveBack != nil && a.copied && syncErr == nil {
+			a.torn = a.sync() != nil
+		}
 		a.closeDisks()
 		if a.commitRequested { // only the coordinator knows the outcome
 			return errors.Join(err,
@@ -215,6 +226,7 @@ func (a *incoming) setUp(
 	a.op = op
 	a.images = a.imagesOf(op.ID)
 	a.running = ct.ShouldRun()
+	a.isStandby = a.Borrow != nil && ct.HA.Standby == a.Name
 	if a.FetchSize != nil {
 		if size := a.FetchSize(ct); size > 0 {
 			if err := a.s.Send(msgFetch, fetchMsg{size}); err != nil {
@@ -236,14 +248,6 @@ func (a *incoming) setUp(
 		}
 	}
 	a.loadCached(hello)
-	if a.Seed != nil {
-		if err := a.Seed(ctx, ct, op.Volumes); err != nil {
-			a.Log.Warn("failed to reuse a standby copy, copying the disks in full", "container", ct.ID, "error", err)
-		}
-	}
-	if a.disks, err = a.Copy.Write(a.spec, op.Volumes, hello.Disks); err != nil {
-		return err
-	}
 	if err := a.Hook.at(FailpointTargetCleared, op.ID); err != nil {
 		return err
 	}
@@ -259,7 +263,7 @@ func (a *incoming) setUp(
 	if err := a.journal.save(a.Disk, a.Dir); err != nil {
 		return err
 	}
-	return a.sendReady(ctx)
+	return a.sendReady(hello.Snapshots)
 }
 
 // receive handles the source's messages up to the restore request, and then completes the migration.
@@ -271,6 +275,8 @@ func (a *incoming) receive(ctx context.Context) error {
 			return err
 		}
 		switch k {
+		case msgDisks:
+			err = a.openDisks(ctx, body)
 		case msgPass:
 			err = a.receivePass(ctx, body)
 		case msgClock:
@@ -495,6 +501,9 @@ func (a *incoming) finishedBySource(ctx context.Context) bool {
 
 // sync makes the received disks durable.
 func (a *incoming) sync() error {
+	if a.disks == nil { // they follow the memory
+		return nil
+	}
 	if err := a.disks.Sync(); err != nil {
 		return fmt.Errorf("failed to sync the disks of container %d: %w", a.spec.ID, err)
 	}
@@ -508,8 +517,16 @@ func (a *incoming) rollBack(ctx context.Context) error {
 	if err := a.Hook.at(FailpointTargetDiscard, a.op.ID); err != nil {
 		return err
 	}
+	if saved := a.Host.savedDir(a.spec.ID); a.snapshotsChecked && atomicfile.SyncFS(saved) == nil {
+		sealSnapshots(saved) // not in a recovery: a power failure may have left them incomplete
+	}
 	if err := errors.Join(a.Host.WaitForCRIU(ctx, a.images), remove(ctx, a.Host, a.Cache, a.spec.ID)); err != nil {
 		return fmt.Errorf("failed to remove the copy of an aborted migration: %w", err)
+	}
+	if a.giveBack != nil && !a.torn {
+		if err := a.giveBack(); err != nil {
+			a.Log.Warn("failed to give a standby copy back; it needs a new sync", "container", a.spec.ID, "error", err)
+		}
 	}
 	if err := a.Hook.at(FailpointTargetDiscarded, a.op.ID); err != nil {
 		return err

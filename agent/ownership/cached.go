@@ -26,6 +26,13 @@ func (s Store) cachedRecord(id int) string {
 
 func (s Store) cachedImage(id int) string { return filepath.Join(s.Dir, runtime.StashedImage(id)) }
 
+func (s Store) cachedSaved(id int) string { return filepath.Join(s.Dir, runtime.StashedSaved(id)) }
+
+// hasCachedData reports whether a layer is cached, or only the snapshots because a standby has taken the layer.
+func (s Store) hasCachedData(id int) bool {
+	return exists(s.cachedImage(id)) || exists(s.cachedSaved(id))
+}
+
 // CachedCopy describes the data that a migration has left on this host.
 type CachedCopy struct {
 	cluster.Stamp          // of the layer
@@ -33,7 +40,7 @@ type CachedCopy struct {
 	Since         time.Time
 }
 
-// Cached lists the cached copies. It skips what it cannot read, and removes records whose layers are gone.
+// Cached lists the cached copies. It skips what it cannot read, and removes records whose data is gone.
 func (g *Guard) Cached() (all []CachedCopy) {
 	entries, _ := readDir(filepath.Join(g.Store.Dir, cachedRecords))
 	for _, e := range entries {
@@ -52,13 +59,13 @@ func (g *Guard) Cached() (all []CachedCopy) {
 	return all
 }
 
-// hasCached reports whether a container has a cached layer. If not, it removes the rest of the cached copy.
+// hasCached reports whether a container has a cached copy. If not, it removes its record.
 func (g *Guard) hasCached(id int) bool {
-	if exists(g.Store.cachedImage(id)) {
+	if g.Store.hasCachedData(id) {
 		return true
 	}
 	defer g.lock(id)() // the layer may be on its way
-	if exists(g.Store.cachedImage(id)) {
+	if g.Store.hasCachedData(id) {
 		return true
 	}
 	_ = g.dropCached(id) // the next call tries again
@@ -122,13 +129,50 @@ func (g *Guard) cache(ctx context.Context, id int) (removed bool, err error) {
 // Receive first.
 func (g *Guard) Uncache(id int) error {
 	defer g.lock(id)()
-	if !exists(g.Store.cachedImage(id)) {
+	if !g.Store.hasCachedData(id) {
 		return nil
 	}
 	if err := g.Engine.Unstash(id); err != nil {
 		return err
 	}
 	return g.dropCached(id)
+}
+
+// TakeCached renames the cached layer and volumes of a container to the paths of a standby copy that are free. It takes
+// only the disks that the owner's, which have the offered stamps, cover. Call SetAside first.
+func (g *Guard) TakeCached(id int, offered []cluster.Stamp, path func(volume string) string) error {
+	defer g.lock(id)()
+	g.volumes.Lock()
+	defer g.volumes.Unlock()
+	for _, disk := range offered {
+		old := g.Store.readCached(id)
+		from := g.Store.cachedImage(id)
+		if disk.Volume != "" {
+			s := g.Cluster.State()
+			unused := s.VolumeBySource(disk.Volume) != nil && len(s.StrayVolumes(g.Host, []string{disk.Volume})) > 0
+			if !unused {
+				continue
+			}
+			old, _ = g.Store.read(disk) // an unreadable record is not covered
+			from = g.Store.imagePath(disk)
+		}
+		if !exists(from) || exists(path(disk.Volume)) || !replaces(disk, old.Stamp) {
+			continue
+		}
+		if err := g.moveImage(from, path(disk.Volume)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ReplaceImage renames an image over another one, which an incoming migration or a standby may overwrite. It returns
+// fs.ErrNotExist if there is no image to rename.
+func (g *Guard) ReplaceImage(from, to string) error {
+	if !exists(from) {
+		return fmt.Errorf("%s: %w", from, fs.ErrNotExist)
+	}
+	return g.moveImage(from, to)
 }
 
 // replaceCached makes an orphan of a locked container's cached layer, unless the copy that replaces it covers it.
@@ -179,4 +223,19 @@ func (g *Guard) disposeCachedLayer(ctx context.Context, asked cluster.Stamp) err
 		return g.orphanCached(r, ruling.Reason)
 	}
 	return g.dropCached(id)
+}
+
+// cacheLeftover caches the disks that an interrupted migration has left of a locked container, if that still exists. It
+// reports whether it has.
+func (g *Guard) cacheLeftover(ctx context.Context, st cluster.Stamp) bool {
+	s := g.Cluster.State()
+	c := s.Container(st.Container)
+	if c == nil || c.Host == g.Host || !st.Same(s.ContainerStamp(c)) {
+		return false
+	}
+	cached, err := g.cache(ctx, c.ID)
+	if err != nil {
+		g.Log.Warn("failed to cache the disks that a migration has left", "container", c.ID, "error", err)
+	}
+	return cached
 }

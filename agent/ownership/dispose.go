@@ -50,6 +50,9 @@ func (g *Guard) dispose(ctx context.Context, id int) error {
 	case present && ruling.Disposition != cluster.DeleteData:
 		return g.orphanContainer(ctx, r, ruling)
 	case present:
+		if g.cacheLeftover(ctx, r.Stamp) {
+			return g.Removed(id)
+		}
 		g.Log.Info("deleting the copy of a container", "container", id, "reason", ruling.Reason)
 	}
 	if err := g.Engine.Destroy(ctx, id); err != nil {

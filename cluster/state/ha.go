@@ -207,7 +207,12 @@ type ReportCopy struct {
 	Layout     string    `json:"layout"`
 	Usable     bool      `json:"usable,omitempty"`
 	At         time.Time `json:"at"`
+	// Lent means that a migration to Host takes the copy. That is no fault, so it is not recorded as an event.
+	Lent bool `json:"lent,omitzero" since:"3"`
 }
+
+// LentCopiesLevel is the feature level of ReportCopy.Lent.
+const LentCopiesLevel cluster.Level = 3
 
 func (c ReportCopy) apply(s *State) (any, error) {
 	old, err := s.mustContainer(c.ID)
@@ -230,7 +235,7 @@ func (c ReportCopy) apply(s *State) (any, error) {
 	ct.HA.CopyLost = !c.Usable
 	ct.HA.Lagging = false
 	ct.HA.Failover = cluster.Failover{}
-	if !c.Usable {
+	if !c.Usable && !c.Lent {
 		recordEvent(&ct, cluster.Event{At: c.At, What: cluster.EventCopyLost, From: ct.Host, To: c.Host})
 	}
 	s.putContainer(&ct)

@@ -241,6 +241,7 @@ func (l *Layers) Stash(id int, volumes []string) error {
 		return fmt.Errorf("failed to stash the layer of container %d: %w", id, err)
 	}
 	_ = os.Rename(l.roots.path(id, runtime.SavedDir), l.stashedSaved(id)) // missing snapshots are sent again
+	_ = os.Remove(l.stashedSaved(id))                                     // only if it is empty
 	for _, image := range l.stashedImages(id, volumes) {
 		if err := l.storage.Unreserve(image); err != nil {
 			l.log.Warn("failed to release the reserved space of a stashed image", "image", image, "error", err)
@@ -266,7 +267,8 @@ func (l *Layers) Unstash(id int) error {
 		return err
 	}
 	_ = os.Rename(l.stashedSaved(id), l.roots.path(id, runtime.SavedDir)) // missing snapshots are sent again
-	if err := l.storage.Rename(l.StashPath(id), l.roots.path(id, runtime.LayerImage)); err != nil {
+	err := l.storage.Rename(l.StashPath(id), l.roots.path(id, runtime.LayerImage))
+	if err != nil && !errors.Is(err, os.ErrNotExist) { // a standby may have taken it
 		return fmt.Errorf("failed to restore the stashed layer of container %d: %w", id, err)
 	}
 	return nil

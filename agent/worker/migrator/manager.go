@@ -84,7 +84,7 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 		Host: h.withScripts(engine.Containers), Coordinator: coordinator, Copy: migrate.BlockCopier{Host: engine.Disks},
 		Disk: disk, Dir: dir, Hook: hook, Log: h.Log, Tmpfs: engine.Tmpfs,
 		Name: cfg.Name, Memory: openPages, MemoryComplete: memory.Complete, Spec: mv.spec, Record: h.receive,
-		Seed: h.Keeper.SeedMigration, NewPageFetcher: mv.newPageFetcher, Cache: h.Guard, Check: mv.admit,
+		Borrow: h.Keeper.Lend, NewPageFetcher: mv.newPageFetcher, Cache: h.Guard, Check: mv.admit,
 		FetchSize: func(c *cluster.Container) int64 { return h.Templates.FetchSize(c.Digest) },
 	}
 	mv.migrations = migrate.NewManager(h, source, target)

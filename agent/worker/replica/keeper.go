@@ -16,6 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -33,6 +34,7 @@ type Keeper struct {
 	Guard     *ownership.Guard
 	Templates *templates.Cache
 	Disks     worker.Disks
+	Locks     *lock.Table
 	Log       *slog.Logger
 	// Record adds an event to the timeline.
 	Record func(cluster.TimelineEvent)
@@ -231,30 +233,9 @@ func (k *Keeper) imagePath(id int, volume string) string {
 	return k.Disks.ImagePaths(id, []string{volume})[1]
 }
 
-// openSeed opens an earlier version of a disk that this host has, or returns nil. It tries the places in the order in
-// which an image passes through them.
+// openSeed opens the image that a failover has left of a disk on this host, or returns nil.
 func (k *Keeper) openSeed(ctx context.Context, c *cluster.Container, volume string) *os.File {
-	if f, err := os.Open(k.imagePath(c.ID, volume)); err == nil {
-		return f
-	}
-	if volume == "" {
-		if f, err := os.Open(k.Disks.StashPath(c.ID)); err == nil {
-			return f
-		}
-	}
 	orphans, _ := k.Guard.Seeds(ctx, c) // without a seed, the first sync only takes longer
 	f, _ := os.Open(orphans[volume])
 	return f
-}
-
-// SeedMigration gives a container that migrates to this host the contents of its standby copy, so that the migration
-// sends only the differences. It leaves the copy and existing images unchanged.
-func (k *Keeper) SeedMigration(ctx context.Context, c *cluster.Container, volumes []string) (err error) {
-	if !k.usable(c).Complete {
-		return nil
-	}
-	for _, volume := range append([]string{""}, volumes...) {
-		err = errors.Join(err, standby.Clone(ctx, k.copyOf(c.ID).Image(volume), k.imagePath(c.ID, volume)))
-	}
-	return err
 }

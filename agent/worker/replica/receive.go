@@ -165,6 +165,9 @@ func (in *incoming) greet(ctx context.Context) error {
 		return err
 	}
 	cp.Pools = poolsOf(c)
+	if err := in.takeCached(ctx, c, offered.Disks); err != nil {
+		return err
+	}
 	w, err := cp.Open(ctx, disks, func(volume string) *os.File { return in.openSeed(ctx, c, volume) })
 	if err != nil {
 		return err
@@ -253,7 +256,7 @@ func (in *incoming) receiveSyncs(
 	if err := w.Checksums(ctx, in); err != nil {
 		return err
 	}
-	for {
+	for reported := false; ; {
 		var end commit
 		if err := w.Receive(ctx, in.in); err != nil {
 			return err
@@ -275,6 +278,10 @@ func (in *incoming) receiveSyncs(
 		}
 		if err != nil {
 			return err
+		}
+		if c.HA.CopyLost && !reported { // Watch would do it seconds later
+			reported = true
+			go in.reportCopy(context.WithoutCancel(ctx), c, true)
 		}
 		in.errors.Delete(in.id)
 		replied = time.Now()

@@ -41,7 +41,8 @@ func (l *link) report() {
 		stillLagging := c.HA.Lagging && !caughtUp
 		lagging := why != "" || stillLagging
 		lagChanged := c.HA.Ready && lagging != c.HA.Lagging
-		becameReady := !c.HA.Leased() && p.usable && p.syncs > 0
+		// A migration that takes the copy ends the session.
+		becameReady := !c.HA.Leased() && p.usable && p.syncs > 0 && p.problem == ""
 		if lagChanged || becameReady {
 			if err := l.commitReport(c, c.HA.Ready && lagging,
 				why); err != nil && l.ctx.Err() == nil && !errors.Is(err, cluster.ErrStale) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
@@ -33,7 +34,7 @@ func (k *Keeper) Watch(ctx context.Context) error {
 			}
 			missing[c.ID] = !usable
 			lost := c.HA.Ready && !usable && missed[c.ID] // one failed read is not a loss
-			if back := c.HA.CopyLost && usable && s.ActiveMigration(c.ID) == nil; lost || back {
+			if back := c.HA.CopyLost && usable; lost || back {
 				k.reportCopy(ctx, c, usable)
 			}
 		}
@@ -42,13 +43,21 @@ func (k *Keeper) Watch(ctx context.Context) error {
 	return nil
 }
 
-func (k *Keeper) reportCopy(ctx context.Context, c *cluster.Container, usable bool) {
-	limited, cancel := context.WithTimeout(ctx, reportTimeout)
-	defer cancel()
-	_, err := k.Store.Commit(limited, state.ReportCopy{
+func (k *Keeper) copyReport(c *cluster.Container, usable bool) state.ReportCopy {
+	return state.ReportCopy{
 		ID: c.ID, Host: k.Host, Generation: c.Generation, Serial: c.HA.Serial, Layout: c.DiskLayout(), Usable: usable,
 		At: time.Now().UTC(),
-	})
+	}
+}
+
+func (k *Keeper) reportCopy(ctx context.Context, c *cluster.Container, usable bool) {
+	migrating := k.Store.State().ActiveMigration(c.ID) != nil || k.Locks.Held(c.ID, lock.Migration)
+	if usable && migrating { // the migration may be about to take the copy
+		return
+	}
+	limited, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	_, err := k.Store.Commit(limited, k.copyReport(c, usable))
 	switch {
 	case err == nil:
 		k.Log.Info("reported the state of a standby copy", "container", c.ID, "usable", usable)

@@ -13,6 +13,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -54,8 +55,8 @@ const maxEntries = 10_000_000
 // holes of directories and regular files, leaves out sockets, and refuses every other type of file.
 //
 // A disk image is sent as its difference from the next newer copy of the same disk. The newest one is compared with
-// what the receiver has of the sender's disks, so call SendTree after a pass.
-func (s *Sender) SendTree(ctx context.Context, w io.Writer, dir string) (err error) {
+// what the receiver has of the sender's disks, so call SendTree after a pass. It leaves out the subdirectories skip.
+func (s *Sender) SendTree(ctx context.Context, w io.Writer, dir string, skip ...string) (err error) {
 	if s.hasher == nil {
 		var key [keySize]byte
 		rand.Read(key[:])
@@ -68,10 +69,17 @@ func (s *Sender) SendTree(ctx context.Context, w io.Writer, dir string) (err err
 		return err
 	}
 	defer top.Close()
-	images := ImagesBelow(dir)
+	skipped := func(path string) bool {
+		return slices.ContainsFunc(skip,
+			func(name string) bool { return strings.HasPrefix(path+"/", filepath.Join(dir, name)+"/") })
+	}
+	images := slices.DeleteFunc(ImagesBelow(dir), func(i Image) bool { return skipped(i.Path) })
 	deferred := map[string]entry{}
 	err = new(fstree.Reader).Read(ctx, top, func(e *fstree.Entry, h *tar.Header) error {
 		path := filepath.Join(dir, e.Name)
+		if skipped(path) {
+			return nil
+		}
 		isDir := h.Typeflag == tar.TypeDir
 		isImage := slices.ContainsFunc(images, func(i Image) bool { return i.Path == path })
 		if !isDir && !isImage && h.Typeflag != tar.TypeReg {
@@ -160,16 +168,16 @@ func (s *Sender) sendFile(ctx context.Context, w io.Writer, e entry, disk runtim
 	return errors.Join(err, one.Close())
 }
 
-// ReceiveTree writes the output of SendTree to an empty directory, and returns when it is on disk. It writes nothing
-// outside the directory. Equal parts of disk images share their blocks if the file system allows it, except with an
-// image that is reserved. A disk image arrives in the storage pool of its disk.
+// ReceiveTree writes the output of SendTree to a directory that has at most what was skipped, and returns when it is
+// on disk. It writes nothing outside the directory. Equal parts of disk images share their blocks if the file system
+// allows it, except with an image that is reserved. A disk image arrives in the storage pool of its disk.
 func (r *Receiver) ReceiveTree(ctx context.Context, stream io.Reader, dir string) error {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return err
 	}
 	defer root.Close()
-	out := fstree.Writer{Root: root}
+	out := fstree.Writer{Root: root, Mode: fstree.Overwrite}
 	in := treeReceiver{Receiver: r, stream: stream, root: root, pooled: map[string]runtime.RawImage{}}
 	defer in.close()
 	buffer := make([]byte, 1<<16) // for the longest entry

@@ -202,6 +202,15 @@ func (c Copy) Release() ([]DiskInfo, error) {
 	}), nil
 }
 
+// Reinstate undoes Release. The images must be back, and hold the state of one instant that is not before syncedAt.
+func (c Copy) Reinstate(syncedAt time.Time) error {
+	s, _, err := c.load()
+	if err != nil {
+		return err
+	}
+	return c.saveState(state{Disks: s.Disks}, syncedAt)
+}
+
 // Empty deletes everything but the label and the format version.
 func (c Copy) Empty() error { return errors.Join(c.Invalidate(), c.removeExcept(nil)) }
 

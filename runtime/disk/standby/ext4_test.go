@@ -50,7 +50,7 @@ func inspect(t *testing.T, c Copy, read func(dirs []string)) {
 	var dirs []string
 	for _, volume := range volumes {
 		clone := filepath.Join(t.TempDir(), "clone")
-		must(t, Clone(t.Context(), c.Image(volume), clone))
+		must(t, exec.Command("cp", "--sparse=always", c.Image(volume), clone).Run())
 		dir, unmount := mount(t, clone) // replays the file system's journal
 		defer func() {
 			unmount()

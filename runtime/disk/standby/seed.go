@@ -2,41 +2,13 @@ package standby
 
 import (
 	"context"
-	"errors"
 	"io"
-	"io/fs"
 	"os"
-	"path/filepath"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 )
-
-// Clone creates an image with roughly the contents of another one, which may be written meanwhile. It does nothing if
-// the new image exists. The caller must compare checksums before the image is used.
-func Clone(ctx context.Context, from, to string) error {
-	source, err := os.Open(from)
-	if err != nil {
-		return err
-	}
-	defer source.Close()
-	info, err := source.Stat()
-	if err = errors.Join(err, os.MkdirAll(filepath.Dir(to), 0o700)); err != nil {
-		return err
-	}
-	image, err := os.OpenFile(to, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
-	if errors.Is(err, fs.ErrExist) {
-		return nil
-	} else if err != nil {
-		return err
-	}
-	defer image.Close()
-	if err := image.Truncate(info.Size()); err != nil {
-		return err
-	}
-	return copyData(ctx, image, source)
-}
 
 // seedImage fills an image that has no data.
 func seedImage(ctx context.Context, image *os.File, open func() *os.File) error {

@@ -338,8 +338,8 @@ func (simCopy) Checksums(context.Context, io.Writer) error { return nil }
 func (simCopy) Release() error                             { return nil }
 func (simCopy) Close() error                               { return nil }
 
-func (simCopy) SendTree(context.Context, io.Writer, string, ...string) error    { return nil }
-func (simCopy) ReceiveTree(context.Context, io.Reader, string) error { return nil }
+func (simCopy) SendTree(context.Context, io.Writer, string, ...string) error { return nil }
+func (simCopy) ReceiveTree(context.Context, io.Reader, string) error         { return nil }
 
 func (c simCopy) Send(_ context.Context, w io.Writer, _ bool) (int64, error) {
 	var b []byte

@@ -49,12 +49,12 @@ func TestForeignStreamsAreRefused(t *testing.T) {
 		},
 		"no hello": {"a", "b", func(s *wire.Stream) { _ = s.Send(msgAllow, struct{}{}) }, "message"},
 		"allow at once": {"a", "b", func(s *wire.Stream) {
-			hello(helloMsg{Level: cluster.CurrentLevel, Operation: operation, Disks: []int64{1}})(s)
+			hello(helloMsg{Level: cluster.CurrentLevel, Operation: operation})(s)
 			s.Compress()
 			_ = s.Send(msgAllow, struct{}{})
 		}, "unexpected message"},
 		"prepare twice": {"a", "b", func(s *wire.Stream) {
-			hello(helloMsg{Level: cluster.CurrentLevel, Operation: operation, Disks: []int64{1}})(s)
+			hello(helloMsg{Level: cluster.CurrentLevel, Operation: operation})(s)
 			s.Compress()
 			_ = s.Send(msgPrepare, struct{}{})
 			_ = s.Send(msgPrepare, struct{}{})

@@ -295,7 +295,7 @@ func (m *outgoing) catchUp(ctx context.Context) error {
 // return.
 func (m *outgoing) leave(ctx context.Context) {
 	m.closeDisks()
-	sealSnapshots(m.Host.savedDir(m.spec.ID))
+	m.Host.sealSnapshots(m.Host.savedDir(m.spec.ID))
 	if err := remove(ctx, m.Host, m.Cache, m.spec.ID); err != nil {
 		m.Log.Error("failed to remove the source's copy", "container", m.spec.ID, "error", err)
 	}
@@ -316,7 +316,7 @@ func (a *incoming) loadCached(hello helloMsg) {
 
 // sendReady tells the source to start, and which of its snapshots it can skip.
 func (a *incoming) sendReady(offered fingerprints) error {
-	kept, err := keepSealedSnapshots(a.Host.savedDir(a.spec.ID), offered)
+	kept, err := a.Host.keepSealedSnapshots(a.Host.savedDir(a.spec.ID), offered)
 	if err != nil {
 		return fmt.Errorf("failed to remove the outdated snapshots of container %d: %w", a.spec.ID, err)
 	}

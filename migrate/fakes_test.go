@@ -395,6 +395,8 @@ func (a *agent) Destroy(context.Context, int) error {
 	return nil
 }
 
+func (a *agent) RemoveImages(path string) error { return os.RemoveAll(path) }
+
 func (a *agent) ClassifyDiskFull(_ int, err error) error { return err }
 
 func (a *agent) PrepareCheckpoint(int, string) error { defer a.enter()(); return nil }

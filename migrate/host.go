@@ -47,6 +47,8 @@ type Inspector interface {
 // Destroyer deletes a copy of a container.
 type Destroyer interface {
 	Destroy(ctx context.Context, id int) error
+	// RemoveImages is runtime.Storage.RemoveAll.
+	RemoveImages(path string) error
 }
 
 // Scanner examines the processes of a container.

@@ -71,9 +71,9 @@ func fingerprint(snapshot string, seal bool) string {
 
 // sealSnapshots prepares a saved directory for the cache. Its files must be on disk. After a failure the snapshots are
 // only sent again.
-func sealSnapshots(saved string) {
+func (h Host) sealSnapshots(saved string) {
 	seals := fingerprintSnapshots(saved, true)
-	if removeExcept(saved, runtime.SnapshotsDir) != nil || len(seals) == 0 {
+	if h.removeExcept(saved, runtime.SnapshotsDir) != nil || len(seals) == 0 {
 		return
 	}
 	raw, _ := json.Marshal(seals)
@@ -82,7 +82,7 @@ func sealSnapshots(saved string) {
 
 // keepSealedSnapshots deletes everything in a saved directory but the snapshots that are proven to be equal to offered
 // ones, and returns their names.
-func keepSealedSnapshots(saved string, offered fingerprints) (kept []string, _ error) {
+func (h Host) keepSealedSnapshots(saved string, offered fingerprints) (kept []string, _ error) {
 	if saved == "" {
 		return nil, nil
 	}
@@ -96,21 +96,21 @@ func keepSealedSnapshots(saved string, offered fingerprints) (kept []string, _ e
 		}
 	}
 	if len(kept) == 0 {
-		return nil, removeExcept(saved)
+		return nil, h.removeExcept(saved)
 	}
-	return kept, errors.Join(removeExcept(saved, runtime.SnapshotsDir),
-		removeExcept(filepath.Join(saved, runtime.SnapshotsDir), kept...))
+	return kept, errors.Join(h.removeExcept(saved, runtime.SnapshotsDir),
+		h.removeExcept(filepath.Join(saved, runtime.SnapshotsDir), kept...))
 }
 
 // removeExcept deletes the contents of a directory, which need not exist, except for some names.
-func removeExcept(dir string, keep ...string) error {
+func (h Host) removeExcept(dir string, keep ...string) error {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	for _, e := range entries {
 		if !slices.Contains(keep, e.Name()) {
-			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
+			err = errors.Join(err, h.RemoveImages(filepath.Join(dir, e.Name())))
 		}
 	}
 	return err

@@ -282,6 +282,8 @@ func (k simKernel) Kill(context.Context, int) error {
 	return k.do("kill", func(h *simHost) error { h.release(); return nil })
 }
 
+func (simKernel) RemoveImages(string) error { return nil }
+
 func (k simKernel) Destroy(ctx context.Context, id int) error {
 	if err := k.Kill(ctx, id); err != nil {
 		return err

@@ -518,7 +518,7 @@ func (a *incoming) rollBack(ctx context.Context) error {
 		return err
 	}
 	if saved := a.Host.savedDir(a.spec.ID); a.snapshotsChecked && atomicfile.SyncFS(saved) == nil {
-		sealSnapshots(saved) // not in a recovery: a power failure may have left them incomplete
+		a.Host.sealSnapshots(saved) // not in a recovery: a power failure may have left them incomplete
 	}
 	if err := errors.Join(a.Host.WaitForCRIU(ctx, a.images), remove(ctx, a.Host, a.Cache, a.spec.ID)); err != nil {
 		return fmt.Errorf("failed to remove the copy of an aborted migration: %w", err)

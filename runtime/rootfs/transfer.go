@@ -276,7 +276,7 @@ func (l *Layers) Unstash(id int) error {
 
 // DropStashed deletes the stashed layer and snapshots (idempotent).
 func (l *Layers) DropStashed(id int) error {
-	if err := errors.Join(os.RemoveAll(l.stashedSaved(id)), l.storage.Remove(l.StashPath(id))); err != nil {
+	if err := errors.Join(l.storage.RemoveAll(l.stashedSaved(id)), l.storage.Remove(l.StashPath(id))); err != nil {
 		return fmt.Errorf("failed to delete the stashed layer of container %d: %w", id, err)
 	}
 	return nil

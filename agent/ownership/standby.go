@@ -3,7 +3,6 @@ package ownership
 import (
 	"context"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 

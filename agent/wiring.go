@@ -181,8 +181,12 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 		Removed: n.applied.Remove, OrphansChanged: sweep.Ring,
 	}
 	n.cache = &cache.Cache{
-		Host: host, Store: st, Guard: n.guard, Log: log, Measure: rt.Disks.StashedSpace,
+		Host: host, Store: st, Guard: n.guard, Log: log, Disks: rt.Disks,
 		Limits: cache.Limits{Age: time.Duration(a.cfg.Keep.Minutes) * time.Minute, Bytes: int64(a.cfg.Keep.Disk)},
+	}
+	if rt.SetSpare != nil {
+		n.cache.Images = rt.Images
+		rt.SetSpare(n.cache)
 	}
 	n.templates = &templates.Cache{
 		Host: host, Store: st, Peers: peers, Log: log, Local: a.deps.TemplateStore, Inspector: rt.Inspector,
@@ -217,7 +221,7 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 	}
 	containerAPI := &local.ContainerAPI{
 		Runtime: rt, Host: host, Store: st, Log: log, Guard: n.guard, Spec: n.spec, Templates: n.templates,
-		Locks: n.locks, DataDir: a.cfg.DataDir,
+		Locks: n.locks, DataDir: a.cfg.DataDir, CachedLayers: n.migrator.Runner.CachedLayers,
 	}
 	hostAPI := &local.HostAPI{
 		Context: a.ctx, Host: host, Store: st, Hooks: a.hooks(), BootID: n.applied.BootID() + a.bootMark(),

@@ -57,7 +57,12 @@ func fingerprint(snapshot string, seal bool) string {
 		if st.Mode&unix.S_IFMT != unix.S_IFREG { // the times of a device say nothing about its data
 			return errors.ErrUnsupported
 		}
-		fmt.Fprintf(hash, "%q %d %d\n", strings.TrimPrefix(path, snapshot), st.Size, st.Mtim.Nano())
+		entry, err := e.Info() // in a storage pool, a migration keeps the time of the link, in microseconds
+		if err != nil {
+			return err
+		}
+		modified := unix.NsecToTimeval(entry.ModTime().UnixNano())
+		fmt.Fprintf(hash, "%q %d %d\n", strings.TrimPrefix(path, snapshot), st.Size, modified)
 		if seal {
 			fmt.Fprintln(hash, st.Ino, st.Ctim.Nano())
 		}

@@ -27,11 +27,14 @@ type VolumeCopy struct {
 	Storage string // the storage pool of a new copy; empty: that of the original
 }
 
+// StashedPrefix begins the results of StashedImage and StashedSaved.
+const StashedPrefix = ".parked-"
+
 // StashedImage returns the name, in the containers' directory, of the layer that a migration has left there.
-func StashedImage(id int) string { return ".parked-" + strconv.Itoa(id) + ".img" }
+func StashedImage(id int) string { return StashedPrefix + strconv.Itoa(id) + ".img" }
 
 // StashedSaved returns the name, beside StashedImage, of the SavedDir that a migration has left.
-func StashedSaved(id int) string { return ".parked-" + strconv.Itoa(id) + ".saved" }
+func StashedSaved(id int) string { return StashedPrefix + strconv.Itoa(id) + ".saved" }
 
 // VolumeImage is the disk image in the directory of a volume.
 const VolumeImage = "volume.img"
@@ -146,6 +149,9 @@ type Storage interface {
 	Occupancy(images []string, dir string) Occupancy
 	// Available returns the bytes that images can still take in a directory, or in the pool given to In.
 	Available(dir string) (int64, error)
+	// WithRoom calls do again while it fails for lack of space, and the SpareSpace in the pool of an image gives way.
+	// Available counts that space, and the methods that reserve space call WithRoom themselves.
+	WithRoom(image string, do func() error) error
 	// Mount mounts an image on dir. A minor number other than zero selects the loop device, and with it the st_dev of
 	// the files. Mount returns ErrDeviceTaken if that device is in use or if the image is mounted from another one.
 	Mount(image, dir string, minor uint32, limit Space) error
@@ -189,6 +195,14 @@ type Storage interface {
 	Remove(image string) error
 	// RemoveAll is os.RemoveAll for a path that may be an image or contain images.
 	RemoveAll(path string) error
+}
+
+// SpareSpace is data that gives way when a storage pool needs its space.
+type SpareSpace interface {
+	// Bytes returns how much of it lies in a pool.
+	Bytes(pool string) int64
+	// Reclaim deletes a part of what lies in a pool. It reports false if there is nothing that it may delete.
+	Reclaim(pool string) bool
 }
 
 // CopyUse says what a copy of a disk image is made for.

@@ -10,6 +10,7 @@ import (
 // container returns.
 type CachedLayer struct {
 	Container int       `json:"container"`
+	Host      string    `json:"host"`
 	Disk      int64     `json:"disk"` // bytes
 	Since     time.Time `json:"since"`
 }

@@ -26,4 +26,6 @@ type Disk struct {
 	Total     int64  `json:"total"`
 
 	Storage string `json:"storage,omitempty"` // the storage pool of the layer; omitted for local
+	// Cached holds the bytes of its cached copies on other hosts, by host. They are not part of Total.
+	Cached map[string]int64 `json:"cached,omitempty"`
 }

@@ -37,6 +37,7 @@ func (s Store) hasCachedData(id int) bool {
 type CachedCopy struct {
 	cluster.Stamp          // of the layer
 	Volumes       []string // the sources of the volumes that are kept with it
+	HasLayer      bool     // otherwise a standby has taken the disks, and only the snapshots are left
 	Since         time.Time
 }
 
@@ -50,7 +51,7 @@ func (g *Guard) Cached() (all []CachedCopy) {
 			continue
 		}
 		r := g.Store.readCached(id)
-		k := CachedCopy{Stamp: r.Stamp, Since: info.ModTime()}
+		k := CachedCopy{Stamp: r.Stamp, Since: info.ModTime(), HasLayer: exists(g.Store.cachedImage(id))}
 		if r.Settings != nil {
 			k.Volumes = g.Cluster.State().StrayVolumes(g.Host, r.Settings.ReplicatedVolumes())
 		}

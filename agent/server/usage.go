@@ -82,5 +82,25 @@ func (ca *containerAPI) handleDisk(r *http.Request) (any, error) {
 	out := peer.FanOut[api.Disk](ctx, ca.Peers, hosts, route)
 	out = seen(r, out, func(d api.Disk) string { return d.Project })
 	slices.SortFunc(out, func(a, b api.Disk) int { return cmp.Compare(a.ID, b.ID) })
+	if !rpc.CallerOf(r.Context()).Confined { // it must not learn the names of hosts
+		ca.addCached(r.Context(), out)
+	}
 	return out, nil
+}
+
+// addCached sets Disk.Cached from all hosts that respond. The disks are sorted by CTID.
+func (ca *containerAPI) addCached(ctx context.Context, disks []api.Disk) {
+	ctx, cancel := context.WithTimeout(ctx, statsWait)
+	defer cancel()
+	route := api.RoutePeerDisk.Query(url.Values{"cached": {"true"}})
+	for _, k := range peer.FanOut[api.CachedLayer](ctx, ca.Peers, ca.Store.State().Workers(), route) {
+		i, found := slices.BinarySearchFunc(disks, k.Container, func(d api.Disk, id int) int { return d.ID - id })
+		if !found {
+			continue
+		}
+		if disks[i].Cached == nil {
+			disks[i].Cached = map[string]int64{}
+		}
+		disks[i].Cached[k.Host] = k.Disk
+	}
 }

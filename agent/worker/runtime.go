@@ -49,6 +49,8 @@ type Runtime struct {
 	Pools      *pool.Set
 	Data       ownership.Engine
 	Guests     stall.Guests // nil: operations are not watched
+	// SetSpare names the data that gives way to disk images. It may be nil.
+	SetSpare func(runtime.SpareSpace)
 	// TemplateRoot returns the read-only root directory of a template that this host has.
 	TemplateRoot func(digest string) (string, error)
 	// Volatile lists the directories of a container's root that a boot empties.

@@ -360,7 +360,13 @@ func (pl *Planner) Maintain(ctx context.Context, req api.PlanRequest) (*cluster.
 		if i == 0 || req.DryRun {
 			plan.Moves = append(plan.Moves, drain.Moves...)
 		}
-		plan.Standbys = append(plan.Standbys, drain.Standbys...)
+		for _, m := range drain.Standbys {
+			if m.From != host { // its container moves there, and the disks that it leaves become the next standby
+				m.To = ""
+				m.Why = "it waits for " + host
+			}
+			plan.Standbys = append(plan.Standbys, m)
+		}
 	}
 	plan.Why = strings.Join(why, "; ")
 	if plan.Why == "" {

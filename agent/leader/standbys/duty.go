@@ -134,6 +134,8 @@ func (d *Duty) whyReplace(s *state.State, c *cluster.Container, now time.Time) (
 		return "", false
 	case c.InTrash():
 		return inTrash, false
+	case awaitedHost(s, c, now) != "":
+		return "", false
 	case standby == "":
 		return "it had none", false
 	case d.settled(standby, false, now):

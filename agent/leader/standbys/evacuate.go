@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
 )
@@ -73,8 +74,11 @@ func (as *Assigner) Unprotected(
 	}
 	for _, c := range as.Store.State().HighlyAvailable() {
 		affected := touched[c.ID] || slices.Contains(emptied, c.HA.Replaced)
+		awaited := awaitedHost(as.Store.State(), c, time.Now())
 		switch {
 		case !c.AwaitsStandby() || !affected:
+		case awaited != "":
+			notes = append(notes, c.Name+" has no standby until "+awaited+" is back, which has its disks")
 		case c.HA.Standby == "" && as.choose(ctx, c, "", emptied...).Host == "":
 			notes = append(notes, noStandby(c))
 		default:

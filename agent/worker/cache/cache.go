@@ -6,15 +6,18 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -30,15 +33,15 @@ type Limits struct {
 	Bytes int64 // of all copies; 0: only the free space limits them
 }
 
-// Cache evicts the cached copies of a host. All exported fields must be set. It is safe for concurrent use.
+// Cache evicts the cached copies of a host. Set all exported fields. It is safe for concurrent use.
 type Cache struct {
 	Host   string
 	Limits Limits
 	Store  *store.Store
 	Guard  *ownership.Guard
 	Log    *slog.Logger
-	// Measure returns the space of a container's cached layer and snapshots, together with some volumes.
-	Measure func(id int, volumes []string) runtime.Occupancy
+	Disks  worker.Disks
+	Images runtime.Storage // nil: the free space is not watched
 
 	sizes sync.Map // CTID -> Copy, as last measured
 }
@@ -46,7 +49,8 @@ type Cache struct {
 // Copy is a cached copy with its size.
 type Copy struct {
 	ownership.CachedCopy
-	Bytes int64 // that its layer, volumes and snapshots take on the host
+	Bytes int64            // that its layer, volumes and snapshots take on the host
+	Pools map[string]int64 // those bytes by storage pool
 }
 
 // List returns the cached copies, the oldest first.
@@ -55,16 +59,70 @@ func (c *Cache) List() []Copy {
 	for _, k := range c.Guard.Cached() {
 		known, _ := c.sizes.Load(k.Container)
 		last, _ := known.(Copy)
-		measured := Copy{k, last.Bytes}
-		if !last.Since.Equal(k.Since) || !slices.Equal(last.Volumes, k.Volumes) {
-			space := c.Measure(k.Container, k.Volumes)
-			measured.Bytes = space.Used + space.Reserved
-			c.sizes.Store(k.Container, measured)
+		if !last.Since.Equal(k.Since) || !slices.Equal(last.Volumes, k.Volumes) || last.HasLayer != k.HasLayer {
+			last = c.measure(k)
+			c.sizes.Store(k.Container, last)
 		}
-		all = append(all, measured)
+		last.CachedCopy = k
+		all = append(all, last)
 	}
 	slices.SortFunc(all, func(a, b Copy) int { return a.Since.Compare(b.Since) })
 	return all
+}
+
+func (c *Cache) measure(k ownership.CachedCopy) Copy {
+	measured := Copy{CachedCopy: k, Pools: map[string]int64{}}
+	images := c.Disks.ImagePaths(k.Container, k.Volumes)
+	images[0] = c.Disks.StashPath(k.Container)
+	for i, image := range images { // each step adds one volume
+		space := c.Disks.StashedSpace(k.Container, k.Volumes[:i])
+		info, _ := c.Disks.StatImage(image) // a standby may have taken it
+		measured.Pools[cmp.Or(info.Pool, runtime.LocalPool)] += space.Used + space.Reserved - measured.Bytes
+		measured.Bytes = space.Used + space.Reserved
+	}
+	return measured
+}
+
+// Bytes implements runtime.SpareSpace.
+func (c *Cache) Bytes(pool string) (total int64) {
+	for _, k := range c.List() {
+		total += k.Pools[pool]
+	}
+	return total
+}
+
+// Reclaim implements runtime.SpareSpace. It gives up the oldest copy whose owner proves that it has a newer one.
+func (c *Cache) Reclaim(pool string) bool {
+	for _, k := range c.List() {
+		if k.Pools[pool] > 0 && c.dispose(context.Background(), k) {
+			return true
+		}
+	}
+	return false
+}
+
+// lowWater is the free space in bytes that cached copies leave in a storage pool, for the images that grow. In a small
+// pool they leave a quarter of the space that nothing else takes.
+const lowWater = 4 << 30
+
+// keepFree gives up copies until each of their storage pools has its low-water mark free.
+func (c *Cache) keepFree(all []Copy) {
+	pools := map[string]int64{}
+	for _, k := range all {
+		maps.Copy(pools, k.Pools)
+	}
+	for pool := range pools {
+		for c.isLow(pool) && c.Reclaim(pool) {
+		}
+	}
+}
+
+func (c *Cache) isLow(pool string) bool {
+	if c.Images == nil {
+		return false
+	}
+	available, err := c.Images.In(pool).Available(c.Guard.Store.Dir) // with the cached copies
+	return err == nil && available-c.Bytes(pool) < min(lowWater, available/4)
 }
 
 // Evict gives up the oldest copies until enough reports true. It spares that of the container with the CTID spare, and
@@ -82,11 +140,16 @@ func (c *Cache) Evict(spare int, enough func() bool) {
 
 // Run gives up the copies that are no longer wanted, until ctx is done. The replica must have caught up.
 func (c *Cache) Run(ctx context.Context) error {
+	var checked time.Time // the free space
 	for {
 		changed := c.Store.Changed()
 		all := c.List()
 		for _, k := range c.Limits.unwanted(c.Store.State(), c.Host, all, time.Now()) {
 			c.dispose(ctx, k)
+		}
+		if time.Since(checked) >= ownership.ProofRetry {
+			c.keepFree(all)
+			checked = time.Now()
 		}
 		pause := time.Minute
 		if len(all) > 0 {
@@ -122,7 +185,8 @@ func (l Limits) unwanted(s *state.State, host string, all []Copy, now time.Time)
 	return unwanted
 }
 
-func (c *Cache) dispose(ctx context.Context, k Copy) {
+// dispose reports whether the copy is gone.
+func (c *Cache) dispose(ctx context.Context, k Copy) bool {
 	limited, cancel := context.WithTimeout(ctx, proofTimeout)
 	defer cancel()
 	err := c.Guard.DisposeCached(limited, k.CachedCopy)
@@ -132,4 +196,5 @@ func (c *Cache) dispose(ctx context.Context, k Copy) {
 	case ctx.Err() == nil && !errors.Is(err, ownership.ErrAwaitsProof):
 		c.Log.Warn("failed to dispose of a cached copy", "container", k.Container, "error", err)
 	}
+	return err == nil
 }

@@ -162,6 +162,7 @@ func (c *Capturer) open(r Request, needed map[fileID]bool) (disks []*disk, _ blo
 		d := &disk{
 			mountPoint: LayerDir, top: upperDir, image: filepath.Join(r.Dir, imagesDir, fmt.Sprint(i, ".img")),
 			openLive: func() (*os.File, error) { return c.Images.Open(live) }, known: r.Known, needed: needed,
+			images: c.Images,
 		}
 		if i > 0 {
 			d.mountPoint = path.Join(VolumesDir, r.Volumes[i-1])

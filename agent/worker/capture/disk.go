@@ -30,6 +30,7 @@ type disk struct {
 	top        string // the directory of its file system that callers read
 	image      string // the copy
 	openLive   func() (*os.File, error)
+	images     runtime.Storage
 	known      Files
 	needed     map[fileID]bool // never left out
 
@@ -49,9 +50,9 @@ func (d *disk) Changes() (runtime.Changes, error) {
 		d.started = true
 		d.omitted = d.knownBlocks()
 		c.Extents = c.Extents.Without(d.omitted)
-		err = checkSpace(d.image, c.Extents)
+		err = d.makeRoom(c.Extents)
 	case c.All && len(d.omitted) > 0: // the trace has lost writes, so everything is copied
-		err = checkSpace(d.image, d.omitted)
+		err = d.makeRoom(d.omitted)
 		d.omitted = nil
 	case len(d.omitted) > 0:
 		for _, e := range c.Extents {
@@ -204,6 +205,17 @@ func overlaps(sorted runtime.Extents, e runtime.Extent) bool {
 
 // reserve is the number of bytes that a copy leaves free, because running containers may need them.
 const reserve = 256 << 20
+
+// makeRoom evicts cached copies until the extents fit into the copy.
+func (d *disk) makeRoom(extents runtime.Extents) (err error) {
+	_ = d.images.WithRoom(d.image, func() error {
+		if err = checkSpace(d.image, extents); err != nil {
+			return unix.ENOSPC
+		}
+		return nil
+	})
+	return err
+}
 
 // checkSpace refuses a copy of the extents that would fill the file system of dir.
 func checkSpace(image string, extents runtime.Extents) error {

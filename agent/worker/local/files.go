@@ -45,6 +45,8 @@ type ContainerAPI struct {
 	Spec      worker.SpecFunc
 	Log       *slog.Logger
 	DataDir   string // of the agent
+	// CachedLayers lists the cached copies of containers that have left.
+	CachedLayers func() []api.CachedLayer
 }
 
 // Handlers returns the handlers of the routes that ca serves.

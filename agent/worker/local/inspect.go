@@ -138,6 +138,9 @@ func (ca *ContainerAPI) handleProcessOwner(r *http.Request) (any, error) {
 
 // handleDisk measures the containers of this host, or one of them.
 func (ca *ContainerAPI) handleDisk(r *http.Request) (any, error) {
+	if r.URL.Query().Has("cached") {
+		return ca.CachedLayers(), nil
+	}
 	out := []api.Disk{}
 	for _, c := range ca.Store.State().On(ca.Host) {
 		if ct := r.URL.Query().Get("ct"); ct != "" && ct != strconv.Itoa(c.ID) {

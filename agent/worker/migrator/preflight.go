@@ -79,8 +79,13 @@ func (mv *manager) checkTarget(
 		}}
 	}
 	for _, k := range free {
-		p.Free.Disk += k.Bytes
+		p.Free.Disk += k.Pools[runtime.LocalPool]
 	}
+	mv.host.Keeper.Space(c, func(pool string, bytes int64) { // the migration takes the standby copy over
+		if pool == runtime.LocalPool {
+			p.Free.Disk += bytes
+		}
+	})
 	return migrate.CheckTarget(o, p)
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -61,6 +62,20 @@ func (k *Keeper) Lend(ctx context.Context, id int, volumes []string) (takeBack f
 		return nil, nil
 	}
 	return func() error { return k.takeBack(id, disks, was.SyncedAt) }, nil
+}
+
+// Space calls add with the storage pool and the bytes of each image that Lend would take.
+func (k *Keeper) Space(c *cluster.Container, add func(pool string, bytes int64)) {
+	if c.HA.Standby != k.Host {
+		return
+	}
+	for _, volume := range append([]string{""}, c.ReplicatedVolumes()...) {
+		image := k.copyOf(c.ID).Image(volume)
+		if info, err := k.Disks.StatImage(image); err == nil {
+			bytes, _ := blockcopy.Occupied(image) // too little only refuses the migration
+			add(info.Pool, bytes)
+		}
+	}
 }
 
 // reportLent commits that the standby of c is not ready.

@@ -67,18 +67,21 @@ func imagesIn(dir string) []string {
 // Capacity returns the bytes that the local images below dir may take together, those that they have taken included.
 func Capacity(dir string) (int64, error) {
 	total, err := directory.Available(NearestExisting(dir))
-	local := slices.DeleteFunc(imagesIn(dir), func(image string) bool {
+	isLink := func(image string) bool {
 		target, _ := targetOf(image)
 		return target != ""
-	})
+	}
+	local := slices.DeleteFunc(imagesIn(dir), isLink)
+	cached, _ := filepath.Glob(filepath.Join(dir, runtime.StashedPrefix+"*")) // the pattern is valid
+	local = append(local, slices.DeleteFunc(cached, isLink)...)
 	taken, _ := blockcopy.Occupied(local...) // an image may be deleted meanwhile
 	total += taken
 	// Limits count the space inside the images, which is less by their inode tables.
 	return total - total/(bytesPerInode/inodeSize), err
 }
 
-// Available implements runtime.Storage.
-func (s Images) Available(dir string) (int64, error) {
+// free is Available without the spare space.
+func (s Images) free(dir string) (int64, error) {
 	if s.chosen == "" || s.chosen == runtime.LocalPool {
 		return directory.Available(NearestExisting(dir))
 	}

@@ -35,6 +35,7 @@ type Images struct {
 	Untraced bool
 	Catalog  *Catalog       // nil: the host has only the local pool
 	Changes  *changes.Store // nil: every copy compares checksums
+	Spare    *Spare         // nil: nothing gives way
 	Log      *slog.Logger
 
 	chosen string // the pool given to In, if any
@@ -54,7 +55,9 @@ var creating singleflight.Group
 
 // Create implements runtime.Storage.
 func (s Images) Create(image string, limit runtime.Space) error {
-	_, err, _ := creating.Do(image, func() (any, error) { return nil, s.create(image, limit) })
+	_, err, _ := creating.Do(image, func() (any, error) {
+		return nil, s.WithRoom(image, func() error { return s.create(image, limit) })
+	})
 	return err
 }
 
@@ -220,7 +223,15 @@ func (p place) used(d *pool.Disk) (u runtime.Space, err error) {
 }
 
 // Write implements runtime.Storage.
-func (s Images) Write(image string, size int64, limit runtime.Space) (runtime.RawImage, error) {
+func (s Images) Write(image string, size int64, limit runtime.Space) (raw runtime.RawImage, err error) {
+	err = s.WithRoom(image, func() (err error) {
+		raw, err = s.write(image, size, limit)
+		return err
+	})
+	return raw, err
+}
+
+func (s Images) write(image string, size int64, limit runtime.Space) (runtime.RawImage, error) {
 	if size <= 0 || size%mib != 0 {
 		return runtime.RawImage{}, fmt.Errorf("%d bytes is not a valid size for the disk image %s", size, image)
 	}

@@ -29,7 +29,7 @@ func openPools(cfg config.Config, injector *fault.Injector) (*pool.Set, error) {
 // openImages returns the disk images of this host. Nothing may use them yet.
 func openImages(cfg config.Config, pools *pool.Set, log *slog.Logger) storage.Images {
 	catalog := storage.OpenCatalog(pools, log, cfg.ContainersDir(), filepath.Join(cfg.BackupsDir(), "work"))
-	return storage.Images{Thin: cfg.Storage.Thin, Catalog: catalog, Log: log}
+	return storage.Images{Thin: cfg.Storage.Thin, Catalog: catalog, Spare: &storage.Spare{}, Log: log}
 }
 
 // poolTimeout bounds doctor's wait for the commands of one storage pool.

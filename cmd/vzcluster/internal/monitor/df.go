@@ -1,9 +1,13 @@
 package monitor
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -19,7 +23,8 @@ func dfCommand() *cli.Command {
 		Name: "df", Usage: "show the disk usage of containers", ArgsUsage: "[CT]",
 		Description: `LAYER is the data that the container has written, which counts against its limit. SNAPSHOTS
 is the additional space that its snapshots use. VOLUMES counts the volumes that migrate with
-it. Templates are shared between containers and are not counted.`,
+it. Templates are shared between containers and are not counted. CACHED lists the copies that
+migrations have left on other hosts. They give way when their space is needed.`,
 		Action: command.WithClient(0,
 			1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 				all, err := cl.Disk(ctx, c.Args().First())
@@ -49,5 +54,19 @@ func diskView(all []api.Disk) view.View {
 			cluster.Bytes(d.Total),
 		})
 	}
+	if slices.ContainsFunc(all, func(d api.Disk) bool { return len(d.Cached) > 0 }) {
+		v.Header = append(v.Header, "CACHED")
+		for i, d := range all {
+			v.Rows[i] = append(v.Rows[i], describeCached(d.Cached))
+		}
+	}
 	return v.WithStorage(view.Strings(all, func(d api.Disk) string { return d.Storage })).WithProjects()
+}
+
+func describeCached(byHost map[string]int64) string {
+	var parts []string
+	for _, host := range slices.Sorted(maps.Keys(byHost)) {
+		parts = append(parts, cluster.Bytes(byHost[host])+" on "+host)
+	}
+	return cmp.Or(strings.Join(parts, ", "), "-")
 }

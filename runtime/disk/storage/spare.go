@@ -1,0 +1,49 @@
+package storage
+
+import (
+	"cmp"
+	"errors"
+	"sync/atomic"
+	"syscall"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Spare connects Images to the data that gives way to them. A nil or new Spare has none.
+type Spare struct {
+	space atomic.Pointer[runtime.SpareSpace]
+}
+
+// Set names the data. It may be called while images are in use.
+func (s *Spare) Set(space runtime.SpareSpace) { s.space.Store(&space) }
+
+func (s *Spare) get() runtime.SpareSpace {
+	if s == nil || s.space.Load() == nil {
+		return nil
+	}
+	return *s.space.Load()
+}
+
+// WithRoom implements runtime.Storage.
+func (s Images) WithRoom(image string, do func() error) error {
+	for {
+		err := do()
+		spare := s.Spare.get()
+		if spare == nil || !errors.Is(err, syscall.ENOSPC) {
+			return err
+		}
+		info, _ := s.Stat(image) // a new image has no pool yet
+		if !spare.Reclaim(cmp.Or(s.chosen, info.Pool, runtime.LocalPool)) {
+			return err
+		}
+	}
+}
+
+// Available implements runtime.Storage.
+func (s Images) Available(dir string) (int64, error) {
+	free, err := s.free(dir)
+	if spare := s.Spare.get(); spare != nil && err == nil {
+		free += spare.Bytes(cmp.Or(s.chosen, runtime.LocalPool))
+	}
+	return free, err
+}

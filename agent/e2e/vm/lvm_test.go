@@ -64,34 +64,47 @@ func (k *kit) testLVMPackage() {
 	}
 }
 
-func (k *kit) countSyncedAppends() {
-	const appends = `dd if=/dev/zero of=%s/log bs=4k count=1 2>/dev/null; sync; i=0; while [ $((i += 1)) -le 200 ]; do
-		dd if=/dev/zero of=%[1]s/log bs=4k count=1 seek=$i conv=notrunc,fsync 2>/dev/null; done`
-	count := func(device string, do func()) (n [3]float64) {
-		read := func() (writes, sectors, flushes float64) {
-			_, err := fmt.Sscan(k.on("host1", "sync; awk '{print $5, $7, $16}' /sys/block/"+device+"/stat"), &writes,
-				&sectors, &flushes)
-			testenv.Must(k.t, err)
-			return writes, sectors, flushes
-		}
-		w0, s0, f0 := read()
-		do()
-		w1, s1, f1 := read()
-		return [3]float64{w1 - w0, s1 - s0, f1 - f0}
+// requests counts what a disk was asked to write. Writes include empty flushes.
+type requests struct{ writes, sectors, flushes float64 }
+
+// countRequests returns what a disk of host1 gets during a call.
+func (k *kit) countRequests(disk string, do func()) requests {
+	read := func() (r requests) {
+		fields := k.on("host1", "sync; awk '{print $5, $7, $16}' /sys/block/"+disk+"/stat")
+		_, err := fmt.Sscan(fields, &r.writes, &r.sectors, &r.flushes)
+		testenv.Must(k.t, err)
+		return r
 	}
-	k.on("host1", `truncate -s 1G /var/own && losetup --direct-io=on /dev/loop6 /var/own && mkdir /own &&
-		mkfs.ext4 -q -E lazy_itable_init=0,lazy_journal_init=0 /dev/loop6 && mount /dev/loop6 /own`)
-	native := count("loop6", func() { k.on("host1", "busybox sh -c '"+fmt.Sprintf(appends, "/own")+"'") })
+	before := read()
+	do()
+	after := read()
+	return requests{after.writes - before.writes, after.sectors - before.sectors, after.flushes - before.flushes}
+}
+
+// countSyncedAppends compares a container with the host's own ext4. Without the device mapper, that has fewer flushes;
+// see findings/linux-device-mapper-flushes-twice.sh.
+func (k *kit) countSyncedAppends() {
+	const appends = `i=0; while [ $((i += 1)) -le 100 ]; do
+		dd if=/dev/zero of=%s/log bs=4k count=1 seek=$i conv=notrunc,fsync 2>/dev/null; done`
+	onHost := func(device, disk string) requests {
+		k.on("host1", "mkfs.ext4 -q -b 4096 -E lazy_itable_init=0,lazy_journal_init=0 "+device+
+			" && mount "+device+" /mnt")
+		defer k.on("host1", "umount /mnt")
+		return k.countRequests(disk, func() { k.on("host1", "busybox sh -c '"+fmt.Sprintf(appends, "/mnt")+"'") })
+	}
+	k.on("host1", `truncate -s 200M /var/own && losetup --direct-io=on /dev/loop6 /var/own &&
+		lvcreate --yes --size 200M --name own vg`)
+	bare := onHost("/dev/loop6", "loop6")
+	mapped := onHost("/dev/vg/own", "loop7")
 	k.vz("volume", "create", "log", "--size", "64M", "--storage", "plain")
 	k.vzAfterTest("volume", "rm", "-y", "log")
 	k.run("log", "busybox", "--host", "host1", "--disk", "64M", "--storage", "plain", "--volume", "log:/data")
 	for _, dir := range []string{"/data", "/root"} {
-		got := count("loop7", func() { k.inside("log", fmt.Sprintf(appends, dir)) })
-		k.t.Logf("writes, sectors and flushes of 200 appends: %v in %s, %v on the host", got, dir, native)
-		for i := range got {
-			if got[i] > 1.1*native[i] || got[i] < 200 {
-				k.t.Errorf("counter %d is out of range", i)
-			}
+		got := k.countRequests("loop7", func() { k.inside("log", fmt.Sprintf(appends, dir)) })
+		k.t.Logf("100 appends: %+v in %s; the host has %+v on LVM and %+v without", got, dir, mapped, bare)
+		tooMany := got.writes > 1.1*mapped.writes || got.flushes > 1.1*mapped.flushes || got.sectors > 1.1*bare.sectors
+		if tooMany || got.flushes < 100 {
+			k.t.Errorf("the requests of %s are out of range", dir)
 		}
 	}
 }

@@ -48,6 +48,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/replica"
 	"github.com/vzcluster/vzcluster/agent/worker/session"
 	"github.com/vzcluster/vzcluster/agent/worker/sleep"
+	"github.com/vzcluster/vzcluster/agent/worker/survey"
 	"github.com/vzcluster/vzcluster/agent/worker/tasks"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -226,13 +227,21 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 	hostAPI := &local.HostAPI{
 		Context: a.ctx, Host: host, Store: st, Hooks: a.hooks(), BootID: n.applied.BootID() + a.bootMark(),
 	}
+	surveyor := &survey.Service{
+		Host: host, Store: st, Peers: peers, Disks: rt.Disks, SavedDir: rt.Snapshots.SavedDir,
+		StandbyImages: n.keeper.Images, CachedLayers: n.migrator.Runner.CachedLayers, Probe: n.migrator.Runner.Probe,
+		ReportMemory: func(ctx context.Context) {
+			n.gauge.Refresh()
+			n.usage.Report(ctx, time.Now())
+		},
+	}
 	files := containerAPI.Handlers()
 	for _, route := range []api.Route{api.RoutePeerFiles, api.RoutePeerFilesPut, api.RoutePeerCustomize} {
 		files[route] = n.sleep.Waking("access to its files", files[route])
 	}
 	return paceTransfers(n.pacer.Transfers, []rpc.Handlers{
 		n.templates.Handlers(), n.reconciler.Handlers(), n.orphans.Handlers(), n.migrator.Handlers(),
-		n.backups.Handlers(), n.pools.Handlers(),
+		n.backups.Handlers(), n.pools.Handlers(), surveyor.Handlers(),
 		replica.Handlers(n.syncer, n.keeper),
 		n.renewer.Handlers(), n.standby.Handlers(), n.floating.Handlers(), n.translator.Handlers(),
 		n.anchors.Handlers(),

@@ -41,7 +41,7 @@ type MoveCost struct {
 	Bytes      int64   `json:"bytes"`
 	Seconds    float64 `json:"seconds"`
 	DowntimeMS float64 `json:"downtime_ms,omitempty"`
-	Assumed    bool    `json:"assumed,omitempty"` // defaults were used because the container has never been migrated
+	Assumed    bool    `json:"assumed,omitempty"` // the downtime is a default: the container has never been migrated
 }
 
 // The statuses of a plan step.

@@ -90,3 +90,11 @@ func (p Policy) Check() error {
 	}
 	return p.ProjectLinks.check()
 }
+
+// HostRateLimit returns the bandwidth for the migrations of one host: the lower of the two limits, or 0 for no limit.
+func (p Policy) HostRateLimit() BitRate {
+	if p.HostMoveRate == 0 || p.MoveRate == 0 {
+		return max(p.HostMoveRate, p.MoveRate)
+	}
+	return min(p.HostMoveRate, p.MoveRate)
+}

@@ -31,6 +31,7 @@ const (
 	msgReconnect                           // source: reconnectMsg; a new connection for post-copy
 	msgTmpfs                               // source: the chunks of one round over the tmpfs mounts follow
 	msgDisks                               // source: disksMsg; the target answers with chunks that describe what it has of the disks
+	msgProbe                               // source: chunks follow until the target answers with their bytes per second
 )
 
 type helloMsg struct {

@@ -113,6 +113,10 @@ func (t *Target) Serve(
 	if err == nil && k == msgReconnect {
 		return t.reconnect(conn, a.s, body, peer)
 	}
+	if err == nil && k == msgProbe {
+		answerProbe(conn, a.s)
+		return nil
+	}
 
 	defer a.closeDisks()
 	if err == nil {

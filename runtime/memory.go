@@ -40,6 +40,12 @@ type Occupancy struct {
 	Reserved int64 // allocated in advance, and not written yet
 }
 
+// DiskContents describes a disk image for the prediction of a copy.
+type DiskContents struct {
+	Used    int64 // bytes that its file system uses
+	Changes ChangeMap
+}
+
 // Throttle slows the growth of a container's memory. The zero value does not.
 type Throttle struct {
 	// Memory is the number of bytes above which allocations wait. Only cgroup v2 can do that.

@@ -24,7 +24,7 @@ func (c compaction) safe() bool { return c.survivable == nil || c.survivable() }
 func (c compaction) pays(m *Model, saved int64, steps []Step) bool {
 	gain := m.cost.points(saved)
 	for _, s := range steps {
-		gain -= m.items[s.Item].price
+		gain -= m.items[s.Item].priceTo(s.To)
 	}
 	return gain >= c.minGain
 }

@@ -141,17 +141,16 @@ func (c *consolidation) blocker(host int, h HostView) string {
 	if h.RecentlyOpened && len(c.on[host]) > 0 {
 		return h.Name + " was uncordoned or woken too recently"
 	}
-	cost := 0.0
 	for _, i := range c.model.largestFirst(c.containers, host) {
 		if c.model.items[i].fixed {
 			return fmt.Sprintf("%s holds %s: %s", h.Name, c.containers[i].Name, c.snap.autoMoveBlocker(c.containers[i]))
 		}
-		cost += c.model.items[i].price
 	}
 	need := c.model.needOn([]int{host})
 	if !need.Fits(h.Reserved) {
 		return "a migration to " + h.Name + " is in progress"
 	}
+	cost := c.model.priceToEmpty(host)
 	if gain := c.model.cost.points(c.model.cost.of[host]); cost > 0 && cost > gain-c.snap.minGain() {
 		return fmt.Sprintf("freeing %s costs more than it gains: "+
 			"the migrations cost %.0f points and the free host gains %.0f", h.Name, cost, gain)

@@ -14,12 +14,13 @@ const exactWork = 25_000
 // subset is a set of hosts that are to be empty.
 type subset struct {
 	hosts, others []int
-	saved         int64 // cost of the hosts that it frees, minus that of the empty hosts outside it
-	memory        int64 // bytes to migrate
+	saved         int64   // cost of the hosts that it frees, minus that of the empty hosts outside it
+	price         float64 // of the migrations at best
+	memory        int64   // bytes to migrate
 	moves         int
 }
 
-// bestSubset empties the set of freeable hosts that saves the most, and then migrates the least memory. It first packs
+// bestSubset empties the set of freeable hosts that saves the most, and then is cheapest to empty. It first packs
 // every set greedily, and then backtracks on the better ones, so that hard sets cannot use up the work before an easy
 // one is found. It applies the steps to the model. It returns false if the work did not suffice for the greedy pass.
 func bestSubset(m *Model, c compaction) (best []Step, ok bool) {
@@ -46,6 +47,10 @@ func bestSubset(m *Model, c compaction) (best []Step, ok bool) {
 // subsets lists the sets that save something, respect the limits and leave enough capacity, best first.
 func subsets(m *Model, c compaction) (sets []subset) {
 	freeable := slices.DeleteFunc(slices.Clone(m.everyHost), func(h int) bool { return c.keep[h] })
+	prices := make([]float64, len(m.hosts))
+	for _, h := range freeable {
+		prices[h] = m.priceToEmpty(h)
+	}
 	for bits := 1; bits < 1<<len(freeable); bits++ {
 		var set subset
 		freed := 0
@@ -57,6 +62,7 @@ func subsets(m *Model, c compaction) (sets []subset) {
 				set.hosts = append(set.hosts, h)
 				set.saved += m.cost.of[h]
 				set.moves += n
+				set.price += prices[h]
 				freed++
 			case in:
 				set.hosts = append(set.hosts, h)
@@ -75,8 +81,8 @@ func subsets(m *Model, c compaction) (sets []subset) {
 		}
 	}
 	slices.SortFunc(sets, func(a, b subset) int {
-		return cmp.Or(cmp.Compare(b.saved, a.saved), cmp.Compare(a.memory, b.memory), cmp.Compare(a.moves, b.moves),
-			slices.Compare(a.hosts, b.hosts))
+		return cmp.Or(cmp.Compare(b.saved, a.saved), cmp.Compare(a.price, b.price), cmp.Compare(a.memory, b.memory),
+			cmp.Compare(a.moves, b.moves), slices.Compare(a.hosts, b.hosts))
 	})
 	return sets
 }
@@ -94,15 +100,15 @@ func (set subset) empty(m *Model, c compaction, backtracks int) []Step {
 	for k, s := range steps {
 		items[k] = s.Item
 	}
-	if !c.pays(m, set.saved, steps) || !packOnto(m, items, set.others, backtracks) {
+	if !packOnto(m, items, set.others, backtracks) {
 		return nil
 	}
 	for k := range steps {
 		steps[k].To = m.Host(items[k])
 	}
-	safe := c.safe()
+	acceptable := c.pays(m, set.saved, steps) && c.safe()
 	m.Undo(steps)
-	if !safe {
+	if !acceptable {
 		return nil
 	}
 	m.trackSurvival()

@@ -50,13 +50,43 @@ type Item struct {
 	use   int64   // measured CPU use, in millicores
 	cores int64   // CPU limit in millicores; Need.Cores is capped at the current host's cores
 	fixed bool    // must not be migrated
-	price float64 // of a migration, in percentage points
-	class classRule
+	price float64 // of a migration to a host without a copy, in percentage points
+	// copies holds the hosts that have a copy of its disks.
+	copies map[int]copyHolder
+	class  classRule
 
 	trashed bool        // it will not run again, so it needs no failover target
 	ha      bool        // highly available, or a standby
 	standby int32       // 1 + the host on which its standby reserves capacity; 0: none
 	apart   *separation // nil: it may join its standby
+}
+
+// copyHolder describes a migration to a host that has a copy.
+type copyHolder struct{ price, preference float64 }
+
+// priceTo returns the price of a migration to a host.
+func (it *Item) priceTo(host int) float64 {
+	if holder, hasCopy := it.copies[host]; hasCopy {
+		return holder.price
+	}
+	return it.price
+}
+
+// leastPrice returns the price of a migration to the best host.
+func (it *Item) leastPrice() float64 {
+	least := it.price
+	for _, holder := range it.copies {
+		least = min(least, holder.price)
+	}
+	return least
+}
+
+// priceToEmpty returns the least price of migrating all items of a host.
+func (m *Model) priceToEmpty(host int) (sum float64) {
+	for _, i := range m.hostItems[host] {
+		sum += m.items[i].leastPrice()
+	}
+	return sum
 }
 
 type inverse struct{ cpu, ram, disk, slots float64 }

@@ -24,7 +24,7 @@ func packOnto(m *Model, items, hosts []int, backtracks int) bool {
 	for _, i := range items {
 		it := &m.items[i]
 		need = need.Add(it.Need)
-		p.plain = p.plain && it.Rules.Unrestricted() && !it.ha
+		p.plain = p.plain && it.Rules.Unrestricted() && !it.ha && it.copies == nil
 	}
 	return m.couldHold(hosts, need) && p.place(items)
 }
@@ -82,6 +82,7 @@ func (p *packing) candidates(item int) (cs []scoredHost) {
 		}
 
 		left, _ := m.freeShare(h, m.free[h].Sub(*need))
+		left -= m.items[item].copies[h].preference
 		cs = append(cs, scoredHost{h, left + m.classPenalty(&m.items[item], h)})
 	}
 	slices.SortFunc(cs, func(x, y scoredHost) int {

@@ -23,10 +23,19 @@ type Request struct {
 
 	// CPU limit of an existing container; Need.Cores is lower if its host has fewer cores
 	cores     int64
-	class     classRule              // of an existing container
-	standby   string                 // the host of its current standby
-	isStandby bool                   // the request is for a new standby, not for the container
-	adjust    func(host int) float64 // added to the score; may be nil
+	class     classRule                 // of an existing container
+	standby   string                    // the host of its current standby
+	isStandby bool                      // the request is for a new standby, not for the container
+	adjust    func(host int) float64    // added to the score; may be nil
+	quicker   func(host string) float64 // see Snapshot.preference; nil for a new container
+	swaps     bool                      // see Snapshot.swapsWithStandby
+}
+
+// migrate makes the request prefer the hosts to which an existing container migrates more quickly.
+func (r *Request) migrate(snap *Snapshot, c *cluster.Container) {
+	r.standby = c.HA.Standby
+	r.swaps = snap.swapsWithStandby(c, c.HA.Standby)
+	r.quicker = func(host string) float64 { return snap.preference(c, host) }
 }
 
 // Decision is a placement and its reasons.
@@ -65,7 +74,7 @@ func Place(snap Snapshot, req Request) Decision {
 			req.Need = withUse(req.Need, snap.Uses[req.ID])
 			req.cores = m.items[i].cores
 			req.HA = cs[i].HighlyAvailable()
-			req.standby = cs[i].HA.Standby
+			req.migrate(&snap, &cs[i])
 			req.class = m.items[i].class
 			// The hosts refuse such a migration if it keeps the processes, and say what differs.
 			req.class.mayLeave = true
@@ -88,7 +97,7 @@ func place(m *Model, views []HostView, req Request) Decision {
 	item := m.Add(Item{Need: req.Need, Rules: &req.Rules, ha: req.HA, class: req.class})
 	if standby := m.Find(req.standby); standby >= 0 && !req.isStandby {
 		m.items[item].standby = int32(standby + 1)
-		req.adjust = m.apartFromStandby(standby)
+		req.adjust = m.apartFromStandby(standby, req.swaps)
 	}
 	m.items[item].cores = max(req.Need.Cores, req.cores)
 	for h, v := range views {
@@ -199,6 +208,13 @@ func evaluateHost(m *Model, item, host int, h HostView, req Request) HostReason 
 		}
 		if req.adjust != nil {
 			r.Score += req.adjust(host)
+		}
+		if req.quicker != nil {
+			preference := req.quicker(h.Name)
+			r.Score += preference
+			if preference > 0 {
+				r.Reason += ", the migration is quicker"
+			}
 		}
 		if m.leavesClass(&m.items[item], host) {
 			r.Score -= restartPenalty

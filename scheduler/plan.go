@@ -164,11 +164,12 @@ func (p *planner) spread(src int, moving []int) (moves []cluster.Move, left []Un
 	for _, i := range moving {
 		c := p.containers[i]
 		p.model.unassign(i)
-		d := place(p.model, views,
-			Request{
-				Need: p.model.items[i].Need, Rules: c.PlacementRules(), Exclude: host, HA: c.HighlyAvailable(),
-				standby: c.HA.Standby, cores: p.model.items[i].cores, class: p.model.items[i].class,
-			})
+		req := Request{
+			Need: p.model.items[i].Need, Rules: c.PlacementRules(), Exclude: host, HA: c.HighlyAvailable(),
+			cores: p.model.items[i].cores, class: p.model.items[i].class,
+		}
+		req.migrate(&p.snap, &c)
+		d := place(p.model, views, req)
 		if d.Host == "" {
 			p.model.assign(i, src)
 			left = append(left, Unplaced{c.ID, c.Name, d.Why})

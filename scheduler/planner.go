@@ -18,8 +18,16 @@ type planner struct {
 func newPlanner(snap Snapshot) *planner {
 	m, cs := snap.model()
 	for i := range cs {
-		m.items[i].fixed = snap.autoMoveBlocker(cs[i]) != ""
-		m.items[i].price = price(snap.cost(cs[i]))
+		c := &cs[i]
+		it := &m.items[i]
+		it.fixed = snap.autoMoveBlocker(*c) != ""
+		it.price = price(snap.Cost(c, ""))
+		for host := range snap.Files[c.ID].Copies {
+			if it.copies == nil {
+				it.copies = map[int]copyHolder{}
+			}
+			it.copies[m.Find(host)] = copyHolder{price(snap.Cost(c, host)), snap.preference(c, host)}
+		}
 	}
 	return &planner{m, snap, cs}
 }
@@ -33,7 +41,7 @@ func (p *planner) move(s Step, why string, gain float64) cluster.Move {
 	}
 	return cluster.Move{
 		Container: c.ID, Name: name, From: p.model.Name(s.From), To: p.model.Name(s.To), Why: why, Gain: gain,
-		Cost: p.snap.cost(c),
+		Cost: p.snap.Cost(&c, p.model.Name(s.To)),
 	}
 }
 

@@ -273,7 +273,7 @@ func TestMoveCost(t *testing.T) {
 		t.Errorf("the move gains %.0f and costs %+v", p.Moves[0].Gain, c)
 	}
 	s.LastMoves[101].DirtyRate = 50 << 20
-	if c := s.cost(s.Containers[0]); c.Bytes < 3<<29 {
+	if c := s.Cost(&s.Containers[0], ""); c.Bytes < 3<<29 {
 		t.Errorf("what is written meanwhile does not count: %+v", c)
 	}
 	for name, change := range map[string]func(*cluster.Container){

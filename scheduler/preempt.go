@@ -190,7 +190,7 @@ func (r *preemptSearch) victims(host int) []int {
 }
 
 // cost returns the bytes that migrating a container copies.
-func (r *preemptSearch) cost(i int) int64 { return r.snap.cost(r.containers[i]).Bytes }
+func (r *preemptSearch) cost(i int) int64 { return r.snap.Cost(&r.containers[i], "").Bytes }
 
 // shortfall returns the resources that a host lacks for the request. Negative values are a surplus.
 func (r *preemptSearch) shortfall(host int) resourceVector {
@@ -442,13 +442,13 @@ func (r *preemptSearch) plan() Preemption {
 			why = fmt.Sprintf("it frees capacity on %s for a container that leaves %s; its priority is %d", from,
 				p.Host, c.Rules.Priority)
 		}
-		move := cluster.Move{Container: c.ID, Name: c.Name, From: from, To: to, Why: why, Cost: r.snap.cost(*c)}
+		move := cluster.Move{Container: c.ID, Name: c.Name, From: from, To: to, Why: why, Cost: r.snap.Cost(c, to)}
 		if blocker := cmp.Or(c.Immovable(), r.snap.OverBudget(*c)); blocker != "" && c.State == cluster.Running {
 			move.Mode = cluster.ModeNearLive
 			move.Why = move.Why + "; it is stopped for the migration: " + blocker
 		}
 		p.Moves = append(p.Moves, move)
-		bytes += r.cost(s.Item)
+		bytes += move.Cost.Bytes
 	}
 	p.Why = fmt.Sprintf("%s (%s to copy) to free capacity on %s", plural(len(p.Moves), "move"),
 		cluster.Bytes(bytes), p.Host)

@@ -144,8 +144,9 @@ func (r *rebalancing) promising(src int) (all []option) {
 	pressure := r.pressure(src)
 	for _, i := range r.model.hostItems[src] {
 		it := &r.model.items[i]
-		if gain := (pressure - r.pressureWith(src, &Item{}, it)) * 100; !it.fixed && gain-it.price >= r.snap.minGain() {
-			all = append(all, option{int(i), -1, src, gain, gain - it.price})
+		gain := (pressure - r.pressureWith(src, &Item{}, it)) * 100
+		if net := gain - it.leastPrice(); !it.fixed && net >= r.snap.minGain() {
+			all = append(all, option{int(i), -1, src, gain, net})
 		}
 	}
 	slices.SortFunc(all, r.compare)
@@ -177,7 +178,7 @@ func (r *rebalancing) moveOne(src int, hosts []int, restart bool) bool {
 			allowed := mayLeaveClass || !r.model.leavesClass(it, dst)
 			if dst != src && r.model.free[dst].Fits(it.Need) && allowed {
 				gain := r.gain(src, dst, it, &Item{})
-				best = r.keepBest(best, option{most.item, -1, dst, gain, gain - it.price})
+				best = r.keepBest(best, option{most.item, -1, dst, gain, gain - it.priceTo(dst)})
 			}
 		}
 	}
@@ -225,7 +226,7 @@ func (r *rebalancing) swap(src int, hosts []int) bool {
 					continue
 				}
 				gain := r.gain(src, dst, x, y)
-				best = r.keepBest(best, option{most.item, int(j), dst, gain, gain - (x.price + y.price)})
+				best = r.keepBest(best, option{most.item, int(j), dst, gain, gain - x.priceTo(dst) - y.priceTo(src)})
 			}
 		}
 	}

@@ -20,24 +20,62 @@ type Relief struct {
 	Wake string
 	// Stuck says why the host stays short. It is empty if the moves suffice, or if a host that wakes will help.
 	Stuck string
+
+	running []float64 // the remaining seconds of each departure
 }
 
+// Departure is a migration away from a host that is running.
+type Departure struct {
+	Container int
+	To        string
+	Began     time.Time
+}
+
+const (
+	// slowMove is the number of seconds above which a migration is never in time.
+	slowMove = 60.0
+	// briefMove is the number of seconds up to which a migration hardly delays another one.
+	briefMove = 2.0
+	// maxParallel limits the brief migrations away from one host. Each of them needs memory and CPU there.
+	maxParallel = 2
+)
+
+// Startable returns the moves that may begin now. Migrations share the host's link, and free nothing until they end. So
+// a move starts beside others only if it is brief, or ends long before them.
+func (r Relief) Startable(policy cluster.Policy) (moves []cluster.Move) {
+	running := slices.Clone(r.running)
+	for _, m := range r.Moves {
+		if policy.MovesPerHost > 0 && len(running) >= policy.MovesPerHost {
+			break
+		}
+		brief := m.Cost.Seconds <= briefMove && len(running) < maxParallel
+		if brief || len(running) == 0 || overtakes(m.Cost.Seconds, slices.Min(running)) {
+			moves = append(moves, m)
+			running = append(running, m.Cost.Seconds)
+		}
+	}
+	return moves
+}
+
+// overtakes reports whether a move ends before another one with which it shares a link. Each has the seconds that it
+// would need alone.
+func overtakes(seconds, other float64) bool { return 2*seconds < other }
+
 // Relieve chooses the containers that leave a host, until it is no fuller than RelievedPercent. It prefers those that
-// free the most for the cost of their migration, and obeys the rules of each container. The containers in leaving
-// are already migrating away.
+// leave before the memory runs out, and among them those that free the most for the cost of their migration. It obeys
+// the rules of each container. A departure that ends too late does not keep a much quicker move from starting.
 //
 // A target stays below FullPercent, so that it does not become short itself. Its reservations are exceeded only if no
 // other host can take the container. A host that would still lack memory also sends containers that were migrated
 // recently, and fills its targets a little further. Relief does not keep the spare capacity of Policy.Survive.
-func Relieve(snap Snapshot, short Shortage, leaving []int) Relief {
-	snap = snap.soon()
+func Relieve(snap Snapshot, short Shortage, leaving []Departure) Relief {
 	snap.keepApart = true
 	r := newReliever(snap, short, leaving)
-	if r == nil || !r.isShort() {
+	if r == nil || !r.fills[r.host].with(r.late).Short() {
 		return Relief{}
 	}
-	relief := Relief{Moves: r.plan()}
-	if !r.isShort() {
+	relief := Relief{Moves: r.plan(), running: r.running}
+	if !r.isShort() || r.deferred {
 		return relief
 	}
 
@@ -95,11 +133,21 @@ type reliever struct {
 	cpu   bool
 	host  int
 	fills []Fill // by host; they follow the planned moves
+
+	expected int64   // the part of the host's fill that is only expected
+	timeLeft float64 // seconds until the host's memory runs out, at most slowMove
+	deferred bool    // a slow move waits until the host is really short
+
+	running []float64 // as in Relief
+	late    int64     // what the departures free that end after timeLeft; fills does not contain it
+	wait    float64   // seconds until the first of them ends
 }
 
 // newReliever returns nil for an unknown host.
-func newReliever(snap Snapshot, short Shortage, leaving []int) *reliever {
-	r := &reliever{planner: newPlanner(snap), cpu: short.CPU}
+func newReliever(snap Snapshot, short Shortage, leaving []Departure) *reliever {
+	present := snap.sortedHosts()
+	snap = snap.soon()
+	r := &reliever{planner: newPlanner(snap), cpu: short.CPU, timeLeft: slowMove, wait: math.Inf(1)}
 	if r.host = r.model.Find(short.Host); r.host < 0 {
 		return nil
 	}
@@ -113,11 +161,32 @@ func newReliever(snap Snapshot, short Shortage, leaving []int) *reliever {
 		}
 		r.fills = append(r.fills, fill)
 	}
-	for _, id := range leaving {
-		r.fills[r.host].Used -= r.amount(id)
+	if memory := present[r.host].Memory; !r.cpu && r.fills[r.host].Used > memory.Used {
+		r.expected = r.fills[r.host].Used - memory.Used
+		growth := float64(r.expected) / Lookahead.Seconds()
+		r.timeLeft = min(float64(memory.Size-memory.Used)/growth, slowMove)
+	}
+	for _, d := range leaving {
+		r.depart(d)
 	}
 	r.model.lendHeadroom() // accepts applies the levels
 	return r
+}
+
+// depart takes a container that is leaving off the host's fill.
+func (r *reliever) depart(d Departure) {
+	item := slices.IndexFunc(r.containers, func(c cluster.Container) bool { return c.ID == d.Container })
+	if item < 0 || r.model.Host(item) != r.host {
+		return
+	}
+	r.fills[r.host].Used -= r.amount(d.Container)
+	predicted := r.snap.Cost(&r.containers[item], d.To).Seconds
+	remaining := math.Abs(predicted - r.snap.Now.Sub(d.Began).Seconds()) // the more overdue, the longer it will take
+	r.running = append(r.running, remaining)
+	if remaining > r.timeLeft {
+		r.late += r.amount(d.Container)
+		r.wait = min(r.wait, remaining)
+	}
 }
 
 func (r *reliever) amount(ctid int) int64 {
@@ -155,7 +224,7 @@ func (r *reliever) plan() (moves []cluster.Move) {
 		stages = append(stages, last)
 	}
 	before := r.fills[r.host]
-	why := r.describe(before)
+	why := r.describe(before.with(r.late))
 	for _, stage := range stages {
 		r.model.relieving = stage.beyondReserved
 		for len(moves) < maxReliefMoves {
@@ -189,27 +258,66 @@ func (r *reliever) describe(f Fill) string {
 	return fmt.Sprintf("%s, which was short of memory: its containers were about to use %s", host, f)
 }
 
-// bestStep returns the move that frees the excess most cheaply, if it were repeated as often as necessary.
+// bestStep returns the move that frees the excess most cheaply, if it were repeated as often as necessary. If no move
+// ends in time, it returns the one that frees it most quickly.
 func (r *reliever) bestStep(stage reliefStage) (best Step, found bool) {
-	excess := r.fills[r.host].Used - r.fills[r.host].level(stage.until)
+	fill := r.fills[r.host]
+	if fill.Used+r.late <= fill.level(stage.until) {
+		return best, false
+	}
 	least := math.Inf(1)
+	bestInTime := false
 	for _, i := range slices.Clone(r.model.hostItems[r.host]) {
 		item := int(i)
-		c := r.containers[item]
-		if excess <= 0 || r.amount(c.ID) <= 0 {
+		c := &r.containers[item]
+		amount := r.amount(c.ID)
+		if amount <= 0 || c.State != cluster.Running || r.blocker(*c, stage.noCooldown) != "" {
 			continue
 		}
-		total := math.Ceil(float64(excess)/float64(r.amount(c.ID))) * r.model.items[item].price
-		if total >= least || c.State != cluster.Running || r.blocker(c, stage.noCooldown) != "" {
+		repeats := math.Ceil(float64(fill.Used-fill.level(stage.until)) / float64(amount))
+		if bestInTime && repeats*r.model.items[item].leastPrice() >= least { // finding a target visits all hosts
 			continue
 		}
-		if to := r.target(item, stage); to >= 0 {
+		to := r.target(item, stage)
+		if to < 0 {
+			continue
+		}
+		cost := r.snap.Cost(c, r.model.Name(to))
+		excess := r.excess(stage, cost.Seconds)
+		if excess <= 0 {
+			continue
+		}
+		inTime := r.cpu || cost.Seconds <= r.timeLeft
+		total := cost.Seconds / float64(min(amount, excess))
+		if inTime {
+			total = math.Ceil(float64(excess)/float64(amount)) * price(cost)
+		}
+		better := inTime
+		if inTime == bestInTime {
+			better = total < least
+		}
+		if better {
 			best = Step{item, r.host, to}
 			least = total
+			bestInTime = inTime
 			found = true
 		}
 	}
 	return best, found
+}
+
+// excess returns how much a move that takes some seconds should free. A slow one is not begun for a mere forecast, or
+// only to reach RelievedPercent.
+func (r *reliever) excess(stage reliefStage, seconds float64) int64 {
+	fill := r.fills[r.host]
+	if overtakes(seconds, r.wait) {
+		fill = fill.with(r.late)
+	}
+	if !r.cpu && seconds > slowMove && !fill.with(-r.expected).Short() {
+		r.deferred = r.deferred || fill.Short()
+		return 0
+	}
+	return fill.Used - fill.level(stage.until)
 }
 
 // blocker returns the rule that keeps a container on its host, or "".
@@ -221,23 +329,30 @@ func (r *reliever) blocker(c cluster.Container, noCooldown bool) string {
 	return snap.autoMoveBlocker(c)
 }
 
-// target returns the emptiest host that accepts an item, or -1. An empty host comes last, so that it can stay parked.
+// target returns the emptiest host that accepts an item, or one that it reaches more quickly, or -1. An empty host
+// comes last, so that it can stay parked.
 func (r *reliever) target(item int, stage reliefStage) int {
 	m := r.model
 	m.Take(item)
 	defer m.Put(item, r.host)
+	c := &r.containers[item]
+	apart := m.items[item].apart
 	best := scoredHost{host: -1}
 	for h := range m.hosts {
 		if h == r.host || !r.accepts(h, item, stage.upTo) {
 			continue
 		}
-		candidate := scoredHost{h, -float64(r.fills[h].Percent()) / 100}
+		candidate := scoredHost{h, r.snap.preference(c, m.Name(h)) - float64(r.fills[h].Percent())/100}
 		if len(m.hostItems[h]) == 0 {
 			candidate.score--
+		}
+		if r.snap.swapsWithStandby(c, m.Name(h)) {
+			m.items[item].apart = nil
 		}
 		if m.better(candidate, best) && m.Check(item, h) == "" {
 			best = candidate
 		}
+		m.items[item].apart = apart
 	}
 	return best.host
 }

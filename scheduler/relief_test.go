@@ -52,14 +52,14 @@ func TestReliefOfMemory(t *testing.T) {
 		name               string
 		hosts              [][]float64
 		change             func(*Snapshot)
-		leaving            []int
+		leaving            []Departure
 		moves, wake, stuck string
 	}{
 		{name: "not short", hosts: [][]float64{{4, 3}, {}}},
 		{name: "the cheapest that suffices", hosts: [][]float64{short, {1}}, moves: "a2>host2"},
 		{name: "a host in use before an empty one", hosts: [][]float64{short, {}, {3}}, moves: "a2>host3"},
 		{name: "the target does not become full", hosts: [][]float64{short, {5}}, moves: "a3>host2"},
-		{name: "enough is leaving", hosts: [][]float64{short, {1}}, leaving: []int{12}},
+		{name: "enough is leaving", hosts: [][]float64{short, {1}}, leaving: []Departure{{12, "host2", inUse().Now}}},
 		{
 			name: "arrivals count", hosts: [][]float64{short, {1}, {2}}, moves: "a2>host3",
 			change: func(s *Snapshot) { s.Hosts[1].Arriving = 5 * gib },

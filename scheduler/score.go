@@ -72,6 +72,9 @@ func (m *Model) bestAmong(it *Item, policy cluster.Placement, hosts []int, skip 
 		}
 
 		c := scoredHost{h, m.score(h, need, policy) - m.classPenalty(it, h)}
+		if it.copies != nil {
+			c.score += it.copies[h].preference
+		}
 		if affinity {
 			c.score += m.affinityScore(it.Rules, h)
 		}
@@ -175,7 +178,7 @@ func (m *Model) bestFitAmong(it *Item, hosts []int, except int, usedOnly bool) i
 		}
 
 		left := float64(m.free[h].MilliCPU)*m.wasteTable.cpu/cpuCells + float64(m.free[h].RAM)*m.wasteTable.ram/ramCells
-		left += m.classPenalty(it, h)
+		left += m.classPenalty(it, h) - it.copies[h].preference
 		winsTie := best >= 0 && left == least && m.rank[h] < m.rank[best]
 		tighter := best < 0 || left < least || winsTie
 		if tighter && m.groupAllows(it.Rules, h) && m.staysApart(it, h) {

@@ -95,6 +95,12 @@ type Snapshot struct {
 
 	KernelNeeds map[int]cluster.KernelFeatures // of running and saved processes, by CTID
 
+	Files     map[int]Files       // by CTID; a missing container has Use.Disk and no copies
+	Templates map[string]Template // by digest
+	// Speeds are in bytes per second. A link without To stands for the other links of its source, and the zero link for
+	// all others.
+	Speeds map[Link]float64
+
 	// The remaining fields apply to optional plans, which are all plans except drains.
 	Now       time.Time                   // for migration windows; zero: all are open
 	Cooldown  time.Duration               // cooldown of a container after a migration

@@ -91,10 +91,13 @@ func placeWithStandby(m *Model, views []HostView, req Request) (d Decision, item
 	return d, item
 }
 
-// apartFromStandby returns the score adjustment that keeps a migrating container away from its standby.
-func (m *Model) apartFromStandby(standby int) func(host int) float64 {
+// apartFromStandby returns the score adjustment that keeps a migrating container away from its standby, unless
+// the two swap their hosts.
+func (m *Model) apartFromStandby(standby int, swaps bool) func(host int) float64 {
 	return func(h int) float64 {
 		switch {
+		case h == standby && swaps:
+			return 0
 		case h == standby:
 			return -lastResortPenalty
 		case m.zone[h] == m.zone[standby]:

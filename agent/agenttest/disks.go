@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 	"syscall"
 
 	"github.com/vzcluster/vzcluster/runtime"
@@ -24,6 +25,11 @@ func (e *Engine) ImagePaths(id int, volumes []string) []string {
 		images = append(images, filepath.Join(e.Dir, runtime.Volumes, name, runtime.VolumeImage))
 	}
 	return images
+}
+
+func (e *Engine) Contents(image string) runtime.DiskContents {
+	id, _ := strconv.Atoi(filepath.Base(filepath.Dir(image)))
+	return runtime.DiskContents{Used: e.Occupancy(id, nil, "").Used}
 }
 
 func (e *Engine) StashPath(id int) string { return filepath.Join(e.Dir, runtime.StashedImage(id)) }

@@ -123,6 +123,8 @@ func (f *fakeMigrator) Progress(operation string) cluster.Progress {
 
 func (f *fakeMigrator) CachedLayers() []api.CachedLayer { return f.a.CachedLayers() }
 
+func (f *fakeMigrator) Probe(context.Context, string) (float64, error) { return 100 << 20, nil }
+
 func (f *fakeMigrator) Handle(_ context.Context, conn net.Conn, peer string) {
 	_, _ = io.WriteString(conn, "from "+peer)
 	conn.Close()

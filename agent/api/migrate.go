@@ -41,6 +41,8 @@ type PreflightResult struct {
 	To       string    `json:"to,omitempty"`
 	Blockers []Blocker `json:"blockers"`
 	RAM      int64     `json:"ram,omitempty"` // bytes of memory in use
+	// Cost is the prediction for a migration to To.
+	Cost cluster.MoveCost `json:"cost,omitzero"`
 	// programs that can migrate, but may fail afterwards
 	Warnings []string `json:"warnings,omitempty"`
 

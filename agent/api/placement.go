@@ -55,6 +55,8 @@ type CapacityReply struct {
 	// ExpectedRAM is what each is expected to use, in bytes. It is absent if reservations rule out a shortage.
 	ExpectedRAM  int64 `json:"expected_ram,omitempty"`
 	ExpectedDisk int64 `json:"expected_disk,omitempty"` // like expected_ram
+	// Warnings names the overcommitted hosts whose relief would take too long.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // WhatIfReply describes the effect of losing a host. Its own fields say where the containers without high availability

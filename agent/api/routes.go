@@ -369,6 +369,9 @@ const (
 	RoutePeerPreflight    Route = "POST /v1/local/containers/{id}/check"
 	RoutePeerSourceInfo   Route = "GET /v1/local/containers/{id}/offer"
 	RoutePeerCheckTarget  Route = "POST /v1/local/containers/{id}/fit"
+	RoutePeerSurvey       Route = "GET /v1/local/survey"
+	RoutePeerCopies       Route = "GET /v1/local/survey/copies"
+	RoutePeerProbe        Route = "POST /v1/local/survey/links/{host}"
 	RoutePeerUsageTrack   Route = "GET /v1/local/containers/{id}/track"
 	RoutePeerStandbyTrack Route = "PUT /v1/local/containers/{id}/track"
 	RoutePeerUsageHistory Route = "GET /v1/local/containers/{id}/usage"
@@ -980,6 +983,9 @@ func Routes() []RouteInfo {
 		{RoutePeerPreflight, "Run the migration preflight (?to=HOST)", ByMember, PeersOnly, nil, nil},
 		{RoutePeerSourceInfo, "Get what a migration target must know (?live=1)", ByMember, PeersOnly, nil, nil},
 		{RoutePeerCheckTarget, "List what blocks a migration to this host", ByMember, PeersOnly, nil, nil},
+		{RoutePeerSurvey, "Get the files that migrations from this host would send", ByMember, PeersOnly, nil, nil},
+		{RoutePeerCopies, "Describe the copies of the caller's containers", ByMember, PeersOnly, nil, nil},
+		{RoutePeerProbe, "Measure the speed of migrations to another host", ByMember, PeersOnly, nil, nil},
 		{RoutePeerUsageTrack, "Get the usage samples, also shortly after a migration", ByMember, PeersOnly, nil, nil},
 		{RoutePeerStandbyTrack, "Keep the usage samples for a failover", ByMember, PeersOnly, nil, nil},
 		{RoutePeerUsageHistory, "Get the usage over the last day", ByMember, PeersOnly, nil, nil},

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/leader/placement"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
@@ -203,9 +204,14 @@ func (ha *hostAPI) handleCapacity(r *http.Request, req api.CreateRequest) (any, 
 	}
 	capacity := scheduler.Capacity(ha.Placement.Snapshot(""),
 		scheduler.Request{Need: c.Need(), Rules: req.Rules, HA: req.HighlyAvailable()})
+	var warnings []string
+	ha.Placement.Measured(placement.ForRequest(), nil, func(snap scheduler.Snapshot) (reliefs []cluster.Move) {
+		warnings, reliefs = scheduler.SlowReliefs(snap, nil)
+		return reliefs
+	})
 	return api.CapacityReply{
 		Now: capacity.Now, AfterLoss: capacity.AfterAny, Worst: capacity.Worst,
-		Idle: capacity.Idle, ExpectedRAM: capacity.Memory, ExpectedDisk: capacity.Disk,
+		Idle: capacity.Idle, ExpectedRAM: capacity.Memory, ExpectedDisk: capacity.Disk, Warnings: warnings,
 	}, nil
 }
 

@@ -221,6 +221,8 @@ type Disks interface {
 	StashPath(id int) string
 	// StashedSpace measures that layer and its snapshots, together with the named volumes.
 	StashedSpace(id int, volumes []string) runtime.Occupancy
+	// Contents describes an image, which may be in use. One that cannot be measured counts as empty.
+	Contents(image string) runtime.DiskContents
 	// WriteImage opens or creates an image, sets its size in bytes and reserves its space if it has a limit.
 	// A pool other than "" replaces an image that lies in another one.
 	WriteImage(image, pool string, size int64, limit runtime.Space) (runtime.RawImage, error)

@@ -100,6 +100,12 @@ func (l *Layers) Occupancy(id int, volumes []string, savedDir string) runtime.Oc
 	return l.storage.Occupancy(l.ImagePaths(id, volumes), savedDir)
 }
 
+// Contents describes an image, which may be in use. One that cannot be measured counts as empty.
+func (l *Layers) Contents(image string) runtime.DiskContents {
+	u, _ := l.storage.Usage(image)
+	return runtime.DiskContents{Used: u.Bytes, Changes: l.storage.ChangeMap(image)}
+}
+
 // FreeSpace returns the bytes that images can still take on this host.
 func (l *Layers) FreeSpace() (int64, error) { return l.storage.Available(l.roots.dir) }
 

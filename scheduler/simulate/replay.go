@@ -1,6 +1,7 @@
 package simulate
 
 import (
+	"slices"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -30,10 +31,21 @@ type subject struct {
 	now     sample
 	cpuTime int64 // microseconds
 	arrived bool
+	left    map[string]time.Time // by host: when it left there
 }
 
+// flight is a migration that has not ended. It waits for the earlier ones of its two hosts.
+type flight struct {
+	cluster.Move
+	began, ends time.Time
+	after       int64 // the time of the last sample before its end
+}
+
+// cacheTime is how long a host keeps the copy of a container that has left, as by default.
+const cacheTime = 7 * 24 * time.Hour
+
 // usageReplay is a cluster that reserves by demand, consolidates and relieves its hosts, with the default settings. It
-// keeps no spare capacity, and its migrations take no time.
+// keeps no spare capacity, and its migrations take no time without Options.LinkSpeed.
 type usageReplay struct {
 	hosts      []*cluster.Host
 	containers []Container
@@ -43,6 +55,7 @@ type usageReplay struct {
 	result     Result
 	score      score
 
+	flights   []*flight
 	shortages scheduler.ShortageWatch
 	needed    scheduler.Hold // a consolidation
 	nextPlan  time.Time
@@ -64,6 +77,7 @@ func replayUsage(hosts []*cluster.Host, all []Container, o Options) (*Result, er
 	for i, c := range all {
 		start.model.Add(scheduler.Item{Need: c.Need, Rules: c.Rules})
 		s := subject{record: c.running(i + 1), track: history.NewTrack(), arrived: c.Host != ""}
+		s.left = map[string]time.Time{}
 		r.subjects = append(r.subjects, s)
 		r.result.Placement = append(r.result.Placement, Placed{Container: c.Name, Host: c.Host})
 	}
@@ -86,6 +100,7 @@ func replayUsage(hosts []*cluster.Host, all []Container, o Options) (*Result, er
 		if at >= scoredFrom && times[max(k-1, 0)] < scoredFrom {
 			r.score = score{}
 		}
+		r.land()
 		r.arriveAndDepart()
 		for _, s := range o.Usage.samples[at] {
 			r.subjects[s.container].now = s
@@ -188,10 +203,14 @@ func (r *usageReplay) control() {
 	}
 
 	for _, short := range r.shortages.Find(snap.Hosts, now) {
-		r.apply(scheduler.Relieve(r.snapshot().Automatic(r.automation, now), short, nil).Moves)
+		var leaving []scheduler.Departure
+		for _, f := range r.flights {
+			leaving = append(leaving, scheduler.Departure{Container: f.Container, To: f.To, Began: f.began})
+		}
+		r.apply(scheduler.Relieve(r.snapshot().Automatic(r.automation, now), short, leaving).Moves)
 	}
 
-	if now.Before(r.nextPlan) {
+	if now.Before(r.nextPlan) || len(r.flights) > 0 {
 		return
 	}
 	snap = r.snapshot().Automatic(r.automation, now)
@@ -208,6 +227,7 @@ func (r *usageReplay) snapshot() scheduler.Snapshot {
 		Policy: cluster.Policy{Placement: r.options.Policy, ReserveByDemand: true}, Seed: r.options.Seed,
 		Uses: map[int]scheduler.Use{},
 	}
+	r.options.addCosts(&snap, r.containers)
 	index := map[string]int{}
 	for i, h := range r.hosts {
 		view := viewOf(h, snap.Policy)
@@ -228,20 +248,59 @@ func (r *usageReplay) snapshot() scheduler.Snapshot {
 		h.Use += use.Mean
 		h.RecentUse += use.Recent
 		h.Memory.Used += use.Memory
+		for host, at := range s.left {
+			if r.options.LinkSpeed > 0 && r.clock().Sub(at) < cacheTime {
+				snap.Files[s.record.ID].Copies[host] = scheduler.Transfer{}
+			}
+		}
+	}
+	for _, f := range r.flights {
+		h := &snap.Hosts[index[f.To]]
+		h.Reserved = h.Reserved.Add(r.subjects[f.Container-1].record.Need())
+		h.Arriving += snap.Uses[f.Container].Memory
 	}
 	return snap
 }
 
+// apply begins moves in their order.
 func (r *usageReplay) apply(moves []cluster.Move) {
 	for _, m := range moves {
-		c := &r.subjects[m.Container-1].record
-		c.Host = m.To
-		c.History = []cluster.Event{{What: cluster.EventMoved, At: r.clock(), Why: m.Why}}
+		f := &flight{Move: m, began: r.clock(), after: r.now}
+		for _, earlier := range r.flights {
+			sharesHost := slices.ContainsFunc([]string{m.From, m.To},
+				func(h string) bool { return h == earlier.From || h == earlier.To })
+			if sharesHost && earlier.ends.After(f.began) {
+				f.began = earlier.ends
+			}
+		}
+		f.ends = f.began.Add(time.Duration(r.result.count(r.options, m.Cost) * float64(time.Second)))
+		r.flights = append(r.flights, f)
+	}
+	r.land()
+}
+
+// land completes the migrations that have ended.
+func (r *usageReplay) land() {
+	r.flights = slices.DeleteFunc(r.flights, func(f *flight) bool {
+		s := &r.subjects[f.Container-1]
+		if s.record.Host == "" { // it has departed
+			return true
+		}
+		if f.ends.After(r.clock()) {
+			s.record.Operation = "migration"
+			f.after = r.now
+			return false
+		}
+		s.left[f.From] = f.ends
+		s.record.Host = f.To
+		s.record.Operation = ""
+		s.record.History = []cluster.Event{{What: cluster.EventMoved, At: f.ends, Why: f.Why}}
 		r.result.Moves++
 		r.score.moves++
 		r.result.Plan = append(r.result.Plan,
-			Move{Step: r.result.Moves, Container: c.Name, From: m.From, To: m.To, event: int(r.now)})
-	}
+			Move{Step: r.result.Moves, Container: s.record.Name, From: f.From, To: f.To, event: int(f.after)})
+		return true
+	})
 }
 
 func (r *usageReplay) finish() *Result {

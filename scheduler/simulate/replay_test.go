@@ -160,3 +160,26 @@ func TestBadUsage(t *testing.T) {
 		}
 	}
 }
+
+// One of two containers must leave a host that is overloaded from the second hour on.
+func TestMigrationsTakeTime(t *testing.T) {
+	hosts, all := load(t, "name,cpu_milli,memory_mib\nh1,16000,32768\nh2,16000,32768\n",
+		"name,cpu_milli,memory_mib,host\na,1000,16000,h1\nb,1000,16000,h1\n")
+	text := "time_s,container,cpu_milli,memory_mib\n"
+	for at := 0; at < 3*3600; at += 300 {
+		text += fmt.Sprintf("%[1]d,a,0,%[2]d\n%[1]d,b,0,%[2]d\n", at, 1000+min(at/3600, 1)*16000)
+	}
+	usage, err := ReadUsage("U.csv", strings.NewReader(text), all)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for disk, want := range map[int64]int{0: 3600, 100 << 30: 4500} {
+		r, err := Run(hosts, all, Options{Plan: Replay, Policy: cluster.Pack, Usage: usage, LinkSpeed: 1e9, Disk: disk})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if len(r.Plan) != 1 || r.Plan[0].event != want || r.MoveBytes != disk+17000<<20 {
+			t.Errorf("disk %d: %+v copy %d bytes, want one move after %d s", disk, r.Plan, r.MoveBytes, want)
+		}
+	}
+}

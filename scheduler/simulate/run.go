@@ -28,6 +28,32 @@ type Options struct {
 	Seed            uint64
 	MaxMoves        int     // for the whole run; 0: no limit other than MovesPerArrival
 	MovesPerArrival float64 // replay: migrations allowed per arrival; 0: only MaxMoves applies, if set
+
+	LinkSpeed cluster.BitRate // between any two hosts; 0: migrations take no time
+	Disk      int64           // bytes of files in each container that has no disk size
+}
+
+// addCosts enters the files of all containers and the speed of the links in a snapshot.
+func (o Options) addCosts(snap *scheduler.Snapshot, all []Container) {
+	if o.LinkSpeed == 0 {
+		return
+	}
+	snap.Speeds = map[scheduler.Link]float64{{}: float64(o.LinkSpeed) / 8}
+	snap.Files = make(map[int]scheduler.Files, len(all))
+	for i, c := range all {
+		full := scheduler.Transfer{Send: cmp.Or(c.Need.Disk, o.Disk)}
+		snap.Files[i+1] = scheduler.Files{Full: full, Copies: map[string]scheduler.Transfer{}}
+	}
+}
+
+// count adds a migration to the sums, and returns its seconds.
+func (r *Result) count(o Options, cost cluster.MoveCost) float64 {
+	if o.LinkSpeed == 0 {
+		return 0
+	}
+	r.MoveBytes += cost.Bytes
+	r.MoveSeconds += cost.Seconds
+	return cost.Seconds
 }
 
 // Result holds the statistics and output of a run.
@@ -38,9 +64,11 @@ type Result struct {
 	Placed       int     `json:"placed"`
 	Unplaced     int     `json:"unplaced"`
 	Moves        int     `json:"moves"`
-	HostSeconds  int64   `json:"host_seconds"` // replay: of hosts with containers
-	LowerBound   int64   `json:"lower_bound"`  // hosts; replay: host-seconds
-	Seconds      float64 `json:"seconds"`      // run time
+	MoveBytes    int64   `json:"move_bytes,omitempty"`   // of all moves; only with a link speed
+	MoveSeconds  float64 `json:"move_seconds,omitempty"` // likewise
+	HostSeconds  int64   `json:"host_seconds"`           // replay: of hosts with containers
+	LowerBound   int64   `json:"lower_bound"`            // hosts; replay: host-seconds
+	Seconds      float64 `json:"seconds"`                // run time
 	PerSecond    float64 `json:"placements_per_s"`
 	*UsageResult         // of a replay with recorded use
 
@@ -69,7 +97,8 @@ type run struct {
 	result       Result
 	bound        *lowerBound
 	start        time.Time
-	where        []int // the last host of each container, -1: none
+	costs        scheduler.Snapshot // only predicts migrations
+	where        []int              // the last host of each container, -1: none
 	demand       cluster.Resources
 	step         int
 	event        int     // replay: index of the current event
@@ -87,6 +116,7 @@ func Run(hosts []*cluster.Host, all []Container, o Options) (*Result, error) {
 		start: time.Now(),
 	}
 	r.model = scheduler.NewModel(hosts, cluster.Policy{Placement: o.Policy}, o.Seed)
+	o.addCosts(&r.costs, all)
 	for i := range all {
 		r.where[i] = -1
 		r.model.Add(scheduler.Item{Need: all[i].Need, Rules: all[i].Rules})
@@ -290,10 +320,14 @@ func (r *run) emptyOne(budget int) []scheduler.Step {
 // emptyCandidates is the number of hosts that emptyOne tries.
 const emptyCandidates = 4
 
-// record appends sequential moves to the result.
+// record appends sequential moves to the result. The host that they empty counts as used until they have ended.
 func (r *run) record(steps []scheduler.Step) {
 	for _, s := range steps {
 		r.step++
+		c := r.containers[s.Item].running(s.Item + 1)
+		seconds := int64(r.result.count(r.options, r.costs.Cost(&c, "")))
+		r.result.HostSeconds += seconds
+		r.result.WattSeconds += seconds * r.hosts[steps[len(steps)-1].From].Watts
 		r.result.Plan = append(r.result.Plan,
 			Move{r.step, r.containers[s.Item].Name, r.model.Name(s.From), r.model.Name(s.To), r.event})
 		r.where[s.Item] = s.To
@@ -349,7 +383,9 @@ func (r *run) planConsolidation() (steps []scheduler.Step) {
 		snap.Containers = append(snap.Containers, ct)
 		host.Reserved = host.Reserved.Add(ct.Need())
 	}
+	r.options.addCosts(&snap, r.containers)
 	for _, m := range scheduler.Consolidate(snap, 0).Moves {
+		r.result.count(r.options, m.Cost)
 		steps = append(steps, scheduler.Step{Item: m.Container - 1, From: r.model.Find(m.From), To: r.model.Find(m.To)})
 	}
 	return steps

@@ -66,7 +66,10 @@ func (mc *Controller) Check(ctx context.Context, ct string, req api.MigrateReque
 			mode = req.Mode
 		}
 	}
+	moves := []cluster.Move{{Container: c.ID, From: c.Host, To: to}}
+	mc.Placement.Predict(moves)
 	v, err := mc.check(ctx, c, to, mode)
+	v.Cost = moves[0].Cost
 	if err != nil || c.State != cluster.Running || req.MaxDowntimeMS == 0 {
 		return v, err
 	}
@@ -164,6 +167,10 @@ func (mc *Controller) chooseTarget(c *cluster.Container, want string) (string, e
 		return "", err
 	}
 	s := mc.Store.State()
+	mayHaveCopy := c.HA.Standby != "" || len(c.History) > 0
+	if want == "" && mayHaveCopy {
+		mc.Placement.Survey(c.Host)
+	}
 	d := scheduler.Place(mc.Placement.Snapshot(c.Digest), scheduler.Request{
 		ID: c.ID, Need: s.NeedElsewhere(c), Rules: s.Constrained(c).PlacementRules(), Pin: want, Exclude: c.Host,
 	})

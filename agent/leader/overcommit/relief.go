@@ -1,7 +1,6 @@
 package overcommit
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/leader/migrations"
+	"github.com/vzcluster/vzcluster/agent/leader/placement"
 	"github.com/vzcluster/vzcluster/agent/leader/power"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// maxParallel limits the migrations away from one host. Each of them needs memory and CPU there.
-	maxParallel = 2
+	// Relief measures a host and its links again after measureInterval, and waits for that at most measurePatience.
+	measureInterval, measurePatience = time.Minute, 700 * time.Millisecond
 	// roundInterval is the shortest time between two rounds, each of which visits every container.
 	roundInterval = 500 * time.Millisecond
 	// After a failed migration, relief prefers other containers for avoidFor. If none can leave, it tries the same one
@@ -87,21 +87,20 @@ func (r *Relief) Tick(ctx context.Context, now time.Time) error {
 func (r *Relief) relieve(ctx context.Context, short scheduler.Shortage) (err error) {
 	s := r.Store.State()
 	now := time.Now()
+	var relief scheduler.Relief
 	leaving, avoided := migrationsFrom(s, short.Host, now.Add(-avoidFor))
-	slots := min(maxParallel, cmp.Or(s.Policy().MovesPerHost, maxParallel)) - len(leaving)
-	if slots <= 0 {
-		return nil
-	}
-
-	snap := r.Placement.Snapshot("")
-	snap.Cooldown = time.Duration(s.Automation().WithDefaults().RestMS) * time.Millisecond
-	snap.Failed = avoided
-	relief := scheduler.Relieve(snap, short, leaving)
-	if len(relief.Moves) == 0 && len(avoided) > 0 {
-		_, snap.Failed = migrationsFrom(s, short.Host, now.Add(-retryAfter))
+	fresh := placement.Freshness{MaxAge: measureInterval, Patience: measurePatience}
+	r.Placement.Measured(fresh, []string{short.Host}, func(snap scheduler.Snapshot) []cluster.Move {
+		snap.Cooldown = time.Duration(s.Automation().WithDefaults().RestMS) * time.Millisecond
+		snap.Failed = avoided
 		relief = scheduler.Relieve(snap, short, leaving)
-	}
-	for _, move := range relief.Moves[:min(slots, len(relief.Moves))] {
+		if len(relief.Moves) == 0 && len(avoided) > 0 {
+			_, snap.Failed = migrationsFrom(s, short.Host, now.Add(-retryAfter))
+			relief = scheduler.Relieve(snap, short, leaving)
+		}
+		return relief.Startable(s.Policy())
+	})
+	for _, move := range relief.Startable(s.Policy()) {
 		err = errors.Join(err, r.begin(ctx, move))
 	}
 	if h := s.Host(relief.Wake); h != nil && h.State == cluster.HostParked {
@@ -116,7 +115,9 @@ func (r *Relief) relieve(ctx context.Context, short scheduler.Shortage) (err err
 
 // migrationsFrom returns the containers that are leaving a host, and those that have failed to since a time, with the
 // reasons.
-func migrationsFrom(s *state.State, host string, since time.Time) (leaving []int, failed map[int]string) {
+func migrationsFrom(
+	s *state.State, host string, since time.Time,
+) (leaving []scheduler.Departure, failed map[int]string) {
 	failed = map[int]string{}
 	unsuccessful := []cluster.OperationStatus{cluster.OpAborted, cluster.OpFailed}
 	for _, op := range s.Operations() {
@@ -124,7 +125,7 @@ func migrationsFrom(s *state.State, host string, since time.Time) (leaving []int
 			continue
 		}
 		if op.Status == cluster.OpRunning {
-			leaving = append(leaving, op.Container)
+			leaving = append(leaving, scheduler.Departure{Container: op.Container, To: op.To, Began: op.Started})
 		}
 		if slices.Contains(unsuccessful, op.Status) && op.Ended.After(since) {
 			failed[op.Container] = op.Error

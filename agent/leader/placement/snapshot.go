@@ -29,6 +29,7 @@ type Service struct {
 	Log     *slog.Logger
 	Usage   UsageCache
 	Kernels KernelCache
+	Costs   CostCache
 
 	queueMu sync.Mutex
 	queue   []*createRequest // requests that wait for mu
@@ -70,6 +71,11 @@ func (ps *Service) snapshotOf(s *state.State, digest string) scheduler.Snapshot 
 	snap.KernelNeeds = ps.Kernels.allNeeds()
 	for i, v := range snap.Hosts {
 		snap.Hosts[i].HasTemplate = t != nil && slices.Contains(t.Hosts, v.Name)
+	}
+	ps.Costs.addTo(&snap, s)
+	snap.Templates = map[string]scheduler.Template{}
+	for _, t := range s.Templates() {
+		snap.Templates[t.Digest] = scheduler.Template{Size: t.Size, Hosts: t.Hosts}
 	}
 	snap.Containers = make([]cluster.Container, 0, s.Count())
 	for _, c := range s.Containers() {

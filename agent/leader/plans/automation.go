@@ -63,6 +63,7 @@ func (au *Automation) Tick(ctx context.Context, now time.Time) error {
 	}
 	au.nextSearch = now.Add(pauseAfterSearch(time.Since(began)))
 	au.wanted = targets(plan.Moves, plan.Standbys)
+	au.Placement.MeasureLater(plan.Moves)
 	if !au.needed.Lasted(!plan.Empty(), now, time.Duration(a.HoldMS)*time.Millisecond) {
 		return nil
 	}
@@ -70,7 +71,7 @@ func (au *Automation) Tick(ctx context.Context, now time.Time) error {
 	op.ID = store.NewID()
 	op.Started = now.UTC()
 	op.Steps = plan.Moves
-	op.Why = plan.Why
+	op.Why = plan.Why + scheduler.DescribeCost(plan.Moves, scheduler.Duration(plan.Moves, op.Parallel, s.Policy()))
 	op.Freed = plan.Freed
 	op.Kept = plan.Kept
 	op.Standbys = plan.Standbys

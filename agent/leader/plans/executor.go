@@ -334,7 +334,7 @@ func (ex *Executor) nextDrainStage(ctx context.Context, plan *cluster.Operation)
 	var notes []string
 	left := ex.Store.State().On(plan.Host)
 	if len(left) > 0 {
-		again := planDrain(ex.Store.State(), ex.Placement.Snapshot(""), plan.Host, plan.Offline)
+		again, _ := ex.Planner.planDrain(placement.ForRequest(), plan.Host, plan.Offline)
 		if plan.Offline {
 			markOffline(again.Moves, ex.refusedTwice(plan))
 		}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/leader/placement"
 	"github.com/vzcluster/vzcluster/agent/leader/standbys"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -64,7 +65,7 @@ func (ex *Executor) drainForMaintenance(
 		return false, err
 	}
 	if left := ex.Store.State().On(h.Name); len(left) > 0 {
-		drain := planDrain(ex.Store.State(), ex.Placement.Snapshot(""), h.Name, plan.Offline)
+		drain, _ := ex.Planner.planDrain(placement.ForRequest(), h.Name, plan.Offline)
 		if len(drain.Unplaced) > 0 || len(drain.Moves) == 0 || replans(plan) > maxReplans*len(maint.Hosts) {
 			return false, ex.end(ctx, plan.ID, cluster.OpFailed, drain.Why+"; it stays cordoned")
 		}
@@ -216,5 +217,6 @@ func (ex *Executor) returnSteps(plan *cluster.Operation, maint cluster.Maintenan
 			moves = append(moves, move)
 		}
 	}
+	ex.Placement.Predict(moves)
 	return moves
 }

@@ -8,6 +8,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -88,27 +89,53 @@ func (pl *Planner) create(
 	if err != nil {
 		return nil, err
 	}
-	snap := pl.Placement.Snapshot("")
-	snap.MayRestart = req.Offline
-	blocked := map[int]string{}
-	if req.Offline {
-		blocked = allowOffline(snap)
-	}
-	if len(req.Steps) > 0 && req.Park && op.Kind == cluster.OpConsolidate {
-		snap = snap.AsIfAwake(wakeable(pl.Store.State()))
-	}
-	result := scheduler.Plan{}
-	if len(req.Steps) == 0 {
-		result = plan(snap)
-	} else if result, err = pl.replay(snap, req.Steps); err != nil {
+	var result scheduler.Plan
+	pl.Placement.Measured(placement.ForRequest(), pl.sources(op, req), func(snap scheduler.Snapshot) []cluster.Move {
+		snap.MayRestart = req.Offline
+		blocked := map[int]string{}
+		if req.Offline {
+			blocked = allowOffline(snap)
+		}
+		if len(req.Steps) > 0 && req.Park && op.Kind == cluster.OpConsolidate {
+			snap = snap.AsIfAwake(wakeable(pl.Store.State()))
+		}
+		if len(req.Steps) == 0 {
+			result = plan(snap)
+		} else {
+			result, err = pl.replay(snap, req.Steps)
+		}
+		markOffline(result.Moves, blocked)
+		if len(result.Unplaced) == 0 {
+			result.Why += scheduler.DescribeCost(result.Moves, scheduler.Duration(result.Moves, parallel, snap.Policy))
+		}
+		if op.Kind != cluster.OpConsolidate {
+			return result.Moves
+		}
+		warnings, reliefs := scheduler.SlowReliefs(snap, result.Moves)
+		for _, warning := range warnings {
+			result.Why += "; warning: " + warning
+		}
+		return slices.Concat(result.Moves, reliefs)
+	})
+	if err != nil {
 		return nil, err
 	}
-	markOffline(result.Moves, blocked)
 	op.Parallel = parallel
 	op.Partial = req.Partial
 	op.Park = req.Park
 	op.Offline = req.Offline
 	return pl.begin(ctx, op, result, req)
+}
+
+// sources returns the hosts among whose containers a plan chooses.
+func (pl *Planner) sources(op cluster.Operation, req api.PlanRequest) (hosts []string) {
+	for _, h := range pl.Store.State().Workers() {
+		chooses := op.Host == "" && len(req.Steps) == 0
+		if chooses || h.Name == op.Host {
+			hosts = append(hosts, h.Name)
+		}
+	}
+	return hosts
 }
 
 // parallelism returns how many migrations a plan may run at once.
@@ -147,16 +174,23 @@ func ignoreTasks(s *state.State, snap scheduler.Snapshot) scheduler.Snapshot {
 	return snap
 }
 
-// planDrain plans a drain for the containers that are on a host now. With offline, it may restart them.
-func planDrain(s *state.State, snap scheduler.Snapshot, host string, offline bool) scheduler.Plan {
-	var blocked map[int]string
-	snap.MayRestart = offline
-	if offline {
-		blocked = allowOffline(snap)
-	}
-	plan := scheduler.Drain(ignoreTasks(s, snap), host)
-	markOffline(plan.Moves, blocked)
-	return plan
+// planDrain plans a drain for the containers that are on a host now. With offline, it may restart them. It also returns
+// the moves that would bring them back.
+func (pl *Planner) planDrain(
+	f placement.Freshness, host string, offline bool,
+) (plan scheduler.Plan, back []cluster.Move) {
+	pl.Placement.Measured(f, []string{host}, func(snap scheduler.Snapshot) []cluster.Move {
+		var blocked map[int]string
+		snap.MayRestart = offline
+		if offline {
+			blocked = allowOffline(snap)
+		}
+		plan = scheduler.Drain(ignoreTasks(pl.Store.State(), snap), host)
+		markOffline(plan.Moves, blocked)
+		back = snap.Returns(plan.Moves)
+		return plan.Moves
+	})
+	return plan, back
 }
 
 // markOffline switches the steps of blocked containers to near-live mode, which restarts them.
@@ -342,6 +376,9 @@ func (pl *Planner) Maintain(ctx context.Context, req api.PlanRequest) (*cluster.
 		}
 	}
 	var why []string
+	var all []cluster.Move
+	var duration time.Duration
+	began := time.Now()
 	plan := scheduler.Plan{}
 	for i, host := range req.Hosts {
 		if s.Host(host) == nil {
@@ -352,7 +389,12 @@ func (pl *Planner) Maintain(ctx context.Context, req api.PlanRequest) (*cluster.
 				return nil, err
 			}
 		}
-		drain := planDrain(s, pl.Placement.Snapshot(""), host, req.Offline)
+		fresh := placement.ForRequest()
+		fresh.Patience -= time.Since(began) // all hosts share it
+		drain, back := pl.planDrain(fresh, host, req.Offline)
+		all = slices.Concat(all, drain.Moves, back)
+		duration += scheduler.Duration(drain.Moves, parallel, s.Policy())
+		duration += scheduler.Duration(back, parallel, s.Policy())
 		plan.Unplaced = append(plan.Unplaced, drain.Unplaced...)
 		if len(drain.Unplaced) > 0 {
 			why = append(why, drain.Why)
@@ -371,6 +413,7 @@ func (pl *Planner) Maintain(ctx context.Context, req api.PlanRequest) (*cluster.
 	plan.Why = strings.Join(why, "; ")
 	if plan.Why == "" {
 		plan.Why = fmt.Sprintf("%s: drain, maintain and refill one host at a time", strings.Join(req.Hosts, ", "))
+		plan.Why += scheduler.DescribeCost(all, duration)
 	}
 	for _, m := range plan.Standbys {
 		if m.To == "" {

@@ -63,6 +63,8 @@ type Runner interface {
 	Handle(ctx context.Context, conn net.Conn, source string)
 	// CachedLayers lists the cached layers of containers that have left.
 	CachedLayers() []api.CachedLayer
+	// Probe measures the bytes per second of migrations to a host.
+	Probe(ctx context.Context, host string) (float64, error)
 	// Logs returns CRIU's logs of a failed migration on this host, by file name.
 	Logs(operation string) (map[string][]byte, error)
 	// Progress returns the progress of a migration from this host. It has no stages if the migration is unknown.
@@ -88,15 +90,7 @@ func (mh *Host) CachedLayers() []api.CachedLayer {
 	return kept
 }
 
-// rateLimit returns this host's migration bandwidth: the lower of the per-host and cluster limits, or 0 for no limit.
-func (mh *Host) rateLimit() cluster.BitRate {
-	p := mh.State().Policy()
-	clusterIsLower := p.MoveRate > 0 && p.MoveRate < p.HostMoveRate
-	if p.HostMoveRate == 0 || clusterIsLower {
-		return p.MoveRate
-	}
-	return p.HostMoveRate
-}
+func (mh *Host) rateLimit() cluster.BitRate { return mh.State().Policy().HostRateLimit() }
 
 // beforeMigration checks the container's data, unmounts its root on the host and runs its premigrate script.
 func (mh *Host) beforeMigration(ctx context.Context, op *cluster.Operation) error {

@@ -191,6 +191,15 @@ func (mv *manager) Handle(ctx context.Context, conn net.Conn, source string) {
 // CachedLayers implements Runner.
 func (mv *manager) CachedLayers() []api.CachedLayer { return mv.host.CachedLayers() }
 
+// Probe implements Runner.
+func (mv *manager) Probe(ctx context.Context, host string) (float64, error) {
+	conn, err := mv.dial(ctx, host)
+	if err != nil {
+		return 0, err
+	}
+	return migrate.Probe(ctx, conn, host)
+}
+
 // Progress implements Runner.
 func (mv *manager) Progress(operation string) cluster.Progress {
 	return mv.progress.Progress(operation)

@@ -140,6 +140,17 @@ func (k *Keeper) usable(c *cluster.Container) standby.Status {
 	return st
 }
 
+// Images returns the images of the layer and the named volumes in the copy of c, or nil unless that is complete.
+func (k *Keeper) Images(c *cluster.Container, volumes []string) (images []string) {
+	if c.HA.Standby != k.Host || !k.usable(c).Complete {
+		return nil
+	}
+	for _, volume := range append([]string{""}, volumes...) {
+		images = append(images, k.copyOf(c.ID).Image(volume))
+	}
+	return images
+}
+
 // takenOver reports whether a failover has made host the owner of c in its current generation.
 func takenOver(host string, c *cluster.Container) bool {
 	return c.Host == host && c.HA.TakenOver != 0 && c.HA.TakenOver == c.Generation

@@ -52,6 +52,9 @@ Example:
 				if capacity.Idle > capacity.Now {
 					e.Progressf("%s", describeExpectedUse(capacity))
 				}
+				for _, warning := range capacity.Warnings {
+					e.Progressf("warning: %s", warning)
+				}
 				return e.Show(c, capacity, v)
 			}),
 	}

@@ -39,7 +39,7 @@ func readPlan(file string) ([]cluster.Move, error) {
 func planFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "show the plan without running it"},
-		&cli.BoolFlag{Name: "explain", Usage: "show the gain and the cost of each migration"},
+		&cli.BoolFlag{Name: "explain", Usage: "show the gain and the downtime of each migration"},
 		&cli.BoolFlag{Name: "save", Usage: "save the plan for 'vzcluster plan approve' instead of running it"},
 		&cli.BoolFlag{Name: "partial", Usage: "skip containers that cannot be migrated instead of refusing the plan"},
 		&cli.BoolFlag{Name: "offline", Usage: "stop, copy and restart containers that cannot be live-migrated"},

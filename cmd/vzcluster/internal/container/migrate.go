@@ -246,6 +246,9 @@ func showPreflight(e *command.Env, c *cli.Context, ct string, v api.PreflightRes
 			to = " to " + v.To
 		}
 		out.Prose = fmt.Sprintf("%s can be live-migrated%s\n", ct, to)
+		if v.Cost.Seconds > 0 {
+			out.Prose += "predicted: " + view.Cost(v.Cost) + "\n"
+		}
 	}
 	if v.Blockers == nil {
 		v.Blockers = []api.Blocker{}

@@ -1,6 +1,7 @@
 package simulator
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -56,6 +57,13 @@ Example:
 				Usage: "with replay: reserve by demand, consolidate and relieve hosts according to the use in " +
 					"`FILE`: time_s,container,cpu_milli,memory_mib",
 			},
+			&cli.StringFlag{
+				Name:  "link-speed",
+				Usage: "let migrations copy memory and disks at `RATE`, such as 1gbit (default: no time)",
+			},
+			&cli.StringFlag{
+				Name: "disk", Usage: "with --link-speed: `SIZE` of the files of a container without disk_mib",
+			},
 			&cli.Uint64Flag{Name: "seed", Usage: "break ties between hosts with the random seed `N` (0: by name)"},
 			&cli.IntFlag{Name: "max-moves", Usage: "allow at most `N` migrations (0: unlimited)"},
 			&cli.Float64Flag{Name: "moves-per-arrival", Usage: "with replay: allow `FRACTION` migrations per arrival"},
@@ -100,6 +108,9 @@ func run(e *command.Env, c *cli.Context) (*simulate.Result, error) {
 	case c.IsSet("usage") && (o.MaxMoves > 0 || o.MovesPerArrival > 0):
 		return nil, command.Usagef(c, "--usage cannot be combined with --max-moves or --moves-per-arrival")
 	}
+	if err := readCosts(c, &o); err != nil {
+		return nil, err
+	}
 	hosts, err := readFile(c.String("hosts"), simulate.ReadHosts)
 	if err != nil {
 		return nil, err
@@ -133,6 +144,20 @@ func run(e *command.Env, c *cli.Context) (*simulate.Result, error) {
 		return r, err
 	}
 	return r, writeFile(c.String("placement"), r.WritePlacement)
+}
+
+// readCosts reads --link-speed and --disk.
+func readCosts(c *cli.Context, o *simulate.Options) (err error) {
+	if !c.IsSet("link-speed") && !c.IsSet("disk") {
+		return nil
+	}
+	if o.LinkSpeed, err = cluster.ParseRate(c.String("link-speed")); err != nil || o.LinkSpeed < 1000 {
+		return command.Usagef(c, "--link-speed must be a rate such as 1gbit, and --disk needs it")
+	}
+	if o.Disk, err = cluster.ParseSize(cmp.Or(c.String("disk"), "0")); err != nil {
+		return command.Usagef(c, "--disk: %v", err)
+	}
+	return nil
 }
 
 // asUsageError converts invalid input to a usage error.
@@ -179,6 +204,10 @@ func resultView(r *simulate.Result) view.View {
 			row("overloaded percent", fmt.Sprintf("%.3f", u.OverloadedPercent)),
 			row("moves per container and day", fmt.Sprintf("%.3f", u.MovesPerContainerDay)),
 			row("demand changes per container and day", fmt.Sprintf("%.2f", u.ChangesPerContainerDay)))
+	}
+	if r.MoveSeconds > 0 {
+		v.Rows = append(v.Rows, row("data moved", cluster.Bytes(r.MoveBytes)),
+			row("move seconds", fmt.Sprintf("%.0f", r.MoveSeconds)))
 	}
 	if r.Watts > 0 {
 		v.Rows = append(v.Rows, row("watts", strconv.FormatInt(r.Watts, 10)),

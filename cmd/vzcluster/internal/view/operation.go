@@ -107,6 +107,7 @@ func operationDuration(o api.Operation) string {
 	return o.Ended.Sub(o.Started).Round(time.Millisecond).String()
 }
 
+// Plan lists the steps of a plan, with their data and duration if it has a prediction.
 func Plan(o api.Operation) View {
 	v := View{Header: []string{"STEP", "CONTAINER", "FROM", "TO", "STATUS", "REASON"}, Optional: []string{"STEP"}}
 	for i, m := range o.Steps {
@@ -120,42 +121,52 @@ func Plan(o api.Operation) View {
 	for _, m := range o.Standbys {
 		v.Rows = append(v.Rows, []string{"-", "standby of " + m.Name, m.From, cmp.Or(m.To, "none"), "-", m.Why})
 	}
+	addPrediction(&v, o, 4, "COST", func(m cluster.Move) string { return Cost(m.Cost) })
 	return v
 }
 
-// ExplainedPlan is like Plan, with each migration's gain and cost.
+// ExplainedPlan is like Plan, with each migration's gain and downtime.
 func ExplainedPlan(o api.Operation) View {
 	v := Plan(o)
-	if !slices.ContainsFunc(o.Steps, func(m cluster.Move) bool { return m.Cost != (cluster.MoveCost{}) }) {
-		return v
-	}
-	v.Header = slices.Insert(slices.Clone(v.Header), 4, "GAIN", "COST")
-	for i, m := range o.Steps {
-		gain := "-"
-		if m.Gain > 0 {
-			gain = fmt.Sprintf("%.0f points", m.Gain)
+	addPrediction(&v, o, 5, "DOWNTIME", func(m cluster.Move) string {
+		switch {
+		case m.Cost.DowntimeMS == 0:
+			return "-"
+		case m.Cost.Assumed:
+			return Millis(m.Cost.DowntimeMS) + " (assumed)"
 		}
-		v.Rows[i] = slices.Insert(v.Rows[i], 4, gain, costText(m.Cost))
-	}
-	for i := len(o.Steps); i < len(v.Rows); i++ {
-		v.Rows[i] = slices.Insert(v.Rows[i], 4, "-", "-")
-	}
+		return Millis(m.Cost.DowntimeMS)
+	})
+	addPrediction(&v, o, 4, "GAIN", func(m cluster.Move) string {
+		if m.Gain <= 0 {
+			return "-"
+		}
+		return fmt.Sprintf("%.0f points", m.Gain)
+	})
 	return v
 }
 
-// costText formats the predicted cost of a migration.
-func costText(c cluster.MoveCost) string {
+// addPrediction inserts a column in the table of a plan, unless no step has a cost.
+func addPrediction(v *View, o api.Operation, at int, title string, cell func(cluster.Move) string) {
+	if !slices.ContainsFunc(o.Steps, func(m cluster.Move) bool { return m.Cost != (cluster.MoveCost{}) }) {
+		return
+	}
+	v.Header = slices.Insert(v.Header, at, title)
+	for i := range v.Rows {
+		text := "-" // a standby
+		if i < len(o.Steps) {
+			text = cell(o.Steps[i])
+		}
+		v.Rows[i] = slices.Insert(v.Rows[i], at, text)
+	}
+}
+
+// Cost formats the predicted data and duration of a migration.
+func Cost(c cluster.MoveCost) string {
 	if c == (cluster.MoveCost{}) {
 		return "-"
 	}
-	text := fmt.Sprintf("%s in %s", cluster.Bytes(c.Bytes), Duration(c.Seconds*1000))
-	if c.DowntimeMS > 0 {
-		text += ", downtime " + Millis(c.DowntimeMS)
-	}
-	if c.Assumed {
-		text += " (assumed)"
-	}
-	return text
+	return fmt.Sprintf("%s in %s", cluster.Bytes(c.Bytes), Duration(c.Seconds*1000))
 }
 
 func MigrationResult(r cluster.MoveResult) View {

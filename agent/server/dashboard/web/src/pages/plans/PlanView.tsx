@@ -184,6 +184,13 @@ function Steps({ steps, migrations, started }: StepsProps) {
             cell: ({ result, cost }) => (result ? bytes(result.bytes) : cost ? `≈ ${bytes(cost.bytes)}` : none),
           },
           {
+            title: "Duration",
+            align: "right",
+            hide: "phone",
+            cell: ({ result, cost }) =>
+              result ? duration(result.total_ms) : cost ? `≈ ${duration(cost.seconds * 1000)}` : none,
+          },
+          {
             title: "Reason",
             wrap: true,
             cell: ({ reason, why }) =>

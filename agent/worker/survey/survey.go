@@ -1,0 +1,186 @@
+// Package survey tells the leader what migrations away from this host would cost: the bytes that each target lacks, and
+// the speed of the link to it. It works only when it is asked.
+//
+// The one rule for callers: use the results only for predictions, because a migration finds out by itself what to send.
+package survey
+
+import (
+	"cmp"
+	"context"
+	"io/fs"
+	"maps"
+	"net/http"
+	"path/filepath"
+	"slices"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/scheduler"
+)
+
+// maxMapBytes limits the maps of changed blocks in one reply. The further copies count as if they had none.
+const maxMapBytes = 4 << 20
+
+// Service answers the questions of the leader, and those of other owners about the copies on this host.
+type Service struct {
+	Host     string
+	Store    *store.Store
+	Peers    *peer.Client
+	Disks    worker.Disks
+	SavedDir func(id int) string
+	// StandbyImages returns the images of a complete standby copy like worker.Disks.ImagePaths, or nil.
+	StandbyImages func(c *cluster.Container, volumes []string) []string
+	CachedLayers  func() []api.CachedLayer
+	// Probe measures the bytes per second of migrations to a host.
+	Probe func(ctx context.Context, host string) (float64, error)
+	// ReportMemory sends the leader the present use of the containers.
+	ReportMemory func(context.Context)
+}
+
+// Handlers returns the handlers of the routes that sv serves.
+func (sv *Service) Handlers() rpc.Handlers {
+	return rpc.Handlers{
+		api.RoutePeerSurvey: rpc.JSON(sv.handleSurvey),
+		api.RoutePeerCopies: rpc.JSON(sv.handleCopies),
+		api.RoutePeerProbe: rpc.JSON(func(r *http.Request) (any, error) {
+			return sv.Probe(r.Context(), r.PathValue("host"))
+		}),
+	}
+}
+
+// diskCopy describes this host's copy of one disk of a container that another host owns.
+type diskCopy struct {
+	Host      string `json:"host"`
+	Container int    `json:"container"`
+	Disk      int    `json:"disk"` // 0 is the layer; the migrating volumes follow
+	Used      int64  `json:"used"` // bytes
+	Map       []byte `json:"map,omitempty"`
+}
+
+// handleCopies lists the standby and cached copies of the caller's containers.
+func (sv *Service) handleCopies(r *http.Request) (any, error) {
+	s := sv.Store.State()
+	cached := sv.CachedLayers()
+	budget := maxMapBytes
+	copies := []diskCopy{}
+	for _, c := range s.On(rpc.Peer(r)) {
+		volumes := s.MigratingVolumes(c)
+		images := sv.StandbyImages(c, volumes)
+		isCached := slices.ContainsFunc(cached, func(k api.CachedLayer) bool { return k.Container == c.ID })
+		if images == nil && isCached {
+			images = sv.Disks.ImagePaths(c.ID, volumes)
+			images[0] = sv.Disks.StashPath(c.ID)
+		}
+		for i, image := range images {
+			contents := sv.Disks.Contents(image)
+			encoded := contents.Changes.Delta(runtime.ChangeMap{}, mapSize(c))
+			if budget -= len(encoded); budget < 0 {
+				encoded = nil
+			}
+			copies = append(copies,
+				diskCopy{Host: sv.Host, Container: c.ID, Disk: i, Used: contents.Used, Map: encoded})
+		}
+	}
+	return copies, nil
+}
+
+// mapSize returns a size in bytes that no disk of a container exceeds.
+func mapSize(c *cluster.Container) int64 { return 2 * cmp.Or(c.Need().Disk, 128<<30) }
+
+// handleSurvey returns the scheduler.Files of this host's containers, by CTID.
+func (sv *Service) handleSurvey(r *http.Request) (any, error) {
+	sv.ReportMemory(r.Context())
+	s := sv.Store.State()
+	holders := map[*cluster.Host]bool{}
+	for _, c := range s.On(sv.Host) {
+		holders[s.Host(c.HA.Standby)] = true
+		for _, e := range c.History {
+			holders[s.Host(e.From)] = true
+		}
+	}
+	delete(holders, s.Host(sv.Host))
+	ctx, cancel := context.WithTimeout(r.Context(), peer.QueryTimeout)
+	defer cancel()
+	copies := map[int][]diskCopy{}
+	for _, k := range peer.FanOut[diskCopy](ctx, sv.Peers, slices.Collect(maps.Keys(holders)), api.RoutePeerCopies) {
+		copies[k.Container] = append(copies[k.Container], k)
+	}
+
+	all := map[int]scheduler.Files{}
+	for _, c := range s.On(sv.Host) {
+		if err := r.Context().Err(); err != nil {
+			return nil, err
+		}
+		volumes := s.MigratingVolumes(c)
+		var disks []runtime.DiskContents
+		for _, image := range sv.Disks.ImagePaths(c.ID, volumes) {
+			disks = append(disks, sv.Disks.Contents(image))
+		}
+		all[c.ID] = filesOf(disks, sv.measureSaved(c, volumes, disks), copies[c.ID], mapSize(c))
+	}
+	return all, nil
+}
+
+// measureSaved returns the transfer of the snapshots and the saved memory of a container. A snapshot is read, and sent
+// as its differences from the disk.
+func (sv *Service) measureSaved(
+	c *cluster.Container, volumes []string, disks []runtime.DiskContents,
+) (saved scheduler.Transfer) {
+	dir := sv.SavedDir(c.ID)
+	bases := map[string]int64{} // by the image of a snapshot: the bytes in use on its disk
+	for _, snapshot := range c.Snapshots {
+		at := filepath.Join(dir, runtime.SnapshotsDir, snapshot.Name)
+		bases[filepath.Join(at, runtime.LayerImage)] = disks[0].Used
+		for i, volume := range snapshot.Volumes {
+			image := filepath.Join(at, runtime.SnapshotVolumeImage(i))
+			bases[image] = 0
+			if k := slices.Index(volumes, volume.Source); k >= 0 {
+				bases[image] = disks[k+1].Used
+			}
+		}
+	}
+	_ = filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+		if err != nil {
+			return nil // what cannot be read counts as empty
+		}
+		if base, isImage := bases[path]; isImage {
+			used := sv.Disks.Contents(path).Used
+			saved.Send += max(used-base, 0)
+			saved.Compare += min(used, base)
+		} else if info, err := entry.Info(); err == nil && entry.Type().IsRegular() {
+			saved.Send += info.Size()
+		}
+		return nil
+	})
+	return saved
+}
+
+// filesOf returns what a container's disks and saved files cost for each target. No disk exceeds size.
+func filesOf(disks []runtime.DiskContents, saved scheduler.Transfer, copies []diskCopy, size int64) scheduler.Files {
+	files := scheduler.Files{Full: saved, Copies: map[string]scheduler.Transfer{}}
+	for _, disk := range disks {
+		files.Full.Send += disk.Used
+	}
+	for _, k := range copies {
+		if k.Disk < 0 || k.Disk >= len(disks) {
+			continue
+		}
+		disk := disks[k.Disk]
+		transfer := cmp.Or(files.Copies[k.Host], files.Full)
+		lacks := max(disk.Used-k.Used, 0)
+		held, _ := runtime.ChangeMap{}.Apply(k.Map, size) // an invalid map knows no region
+		if same := disk.Changes.Same(held, size).Length(); same > 0 {
+			lacks = min(size-same, disk.Used)
+		} else if k.Used > 0 {
+			transfer.Compare += disk.Used - lacks + k.Used
+		}
+		transfer.Send -= disk.Used - lacks
+		files.Copies[k.Host] = transfer
+	}
+	return files
+}

@@ -1,0 +1,39 @@
+package survey
+
+import (
+	"testing"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/scheduler"
+)
+
+func TestWhatACopyLacks(t *testing.T) {
+	const mib, size = 1 << 20, 1 << 30
+	old := runtime.NewChangeMap()
+	written := old.With(runtime.Extents{{Start: 5 * mib, End: 8 * mib}}, runtime.NewTag())
+	disks := []runtime.DiskContents{{Used: 100 * mib, Changes: written}, {Used: 50 * mib}}
+	encode := func(m runtime.ChangeMap) []byte { return m.Delta(runtime.ChangeMap{}, size) }
+	files := filesOf(disks, scheduler.Transfer{Send: 7 * mib}, []diskCopy{
+		{Host: "layer only", Used: 100 * mib, Map: encode(old)},
+		{Host: "both", Used: 100 * mib, Map: encode(written)},
+		{Host: "both", Disk: 1, Used: 40 * mib},
+		{Host: "unrelated map", Used: 100 * mib, Map: encode(runtime.NewChangeMap())},
+		{Host: "damaged map", Used: 100 * mib, Map: []byte{1}},
+		{Host: "unknown disk", Disk: 2, Used: mib},
+	}, size)
+
+	if files.Full.Send != 157*mib {
+		t.Errorf("without a copy: %+v", files.Full)
+	}
+	for host, want := range map[string]scheduler.Transfer{
+		"layer only":    {Send: 60 * mib},
+		"both":          {Send: 17 * mib, Compare: 80 * mib},
+		"unrelated map": {Send: 57 * mib, Compare: 200 * mib},
+		"damaged map":   {Send: 57 * mib, Compare: 200 * mib},
+		"unknown disk":  {},
+	} {
+		if got := files.Copies[host]; got != want {
+			t.Errorf("%s: %+v, want %+v", host, got, want)
+		}
+	}
+}

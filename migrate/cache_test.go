@@ -320,14 +320,16 @@ func TestCachedSnapshots(t *testing.T) {
 				path := file(tr.agents["a"].SavedDir(ctid), name)
 				err := os.MkdirAll(filepath.Dir(path), 0o700)
 				past := time.Now().Add(-time.Hour)
-				if err := errors.Join(err, os.WriteFile(path, text(name), 0o600), os.Chtimes(path, past, past)); err != nil {
+				err = errors.Join(err, os.WriteFile(path, text(name), 0o600), os.Chtimes(path, past, past))
+				if err != nil {
 					t.Fatal(err)
 				}
 			}
 			if err := tr.migrate("a", "b", nil); err != nil {
 				t.Fatal(err)
 			}
-			err := tt.change(file(tr.caches["a"].stashPath(ctid)+".saved", "1"), file(tr.agents["b"].SavedDir(ctid), "1"))
+			cached := file(tr.caches["a"].stashPath(ctid)+".saved", "1")
+			err := tt.change(cached, file(tr.agents["b"].SavedDir(ctid), "1"))
 			tr.begin("b", "a")
 			if err := errors.Join(err, tr.migrate("b", "a", nil)); err != nil {
 				t.Fatal(err)

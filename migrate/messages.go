@@ -30,7 +30,7 @@ const (
 	msgComplete                            // target: post-copy has fetched all memory
 	msgReconnect                           // source: reconnectMsg; a new connection for post-copy
 	msgTmpfs                               // source: the chunks of one round over the tmpfs mounts follow
-	msgDisks                               // source: disksMsg; the target answers with chunks that describe what it has of the disks
+	msgDisks                               // source: disksMsg; target: chunks with its maps and checksums
 	msgProbe                               // source: chunks follow until the target answers with their bytes per second
 )
 

@@ -19,8 +19,8 @@ import (
 
 // A cached copy keeps its snapshots. Two comparisons prove, without reading one, that it need not be sent again:
 //
-//   - Its files have the names, sizes and modification times of the source's. A migration keeps those, and sets the time
-//     last.
+//   - Its files have the names, sizes and modification times of the source's. A migration keeps those, and sets the
+//     time last.
 //   - They have the inode numbers and change times that they had when they were cached. Every write and every
 //     replacement changes one of those, and no program can set them. That second fingerprint is the seal.
 

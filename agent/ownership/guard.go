@@ -30,7 +30,7 @@ type Engine interface {
 	// DeleteVolume detaches a volume's directory immediately. rest then deletes its files.
 	DropVolume(source string) (rest func() error, err error)
 	// Stash kills a container and removes it from this host, but keeps its layer, its snapshots and the named volumes.
-	// Unstash gives the layer and the snapshots to a container that has none, and DropStashed deletes them (idempotent).
+	// Unstash gives the layer and the snapshots to a container that has none. DropStashed deletes them (idempotent).
 	Stash(ctx context.Context, id int, volumes []string) error
 	Unstash(id int) error
 	DropStashed(id int) error

@@ -85,7 +85,8 @@ type Preflight interface {
 func (mh *Host) CachedLayers() []api.CachedLayer {
 	kept := []api.CachedLayer{}
 	for _, k := range mh.Cache.List() {
-		kept = append(kept, api.CachedLayer{Container: k.Container, Host: mh.Config.Name, Disk: k.Bytes, Since: k.Since})
+		kept = append(kept,
+			api.CachedLayer{Container: k.Container, Host: mh.Config.Name, Disk: k.Bytes, Since: k.Since})
 	}
 	return kept
 }

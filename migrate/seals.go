@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -105,6 +106,30 @@ func (h Host) keepSealedSnapshots(saved string, offered fingerprints) (kept []st
 	}
 	return kept, errors.Join(h.removeExcept(saved, runtime.SnapshotsDir),
 		h.removeExcept(filepath.Join(saved, runtime.SnapshotsDir), kept...))
+}
+
+// isMisplaced reports whether a cached snapshot has an image in a storage pool that its disk has left.
+func (h Host) isMisplaced(spec runtime.Spec, snapshot string) bool {
+	if h.StatImage == nil {
+		return false
+	}
+	dir := filepath.Join(h.savedDir(spec.ID), runtime.SnapshotsDir, filepath.Base(snapshot))
+	layer, _ := h.StatImage(filepath.Join(dir, runtime.LayerImage)) // a missing image lies in no pool
+	if layer.Pool != cmp.Or(spec.Storage, runtime.LocalPool) {
+		return true
+	}
+	for i := 0; ; i++ {
+		volume, err := h.StatImage(filepath.Join(dir, runtime.SnapshotVolumeImage(i)))
+		if err != nil {
+			return !errors.Is(err, fs.ErrNotExist)
+		}
+		hasVolume := slices.ContainsFunc(spec.Mounts, func(m runtime.DirMount) bool {
+			return m.IsLocalVolume() && cmp.Or(m.Storage, runtime.LocalPool) == volume.Pool
+		})
+		if !hasVolume && volume.Pool != layer.Pool {
+			return true
+		}
+	}
 }
 
 // removeExcept deletes the contents of a directory, which need not exist, except for some names.

@@ -62,6 +62,13 @@ func TestStoragePool(t *testing.T) {
 	k.vz("snapshot", "create", "db", "first")
 	k.inside("db", "echo two >/file; echo two >/data/file")
 	k.migrate("db", "host2")
+	const snapshotDisks = "readlink /var/lib/vzcluster/containers/*/saved/snapshots/first/*.img"
+	cached := k.mustOn("host2", snapshotDisks)
+	k.migrate("db", "host1")
+	k.migrate("db", "host2")
+	if now := k.mustOn("host2", snapshotDisks); now != cached {
+		t.Errorf("the cached snapshot was sent again: its disks were\n%s\nand are\n%s", cached, now)
+	}
 	k.expectFiles("db", "two")
 	k.vz("snapshot", "switch", "-y", "db", "first")
 	k.expectFiles("db", "one")

@@ -182,6 +182,9 @@ func ImagesBelow(dir string) (images []Image) {
 		image := Image{Path: path, Modified: info.ModTime(), Link: isLink(e)}
 		if f, err := os.Open(path); err == nil {
 			image.Origin = OriginOf(f)
+			if file, err := f.Stat(); err == nil && file.Mode().IsRegular() { // a device has only the time of its link
+				image.Modified = file.ModTime()
+			}
 			f.Close()
 		}
 		if image.Link || image.Origin != (Origin{}) {

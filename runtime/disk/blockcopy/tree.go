@@ -119,6 +119,7 @@ func (s *Sender) SendTree(ctx context.Context, w io.Writer, dir string, skip ...
 		e := deferred[image.Path]
 		if image.Link {
 			e.Mode = 0o600
+			e.Modified = image.Modified
 		}
 		origin := OriginOf(disk)
 		sent := table{}
@@ -256,9 +257,13 @@ func (r treeReceiver) receivePooled(
 	if err := r.receiveFile(ctx, e, image); err != nil {
 		return err
 	}
-	modified := unix.NsecToTimeval(e.Modified.UnixNano()) // it orders the snapshots
-	err = unix.Lutimes(path, []unix.Timeval{modified, modified})
-	return errors.Join(os.NewSyscallError("lutimes", err), image.Sync())
+	modified := unix.NsecToTimespec(e.Modified.UnixNano()) // it orders the snapshots, and identifies cached ones
+	for _, flags := range []int{unix.AT_SYMLINK_NOFOLLOW, 0} {
+		if err := unix.UtimesNanoAt(unix.AT_FDCWD, path, []unix.Timespec{modified, modified}, flags); err != nil {
+			return os.NewSyscallError("utimensat", err)
+		}
+	}
+	return image.Sync()
 }
 
 // receiveFile fills the empty file of an entry.

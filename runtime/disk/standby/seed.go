@@ -20,6 +20,9 @@ func seedImage(ctx context.Context, image *os.File, open func() *os.File) error 
 		return nil
 	}
 	defer from.Close()
+	if info, err := from.Stat(); err != nil || !info.Mode().IsRegular() { // a device would fill the whole image
+		return err
+	}
 	return copyData(ctx, image, from)
 }
 

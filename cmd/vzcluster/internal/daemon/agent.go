@@ -331,7 +331,7 @@ func hostDeps(
 				Lifecycle: e.Lifecycle, Inspector: e.Inspector, Destroyer: e.Directories, Freezer: e.Checkpointer,
 				Scanner: e.Migration, Checkpointer: e.Migration, Restorer: e.Migration, Packets: e.Migration,
 				DiskChecker: c.Disks, Snapshots: e.Snapshots, Usage: e.Stats.Usage, WaitBooted: e.Inspector.WaitBooted,
-				Guests: cgroups,
+				Guests: cgroups, StatImage: disks.Stat,
 			},
 			Tmpfs: e.Migration, Disks: copies, Facts: e.Preflight, Tracer: tracer,
 		}, hook)

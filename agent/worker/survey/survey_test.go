@@ -9,15 +9,15 @@ import (
 
 func TestWhatACopyLacks(t *testing.T) {
 	const mib, size = 1 << 20, 1 << 30
-	old := runtime.NewChangeMap()
-	written := old.With(runtime.Extents{{Start: 5 * mib, End: 8 * mib}}, runtime.NewTag())
+	old := runtime.ChangeMap{}.Completed(size, 1)
+	written := old.With(runtime.Extents{{Start: 5 * mib, End: 8 * mib}}, 2)
 	disks := []runtime.DiskContents{{Used: 100 * mib, Changes: written}, {Used: 50 * mib}}
 	encode := func(m runtime.ChangeMap) []byte { return m.Delta(runtime.ChangeMap{}, size) }
 	files := filesOf(disks, scheduler.Transfer{Send: 7 * mib}, []diskCopy{
 		{Host: "layer only", Used: 100 * mib, Map: encode(old)},
 		{Host: "both", Used: 100 * mib, Map: encode(written)},
 		{Host: "both", Disk: 1, Used: 40 * mib},
-		{Host: "unrelated map", Used: 100 * mib, Map: encode(runtime.NewChangeMap())},
+		{Host: "unrelated map", Used: 100 * mib, Map: encode(runtime.ChangeMap{}.Completed(size, 3))},
 		{Host: "damaged map", Used: 100 * mib, Map: []byte{1}},
 		{Host: "unknown disk", Disk: 2, Used: mib},
 	}, size)

@@ -56,7 +56,8 @@ func (l *Layers) WriteDisks(spec runtime.Spec, volumes []string, sizes []int64) 
 	if err := l.roots.Create(spec.ID); err != nil {
 		return nil, err
 	}
-	layer, err := l.storage.In(spec.Storage).Write(l.roots.path(spec.ID, runtime.LayerImage), sizes[0], spec.Limits.Disk)
+	image := l.roots.path(spec.ID, runtime.LayerImage)
+	layer, err := l.storage.In(spec.Storage).Write(image, sizes[0], spec.Limits.Disk)
 	if err != nil {
 		return nil, fmt.Errorf("failed to write the layer of container %d: %w", spec.ID, err)
 	}

@@ -58,8 +58,8 @@ func (h *host) expect(name string, disks, strays int) {
 	p, _ := h.set.Get(name)
 	l, err := p.List(h.t.Context())
 	if len(l.Disks) != disks || len(found) != strays {
-		h.t.Errorf("%s has %d disks, want %d; the strays are %v, want %d (%v)", name, len(l.Disks), disks, found, strays,
-			err)
+		h.t.Errorf("%s has %d disks, want %d; the strays are %v, want %d (%v)", name, len(l.Disks), disks, found,
+			strays, err)
 	}
 }
 

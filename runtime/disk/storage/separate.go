@@ -197,7 +197,8 @@ func dropCache(f *os.File, bytes int64) { _ = unix.Fadvise(int(f.Fd()), 0, bytes
 // unshare copies a part to new blocks. If another program has taken their space, it waits for the rest of the spare.
 func (s *separation) unshare(e runtime.Extent) error {
 	for start := time.Now(); ; time.Sleep(watchInterval) {
-		err := directory.Fallocate(s.File, unix.FALLOC_FL_UNSHARE_RANGE|unix.FALLOC_FL_KEEP_SIZE, e.Start, e.End-e.Start)
+		const mode = unix.FALLOC_FL_UNSHARE_RANGE | unix.FALLOC_FL_KEEP_SIZE
+		err := directory.Fallocate(s.File, mode, e.Start, e.End-e.Start)
 		if !errors.Is(err, unix.ENOSPC) || s.drained || time.Since(start) > time.Minute {
 			return err
 		}

@@ -117,9 +117,9 @@ func (h *Host) StorageViolation(need PoolSpace) string {
 	for name := range need.All() {
 		switch own := h.StorageNamed(name); {
 		case own == nil:
-			return "the host lacks storage pool " + name
+			return "storage pool " + name + " is missing"
 		case own.Fault != "":
-			return "storage pool " + name + " has a fault on the host"
+			return "storage pool " + name + " has a fault"
 		}
 	}
 	return ""

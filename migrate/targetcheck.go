@@ -15,6 +15,9 @@ type Blocker = cluster.Blocker
 
 // SourceInfo describes the source host and the container that it wants to send.
 type SourceInfo struct {
+	// Disks divides Need.Disk, apart from saved memory. The key is the source of a volume, or "" for the layer.
+	Disks map[string]DiskNeed `json:"disks,omitempty"`
+
 	Level    cluster.Level        `json:"level"`
 	Host     string               `json:"host"`
 	Live     bool                 `json:"live"`
@@ -25,6 +28,8 @@ type SourceInfo struct {
 
 // TargetInfo describes the target host with respect to one container.
 type TargetInfo struct {
+	Pools map[string]*PoolInfo // by name; the other sizes are about the data directory
+
 	Host            string
 	Facts           runtime.Facts
 	Free            runtime.Capacity
@@ -57,6 +62,9 @@ func CheckTarget(o SourceInfo, p TargetInfo) []Blocker {
 	if p.Network != "" {
 		add("run 'vzcluster doctor' there, or choose another host", "on %s, %s", p.Host, p.Network)
 	}
+	local, full := checkPools(o, p)
+	o.Need = local
+	out = append(out, full...)
 	o.Need.Disk = max(o.Need.Disk, p.Reserved+o.Need.Saved)
 	if p.SharesBlocks {
 		o.Need.Disk -= o.Need.Shared

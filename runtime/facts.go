@@ -35,6 +35,8 @@ type Requirements struct {
 	Identity    *Identity `json:"identity,omitempty"`     // of a running container
 	Devices     []Device  `json:"devices,omitempty"`      // in its private layer, or open
 	FileSystems []string  `json:"file_systems,omitempty"` // mounted in the container
+
+	Volumes map[string]int64 `json:"-"` // bytes of Disk that are in each volume, by DirMount.Source
 }
 
 // Device is a device file of a container.

@@ -146,6 +146,7 @@ type Storage interface {
 	// Create creates an empty image, completely or not at all. It leaves an existing image unchanged.
 	Create(image string, limit Space) error
 	// Occupancy measures images and a directory tree together. A shared block counts once, and what is missing as 0.
+	// After In(LocalPool), so does what lies in other pools.
 	Occupancy(images []string, dir string) Occupancy
 	// Available returns the bytes that images can still take in a directory, or in the pool given to In.
 	Available(dir string) (int64, error)

@@ -189,6 +189,10 @@ func evaluateHost(m *Model, item, host int, h HostView, req Request) HostReason 
 		r.topic = r.Reason
 	default:
 		share, scarcest := m.freeShare(host, r.Free.Sub(m.items[item].addedTo(host)))
+		if pool, left := m.scarcestPool(host, req.Need.Pools); left < share {
+			share = left
+			scarcest = "storage pool " + pool
+		}
 		r.Fits = true
 		r.Score = share
 		r.Reason = fmt.Sprintf("%.0f%% of its %s stays free, %s", share*100, scarcest, plural(containers, "container"))

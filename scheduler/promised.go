@@ -16,7 +16,7 @@ type Promised struct{ Memory, Disk int64 }
 func PromisedTo(containers []*cluster.Container, reserved cluster.Resources) Promised {
 	const endless = math.MaxInt64 / 2
 	p := Promised{Disk: reserved.Disk}
-	unsized := func(m cluster.Mount) bool { return m.Managed() && m.Size == 0 }
+	unsized := func(m cluster.Mount) bool { return m.Managed() && m.Size == 0 && m.Storage == "" }
 	for _, c := range containers {
 		if c.State != cluster.Running {
 			continue
@@ -25,7 +25,8 @@ func PromisedTo(containers []*cluster.Container, reserved cluster.Resources) Pro
 		if c.Limits.RAM == 0 {
 			p.Memory = endless
 		}
-		if c.Limits.Disk == 0 || slices.ContainsFunc(c.Mounts, unsized) {
+		unlimitedLayer := c.Limits.Disk == 0 && c.Storage == ""
+		if unlimitedLayer || slices.ContainsFunc(c.Mounts, unsized) {
 			p.Disk = endless
 		}
 	}

@@ -121,14 +121,28 @@ func (m *Model) score(h int, need *cluster.Resources, policy cluster.Placement) 
 	if size := m.capacity[h].UsedDisk; size > 0 {
 		disk = min(disk, float64(free.UsedDisk-need.UsedDisk)/float64(size))
 	}
-	for pool, bytes := range need.Pools.All() {
-		disk = min(disk, float64(free.Pools.In(pool)-bytes)/float64(max(m.capacity[h].Pools.In(pool), 1)))
+	if need.Pools != "" {
+		_, left := m.scarcestPool(h, need.Pools)
+		disk = min(disk, left)
 	}
 	least := min(cpu, ram, disk)
 	if policy == cluster.Balanced {
 		return least*freeShareWeight - math.Abs(cpu-ram)
 	}
 	return float64(int(least*1000+0.5))/1000 - containerPenalty*float64(len(m.hostItems[h]))
+}
+
+// scarcestPool returns the storage pool of a host in which a need leaves the smallest share free, and that share.
+func (m *Model) scarcestPool(h int, need cluster.PoolSpace) (scarcest string, share float64) {
+	share = 1
+	for pool, bytes := range need.All() {
+		left := float64(m.free[h].Pools.In(pool)-bytes) / float64(max(m.capacity[h].Pools.In(pool), 1))
+		if left < share {
+			scarcest = pool
+			share = left
+		}
+	}
+	return scarcest, math.Round(share*1000) / 1000
 }
 
 // containerPenalty breaks ties in favor of the host with fewer containers.

@@ -46,7 +46,8 @@ func TestLifeOfStoragePool(t *testing.T) {
 	admin.Want(http.StatusConflict, api.RouteStoragePoolCreate, fast)
 	onFirst := small("x", `"storage":"fast","host":"host1"`)
 	_, refusal := admin.Call(api.RouteCreate, onFirst)
-	wantText(t, refusal, "lacks storage pool fast")
+	wantText(t, refusal, "storage pool fast is missing")
+	wantText(t, admin.Want(http.StatusOK, api.RoutePlace, small("x", `"storage":"fast","disk":"16M"`)), "is missing")
 	c := createIn(admin, "default", "db", `"storage":"fast","disk":"16M"`)
 	if c.Host != "host2" || c.Storage != "fast" {
 		t.Errorf("db is on %s in %q", c.Host, c.Storage)
@@ -72,6 +73,8 @@ func TestLifeOfStoragePool(t *testing.T) {
 	agenttest.Must(t, os.Rename(second.Path("unmounted"), second.Path("ssd")))
 
 	wantText(t, admin.Want(http.StatusOK, api.RouteStoragePoolCreate, fast), `"hosts":[{"host":"host1"`)
+	createIn(admin, "default", "late", `"storage":"fast","disk":"16M","host":"host1"`)
+	hc.leader.Act("late", "destroy", api.ActionRequest{Now: true})
 	admin.Want(http.StatusOK, remove, "")
 	wantEmpty(t, first.Path("ssd"))
 	wantEmpty(t, second.Path("ssd"))

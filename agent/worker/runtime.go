@@ -333,7 +333,8 @@ type DiskStats interface {
 	DiskUsage(id int) (runtime.DiskUsage, error)
 	// LayerSpace is much cheaper than DiskUsage, but fails unless the layer is mounted.
 	LayerSpace(id int) (runtime.LayerSpace, error)
-	// Occupancy measures the layer, the named volumes and the directory of the snapshots. What is missing counts as 0.
+	// Occupancy measures the layer, the named volumes and the directory of the snapshots. What is missing or lies in
+	// another storage pool counts as 0.
 	Occupancy(id int, volumes []string, savedDir string) runtime.Occupancy
 	// FreeSpace returns the bytes that disk images can still take on this host.
 	FreeSpace() (int64, error)

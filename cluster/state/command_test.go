@@ -211,6 +211,9 @@ func everyCommand() []Command {
 		ReportDHCP{101, "h1", at(1), cluster.DHCPLease{NIC: "eth0", Address: "10.77.0.50/24", Expires: at(60)}},
 		RaiseLevel{cluster.FirstLevel},
 		SetDemands{map[int]cluster.Demand{101: {MilliCPU: 20, RAM: 1 << 25}}},
+		addFast("h1"),
+		DropStoragePool{Name: "fast", Host: "h1"},
+		ReportStorage{Host: "h1", ID: "1", Storage: cluster.HostStorage{Name: "fast", Fault: "not mounted"}},
 	}
 }
 

@@ -67,12 +67,14 @@ func (p *Preflight) Requirements(s runtime.Spec, volumes ...string) (n runtime.R
 		return n, fmt.Errorf("failed to measure the snapshots and saved memory of container %d: %w", id, err)
 	}
 	n.Disk = layer.Bytes + n.Saved
+	n.Volumes = map[string]int64{}
 	for _, v := range volumes {
 		size, err := p.volumes.VolumeSize(v)
 		if err != nil {
 			return n, err
 		}
 		n.Disk += size
+		n.Volumes[v] = size
 	}
 	scan, err := p.scanner.inventory(id)
 	if errors.Is(err, runtime.ErrNotRunning) {

@@ -95,9 +95,10 @@ func (l *Layers) LayerSpace(id int) (runtime.LayerSpace, error) {
 	return runtime.LayerSpace{Used: int64(st.Blocks-st.Bfree) * st.Bsize, Available: int64(st.Bavail) * st.Bsize}, nil
 }
 
-// Occupancy measures the layer, the named volumes and the directory of the snapshots. What is missing counts as 0.
+// Occupancy measures the layer, the named volumes and the directory of the snapshots. What is missing or lies in
+// another storage pool counts as 0.
 func (l *Layers) Occupancy(id int, volumes []string, savedDir string) runtime.Occupancy {
-	return l.storage.Occupancy(l.ImagePaths(id, volumes), savedDir)
+	return l.storage.In(runtime.LocalPool).Occupancy(l.ImagePaths(id, volumes), savedDir)
 }
 
 // Contents describes an image, which may be in use. One that cannot be measured counts as empty.

@@ -16,8 +16,9 @@ import (
 )
 
 // newRecord returns the fields that all containers of a request share.
-func newRecord(req api.CreateRequest, t *cluster.Template) cluster.Container {
+func newRecord(s *state.State, req api.CreateRequest, t *cluster.Template) cluster.Container {
 	c := cluster.Container{Project: req.Project, Spec: req.Spec, UserData: req.UserData}
+	c.Storage = s.RulesOf(req.Project).StorageFor(req.Storage)
 	c.Template = t.Name
 	c.Digest = t.Digest
 	c.Desired = cluster.WantStopped
@@ -110,7 +111,7 @@ func (o *createRequest) addContainers(s *state.State, req api.CreateRequest) err
 	if n > 1 && slices.ContainsFunc(req.AllNICs(), func(o cluster.NIC) bool { return cluster.ChosenMAC(o.MAC) != "" }) {
 		return api.Errorf(api.CodeUsage, "", "%d containers cannot share a MAC address", n)
 	}
-	want := newRecord(req, t)
+	want := newRecord(s, req, t)
 	var err error
 	if want.RootLogin, err = req.Login(); err != nil {
 		return err
@@ -118,7 +119,6 @@ func (o *createRequest) addContainers(s *state.State, req api.CreateRequest) err
 	if err := s.CheckApplication(&want, cluster.Application{}); err != nil {
 		return err
 	}
-	want.Storage = s.RulesOf(want.Project).StorageFor(req.Storage)
 	if err := s.CheckStorage(want.Project, want.Storage); err != nil {
 		return err
 	}
@@ -224,7 +224,7 @@ func (ps *Service) dryRun(req api.CreateRequest, host string) error {
 	if err := adoptUserData(&req); err != nil {
 		return err
 	}
-	c := newRecord(req, s.TemplateFor(req.Project, req.Template))
+	c := newRecord(s, req, s.TemplateFor(req.Project, req.Template))
 	c.ID = req.ID
 	c.Name = req.Name
 	c.Hostname = req.Hostname

@@ -5,6 +5,7 @@
 package placement
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -205,18 +206,26 @@ func (ps *Service) Explain(req api.CreateRequest) (api.PlaceReply, error) {
 	}
 	need := cluster.Container{
 		Project: req.Project, Spec: cluster.Spec{
-			Limits: req.Limits, Rules: req.Rules, Mounts: req.Mounts, RPOMS: req.RPOMS, Network: req.Network,
-			NICs: req.NICs,
+			Limits: req.Limits, Rules: req.Rules, RPOMS: req.RPOMS, Network: req.Network, NICs: req.NICs,
 		}, Status: cluster.Status{Digest: digest},
 	}
 	s := ps.Store.State()
+	want := newRecord(s, req, &cluster.Template{})
+	if err := cmp.Or(s.CheckStorage(want.Project, want.Storage), s.MountVolumes(&want)); err != nil {
+		return api.PlaceReply{}, err
+	}
+	need.Storage = want.Storage
+	need.Mounts = want.Mounts
 	d := scheduler.Place(ps.Snapshot(digest), requestFor(s, &need, req.Host))
 	reply := api.PlaceReply{Host: d.Host, Why: d.Why, Hosts: []api.PlaceHost{}}
 	for _, h := range d.Hosts {
+		if need.Storage != "" {
+			h.Free.Disk = max(h.Free.Pools.In(need.Storage), 0)
+		}
 		reply.Hosts = append(reply.Hosts,
 			api.PlaceHost{Host: h.Host, Fits: h.Fits, Score: h.Score, Free: h.Free, Reason: h.Reason})
 	}
-	if want := newRecord(req, &cluster.Template{}); d.Host == "" && req.Host == "" && mayPreempt(&want) {
+	if d.Host == "" && req.Host == "" && mayPreempt(&want) {
 		if result := ps.preempter().Preempt(requestFor(s, &want, "")); result.Host != "" {
 			reply.CapacityOn = result.Host
 			reply.Moves = result.Moves

@@ -41,11 +41,12 @@ func (mv *manager) SourceInfo(id int, live bool) (migrate.SourceInfo, error) {
 		return migrate.SourceInfo{}, err
 	}
 	need, err := mv.engine.Facts.Requirements(spec, s.MigratingVolumes(s.Container(id))...)
+	disks := diskNeeds(mv.host.Reconciler.Runtime, s.Container(id), &need)
 	if saved, unknown := blockcopy.Occupied(mv.engine.Containers.Snapshots.SavedDir(id)); unknown == nil {
 		need.Shared = max(0, need.Saved-saved)
 	}
 	return migrate.SourceInfo{
-		Level: cluster.CurrentLevel, Host: mv.host.Config.Name, Live: live, Facts: facts, Need: need,
+		Level: cluster.CurrentLevel, Host: mv.host.Config.Name, Live: live, Facts: facts, Need: need, Disks: disks,
 	}, err
 }
 
@@ -79,13 +80,11 @@ func (mv *manager) checkTarget(
 		}}
 	}
 	for _, k := range free {
-		p.Free.Disk += k.Pools[runtime.LocalPool]
-	}
-	mv.host.Keeper.Space(c, func(pool string, bytes int64) { // the migration takes the standby copy over
-		if pool == runtime.LocalPool {
-			p.Free.Disk += bytes
+		for pool, bytes := range k.Pools {
+			p.AddFree(pool, bytes)
 		}
-	})
+	}
+	mv.host.Keeper.Space(c, p.AddFree) // the migration takes the standby copy over
 	return migrate.CheckTarget(o, p)
 }
 
@@ -109,11 +108,8 @@ func (mv *manager) targetInfo(
 		return p, err
 	}
 	p.SharesBlocks = blockcopy.Sharing(mv.host.Config.ContainersDir()) != ""
-	if !mv.host.Config.Storage.Thin {
-		p.Reserved = spec.Limits.Disk.Bytes
-		for _, f := range spec.Mounts {
-			p.Reserved += f.Size
-		}
+	if err := mv.host.describeSpace(ctx, &p, spec); err != nil {
+		return p, err
 	}
 	if want := o.Need.Identity.ForMigration(p.Facts.Kernel); want != nil && o.Live {
 		if err := cmp.Or(mv.checkMajors(want, spec), mv.engine.Facts.CheckIdentity(c.ID, *want, c.Digest)); err != nil {

@@ -2,6 +2,7 @@ package pools
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool"
@@ -19,7 +20,7 @@ const (
 // describe returns the record of a storage pool after a measurement. With an error, it keeps the former sizes.
 func describe(was cluster.HostStorage, l pool.Listing, err error) cluster.HostStorage {
 	if err != nil {
-		was.Fault = cluster.Shorten(err.Error())
+		was.Fault = cluster.Shorten(strings.TrimPrefix(err.Error(), pool.Unavailable(was.Name, "").Error()))
 		was.Warning = ""
 		return was
 	}

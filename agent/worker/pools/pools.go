@@ -37,8 +37,8 @@ type Keeper struct {
 	Pools   *pool.Set
 	Timing  config.Timing
 	Log     *slog.Logger
-	// Evict gives up the cached copies that have a disk in a storage pool.
-	Evict func(ctx context.Context, pool string)
+	// Reclaim gives up one cached copy that has a disk in a storage pool, and reports whether it could.
+	Reclaim func(pool string) bool
 
 	configuring sync.Mutex         // keeps an older state from overwriting a newer one
 	probes      singleflight.Group // by ID, so that a disk that hangs blocks only one goroutine
@@ -192,11 +192,13 @@ func sameFileSystem(a, b string) bool {
 // a little, because the host deletes disks shortly after the state has dropped their owners.
 func (k *Keeper) empty(r *http.Request, p cluster.StoragePool) (any, error) {
 	d := k.definition(k.Store.State(), &p)
-	k.Evict(r.Context(), p.Name)
 	for deadline := time.Now().Add(k.Timing.Quorum); ; {
 		listing, err := k.list(r.Context(), d)
 		if err != nil || len(listing.Disks) == 0 {
 			return nil, err
+		}
+		if k.Reclaim(p.Name) {
+			continue
 		}
 		if time.Now().After(deadline) || wait.Sleep(r.Context(), k.Timing.Retry) != nil {
 			return nil, api.Errorf(api.CodeConflict, "delete its orphans first; see 'vzcluster orphan ls'",

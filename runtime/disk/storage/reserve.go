@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -67,17 +68,30 @@ func imagesIn(dir string) []string {
 // Capacity returns the bytes that the local images below dir may take together, those that they have taken included.
 func Capacity(dir string) (int64, error) {
 	total, err := directory.Available(NearestExisting(dir))
-	isLink := func(image string) bool {
-		target, _ := targetOf(image)
-		return target != ""
-	}
-	local := slices.DeleteFunc(imagesIn(dir), isLink)
+	local := slices.DeleteFunc(imagesIn(dir), isEntryLink)
 	cached, _ := filepath.Glob(filepath.Join(dir, runtime.StashedPrefix+"*")) // the pattern is valid
-	local = append(local, slices.DeleteFunc(cached, isLink)...)
+	local = append(local, slices.DeleteFunc(cached, isEntryLink)...)
 	taken, _ := blockcopy.Occupied(local...) // an image may be deleted meanwhile
 	total += taken
 	// Limits count the space inside the images, which is less by their inode tables.
 	return total - total/(bytesPerInode/inodeSize), err
+}
+
+// isEntryLink reports whether an image lies in a pool other than runtime.LocalPool.
+func isEntryLink(image string) bool {
+	target, _ := targetOf(image)
+	return target != ""
+}
+
+// localFiles lists the regular files below a directory.
+func localFiles(dir string) (files []string) {
+	_ = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
+		if err == nil && e.Type().IsRegular() {
+			files = append(files, path)
+		}
+		return nil
+	})
+	return files
 }
 
 // free is Available without the spare space.
@@ -97,6 +111,10 @@ func (s Images) free(dir string) (int64, error) {
 func (s Images) Occupancy(images []string, dir string) (o runtime.Occupancy) {
 	files := []string{dir}
 	var onDevices runtime.Occupancy
+	if s.chosen == runtime.LocalPool {
+		images = slices.DeleteFunc(slices.Clone(images), isEntryLink)
+		files = localFiles(dir)
+	}
 	for _, image := range images {
 		if p, err := s.locate(image); err == nil && !p.isFile() {
 			u, _ := s.Usage(image)

@@ -183,6 +183,10 @@ func attributesOf(m *mountinfo.Info) *unix.MountAttr {
 	if !slices.Contains(options, "noatime") && !slices.Contains(options, "relatime") {
 		attr.Attr_set |= unix.MOUNT_ATTR_STRICTATIME
 	}
+	// Under systemd, a container's volume is a slave of the host's mount. CRIU restores that only from a shared one.
+	if strings.Contains(m.Optional, "shared:") {
+		attr.Propagation = unix.MS_SHARED
+	}
 	return attr
 }
 

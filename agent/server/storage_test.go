@@ -59,7 +59,7 @@ func TestLifeOfStoragePool(t *testing.T) {
 		agenttest.Must(t, os.Mkdir(h.Path("ssd"), 0o700))
 	}
 	wantText(t, admin.Want(http.StatusOK, api.RouteStoragePools, ""), "mount its disk")
-	hc.leader.WantEvent(cluster.TypeStorageFault, "fast")
+	hc.leader.WantEvent(cluster.TypeStorageFault, "mount its disk")
 	_, refusal = admin.Call(api.RouteCreate, small("x", `"storage":"fast"`))
 	wantText(t, refusal, "has a fault")
 	wantEmpty(t, first.Path("ssd"))

@@ -150,9 +150,9 @@ type Storage interface {
 	Occupancy(images []string, dir string) Occupancy
 	// Available returns the bytes that images can still take in a directory, or in the pool given to In.
 	Available(dir string) (int64, error)
-	// WithRoom calls do again while it fails for lack of space, and the SpareSpace in the pool of an image gives way.
-	// Available counts that space, and the methods that reserve space call WithRoom themselves.
-	WithRoom(image string, do func() error) error
+	// WithSpace calls do again while it fails for lack of space, and the SpareSpace in the pool of an image gives way.
+	// Available counts that space, and the methods that reserve space call WithSpace themselves.
+	WithSpace(image string, do func() error) error
 	// Mount mounts an image on dir. A minor number other than zero selects the loop device, and with it the st_dev of
 	// the files. Mount returns ErrDeviceTaken if that device is in use or if the image is mounted from another one.
 	Mount(image, dir string, minor uint32, limit Space) error

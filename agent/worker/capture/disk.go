@@ -50,9 +50,9 @@ func (d *disk) Changes() (runtime.Changes, error) {
 		d.started = true
 		d.omitted = d.knownBlocks()
 		c.Extents = c.Extents.Without(d.omitted)
-		err = d.makeRoom(c.Extents)
+		err = d.findSpace(c.Extents)
 	case c.All && len(d.omitted) > 0: // the trace has lost writes, so everything is copied
-		err = d.makeRoom(d.omitted)
+		err = d.findSpace(d.omitted)
 		d.omitted = nil
 	case len(d.omitted) > 0:
 		for _, e := range c.Extents {
@@ -206,9 +206,9 @@ func overlaps(sorted runtime.Extents, e runtime.Extent) bool {
 // reserve is the number of bytes that a copy leaves free, because running containers may need them.
 const reserve = 256 << 20
 
-// makeRoom evicts cached copies until the extents fit into the copy.
-func (d *disk) makeRoom(extents runtime.Extents) (err error) {
-	_ = d.images.WithRoom(d.image, func() error {
+// findSpace evicts cached copies until the extents fit into the copy.
+func (d *disk) findSpace(extents runtime.Extents) (err error) {
+	_ = d.images.WithSpace(d.image, func() error {
 		if err = checkSpace(d.image, extents); err != nil {
 			return unix.ENOSPC
 		}

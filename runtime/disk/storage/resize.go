@@ -67,7 +67,7 @@ func (s Images) CheckResize(image string, limit runtime.Space) error {
 		return err
 	}
 	if r.to > r.from && s.reserves(limit) {
-		return s.WithRoom(image, func() error { return r.disk.needSpace(r.to - r.from) })
+		return s.WithSpace(image, func() error { return r.disk.needSpace(r.to - r.from) })
 	}
 	return r.checkUse()
 }
@@ -75,7 +75,7 @@ func (s Images) CheckResize(image string, limit runtime.Space) error {
 // Resize implements runtime.Storage. A mounted file system grows at once. A smaller limit is enforced at once too, but
 // the file system itself, and the size that df shows, shrink only while it is not mounted.
 func (s Images) Resize(image string, limit runtime.Space, live bool) error {
-	return s.WithRoom(image, func() error { return s.resize(image, limit, live) })
+	return s.WithSpace(image, func() error { return s.resize(image, limit, live) })
 }
 
 func (s Images) resize(image string, limit runtime.Space, live bool) error {

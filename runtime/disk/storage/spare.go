@@ -24,8 +24,8 @@ func (s *Spare) get() runtime.SpareSpace {
 	return *s.space.Load()
 }
 
-// WithRoom implements runtime.Storage.
-func (s Images) WithRoom(image string, do func() error) error {
+// WithSpace implements runtime.Storage.
+func (s Images) WithSpace(image string, do func() error) error {
 	for {
 		err := do()
 		spare := s.Spare.get()

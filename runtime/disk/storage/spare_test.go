@@ -31,10 +31,10 @@ func TestSpareSpaceGivesWay(t *testing.T) {
 	if free, err := s.Available(filepath.Dir(image)); err != nil || free < 3<<50 {
 		t.Errorf("%d bytes are available: %v", free, err)
 	}
-	if err := s.WithRoom(image, func() error { return os.ErrPermission }); err == nil || parts.left != 3 {
+	if err := s.WithSpace(image, func() error { return os.ErrPermission }); err == nil || parts.left != 3 {
 		t.Errorf("another error left %d parts: %v", parts.left, err)
 	}
-	err := s.WithRoom(image, func() error {
+	err := s.WithSpace(image, func() error {
 		if parts.left > 1 {
 			return unix.ENOSPC
 		}

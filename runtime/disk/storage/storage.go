@@ -56,7 +56,7 @@ var creating singleflight.Group
 // Create implements runtime.Storage.
 func (s Images) Create(image string, limit runtime.Space) error {
 	_, err, _ := creating.Do(image, func() (any, error) {
-		return nil, s.WithRoom(image, func() error { return s.create(image, limit) })
+		return nil, s.WithSpace(image, func() error { return s.create(image, limit) })
 	})
 	return err
 }
@@ -224,7 +224,7 @@ func (p place) used(d *pool.Disk) (u runtime.Space, err error) {
 
 // Write implements runtime.Storage.
 func (s Images) Write(image string, size int64, limit runtime.Space) (raw runtime.RawImage, err error) {
-	err = s.WithRoom(image, func() (err error) {
+	err = s.WithSpace(image, func() (err error) {
 		raw, err = s.write(image, size, limit)
 		return err
 	})

@@ -288,6 +288,9 @@ func (a *Agent) wireReconciler(n *node) {
 			Backups: n.backups,
 		},
 	}
+	n.reconciler.Mover = &tasks.Mover{
+		Runner: n.reconciler.Tasks, Locks: n.locks, Scripted: n.reconciler.Scripted, Admit: n.renewer.Admit,
+	}
 	n.reconciler.Open()
 	n.boot = n.reconciler.LeaderlessBoot()
 }

@@ -91,9 +91,20 @@ func (c *Container) WritesShared() bool {
 	return slices.ContainsFunc(c.Mounts, Mount.SharedWritable)
 }
 
-// DiskLayout identifies the template and the volumes of a container. A copy is usable only with the same layout.
+// DiskLayout identifies the template, the volumes and the storage pools of a container. A copy is usable only with the
+// same layout.
 func (c *Container) DiskLayout() string {
-	return strings.Join(append([]string{c.Digest}, c.ReplicatedVolumes()...), " ")
+	var pools []string
+	if c.Storage != "" {
+		pools = append(pools, "@"+c.Storage)
+	}
+	for _, m := range c.Mounts {
+		if m.Storage != "" {
+			pools = append(pools, m.Source+"@"+m.Storage)
+		}
+	}
+	slices.Sort(pools)
+	return strings.Join(slices.Concat([]string{c.Digest}, c.ReplicatedVolumes(), slices.Compact(pools)), " ")
 }
 
 // CheckFailover returns ErrConflict unless the container's standby could take over.

@@ -51,7 +51,7 @@ type Operation struct {
 	Backup *BackupJob `json:"backup,omitempty"` // of an operation on backups
 }
 
-// Migration is the payload of an operation of kind OpMigrate.
+// Migration is the payload of an operation of kind OpMigrate. One of kind OpMoveStorage has it too, without To.
 type Migration struct {
 	To   string `json:"to,omitempty"`   // migration: the target host
 	Mode string `json:"mode,omitempty"` // migration: one of Modes
@@ -61,6 +61,8 @@ type Migration struct {
 	Force         bool        `json:"force,omitempty"`   // migration: exec sessions are killed
 	Volumes       []string    `json:"volumes,omitempty"` // migration: sources of the volumes that migrate too
 	Result        *MoveResult `json:"result,omitempty"`
+	// Storage names the storage pool that the layer and the volumes move to. If it is empty, each stays in its own.
+	Storage string `json:"storage,omitempty" since:"3"`
 	// Relief lets a migration exceed the CPU and memory that the target has not reserved. The leader sets it to relieve
 	// a host that runs short, if the target has that much really free.
 	Relief bool `json:"relief,omitzero"`

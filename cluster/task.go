@@ -9,10 +9,11 @@ const (
 	OpDropSnapshot OperationKind = "drop-snapshot" // delete a snapshot
 	OpClone        OperationKind = "clone"         // copy the layer and volumes to a new container on the same host
 	OpReinstall    OperationKind = "reinstall"     // reset the layer to the template
+	OpMoveStorage  OperationKind = "storage-move"  // move the disks to another storage pool of the same host
 )
 
 func TaskKinds() []OperationKind {
-	return []OperationKind{OpSnapshot, OpSwitch, OpDropSnapshot, OpClone, OpReinstall}
+	return []OperationKind{OpSnapshot, OpSwitch, OpDropSnapshot, OpClone, OpReinstall, OpMoveStorage}
 }
 
 // Local reports whether the operation is a task, which the container's host runs alone.

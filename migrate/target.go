@@ -207,7 +207,8 @@ func (a *incoming) hello(ctx context.Context, k wire.Kind, body []byte, claim fu
 	return a.setUp(ctx, hello, op, ct)
 }
 
-// readOperation reads an operation and checks that it is a running migration from the peer to this host.
+// readOperation reads an operation and checks that it is a running migration from the peer to this host. It
+// returns the container with the storage pools that it is to have here.
 func (a *incoming) readOperation(ctx context.Context, id string) (*cluster.Operation, *cluster.Container, error) {
 	op, ct, err := a.Coordinator.Read(ctx, id)
 	if err != nil {
@@ -217,7 +218,7 @@ func (a *incoming) readOperation(ctx context.Context, id string) (*cluster.Opera
 	if !migrating || op.From != a.peer || op.To != a.Name {
 		return nil, nil, fmt.Errorf("operation %s is not a running migration from %s to %s", op.ID, a.peer, a.Name)
 	}
-	return op, ct, nil
+	return op, ct.InStorage(op.Storage, op.Volumes), nil
 }
 
 // setUp removes leftovers, takes the container's layer from the cache, and tells the source to start.
@@ -230,7 +231,8 @@ func (a *incoming) setUp(
 	a.op = op
 	a.images = a.imagesOf(op.ID)
 	a.running = ct.ShouldRun()
-	a.isStandby = a.Borrow != nil && ct.HA.Standby == a.Name
+	// A standby copy is of no use in another storage pool, and must outlast a failure.
+	a.isStandby = a.Borrow != nil && ct.HA.Standby == a.Name && op.Storage == ""
 	if a.FetchSize != nil {
 		if size := a.FetchSize(ct); size > 0 {
 			if err := a.s.Send(msgFetch, fetchMsg{size}); err != nil {

@@ -24,6 +24,7 @@ type SourceInfo struct {
 	PostCopy bool                 `json:"post_copy,omitempty"`
 	Facts    runtime.Facts        `json:"facts"`
 	Need     runtime.Requirements `json:"need"`
+	Storage  string               `json:"storage,omitempty"` // as in cluster.Migration; only the leader sets it
 }
 
 // TargetInfo describes the target host with respect to one container.

@@ -48,6 +48,8 @@ type Layers interface {
 	// CopyLayer starts a copy of the layer and of volumes to new images. All copies get the state of one instant.
 	// The copy of the layer has no Source.
 	CopyLayer(spec Spec, to VolumeCopy, withMemory bool, volumes ...VolumeCopy) (LayerCopy, error)
+	// CopyImage copies an image that is not being written, such as a snapshot's, into a storage pool, durably.
+	CopyImage(ctx context.Context, from, to, pool string) error
 	// ReadDisks opens the layer, which it creates if needed, and then the named volumes.
 	ReadDisks(spec Spec, volumes []string, withMemory bool) ([]DiskReader, error)
 	// WriteDisks opens the same images for writing, with the given sizes in bytes. It keeps what they contain.

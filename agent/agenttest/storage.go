@@ -131,6 +131,10 @@ func (e *Engine) CopyLayer(
 	return c, err
 }
 
+func (e *Engine) CopyImage(ctx context.Context, from, to, _ string) error {
+	return fakeCopy{to: from}.Pass(ctx, true)
+}
+
 func (e *Engine) next(id int) string { return filepath.Join(e.Dir, fmt.Sprint(id), "layer.new") }
 
 func (e *Engine) NextImage(id int) (string, error) { return e.next(id), e.DropNextLayer(id) }

@@ -24,6 +24,9 @@ type MigrateRequest struct {
 	MaxDowntimeMS int64 `json:"max_downtime_ms,omitempty"`
 	CheckOnly     bool  `json:"check_only,omitempty"`
 	Force         bool  `json:"force,omitempty"` // kill exec sessions that block the migration
+	// Storage is the storage pool that the layer, the snapshots and the container's own volumes move to. With it, an
+	// empty To means the container's host.
+	Storage string `json:"storage,omitempty"`
 }
 
 // LeaderChoosesMode reports whether the leader picks the mode. If Mode is empty, it only picks a live mode.

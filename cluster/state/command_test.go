@@ -73,7 +73,7 @@ func everyCommand() []Command {
 			Operation: cluster.Operation{ID: "t", Kind: cluster.OpSnapshot, Task: &cluster.Task{Snapshot: "a"}},
 			IP:        "none",
 		},
-		EndTask{"t", "why", 7, []string{"note"}, at(3), "failed"},
+		EndTask{"t", "why", 7, []string{"note"}, at(3), "failed", &cluster.MoveResult{From: "h1"}},
 		TrashContainer{101, at(3)},
 		RestoreContainer{ID: 101, Name: "back"},
 		CreateContainers{

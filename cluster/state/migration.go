@@ -49,7 +49,11 @@ func (c BeginMigration) apply(s *State) (any, error) {
 	if op.To == op.From {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "%s is already on %s; choose another host", old.Ref(), op.To)
 	}
-	if err := cmp.Or(s.checkAdmits(op.To, old, op.Relief), s.checkNotRestarting(op.From, op.To)); err != nil {
+	if err := s.CheckStorageMove(old, op.To, op.Storage); err != nil {
+		return nil, err
+	}
+	moved := s.InStorage(old, op.Storage)
+	if err := cmp.Or(s.checkAdmits(op.To, moved, op.Relief), s.checkNotRestarting(op.From, op.To)); err != nil {
 		return nil, err
 	}
 	op.Volumes = s.MigratingVolumes(old)
@@ -110,6 +114,7 @@ func (c CommitMigration) apply(s *State) (any, error) {
 	}
 	ct := *was
 	op := *old
+	s.commitStorage(&ct, &op)
 	ct.Host = op.To
 	ct.Generation++
 	ct.Arrival = cluster.Arrival{Generation: ct.Generation, Epoch: ct.Epoch}

@@ -227,6 +227,9 @@ func (t *table) usage(host string) hostUse {
 type claim struct {
 	c  *cluster.Container
 	to string // migration target, or empty
+	// moved is the record after a move to another storage pool that is in progress, or nil. The hosts that will have a
+	// copy there reserve space in both storage pools.
+	moved *cluster.Container
 }
 
 // holds reports whether the claim includes a host other than the owner.
@@ -235,6 +238,18 @@ func (k claim) holds(host string) bool {
 		return false
 	}
 	return k.to == host || k.c.HA.Standby == host
+}
+
+// needOn returns what the claim reserves on one of its hosts.
+func (k claim) needOn(host string) cluster.Resources {
+	leaves := host == k.c.Host && k.to != ""
+	switch {
+	case k.moved == nil || leaves:
+		return k.c.Need()
+	case host == k.to && host != k.c.HA.Standby:
+		return k.moved.Need()
+	}
+	return k.c.Need().Add(growth(k.c, k.moved))
 }
 
 // begin makes changes in place until end. Copies of the table from before begin are unaffected.
@@ -346,7 +361,7 @@ func (t *table) count(in *tree[int], key []byte, by int) {
 func (t *table) reserve(k claim, sign int) {
 	change := func(host string, containers int, member bool) {
 		u := t.usage(host)
-		need := k.c.Need()
+		need := k.needOn(host)
 		if sign < 0 {
 			u.reserved = u.reserved.Sub(need)
 		} else {
@@ -406,7 +421,11 @@ func (s *State) claim(c *cluster.Container) claim {
 		return claim{}
 	}
 	if op := s.operations[c.Operation]; op != nil && op.To != c.Host {
-		return claim{c, op.To}
+		k := claim{c: c, to: op.To}
+		if op.Storage != "" {
+			k.moved = c.InStorage(op.Storage, op.Volumes)
+		}
+		return k
 	}
 	return claim{c: c}
 }

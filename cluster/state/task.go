@@ -55,6 +55,11 @@ func (c BeginTask) apply(s *State) (any, error) {
 			return nil, err
 		}
 	}
+	if op.Kind == cluster.OpMoveStorage {
+		if err := s.beginStorageMove(old, &op); err != nil {
+			return nil, err
+		}
+	}
 	ct := *old
 	ct.Operation = op.ID
 	ct.NextRootLogin = c.RootLogin
@@ -184,7 +189,8 @@ type EndTask struct {
 	Notes     []string  `json:"notes,omitempty"` // what a restore has dropped
 	At        time.Time `json:"at"`
 	// CheckpointFailure describes the dump or restore that failed, if one did; see Blocker.Failed.
-	CheckpointFailure string `json:"checkpoint_failure,omitempty"`
+	CheckpointFailure string              `json:"checkpoint_failure,omitempty"`
+	Result            *cluster.MoveResult `json:"result,omitempty" since:"3"` // of a move to another storage pool
 }
 
 func (c EndTask) apply(s *State) (any, error) {
@@ -202,6 +208,7 @@ func (c EndTask) apply(s *State) (any, error) {
 	op.Status = cluster.OpDone
 	op.Error = c.Error
 	op.Ended = c.At
+	op.Result = c.Result
 	if c.Error != "" {
 		op.Status = cluster.OpFailed
 	}
@@ -218,6 +225,7 @@ func (c EndTask) apply(s *State) (any, error) {
 		if op.Kind == cluster.OpSwitch {
 			s.restoreVolumeSizes(ct, op.Task)
 		}
+		s.commitStorage(ct, &op)
 		applyTask(ct, &op, c)
 	})
 	if created := s.containers.get(op.Task.Clone); op.Kind == cluster.OpClone && created != nil &&

@@ -52,13 +52,15 @@ func (s *State) restoreVolumeSizes(ct *cluster.Container, t *cluster.Task) {
 	}
 }
 
-// replacesVolume reports whether a switch or a clone that locks a container is about to replace the image of a volume.
+// replacesVolume reports whether the task that locks a container is about to replace the image of a volume.
 func (s *State) replacesVolume(ct *cluster.Container, v *cluster.Volume) bool {
 	switch op := s.operations[ct.Operation]; {
 	case op == nil:
 	case op.Kind == cluster.OpSwitch:
 		return slices.ContainsFunc(ct.Snapshot(op.Task.Snapshot).RestoredVolumes(op.Task),
 			cluster.Mount{Source: v.Source}.SameSource)
+	case op.Kind == cluster.OpMoveStorage:
+		return slices.Contains(op.Volumes, v.Source)
 	case op.Kind == cluster.OpClone:
 		return slices.Contains(slices.Collect(maps.Values(op.Task.Copies)), v.Source)
 	}

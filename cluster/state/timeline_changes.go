@@ -187,6 +187,9 @@ func operationEvents(old, op *cluster.Operation, ct *cluster.Container) []cluste
 
 func migrationEvent(op *cluster.Operation, ct *cluster.Container) cluster.TimelineEvent {
 	route := fmt.Sprintf("from %s to %s", op.From, op.To)
+	if op.Storage != "" {
+		route += ", into storage pool " + op.Storage
+	}
 	switch {
 	case !op.Final():
 		return ct.NewEvent(cluster.TypeMigrationStarted, "began to migrate ("+op.Mode+")", joinDetail(route, op.Why))

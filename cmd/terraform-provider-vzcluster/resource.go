@@ -212,6 +212,12 @@ func (r *clusterResource) ModifyPlan(
 		resp.RequiresReplace.Append(path.Root(key))
 	}
 	had := prior.object()
+	if r.holdsFiles && slices.Equal(replacing, []string{"storage"}) {
+		resp.Diagnostics.AddAttributeError(path.Root("storage"), "The storage pool cannot change in place",
+			fmt.Sprintf("the %s %s is in storage pool %s; keep that value, or first move the container and its "+
+				"volumes with 'vzcluster migrate CT --storage NAME'", r.name, had.text("name"), had.text("storage")))
+		return
+	}
 	if len(replacing) > 0 && r.holdsFiles {
 		resp.Diagnostics.AddWarning(fmt.Sprintf("The %s %s is replaced", r.name, had.text("name")),
 			fmt.Sprintf("%s cannot change in place, and the new %s does not get the files of the old one",

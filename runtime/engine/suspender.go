@@ -151,8 +151,10 @@ func (su *Suspender) ReplaceMemory(ctx context.Context, id int, images string) e
 		return err
 	}
 
-	if err := su.DropMemory(ctx, id); err != nil {
-		return err
+	if images != su.checkpointer.MemoryDir(id) {
+		if err := su.DropMemory(ctx, id); err != nil {
+			return err
+		}
 	}
 	if err := sleepFile.Remove(images); err != nil {
 		return err

@@ -77,6 +77,14 @@ func (l *Layers) WriteDisks(spec runtime.Spec, volumes []string, sizes []int64) 
 	return images, nil
 }
 
+// CopyImage implements runtime.Layers.
+func (l *Layers) CopyImage(ctx context.Context, from, to, pool string) error {
+	if err := l.storage.Remove(to); err != nil {
+		return err
+	}
+	return l.copyIdle(ctx, from, to, pool, runtime.Space{})
+}
+
 // copyIdle copies an image that is not being written, without mounting it.
 func (l *Layers) copyIdle(ctx context.Context, from, to, pool string, limit runtime.Space) error {
 	disk, err := l.storage.ReadIdle(from)
@@ -123,6 +131,7 @@ type layerCopy struct {
 	storage runtime.Storage
 	images  []string // of the layer, and then of the volumes
 	exclude []string // of the layer
+	early   bool     // each pass is written to disk, because a container may be down during Finish
 }
 
 // CopyLayer implements runtime.Layers.
@@ -143,7 +152,15 @@ func (l *Layers) CopyLayer(
 	if err != nil {
 		return nil, fmt.Errorf("failed to copy the disks of container %d: %w", spec.ID, err)
 	}
-	return layerCopy{c, l.storage, images, l.excluded(withMemory)}, nil
+	return layerCopy{c, l.storage, images, l.excluded(withMemory), to.Storage != ""}, nil
+}
+
+// Pass implements runtime.LayerCopy.
+func (c layerCopy) Pass(ctx context.Context, last bool) error {
+	if err := c.Local.Pass(ctx, last); err != nil || last || !c.early {
+		return err
+	}
+	return c.To.Sync()
 }
 
 // Finish mounts each copy once. That replays its journal and proves that it can be mounted.

@@ -119,7 +119,7 @@ func (st Stopper) Unlock(ctx context.Context, id int, reason string, kill bool) 
 // end migrations, or the steps of schedules and of other operations, because operators start those.
 func mayStop(caller rpc.Caller, op *cluster.Operation) bool {
 	scheduled := op.Task != nil && op.Task.Schedule != ""
-	ofOperator := op.Kind == cluster.OpMigrate || op.Parent != "" || scheduled
+	ofOperator := op.Kind.MovesDisks() || op.Parent != "" || scheduled
 	return !caller.Confined || !ofOperator
 }
 

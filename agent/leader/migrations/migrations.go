@@ -5,6 +5,7 @@
 package migrations
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -49,8 +50,43 @@ func (mc *Controller) resolve(
 	if c.Waiting() {
 		return nil, "", rpc.ErrNotPlaced(c)
 	}
-	to, err = mc.chooseTarget(c, req.To)
-	return c, to, err
+	if req.Storage == "" {
+		to, err = mc.chooseTarget(c, req.To)
+		return c, to, err
+	}
+	to = cmp.Or(req.To, c.Host)
+	s := mc.Store.State()
+	if err := s.CheckStorageMove(c, to, req.Storage); err != nil {
+		return nil, "", err
+	}
+	if to != c.Host {
+		to, err = mc.chooseTarget(s.InStorage(c, req.Storage), to)
+		return c, to, err
+	}
+	needsTarget := req.MaxDowntimeMS > 0 || req.Mode == cluster.ModePostCopy
+	if needsTarget && !isInactive(c) {
+		return nil, "", api.Errorf(api.CodeRefused, "omit --max-downtime and --mode post-copy, or name another host",
+			"cannot limit the downtime of %s on its own host: it is frozen while its memory is saved and restored",
+			c.Ref())
+	}
+	return c, to, nil
+}
+
+// storageWarnings says which volumes of c a move to a storage pool takes from a third one, or leaves behind.
+func storageWarnings(s *state.State, c *cluster.Container, storage string) (warnings []string) {
+	for i, now := range s.InStorage(c, storage).Mounts {
+		was := c.Mounts[i]
+		from := cluster.StorageName(was.Storage)
+		switch {
+		case storage == "" || !was.Managed() || from == storage:
+		case now == was:
+			warnings = append(warnings,
+				fmt.Sprintf("volume %s stays in storage pool %s, because others mount it", was.Volume, from))
+		case was.Storage != c.Storage:
+			warnings = append(warnings, fmt.Sprintf("volume %s moves too, from storage pool %s", was.Volume, from))
+		}
+	}
+	return slices.Compact(warnings)
 }
 
 // Check reports what would block the migration of the container with the CTID or name ct.
@@ -67,8 +103,10 @@ func (mc *Controller) Check(ctx context.Context, ct string, req api.MigrateReque
 		}
 	}
 	moves := []cluster.Move{{Container: c.ID, From: c.Host, To: to}}
-	mc.Placement.Predict(moves)
-	v, err := mc.check(ctx, c, to, mode)
+	if req.Storage == "" { // the prediction counts on copies, which are of no use in another storage pool
+		mc.Placement.Predict(moves)
+	}
+	v, err := mc.check(ctx, c, to, req.Storage, mode)
 	v.Cost = moves[0].Cost
 	if err != nil || c.State != cluster.Running || req.MaxDowntimeMS == 0 {
 		return v, err
@@ -115,7 +153,7 @@ func (mc *Controller) Migrate(ctx context.Context, ct string, req api.MigrateReq
 		return nil, api.Errorf(api.CodeConflict, "try again when it is running or stopped", "%s is %s", c.Ref(),
 			c.State)
 	}
-	check := mc.checkOnce(ctx, c, to)
+	check := mc.checkOnce(ctx, c, to, req.Storage)
 	if req.Mode, err = mc.chooseMode(c, check, req, inactive); err != nil {
 		return nil, err
 	}
@@ -132,7 +170,7 @@ func (mc *Controller) Migrate(ctx context.Context, ct string, req api.MigrateReq
 	op, err := mc.Begin(ctx, c,
 		cluster.Operation{
 			ID: store.NewID(), Migration: cluster.Migration{
-				To: to, Mode: req.Mode, Force: req.Force, MaxDowntimeMS: req.MaxDowntimeMS,
+				To: to, Mode: req.Mode, Force: req.Force, MaxDowntimeMS: req.MaxDowntimeMS, Storage: req.Storage,
 			},
 		})
 	if err != nil {
@@ -237,6 +275,11 @@ func (mc *Controller) Begin(
 	op.Container = ct.ID
 	op.Generation = ct.Generation
 	op.From = ct.Host
+	if op.To == ct.Host && op.Storage != "" { // the host runs it alone
+		op.Kind = cluster.OpMoveStorage
+		op.Task = &cluster.Task{}
+		return store.CommitAs[*cluster.Operation](ctx, mc.Store, state.BeginTask{Operation: op})
+	}
 	s := mc.Store.State()
 	if err := placement.CheckCores(s, op.To, s.NeedElsewhere(ct).Cores); err != nil {
 		return nil, err
@@ -262,7 +305,7 @@ func (mc *Controller) AbortOnHost(ctx context.Context, host string) error {
 
 // Progress fetches the progress of a migration from its source. It returns nil if none is available.
 func (mc *Controller) Progress(ctx context.Context, op *cluster.Operation) *cluster.Progress {
-	hasSource := op != nil && op.Kind == cluster.OpMigrate && op.From != ""
+	hasSource := op != nil && op.Kind.MovesDisks() && op.From != ""
 	if !hasSource || !mc.Peers.Alive(op.From) {
 		return nil
 	}

@@ -16,11 +16,11 @@ import (
 
 // check collects the blockers of a migration from the source and the target.
 func (mc *Controller) check(
-	ctx context.Context, c *cluster.Container, to, mode string,
+	ctx context.Context, c *cluster.Container, to, storage, mode string,
 ) (v api.PreflightResult, err error) {
 	var found []migrate.Blocker
 	targetChecked := wait.Async(func() (err error) {
-		found, err = mc.checkTarget(ctx, c, to, targetCheckMode(c, mode))
+		found, err = mc.checkTarget(ctx, c, to, storage, targetCheckMode(c, to, mode))
 		return err
 	})
 	if cluster.IsLiveMode(mode) {
@@ -32,6 +32,7 @@ func (mc *Controller) check(
 	}
 	err = targetChecked()
 	v.To = to
+	v.Warnings = append(v.Warnings, storageWarnings(mc.Store.State(), c, storage)...)
 	v.Blockers = append(v.Blockers, found...)
 	v.OK = len(v.Blockers) == 0
 	return v, err
@@ -41,12 +42,12 @@ func (mc *Controller) check(
 type checkFunc func(mode string) (api.PreflightResult, error)
 
 // checkOnce returns a function that checks each mode at most once, because the hosts scan the container for a check.
-func (mc *Controller) checkOnce(ctx context.Context, c *cluster.Container, to string) checkFunc {
+func (mc *Controller) checkOnce(ctx context.Context, c *cluster.Container, to, storage string) checkFunc {
 	results := map[string]api.PreflightResult{}
 	return func(mode string) (v api.PreflightResult, err error) {
 		v, known := results[mode]
 		if !known {
-			if v, err = mc.check(ctx, c, to, mode); err != nil {
+			if v, err = mc.check(ctx, c, to, storage, mode); err != nil {
 				return v, err
 			}
 			results[mode] = v
@@ -57,7 +58,10 @@ func (mc *Controller) checkOnce(ctx context.Context, c *cluster.Container, to st
 }
 
 // targetCheckMode returns the mode to check. A suspended container counts as live, because the target must restore it.
-func targetCheckMode(c *cluster.Container, mode string) string {
+func targetCheckMode(c *cluster.Container, to, mode string) string {
+	if to == c.Host { // it needs only disk space
+		return cluster.ModeOffline
+	}
 	if suspended(c) {
 		return cluster.ModeLive
 	}
@@ -94,7 +98,7 @@ func refuseBlocked(c *cluster.Container, v api.PreflightResult, req api.MigrateR
 
 // checkTarget sends the source's description of c to the target and returns the blockers that the target finds.
 func (mc *Controller) checkTarget(
-	ctx context.Context, c *cluster.Container, to, mode string,
+	ctx context.Context, c *cluster.Container, to, storage, mode string,
 ) ([]migrate.Blocker, error) {
 	var o migrate.SourceInfo
 	var found []migrate.Blocker
@@ -103,6 +107,7 @@ func (mc *Controller) checkTarget(
 		query.Set("live", "1")
 	}
 	err := mc.Peers.Call(ctx, c.Host, api.RoutePeerSourceInfo.With(c.ID).Query(query), nil, &o)
+	o.Storage = storage
 	o.PostCopy = mode == cluster.ModePostCopy
 	if err == nil {
 		err = mc.Peers.Call(ctx, to, api.RoutePeerCheckTarget.With(c.ID), o, &found)

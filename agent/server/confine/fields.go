@@ -90,7 +90,9 @@ func requestFields() map[reflect.Type]fields {
 			operators: all("choose a host", "Host"),
 		},
 
-		reflect.TypeFor[api.MigrateRequest]():   {operators: all(migrate, "To Mode MaxDowntimeMS CheckOnly Force")},
+		reflect.TypeFor[api.MigrateRequest](): {
+			operators: all(migrate, "To Mode MaxDowntimeMS CheckOnly Force Storage"),
+		},
 		reflect.TypeFor[api.CollectRequest]():   {operators: all("delete copies of templates", "OlderMS DryRun")},
 		reflect.TypeFor[api.HostStateRequest](): {operators: all("change the state of a host", "State")},
 		reflect.TypeFor[api.PlanRequest](): {

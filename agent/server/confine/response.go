@@ -284,7 +284,7 @@ func (p *policy) filterOperation(op api.Operation) api.Operation {
 		op.Error = p.hideTargets(op.Error)
 	}
 	op.Error = p.filterText(hidePaths(op.Error, p.mountsOf(op.Container)))
-	if op.Kind == cluster.OpMigrate && op.Error != "" {
+	if op.Kind.MovesDisks() && op.Error != "" {
 		op.Error = "the migration did not finish" // the cause describes the hosts
 	}
 	return op

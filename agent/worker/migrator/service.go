@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -103,10 +104,14 @@ func (ms *Service) handleCheckTarget(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	c = ms.Store.State().InStorage(c, o.Storage)
 	return append([]migrate.Blocker{}, ms.Preflight.CheckTarget(r.Context(), c, o)...), nil
 }
 
 func (ms *Service) handleProgress(r *http.Request) (any, error) {
+	if stages := ms.Host.Reconciler.Mover.Progress(r.PathValue("id")); stages != nil {
+		return cluster.Progress{Stages: stages}, nil
+	}
 	return ms.Runner.Progress(r.PathValue("id")), nil
 }
 

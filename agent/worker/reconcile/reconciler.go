@@ -42,6 +42,7 @@ type Reconciler struct {
 	Guard     *ownership.Guard
 	Templates *templates.Cache
 	Tasks     *tasks.Runner
+	Mover     *tasks.Mover
 	Scripts   *hooks.Scripts
 	Scripted  *ScriptedLifecycle
 	Leases    *lease.Renewer

@@ -171,6 +171,9 @@ func keepsDisks(do verb, task *cluster.Operation) bool {
 		if task == nil {
 			return false
 		}
+		if task.Kind == cluster.OpMoveStorage { // it ends the syncs itself, after the copy
+			return true
+		}
 		return task.Kind == cluster.OpSnapshot || task.Kind == cluster.OpDropSnapshot || task.Kind == cluster.OpBackup
 	}
 	return false

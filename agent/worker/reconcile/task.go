@@ -33,6 +33,8 @@ func (rc *Reconciler) runTask(ctx context.Context, c *cluster.Container) error {
 		}
 		if op.Backup != nil {
 			end.Notes, err = rc.Tasks.Backups.RunTask(ctx, op, now)
+		} else if op.Kind == cluster.OpMoveStorage {
+			end.Result, err = rc.Mover.Move(ctx, op, now)
 		} else {
 			end.Bytes, err = rc.Tasks.Run(ctx, op, now)
 		}
@@ -57,6 +59,9 @@ func (rc *Reconciler) runTask(ctx context.Context, c *cluster.Container) error {
 		if errors.Is(err, tasks.ErrProcessesEnded) {
 			end.Error = strings.TrimSuffix(end.Error, "\n"+cluster.ProcessesEnded) + "; " + cluster.ProcessesEnded
 		}
+	}
+	restarts := op.Kind == cluster.OpMoveStorage && !cluster.IsLiveMode(op.Mode) && now.State == cluster.Running
+	if err != nil || restarts {
 		if err := rc.RecoverAfterTask(ctx, op.Kind, c); err != nil {
 			return err
 		}

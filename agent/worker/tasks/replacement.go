@@ -48,8 +48,16 @@ func (r replacement) withMemory() bool {
 	return r.op.Kind == cluster.OpSwitch && r.old.Snapshot(r.op.Task.Snapshot).Memory && !r.op.Task.DiscardMemory
 }
 
+// usesNextLayer reports whether the next layer takes the reserved space, and may get processes, before the exchange.
+func (r replacement) usesNextLayer() bool {
+	return r.withMemory() || r.op.Kind == cluster.OpMoveStorage
+}
+
 // volumes returns the sources of the volumes that are replaced with the layer.
 func (r replacement) volumes() (sources []string) {
+	if r.op.Kind == cluster.OpMoveStorage {
+		return r.op.Volumes
+	}
 	if r.op.Kind == cluster.OpSwitch {
 		for _, m := range r.old.Snapshot(r.op.Task.Snapshot).RestoredVolumes(r.op.Task) {
 			sources = append(sources, m.Source)
@@ -172,7 +180,11 @@ func (r replacement) suspend(ctx context.Context, spec runtime.Spec) error {
 // complete replaces the volumes and the saved memory, which belong to the former layer.
 func (r replacement) complete(ctx context.Context) (err error) {
 	if len(r.volumes()) > 0 {
-		next, err := r.runner.Spec(r.old.AfterSwitch(r.op.Task))
+		after := r.old.InStorage(r.op.Storage, r.op.Volumes)
+		if r.op.Kind == cluster.OpSwitch {
+			after = r.old.AfterSwitch(r.op.Task)
+		}
+		next, err := r.runner.Spec(after)
 		if err == nil {
 			err = r.runner.Layers.ExchangeVolumes(next)
 		}
@@ -180,9 +192,12 @@ func (r replacement) complete(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if r.withMemory() {
+	switch {
+	case r.op.Kind == cluster.OpMoveStorage:
+		err = r.completeMove(ctx)
+	case r.withMemory():
 		err = r.runner.Suspender.ReplaceMemory(ctx, r.old.ID, r.images())
-	} else {
+	default:
 		err = r.runner.Suspender.DropMemory(ctx, r.old.ID)
 	}
 	if err != nil {
@@ -193,7 +208,7 @@ func (r replacement) complete(ctx context.Context) (err error) {
 
 // withdraw kills what was restored on the next layer and deletes the marker. Only then may that layer be deleted.
 func (r replacement) withdraw(ctx context.Context) error {
-	if r.withMemory() {
+	if r.usesNextLayer() {
 		if err := r.runner.Lifecycle.Kill(ctx, r.old.ID); err != nil {
 			return err
 		}
@@ -219,12 +234,13 @@ func (r replacement) undo(ctx context.Context, marked bool) error {
 	if err != nil {
 		return errors.Join(ErrUnfinished, err)
 	}
-	err = errors.Join(tr.Checkpointer.ClearImages(ctx, r.images()), tr.Layers.DropNextLayer(id))
+	err = errors.Join(tr.Checkpointer.ClearImages(ctx, r.images()), r.settleSnapshots(false),
+		tr.Layers.DropNextLayer(id))
 	st, unknown := tr.Inspector.Status(id)
 	if unknown != nil || st.Running {
 		return err
 	}
-	if spec, unknown := tr.Spec(r.old); unknown == nil && r.withMemory() && r.old.HasLayer {
+	if spec, unknown := tr.Spec(r.old); unknown == nil && r.usesNextLayer() && r.old.HasLayer {
 		if err := tr.Layers.ReserveLayer(spec, r.volumes()...); err != nil { // the next boot tries again
 			tr.Log.Warn("failed to reserve the space of a layer after a switch", "container", id, "error", err)
 		}

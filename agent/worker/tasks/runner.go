@@ -1,5 +1,5 @@
-// Package tasks runs the operations that change the data of a container on its host: snapshots, clones and reinstalls.
-// The reconciler decides when they run and reports the result.
+// Package tasks runs the operations that change the data of a container on its host: snapshots, clones, reinstalls
+// and moves to another storage pool. The reconciler decides when they run and reports the result.
 //
 // The one rule for callers: after a crash, run the same operation again from the start.
 package tasks

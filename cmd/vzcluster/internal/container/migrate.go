@@ -1,6 +1,7 @@
 package container
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -19,9 +20,13 @@ import (
 
 func migrateCommand() *cli.Command {
 	return &cli.Command{
-		Name: "migrate", Usage: "migrate a container to another host", ArgsUsage: "CT [HOST]",
+		Name: "migrate", Usage: "migrate a container to another host or storage pool", ArgsUsage: "CT [HOST]",
 		Description: `Without HOST, the cluster chooses the target. With --selector or --all, omit CT; the
 containers are migrated one at a time.
+
+With --storage, the private layer, the snapshots and the volumes that no other container mounts
+move to that storage pool. Without HOST, the container then stays on its host, and is frozen
+while its memory is saved and restored.
 
 If a migration fails before the commit, the container stays on the source host. It keeps
 running, or is restarted from its disk if the failure damaged it.
@@ -38,12 +43,14 @@ The default is live. Post-copy is used instead if --max-downtime requires it and
 settings set --post-copy' allows it.
 
 Example:
-  vzcluster migrate web host2 --max-downtime 300ms`,
+  vzcluster migrate web host2 --max-downtime 300ms
+  vzcluster migrate web --storage fast`,
 		Flags: append(command.SelectorFlags(),
 			&cli.StringFlag{
 				Name: "mode", DefaultText: "live",
 				Usage: "migration `MODE`: live, post-copy, near-live, offline or auto",
 			},
+			&cli.StringFlag{Name: "storage", Usage: "move the container's disks to the storage pool `NAME`"},
 			&cli.BoolFlag{Name: "offline", Usage: "same as --mode offline"},
 			&cli.StringFlag{
 				Name: "max-downtime",
@@ -134,7 +141,7 @@ func migrateSelected(
 	}
 	r.To = c.Args().First()
 	return forSelected(ctx, e, c, cl, func(name string) (api.Container, error) {
-		if ct, err := cl.Container(ctx, name); err != nil || ct.Host == r.To {
+		if ct, err := cl.Container(ctx, name); err != nil || hasArrived(ct, r) {
 			return ct, err
 		}
 		op, err := runMigration(ctx, e, c, cl, name, r)
@@ -148,9 +155,21 @@ func migrateSelected(
 	})
 }
 
+// hasArrived reports whether a container is on the host and in the storage pool that a request names.
+func hasArrived(ct api.Container, r api.MigrateRequest) bool {
+	if r.Storage == "" {
+		return ct.Host == r.To
+	}
+	return ct.Host == cmp.Or(r.To, ct.Host) && cluster.StorageName(ct.Storage) == r.Storage
+}
+
 // migrateRequest builds and validates the request from the flags.
 func migrateRequest(c *cli.Context) (api.MigrateRequest, error) {
 	r := api.MigrateRequest{To: c.Args().Get(1), Mode: c.String("mode"), Force: c.Bool("force")}
+	r.Storage = c.String("storage")
+	if c.IsSet("storage") && r.Storage == "" {
+		return r, command.Usagef(c, "--storage needs the name of a storage pool; 'vzcluster storage ls' shows them")
+	}
 	if c.IsSet("mode") && !slices.Contains(api.Modes(), r.Mode) {
 		return r, command.Usagef(c, "--mode: invalid mode %q; use one of: %s", r.Mode, strings.Join(api.Modes(), ", "))
 	}
@@ -212,22 +231,27 @@ func showMigration(e *command.Env, c *cli.Context, ct string, op api.Operation) 
 	if c.String("output") == "wide" {
 		v.Parts = []view.View{v, view.Phases(r)}
 	} else {
-		v.Text = migrationSummary(ct, r)
+		v.Text = migrationSummary(ct, r, op.Storage)
 	}
 	return e.Show(c, r, v)
 }
 
 // migrationSummary formats a migration's result as one line.
-func migrationSummary(ct string, r cluster.MoveResult) string {
+func migrationSummary(ct string, r cluster.MoveResult, storage string) string {
+	to := view.Destination(r.From, r.To, storage)
 	if !view.HadDowntime(r) {
-		return fmt.Sprintf("%s was migrated to %s (not running)\n", ct, r.To)
+		return fmt.Sprintf("%s was migrated to %s (not running)\n", ct, to)
+	}
+	sent := ", " + cluster.Bytes(r.Bytes) + " sent"
+	if r.From == r.To {
+		sent = ""
 	}
 	over := ""
 	if r.MaxDowntimeMS > 0 && r.DowntimeMS > float64(r.MaxDowntimeMS) {
 		over = fmt.Sprintf(" (the limit of %s was exceeded after the commit)", view.Millis(float64(r.MaxDowntimeMS)))
 	}
-	return fmt.Sprintf("%s: %s -> %s, downtime %s%s, %s total, %s sent\n", ct, r.From, r.To, view.Downtime(r),
-		over, view.Duration(r.TotalMS), cluster.Bytes(r.Bytes))
+	return fmt.Sprintf("%s: %s -> %s, downtime %s%s, %s total%s\n", ct, r.From, to, view.Downtime(r),
+		over, view.Duration(r.TotalMS), sent)
 }
 
 // showPreflight prints a preflight result. It returns a refusal if the container cannot be live-migrated.

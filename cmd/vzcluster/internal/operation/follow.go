@@ -54,7 +54,8 @@ func poll(
 func FollowMigration(
 	ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, what string, op api.Operation,
 ) (api.Operation, error) {
-	m := &progressLine{e: e, label: fmt.Sprintf("%s: %s -> %s", what, op.From, op.To), live: e.IsTerminal(e.Stderr)}
+	to := view.Destination(op.From, op.To, op.Storage)
+	m := &progressLine{e: e, label: fmt.Sprintf("%s: %s -> %s", what, op.From, to), live: e.IsTerminal(e.Stderr)}
 	return m.follow(ctx, c, cl, op, m.show)
 }
 
@@ -132,7 +133,7 @@ func Watch(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clien
 		return err
 	}
 	switch {
-	case op.Kind == cluster.OpMigrate:
+	case op.Kind.MovesDisks():
 		op, err = FollowMigration(ctx, e, c, cl, fmt.Sprint(op.Container), op)
 	case op.Backup != nil:
 		op, err = FollowBackup(ctx, e, c, cl, op)

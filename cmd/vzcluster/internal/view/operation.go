@@ -86,8 +86,8 @@ func operationTarget(o api.Operation) string {
 		return cmp.Or(job.Name, job.Target)
 	}
 	switch o.Kind {
-	case cluster.OpMigrate:
-		return fmt.Sprintf("%d %s -> %s", o.Container, o.From, o.To)
+	case cluster.OpMigrate, cluster.OpMoveStorage:
+		return fmt.Sprintf("%d %s -> %s", o.Container, o.From, Destination(o.From, o.To, o.Storage))
 	case cluster.OpClone:
 		return fmt.Sprintf("%d to %d", o.Container, o.Task.Clone)
 	case cluster.OpSnapshot, cluster.OpSwitch, cluster.OpDropSnapshot, cluster.OpReinstall:
@@ -96,6 +96,17 @@ func operationTarget(o api.Operation) string {
 		return fmt.Sprintf("%s, %s", o.Host, Migrations(len(o.Steps)))
 	}
 	return Migrations(len(o.Steps))
+}
+
+// Destination names the host and the storage pool of a migration, as far as they change.
+func Destination(from, to, storage string) string {
+	if storage == "" {
+		return to
+	}
+	if to == "" || to == from {
+		return "storage pool " + storage
+	}
+	return "storage pool " + storage + " on " + to
 }
 
 func Migrations(n int) string { return Count(n, "migration") }

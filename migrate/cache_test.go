@@ -388,7 +388,10 @@ func TestBorrowedStandbyCopy(t *testing.T) {
 			}
 		}
 	}
-	for _, point := range []Failpoint{FailpointTargetDisks, FailpointSourceCopy, FailpointTargetHeld} {
+	for _, point := range []Failpoint{
+		FailpointTargetDisks, FailpointSourceCopy, FailpointSourceFreeze, FailpointTargetDelta,
+		FailpointTargetHeld,
+	} {
 		if !given[point] {
 			t.Errorf("%s: the copy was not given back", point)
 		}

@@ -31,6 +31,8 @@ type DiskReceiver interface {
 	Checksums(ctx context.Context, w io.Writer) error
 	Receive(ctx context.Context, r io.Reader) (bytes int64, err error)
 	ReceiveTree(ctx context.Context, r io.Reader, dir string) error
+	AllowUndo(dir string) error
+	Undo() error
 	Release() error
 	Sync() error
 	io.Closer

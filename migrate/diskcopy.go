@@ -353,6 +353,11 @@ func (a *incoming) openDisks(ctx context.Context, body []byte) (err error) {
 	if a.disks, err = a.Copy.Write(a.spec, a.op.Volumes, msg.Sizes); err != nil {
 		return err
 	}
+	if a.giveBack != nil {
+		if err := a.disks.AllowUndo(a.Dir); err != nil {
+			return fmt.Errorf("failed to protect the standby copy of container %d: %w", a.spec.ID, err)
+		}
+	}
 	offer := a.s.BulkReader()
 	if err := a.disks.Consider(ctx, offer); err != nil {
 		return err
@@ -365,6 +370,23 @@ func (a *incoming) openDisks(ctx context.Context, body []byte) (err error) {
 		return fmt.Errorf("failed to read the disks of container %d: %w", a.spec.ID, err)
 	}
 	return w.Close()
+}
+
+// mendBorrowed gives a borrowed standby copy the state of one instant again, after a failure: that of the last pass if
+// it is complete, and otherwise that of the last sync. The source may be lost, and then this is the only copy.
+func (a *incoming) mendBorrowed(syncErr error) {
+	if a.giveBack == nil || !a.torn {
+		return
+	}
+	err := syncErr
+	if !a.copied {
+		err = a.disks.Undo()
+	} else if err == nil {
+		err = a.sync()
+	}
+	if a.torn = err != nil; a.torn {
+		a.Log.Warn("failed to restore a standby copy; it needs a new sync", "container", a.spec.ID, "error", err)
+	}
 }
 
 func (a *incoming) closeDisks() {

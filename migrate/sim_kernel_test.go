@@ -337,6 +337,8 @@ func (simCopy) Offer(io.Writer, bool) error                { return nil }
 func (simCopy) Consider(context.Context, io.Reader) error  { return nil }
 func (simCopy) Learn(io.Reader) error                      { return nil }
 func (simCopy) Checksums(context.Context, io.Writer) error { return nil }
+func (simCopy) AllowUndo(string) error                     { return nil }
+func (simCopy) Undo() error                                { return nil }
 func (simCopy) Release() error                             { return nil }
 func (simCopy) Close() error                               { return nil }
 

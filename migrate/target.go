@@ -143,10 +143,7 @@ func (t *Target) Serve(
 		abandonErr := a.abandon(ctx, err)
 		err = errors.Join(err, salvageErr, abandonErr)
 		a.sendError(conn, err)
-		syncErr := a.synced.Wait() // likewise, but the source need not wait for it
-		if a.giveBack != nil && a.copied && syncErr == nil {
-			a.torn = a.sync() != nil
-		}
+		a.mendBorrowed(a.synced.Wait()) // the source need not wait for that
 		a.closeDisks()
 		if a.commitRequested { // only the coordinator knows the outcome
 			return errors.Join(err,

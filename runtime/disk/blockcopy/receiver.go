@@ -18,6 +18,7 @@ type Receiver struct {
 	images []runtime.RawImage
 	sizes  []int64
 	maps   []receiverMap    // by image
+	undo   *undoLog         // nil unless AllowUndo was called
 	base   runtime.RawImage // of the file that is received, in a tree; not owned
 }
 
@@ -193,6 +194,7 @@ func (r *Receiver) Write(disk int, offset int64, data []byte) error {
 	}
 	r.images[disk].Blank = false
 	image := r.images[disk]
+	r.undo.save(image, header{disk: disk, length: len(data), offset: offset})
 	if _, err := image.WriteAt(data, offset); err != nil {
 		return err
 	}
@@ -263,6 +265,10 @@ func (r *Receiver) Sync() error {
 // Close seals and closes the images (idempotent).
 func (r *Receiver) Close() (err error) {
 	r.Seal()
+	if r.undo != nil {
+		r.undo.file.Close()
+		r.undo = nil
+	}
 	for _, image := range r.images {
 		err = errors.Join(err, image.Close())
 	}

@@ -29,6 +29,12 @@ func (s *State) CheckStorageMove(c *cluster.Container, to, name string) error {
 	if err := s.CheckStorage(c.Project, name); err != nil {
 		return err
 	}
+	hasSavedMemory := c.State == cluster.Suspended || c.State == cluster.Sleeping
+	if volume := s.renumberedVolume(c, moved); volume != "" && hasSavedMemory {
+		return cluster.Refuse(cluster.ErrConflict, "the saved processes of %s may rely on the device number of "+
+			"volume %s, which changes between LVM and a directory; run 'vzcluster resume %s' or stop it first",
+			c.Ref(), volume, c.Key())
+	}
 	lacks := func(host string) string {
 		if why := s.hosts[host].StorageViolation(moved.Need().Pools); why != "" {
 			return why
@@ -44,6 +50,20 @@ func (s *State) CheckStorageMove(c *cluster.Container, to, name string) error {
 			"correct that, or run 'vzcluster set %s --ha=false'", c.Ref(), standby, name, lacks(standby), c.Key())
 	}
 	return nil
+}
+
+// renumberedVolume returns the name of a volume that a move gives another major device number, or "".
+func (s *State) renumberedVolume(c, moved *cluster.Container) string {
+	onLVM := func(m cluster.Mount) bool {
+		p := s.StoragePool(m.Storage)
+		return p != nil && p.Kind == cluster.StorageLVM
+	}
+	for i, m := range c.Mounts {
+		if onLVM(m) != onLVM(moved.Mounts[i]) {
+			return m.Volume
+		}
+	}
+	return ""
 }
 
 // growth returns what a container needs in addition to its reservation while it moves to other storage pools.

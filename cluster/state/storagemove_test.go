@@ -120,3 +120,22 @@ func TestStandbyFollowsIntoAnotherStoragePool(t *testing.T) {
 		t.Errorf("before a sync into the new storage pool, the standby is %+v", ha)
 	}
 }
+
+// Only the preflight of a running container can tell whether a database is open in the volume.
+func TestSuspendedContainerKeepsTheKindOfItsVolumes(t *testing.T) {
+	s := must(t, beforeStorageMove(t, map[string]int64{"h1": 20 * gib}), AddStoragePool{
+		Pool:  cluster.StoragePool{Name: "lvm", ID: "2", Kind: cluster.StorageLVM, Source: "vg0"},
+		Hosts: map[string]cluster.HostStorage{"h1": {Capacity: 20 * gib}},
+	})
+	c := *s.Container(101)
+	if err := s.CheckStorageMove(&c, "h1", "lvm"); err != nil {
+		t.Errorf("without saved memory: %v", err)
+	}
+	c.State = cluster.Suspended
+	if err := s.CheckStorageMove(&c, "h1", "fast"); err != nil {
+		t.Errorf("to a directory: %v", err)
+	}
+	if s.CheckStorageMove(&c, "h1", "lvm") == nil {
+		t.Error("the move to LVM was accepted")
+	}
+}

@@ -92,6 +92,8 @@ func (as *Assigner) warning(s *state.State, c *cluster.Container, seen api.HA) s
 			text += "; it also needs the quorum to keep running"
 		}
 		return strings.TrimSuffix(text+"; "+noHost, "; ")
+	case h.CopyLost && c.State == cluster.Migrating: // it may have taken the copy
+		return "unprotected until its migration has ended"
 	case h.CopyLost:
 		return because("unprotected, because "+h.Standby+" has lost its copy and needs a new one from "+c.Host,
 			seen.Error)

@@ -68,7 +68,7 @@ func TestRouteTableKeepsTheRoles(t *testing.T) {
 			(!under(r,
 				"whoami status list containers batch imports trash operations stats disk events templates volumes "+
 					"networks projects backups backup-targets backup-schedules snapshot-schedules usage "+
-					"container-settings dry-run") ||
+					"container-settings dry-run storage-pools") ||
 				r == api.RouteMigrate || r == api.RouteFailover || r == api.RouteOperationLog ||
 				r == api.RouteBackupRestoreCluster ||
 				writes && under(r, "operations projects networks backup-targets backup-schedules snapshot-schedules")):

@@ -46,6 +46,8 @@ func haPairs(c *api.Container) []string {
 	switch {
 	case h.Ready:
 		where = h.Standby + ", ready"
+	case h.CopyLost && c.State == cluster.Migrating:
+		where = h.Standby + ", not ready during the migration"
 	case h.CopyLost:
 		where = h.Standby + ", copy lost"
 	case h.Standby != "":

@@ -19,11 +19,12 @@ import { href } from "../router";
 import { HostLink } from "./hosts/shared";
 
 /** Says in a word whether a container could fail over now. */
-function protectionOf({ ha }: Container): { state: string; tone: Tone } {
+function protectionOf({ ha, state }: Container): { state: string; tone: Tone } {
   const { failover, standby, copy_lost, ready, lagging, lag_ms, rpo_ms, warning, copied_bytes, total_bytes } = ha!;
   if (failover?.blocked) return { state: "waits for its host", tone: "bad" };
   if (failover) return { state: "failing over", tone: "info" };
   if (!standby) return { state: "no standby", tone: "bad" };
+  if (copy_lost && state === "migrating") return { state: "migrating", tone: "info" };
   if (copy_lost) return { state: "copy lost", tone: "bad" };
   if (!ready)
     return { state: `first sync ${total_bytes ? percent((copied_bytes ?? 0) / total_bytes) : ""}`, tone: "warn" };

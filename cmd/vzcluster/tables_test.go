@@ -90,6 +90,10 @@ func largeCluster() map[api.Route]any {
 			Name: longName, Project: project, Source: "/srv/storage/customers/portal/postgres", Host: longHost,
 			Size: size,
 		}},
+		api.RouteStoragePools: []api.StoragePool{{
+			Name: longName, Kind: cluster.StorageDir, Source: "/srv/storage/customers/portal/postgres", Created: at,
+			Hosts: []api.StorageHost{{Host: longHost, Capacity: size, Reserved: size, Available: size, Fault: longText}},
+		}},
 		api.RouteNetworks: []api.Network{{
 			Name: longName, Project: project, Kind: cluster.NetworkOverlay, VNI: 100000,
 			Pools: []cluster.AddressPool{{Prefix: longAddress, Gateway: longAddress}},
@@ -155,6 +159,7 @@ func TestEveryTableFits(t *testing.T) {
 		"top --once", "usage", "usage --totals",
 		"top --once web", "df", "events", "ubc web", "place --why --template t", "whatif host-dies h", "top nodes",
 		"get node " + longHost, "notify list",
+		"storage list", "storage show " + longName,
 		"backup list", "backup show 3fa8", "backup target list", "backup schedule list", "snapshot schedule list",
 	}
 	for _, line := range lines {

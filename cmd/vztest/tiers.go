@@ -53,6 +53,10 @@ var deferred = []testID{
 	{"runtime/engine", "TestStatesOfSocketsAreKept"},
 	{"runtime/engine", "TestStatesOfSocketsThatWouldBeLostAreRefused"},
 
+	// They copy and compare large images.
+	{"runtime/disk/storage", "TestDoubtfulCopyIsCompared"},
+	{"runtime/disk/storage", "TestCopiesAreExactUnderLoad"},
+
 	// They change the address of a member. hashicorp/raft 1.8.0 then rewrites the member's record, while
 	// updateLastAppended in its replication.go reads the unchanged ID without the lock. The detector reports that.
 	{"agent", "TestAddressesChange"},

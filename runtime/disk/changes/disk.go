@@ -115,9 +115,8 @@ func (d *disk) track(device uint64, size int64, has runtime.ChangeMap) {
 	}
 	d.bitmap = bitmap
 	d.ended = make(chan struct{})
-	d.record = record{
-		Map: has.Completed(size, newTag()), Size: size, Device: device, Attachment: attachment(device), Bitmap: bitmap.ID(),
-	}
+	d.record = record{Size: size, Device: device, Attachment: attachment(device), Bitmap: bitmap.ID()}
+	d.Map = has.Completed(size, newTag())
 	d.unsaved = true
 	d.savedAt = time.Time{}
 }

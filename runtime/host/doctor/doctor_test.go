@@ -113,7 +113,7 @@ func TestFindings(t *testing.T) {
 		},
 		{
 			"no tracepoints", func(_ *Config, f *Facts) { f.TraceError = "no tracefs" }, "write tracing", true,
-			"no tracefs", "CONFIG_EVENT_TRACING",
+			"no tracefs", "CONFIG_BPF_EVENTS",
 		},
 		{
 			"lost reservations", func(_ *Config, f *Facts) { f.Shortfall.Missing = 3 << 30 }, "storage", true,

@@ -58,6 +58,8 @@ var storedTypes = map[string]string{
 	"runtime/checkpoint/keep/descriptors/descriptors.go": "fdState",
 	"runtime/checkpoint/keep/cgroups/cgroups.go":         "subCgroup",
 	"runtime/disk/pool/directory/marker.go":              "pool.Definition",
+	"migrate/seals.go":                                   "fingerprints",
+	"runtime/disk/changes/record.go":                     "record",
 	"runtime/disk/pool/set.go":                           "Definition",
 	"runtime/disk/standby/copy.go":                       "state",
 	"runtime/disk/standby/journal.go":                    "DiskInfo",

@@ -21,8 +21,8 @@ func (p *permuter) translate(typed string) (bool, error) {
 		return p.translateVerb(typed)
 	case n == 0:
 		return false, nil
-	case own && len(p.lookUp(typed).Subcommands) > 0: // its subcommand is translated next
-		return false, nil
+	case own && len(p.lookUp(typed).Subcommands) > 0 && !w.leaves(p.words, p.lookUp(typed).Name):
+		return false, nil // its subcommand is translated next
 	}
 	more := n - len(p.words) - 1
 	if more > 0 && typed == "describe" && len(p.rest) == more { // a container may be named like a kind, such as node
@@ -43,6 +43,12 @@ func (p *permuter) translate(typed string) (bool, error) {
 		}
 	}
 	return true, nil
+}
+
+// leaves reports whether a phrase stands for another command than the one with which it begins, as "storage volume"
+// does. Words are the commands above that one.
+func (w word) leaves(words []string, command string) bool {
+	return w.means != "" && strings.Fields(w.means)[len(words)] != command
 }
 
 // translateVerb enters the subcommand that has the same meaning as typed.

@@ -45,6 +45,6 @@ func TestNeededTraffic(t *testing.T) {
 	commit(state.AddToken{Token: cluster.Token{ID: "t", Hash: "h", Expires: time.Unix(1, 0)}})
 	commit(state.AddHost{TokenID: "t", Host: cluster.Host{Name: "b", Address: "10.0.0.2:1", Gossip: "10.0.0.2:2"}})
 	h := neededTraffic(s, cfg, "br0")
-	expect("a peer", h.Peers, "[{10.0.0.2 ["+agent+" {17 4789}] [{6 1} {6 2} {17 2} {17 4789}]}]")
+	expect("a peer", h.Peers, "[{10.0.0.2 invalid IP ["+agent+" {17 4789}] [{6 1} {6 2} {17 2} {17 4789}]}]")
 	expect("unknown hosts", h.Joining, "[]")
 }

@@ -71,6 +71,7 @@ func fullContainer() api.Container {
 	ct.Hostname, ct.Text, ct.OnBoot, ct.BootOrder, ct.Disabled =
 		"www.example.org", "# it's: \"the\" site\nand more", cluster.OnBoot("no"), -3, true
 	ct.Restart, ct.SleepAfter, ct.WakeEvery = cluster.RestartNo, 600_000, 3_600_000
+	ct.Storage = "fast"
 	ct.WakeOn = []string{"tcp/443", "udp/5000-5010"}
 	ct.Addresses, ct.Network = []string{"10.9.0.5/24", "fd00::5/64"}, "inner"
 	ct.NICs = []cluster.NIC{

@@ -42,7 +42,8 @@ func TestOneVocabulary(t *testing.T) {
 		if err := api.Decode(body, new(api.CreateRequest)); err != nil {
 			t.Errorf("POST: %v", err)
 		}
-		if err := api.Decode(body, new(api.SetRequest)); err != nil && key != "template" && key != "network" {
+		onlyAtCreation := slices.Contains([]string{"template", "network", "storage"}, key)
+		if err := api.Decode(body, new(api.SetRequest)); err != nil && !onlyAtCreation {
 			t.Errorf("PATCH: %v", err)
 		}
 	}

@@ -10,8 +10,10 @@ import (
 	"io/fs"
 	"maps"
 	"net/http"
+	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/peer"
@@ -60,6 +62,8 @@ type diskCopy struct {
 	Disk      int    `json:"disk"` // 0 is the layer; the migrating volumes follow
 	Used      int64  `json:"used"` // bytes
 	Map       []byte `json:"map,omitempty"`
+
+	Snapshots []string `json:"snapshots,omitempty"` // those in a cached copy; only with the layer
 }
 
 // handleCopies lists the standby and cached copies of the caller's containers.
@@ -72,7 +76,9 @@ func (sv *Service) handleCopies(r *http.Request) (any, error) {
 		volumes := s.MigratingVolumes(c)
 		images := sv.StandbyImages(c, volumes)
 		isCached := slices.ContainsFunc(cached, func(k api.CachedLayer) bool { return k.Container == c.ID })
+		var snapshots []string
 		if images == nil && isCached {
+			snapshots = sv.cachedSnapshots(c.ID)
 			images = sv.Disks.ImagePaths(c.ID, volumes)
 			images[0] = sv.Disks.StashPath(c.ID)
 		}
@@ -82,11 +88,23 @@ func (sv *Service) handleCopies(r *http.Request) (any, error) {
 			if budget -= len(encoded); budget < 0 {
 				encoded = nil
 			}
-			copies = append(copies,
-				diskCopy{Host: sv.Host, Container: c.ID, Disk: i, Used: contents.Used, Map: encoded})
+			copies = append(copies, diskCopy{
+				Host: sv.Host, Container: c.ID, Disk: i, Used: contents.Used, Map: encoded, Snapshots: snapshots,
+			})
+			snapshots = nil
 		}
 	}
 	return copies, nil
+}
+
+// cachedSnapshots returns the names of the snapshots in a cached copy.
+func (sv *Service) cachedSnapshots(id int) (names []string) {
+	dir := filepath.Join(filepath.Dir(sv.Disks.StashPath(id)), runtime.StashedSaved(id), runtime.SnapshotsDir)
+	entries, _ := os.ReadDir(dir) // it may have none
+	for _, e := range entries {
+		names = append(names, e.Name())
+	}
+	return names
 }
 
 // mapSize returns a size in bytes that no disk of a container exceeds.
@@ -126,11 +144,15 @@ func (sv *Service) handleSurvey(r *http.Request) (any, error) {
 	return all, nil
 }
 
-// measureSaved returns the transfer of the snapshots and the saved memory of a container. A snapshot is read, and sent
-// as its differences from the disk.
+// savedFiles holds the transfer of each snapshot of a container by name, and that of its saved memory under "".
+type savedFiles map[string]scheduler.Transfer
+
+// measureSaved describes the snapshots and the saved memory of a container. The source reads a snapshot and sends its
+// differences from the disk. The target copies the rest from its own disk.
 func (sv *Service) measureSaved(
 	c *cluster.Container, volumes []string, disks []runtime.DiskContents,
-) (saved scheduler.Transfer) {
+) savedFiles {
+	saved := savedFiles{}
 	dir := sv.SavedDir(c.ID)
 	bases := map[string]int64{} // by the image of a snapshot: the bytes in use on its disk
 	for _, snapshot := range c.Snapshots {
@@ -148,35 +170,67 @@ func (sv *Service) measureSaved(
 		if err != nil {
 			return nil // what cannot be read counts as empty
 		}
+		name := ""
+		if below, isSnapshot := strings.CutPrefix(path, filepath.Join(dir, runtime.SnapshotsDir)+"/"); isSnapshot {
+			name, _, _ = strings.Cut(below, "/")
+		}
+		transfer := saved[name]
 		if base, isImage := bases[path]; isImage {
 			used := sv.Disks.Contents(path).Used
-			saved.Send += max(used-base, 0)
-			saved.Compare += min(used, base)
+			transfer.Send += max(used-base, 0)
+			transfer.Compare += 2 * min(used, base)
 		} else if info, err := entry.Info(); err == nil && entry.Type().IsRegular() {
-			saved.Send += info.Size()
+			transfer.Send += info.Size()
 		}
+		saved[name] = transfer
 		return nil
 	})
 	return saved
 }
 
+// without returns the transfer of all but some snapshots, and whether it includes a snapshot.
+func (s savedFiles) without(snapshots []string) (sum scheduler.Transfer, hasSnapshot bool) {
+	for name, transfer := range s {
+		if !slices.Contains(snapshots, name) {
+			sum.Send += transfer.Send
+			sum.Compare += transfer.Compare
+			hasSnapshot = hasSnapshot || name != ""
+		}
+	}
+	return sum, hasSnapshot
+}
+
 // filesOf returns what a container's disks and saved files cost for each target. No disk exceeds size.
-func filesOf(disks []runtime.DiskContents, saved scheduler.Transfer, copies []diskCopy, size int64) scheduler.Files {
-	files := scheduler.Files{Full: saved, Copies: map[string]scheduler.Transfer{}}
+func filesOf(disks []runtime.DiskContents, saved savedFiles, copies []diskCopy, size int64) scheduler.Files {
+	var used int64
 	for _, disk := range disks {
-		files.Full.Send += disk.Used
+		used += disk.Used
+	}
+	files := scheduler.Files{Copies: map[string]scheduler.Transfer{}}
+	files.Full, _ = saved.without(nil)
+	files.Full.Send += used
+
+	snapshots := map[string][]string{} // by host
+	for _, k := range copies {
+		snapshots[k.Host] = append(snapshots[k.Host], k.Snapshots...)
 	}
 	for _, k := range copies {
 		if k.Disk < 0 || k.Disk >= len(disks) {
 			continue
 		}
+		lacking, comparesAll := saved.without(snapshots[k.Host]) // a snapshot needs all checksums of the disks
+		transfer, begun := files.Copies[k.Host]
+		if !begun {
+			transfer = scheduler.Transfer{Send: lacking.Send + used, Compare: lacking.Compare}
+		}
 		disk := disks[k.Disk]
-		transfer := cmp.Or(files.Copies[k.Host], files.Full)
 		lacks := max(disk.Used-k.Used, 0)
 		held, _ := runtime.ChangeMap{}.Apply(k.Map, size) // an invalid map knows no region
-		if same := disk.Changes.Same(held, size).Length(); same > 0 {
+		same := disk.Changes.Same(held, size).Length()
+		if same > 0 {
 			lacks = min(size-same, disk.Used)
-		} else if k.Used > 0 {
+		}
+		if same == 0 || comparesAll {
 			transfer.Compare += disk.Used - lacks + k.Used
 		}
 		transfer.Send -= disk.Used - lacks

@@ -13,7 +13,7 @@ func TestWhatACopyLacks(t *testing.T) {
 	written := old.With(runtime.Extents{{Start: 5 * mib, End: 8 * mib}}, 2)
 	disks := []runtime.DiskContents{{Used: 100 * mib, Changes: written}, {Used: 50 * mib}}
 	encode := func(m runtime.ChangeMap) []byte { return m.Delta(runtime.ChangeMap{}, size) }
-	files := filesOf(disks, scheduler.Transfer{Send: 7 * mib}, []diskCopy{
+	files := filesOf(disks, savedFiles{"": {Send: 7 * mib}}, []diskCopy{
 		{Host: "layer only", Used: 100 * mib, Map: encode(old)},
 		{Host: "both", Used: 100 * mib, Map: encode(written)},
 		{Host: "both", Disk: 1, Used: 40 * mib},
@@ -32,6 +32,22 @@ func TestWhatACopyLacks(t *testing.T) {
 		"damaged map":   {Send: 57 * mib, Compare: 200 * mib},
 		"unknown disk":  {},
 	} {
+		if got := files.Copies[host]; got != want {
+			t.Errorf("%s: %+v, want %+v", host, got, want)
+		}
+	}
+}
+
+func TestCachedSnapshotCostsNothing(t *testing.T) {
+	const size = 1 << 30
+	tags := runtime.ChangeMap{}.Completed(size, 1)
+	encoded := tags.Delta(runtime.ChangeMap{}, size)
+	files := filesOf([]runtime.DiskContents{{Used: 100, Changes: tags}}, savedFiles{"a": {Send: 5, Compare: 190}},
+		[]diskCopy{
+			{Host: "has it", Used: 100, Map: encoded, Snapshots: []string{"a", "deleted"}},
+			{Host: "lacks it", Used: 100, Map: encoded},
+		}, size)
+	for host, want := range map[string]scheduler.Transfer{"has it": {}, "lacks it": {Send: 5, Compare: 390}} {
 		if got := files.Copies[host]; got != want {
 			t.Errorf("%s: %+v, want %+v", host, got, want)
 		}

@@ -110,6 +110,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A process of container {{ $labels.project }}/{{ $labels.name }} was killed for lack of memory."
+      - alert: VzclusterStoragePoolFault
+        expr: vzcluster_storage_pool_fault == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The storage pool {{ $labels.pool }} cannot be used on {{ $labels.host }}."
+      - alert: VzclusterStoragePoolWarning
+        expr: vzcluster_storage_pool_warning == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The storage pool {{ $labels.pool }} on {{ $labels.host }} is nearly full or degraded."
       - alert: VzclusterContainerDiskAlmostFull
         expr: |
           min by (job, project, name) (

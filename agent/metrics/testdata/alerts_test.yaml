@@ -302,6 +302,27 @@ tests:
           - exp_labels: {job: vzcluster, severity: warning, project: default, name: web}
             exp_annotations: {summary: "The disk of container default/web is more than 90% full."}
 
+  - name: one storage pool is not mounted, and another one fills up
+    interval: 1m
+    input_series:
+      - series: 'vzcluster_storage_pool_fault{job="vzcluster",host="a",pool="fast"}'
+        values: 0x2 1x20
+      - series: 'vzcluster_storage_pool_warning{job="vzcluster",host="a",pool="thin"}'
+        values: 1x20
+    alert_rule_test:
+      - {alertname: VzclusterStoragePoolFault, eval_time: 2m}
+      - alertname: VzclusterStoragePoolFault
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {job: vzcluster, severity: critical, host: a, pool: fast}
+            exp_annotations: {summary: "The storage pool fast cannot be used on a."}
+      - {alertname: VzclusterStoragePoolWarning, eval_time: 9m}
+      - alertname: VzclusterStoragePoolWarning
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: vzcluster, severity: warning, host: a, pool: thin}
+            exp_annotations: {summary: "The storage pool thin on a is nearly full or degraded."}
+
   - name: web gets no standby, and db finishes its first sync
     interval: 1m
     input_series:

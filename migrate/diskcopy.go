@@ -317,7 +317,8 @@ func (a *incoming) loadCached(hello helloMsg) {
 
 // sendReady tells the source to start, and which of its snapshots it can skip.
 func (a *incoming) sendReady(offered fingerprints) error {
-	maps.DeleteFunc(offered, func(name, _ string) bool { return a.Host.isMisplaced(a.spec, name) })
+	unusable := func(name, _ string) bool { return a.ResendSnapshots || a.Host.isMisplaced(a.spec, name) }
+	maps.DeleteFunc(offered, unusable)
 	kept, err := a.Host.keepSealedSnapshots(a.Host.savedDir(a.spec.ID), offered)
 	if err != nil {
 		return fmt.Errorf("failed to remove the outdated snapshots of container %d: %w", a.spec.ID, err)

@@ -33,12 +33,13 @@ type Target struct {
 	// MemoryComplete reports whether post-copy has fetched all memory of a copy. It is nil only without post-copy.
 	MemoryComplete func(images string) (bool, error)
 	// NewPageFetcher prepares for post-copy while the container still runs on the source. Nil disables post-copy.
-	NewPageFetcher func(container int) (PageFetcher, error)
-	Disk           FileSystem
-	Dir            string // on Disk; holds checkpoints and journals
-	Hook           Hook
-	Log            *slog.Logger
-	Cache          Cache // nil disables caching
+	NewPageFetcher  func(container int) (PageFetcher, error)
+	Disk            FileSystem
+	Dir             string // on Disk; holds checkpoints and journals
+	Hook            Hook
+	Log             *slog.Logger
+	Cache           Cache // nil disables caching
+	ResendSnapshots bool  // those in a cached copy are not trusted
 	// Spec builds the runtime specification of a container and fetches its template if necessary.
 	Spec func(ctx context.Context, ct *cluster.Container) (runtime.Spec, error)
 	// Record stores the ownership record of a container before its layer arrives. It may be nil.

@@ -85,6 +85,7 @@ type Storage struct {
 	Thin          bool `yaml:"thin" doc:"do not reserve each container's --disk in advance; if the host's disk then fills up, writes fail and a container's disk may become read-only until it is restarted"`
 	DeviceNumbers int  `yaml:"device_numbers" doc:"reserve the anonymous device numbers below this one for containers (5 KiB each), and more when the cluster needs them; use the same value on all hosts; 0: none, for agents that share a kernel"`
 	IdmapLayers   bool `yaml:"idmap_layers" doc:"apply each container's user IDs to the layers of its root instead of the whole root, as on kernels without idmapped overlayfs mounts; opening files is then slower"`
+	CompareCopies bool `yaml:"compare_copies" doc:"read and compare all of a cached copy or a standby copy before it is used again, which finds damage that the hardware has done to it; migrations and syncs then take time in proportion to the data"`
 }
 
 // Network configures the container network on this host. Only init uses the pool.

@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -36,7 +35,7 @@ func newStorageMove(t *testing.T, name string, hosts int) storageMove {
 	c.inside(victim, "echo new | tee /root/note /data/note")
 	ct := c.show(victim)
 	c.serve(ct, "serve :"+port+" /data/counter")
-	return storageMove{c, c.count(address(ct))}
+	return storageMove{c, c.count(address(ct) + ":" + port)}
 }
 
 // wantIn waits until the record and all four images of the container are in a storage pool, and nothing else is.
@@ -47,24 +46,22 @@ func (m storageMove) wantIn(what, storage string) {
 		if err != nil || ct.Operation != "" || cluster.StorageName(ct.Storage) != storage {
 			return fmt.Errorf("its record is %+v: %w", ct, err)
 		}
-		var entries, links int
-		data := m.hostPath(ct.Host, "/var/lib/vzcluster") + "/"
-		_ = filepath.WalkDir(data, func(path string, e fs.DirEntry, _ error) error {
-			if strings.HasSuffix(path, "/root") || strings.HasSuffix(path, "/templates") {
-				return fs.SkipDir
-			}
-			if strings.HasSuffix(path, ".img") && !strings.Contains(path, "/memory") {
-				entries++
-				if _, err := os.Readlink(path); err == nil {
+		dir := m.hostPath(ct.Host, "/var/lib/vzcluster/containers")
+		var entries []string
+		links := 0
+		for _, pattern := range []string{fmt.Sprint(ct.ID), fmt.Sprint(ct.ID, "/saved/snapshots/*"), "volumes/data.*"} {
+			images, _ := filepath.Glob(filepath.Join(dir, pattern, "*.img*"))
+			for _, image := range images {
+				entries = append(entries, strings.TrimPrefix(image, dir))
+				if _, err := os.Readlink(image); err == nil {
 					links++
 				}
 			}
-			return nil
-		})
+		}
 		inPool, _ := m.on(ct.Host, "find "+secondPool+" -type f -size +1M | wc -l")
 		want := map[string]int{"local": 0, "second": 4}[storage]
-		if entries != 4 || links != want || strings.TrimSpace(inPool) != fmt.Sprint(want) {
-			return fmt.Errorf("it has %d images and %d links, and the storage pool has %s", entries, links, inPool)
+		if len(entries) != 4 || links != want || strings.TrimSpace(inPool) != fmt.Sprint(want) {
+			return fmt.Errorf("it has %v with %d links, and the storage pool has %s", entries, links, inPool)
 		}
 		return m.checkNoLeftovers(*ct)
 	})

@@ -209,6 +209,18 @@ func (g *Guard) DisposeCached(ctx context.Context, k CachedCopy) error {
 	})
 }
 
+// IsLast reports whether DisposeCached would keep a disk of a cached copy as an orphan, because its owner lacks it.
+func (g *Guard) IsLast(ctx context.Context, k CachedCopy) bool {
+	stamps := []cluster.Stamp{k.Stamp}
+	for _, source := range k.Volumes {
+		if r, err := g.Store.read(cluster.Stamp{Volume: source}); err == nil {
+			stamps = append(stamps, r.Stamp)
+		}
+	}
+	rulings, _ := g.Rule(ctx, stamps...) // without an answer, the copy stays as it is
+	return slices.ContainsFunc(rulings, func(r cluster.Ruling) bool { return r.Disposition == cluster.OrphanData })
+}
+
 func (g *Guard) disposeCachedLayer(ctx context.Context, asked cluster.Stamp) error {
 	rulings, err := g.Rule(ctx, asked)
 	if err != nil {

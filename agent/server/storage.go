@@ -148,6 +148,9 @@ func (sa *storageAPI) create(r *http.Request, req api.StoragePoolRequest) (_ any
 		case err != nil:
 			return nil, api.Errorf(api.CodeConflict, "nothing was changed; --host chooses the hosts",
 				"cannot create storage pool %s on %s: %s", p.Name, h.Name, rpc.ToAPI(err).Message)
+		case done.InMemory:
+			notes = append(notes, fmt.Sprintf("on %s, %s is on a tmpfs, so its disks are lost at a reboot; check that "+
+				"its disk is mounted", h.Name, p.Source))
 		case done.OnDataDisk:
 			notes = append(notes, fmt.Sprintf("on %s, %s is on the file system of the data directory, so both "+
 				"storage pools count the same space; check that its disk is mounted", h.Name, p.Source))

@@ -77,11 +77,6 @@ func (p *policy) FilterResponse(value any, err error) (any, error) {
 		}), nil
 	case []api.Created:
 		return each(v, filterCreated), nil
-	case []api.Disk:
-		return each(v, func(d api.Disk) api.Disk {
-			d.Cached = nil // they do not count against a quota
-			return d
-		}), nil
 	case api.Volume:
 		return filterVolume(v), nil
 	case []api.Volume:

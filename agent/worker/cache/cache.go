@@ -148,6 +148,7 @@ func (c *Cache) Run(ctx context.Context) error {
 			c.dispose(ctx, k)
 		}
 		if time.Since(checked) >= ownership.ProofRetry {
+			c.releaseLast(ctx, all)
 			c.keepFree(all)
 			checked = time.Now()
 		}
@@ -174,7 +175,6 @@ func (l Limits) unwanted(s *state.State, host string, all []Copy, now time.Time)
 		case ct == nil, !k.Same(s.ContainerStamp(ct)), ct.InTrash(), ct.Desired == cluster.WantDestroyed:
 		case s.ActiveMigration(ct.ID) != nil, ct.MayGetStandbyOn(host): // it is about to be taken over
 			continue
-		case ct.State == cluster.Failed: // it becomes an orphan if the owner has lost the data
 		case ct.Host == host, tooLarge, now.Sub(k.Since) >= l.Age:
 		default:
 			total += k.Bytes
@@ -183,6 +183,20 @@ func (l Limits) unwanted(s *state.State, host string, all []Copy, now time.Time)
 		unwanted = append(unwanted, k)
 	}
 	return unwanted
+}
+
+// releaseLast makes orphans of the copies whose containers have failed and may have lost their own disks.
+func (c *Cache) releaseLast(ctx context.Context, all []Copy) {
+	for _, k := range all {
+		if ct := c.Store.State().Container(k.Container); ct == nil || ct.State != cluster.Failed {
+			continue
+		}
+		limited, cancel := context.WithTimeout(ctx, proofTimeout)
+		if c.Guard.IsLast(limited, k.CachedCopy) {
+			c.dispose(ctx, k)
+		}
+		cancel()
+	}
 }
 
 // dispose reports whether the copy is gone.

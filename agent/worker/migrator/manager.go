@@ -85,7 +85,8 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 		Disk: disk, Dir: dir, Hook: hook, Log: h.Log, Tmpfs: engine.Tmpfs,
 		Name: cfg.Name, Memory: openPages, MemoryComplete: memory.Complete, Spec: mv.spec, Record: h.receive,
 		Borrow: h.Keeper.Lend, NewPageFetcher: mv.newPageFetcher, Cache: h.Guard, Check: mv.admit,
-		FetchSize: func(c *cluster.Container) int64 { return h.Templates.FetchSize(c.Digest) },
+		ResendSnapshots: h.Config.Storage.CompareCopies,
+		FetchSize:       func(c *cluster.Container) int64 { return h.Templates.FetchSize(c.Digest) },
 	}
 	mv.migrations = migrate.NewManager(h, source, target)
 	return mv, mv

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/singleflight"
+	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/config"
@@ -179,7 +180,13 @@ func (k *Keeper) setUp(r *http.Request, p cluster.StoragePool) (any, error) {
 	return peer.StorageSetUp{
 		Storage:    describe(cluster.HostStorage{Name: p.Name}, listing, nil),
 		OnDataDisk: p.Kind == cluster.StorageDir && sameFileSystem(p.Source, k.DataDir),
+		InMemory:   p.Kind == cluster.StorageDir && isTmpfs(p.Source),
 	}, err
+}
+
+func isTmpfs(dir string) bool {
+	var st unix.Statfs_t
+	return unix.Statfs(dir, &st) == nil && st.Type == unix.TMPFS_MAGIC
 }
 
 func sameFileSystem(a, b string) bool {

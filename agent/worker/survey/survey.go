@@ -83,6 +83,9 @@ func (sv *Service) handleCopies(r *http.Request) (any, error) {
 			images[0] = sv.Disks.StashPath(c.ID)
 		}
 		for i, image := range images {
+			if info, _ := sv.Disks.StatImage(image); info.Pool != poolOf(c, volumes, i) { // a migration replaces it
+				continue
+			}
 			contents := sv.Disks.Contents(image)
 			encoded := contents.Changes.Delta(runtime.ChangeMap{}, mapSize(c))
 			if budget -= len(encoded); budget < 0 {
@@ -95,6 +98,16 @@ func (sv *Service) handleCopies(r *http.Request) (any, error) {
 		}
 	}
 	return copies, nil
+}
+
+// poolOf returns the storage pool of a container's layer for the index 0, and of one of some volumes for the others.
+func poolOf(c *cluster.Container, volumes []string, index int) string {
+	for _, m := range c.Mounts {
+		if index > 0 && m.Source == volumes[index-1] {
+			return cluster.StorageName(m.Storage)
+		}
+	}
+	return cluster.StorageName(c.Storage)
 }
 
 // cachedSnapshots returns the names of the snapshots in a cached copy.

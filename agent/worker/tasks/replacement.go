@@ -236,6 +236,9 @@ func (r replacement) undo(ctx context.Context, marked bool) error {
 	}
 	err = errors.Join(tr.Checkpointer.ClearImages(ctx, r.images()), r.settleSnapshots(false),
 		tr.Layers.DropNextLayer(id))
+	if memory == "" && r.usesNextLayer() { // a crash may have interrupted the checkpoint
+		err = errors.Join(err, tr.Suspender.DropMemory(ctx, id))
+	}
 	st, unknown := tr.Inspector.Status(id)
 	if unknown != nil || st.Running {
 		return err

@@ -169,7 +169,7 @@ func runAgent(ctx context.Context, cfg config.Config, file, faults string, n *no
 	var deps agent.Deps
 	fillers := gapFillers{sockets: handover.Receive(filepath.Join(cfg.RunDir, "sockets.json"))}
 	defer fillers.sockets.Close()
-	maps := &changes.Store{Dir: filepath.Join(cfg.DataDir, "changes"), Pins: pinDir(cfg), Log: log}
+	maps := openChangeMaps(cfg, log)
 	if agent.IsWitness(cfg) {
 		deps.NoRuntime = errors.New("it is a witness")
 	} else if devices, err := anondev.New(cfg.Storage.DeviceNumbers); err != nil {
@@ -230,10 +230,6 @@ func agentDeps(
 	if err != nil {
 		return agent.Deps{}, err
 	}
-	if err := maps.Sweep(cfg.ContainersDir()); err != nil {
-		log.Warn("failed to delete the change maps of deleted disks", "error", err)
-	}
-	go maps.Prepare()
 	return hostDeps(cfg, images, maps, devices, fillers, log, injector)
 }
 

@@ -3,10 +3,13 @@ package daemon
 import (
 	"context"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent"
 	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/runtime/disk/changes"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool/directory"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool/lvm"
@@ -74,4 +77,20 @@ func tryDirectory(dir string) doctor.Pool {
 		return doctor.Pool{Error: err.Error()}
 	}
 	return doctor.Pool{Unreserved: !can.Reserves, Clones: can.Clones, NoHoles: !can.Holes, NoDirectIO: !can.DirectIO}
+}
+
+// openChangeMaps returns the change maps of this host's disks, or nil if it is to keep none.
+func openChangeMaps(cfg config.Config, log *slog.Logger) *changes.Store {
+	maps := &changes.Store{Dir: filepath.Join(cfg.DataDir, "changes"), Pins: pinDir(cfg), Log: log}
+	if cfg.Storage.CompareCopies || agent.IsWitness(cfg) {
+		if err := os.RemoveAll(maps.Dir); err != nil { // they would be out of date when the setting is changed back
+			log.Warn("failed to delete the change maps", "error", err)
+		}
+		return nil
+	}
+	if err := maps.Sweep(cfg.ContainersDir()); err != nil {
+		log.Warn("failed to delete the change maps of deleted disks", "error", err)
+	}
+	go maps.Prepare()
+	return maps
 }

@@ -373,9 +373,9 @@ func (a *incoming) openDisks(ctx context.Context, body []byte) (err error) {
 	return w.Close()
 }
 
-// mendBorrowed gives a borrowed standby copy the state of one instant again, after a failure: that of the last pass if
+// repairBorrowed gives a borrowed standby copy the state of one instant again, after a failure: that of the last pass if
 // it is complete, and otherwise that of the last sync. The source may be lost, and then this is the only copy.
-func (a *incoming) mendBorrowed(syncErr error) {
+func (a *incoming) repairBorrowed(syncErr error) {
 	if a.giveBack == nil || !a.torn {
 		return
 	}

@@ -144,7 +144,7 @@ func (t *Target) Serve(
 		abandonErr := a.abandon(ctx, err)
 		err = errors.Join(err, salvageErr, abandonErr)
 		a.sendError(conn, err)
-		a.mendBorrowed(a.synced.Wait()) // the source need not wait for that
+		a.repairBorrowed(a.synced.Wait()) // the source need not wait for that
 		a.closeDisks()
 		if a.commitRequested { // only the coordinator knows the outcome
 			return errors.Join(err,

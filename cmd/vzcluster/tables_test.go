@@ -92,7 +92,7 @@ func largeCluster() map[api.Route]any {
 		}},
 		api.RouteStoragePools: []api.StoragePool{{
 			Name: longName, Kind: cluster.StorageDir, Source: "/srv/storage/customers/portal/postgres", Created: at,
-			Hosts: []api.StorageHost{{Host: longHost, Capacity: size, Reserved: size, Available: size, Fault: longText}},
+			Hosts: []api.StorageHost{{Host: longHost, Capacity: size, Reserved: size, Fault: longText}},
 		}},
 		api.RouteNetworks: []api.Network{{
 			Name: longName, Project: project, Kind: cluster.NetworkOverlay, VNI: 100000,

@@ -373,8 +373,8 @@ func (a *incoming) openDisks(ctx context.Context, body []byte) (err error) {
 	return w.Close()
 }
 
-// repairBorrowed gives a borrowed standby copy the state of one instant again, after a failure: that of the last pass if
-// it is complete, and otherwise that of the last sync. The source may be lost, and then this is the only copy.
+// repairBorrowed gives a borrowed standby copy the state of one instant again, after a failure: that of the last pass
+// if it is complete, and otherwise that of the last sync. The source may be lost, and then this is the only copy.
 func (a *incoming) repairBorrowed(syncErr error) {
 	if a.giveBack == nil || !a.torn {
 		return

@@ -56,6 +56,9 @@ var deferred = []testID{
 	// They copy and compare large images.
 	{"runtime/disk/storage", "TestDoubtfulCopyIsCompared"},
 	{"runtime/disk/storage", "TestCopiesAreExactUnderLoad"},
+	{"runtime/disk/storage", "TestAbortedAndDivergedCopiesGetOnlyTheDifferences"},
+	{"runtime/disk/storage", "TestHostWithACopyGetsOnlyTheChanges"},
+	{"runtime/disk/standby", "TestMapHoldsAfterACrashAtEveryStep"},
 
 	// They change the address of a member. hashicorp/raft 1.8.0 then rewrites the member's record, while
 	// updateLastAppended in its replication.go reads the unchanged ID without the lock. The detector reports that.

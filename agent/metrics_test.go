@@ -168,6 +168,10 @@ func TestMetricsMatchTheGuideAndTheRules(t *testing.T) {
 		state.AddBackupSchedule{Schedule: cluster.BackupSchedule{
 			Schedule: cluster.Schedule{Name: "later", EveryMS: 1000, Created: time.Now().Add(time.Hour)},
 		}},
+		state.AddStoragePool{
+			Pool:  cluster.StoragePool{Name: "fast", ID: "1", Kind: cluster.StorageDir, Source: "/mnt/fast"},
+			Hosts: map[string]cluster.HostStorage{"host1": {Capacity: 1 << 30}},
+		},
 		state.AddSnapshotSchedule{
 			Schedule: cluster.Schedule{Name: "later", EveryMS: 1000, Created: time.Now().Add(time.Hour)},
 		},

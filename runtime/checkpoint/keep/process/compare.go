@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -78,9 +80,22 @@ func compareFields(want, have proc.Fields) error {
 		return nil
 	}
 	for line := range strings.Lines(string(want)) {
-		if key, _, _ := strings.Cut(line, ":"); want.Text(key) != have.Text(key) {
+		key, _, _ := strings.Cut(line, ":")
+		if key == "SigIgn" && ignoresOnlyTrapMore(want.Word(key), have.Word(key)) {
+			continue
+		}
+		if want.Text(key) != have.Text(key) {
 			return fmt.Errorf("its %.20s was %.80q and is %.80q", key, want.Text(key), have.Text(key))
 		}
 	}
 	return nil
+}
+
+// ignoresOnlyTrapMore reports whether one mask of ignored signals is another one with SIGTRAP added. The source reads
+// the mask while CRIU dumps, and each trap of CRIU resets an ignored SIGTRAP for a moment.
+func ignoresOnlyTrapMore(was, is string) bool {
+	const trap = 1 << (unix.SIGTRAP - 1)
+	before, errBefore := strconv.ParseUint(was, 16, 64)
+	after, errAfter := strconv.ParseUint(is, 16, 64)
+	return errBefore == nil && errAfter == nil && before|trap == after
 }

@@ -32,3 +32,15 @@ func TestDescriptionIsTheSameForEachRangeOfIDs(t *testing.T) {
 		t.Errorf("got %q and %q", a, b)
 	}
 }
+
+func TestTrapThatWasResetDuringTheDumpIsNoDifference(t *testing.T) {
+	if err := compareFields("SigIgn: 06\n", "SigIgn: 16\n"); err != nil {
+		t.Error(err)
+	}
+	if compareFields("SigIgn: 16\n", "SigIgn: 06\n") == nil {
+		t.Error("a restore may lose an ignored SIGTRAP")
+	}
+	if compareFields("SigIgn: 06\n", "SigIgn: 17\n") == nil {
+		t.Error("a restore may ignore another signal")
+	}
+}

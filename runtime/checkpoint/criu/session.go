@@ -174,12 +174,29 @@ func (s *session) do(t rpc.CriuReqType, opts *rpc.CriuOpts, notify notifyFunc) (
 // next waits for a message. The watchdog is armed meanwhile.
 func (s *session) next() (*rpc.CriuResp, error) {
 	s.waiting.Store(true)
+	s.awaitMessage()
+	s.waiting.Store(false) // before the message is taken, so that the watchdog always sees one of the two
 	resp, err := s.receive()
-	s.waiting.Store(false)
 	if err != nil && s.stalled.Load() {
 		err = fmt.Errorf("criu got nothing done and was killed: %w", err) // runtime.Explain matches this text
 	}
 	return resp, err
+}
+
+// awaitMessage returns when receive would not block. Receive reports the errors.
+func (s *session) awaitMessage() {
+	raw, err := s.conn.SyscallConn()
+	if err != nil {
+		return
+	}
+	_ = raw.Read(func(fd uintptr) bool {
+		ready := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
+		for {
+			if n, err := unix.Poll(ready, 0); !errors.Is(err, unix.EINTR) {
+				return n != 0
+			}
+		}
+	})
 }
 
 // follow answers notifications, starting with resp, until the result arrives.

@@ -84,7 +84,7 @@ func (s *session) startWatchdog() (stop func()) {
 			p.init = int(s.init.Load())
 			if !s.waiting.Load() {
 				p.since = time.Time{} // CRIU is waiting for us
-			} else if p.hangs(s.criu.stallTimeout()) && !s.hasAnswered() {
+			} else if !s.hasAnswered() && p.hangs(s.criu.stallTimeout()) { // a later answer is progress
 				s.stalled.Store(true)
 				_ = unix.Kill(-p.pid, unix.SIGKILL) // Dump checks the processes for damage
 			}

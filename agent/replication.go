@@ -2,6 +2,7 @@ package agent
 
 import (
 	"path/filepath"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/worker/monitor"
 	"github.com/vzcluster/vzcluster/agent/worker/replica"
@@ -19,6 +20,7 @@ func (a *Agent) wireReplication(n *node) {
 	n.syncer = &replica.Syncer{
 		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Log: a.log, Guard: n.guard, Keeper: n.keeper, Spec: n.spec,
 		Runtime: rt, Locks: n.locks, Leases: n.renewer,
+		ScrubPeriod: time.Duration(a.cfg.Storage.ScrubMinutes) * time.Minute,
 	}
 	n.disks = &monitor.DiskWatcher{
 		Host: a.cfg.Name, Store: n.store, Log: a.log, Disks: rt.Disks, Health: rt.DiskHealth,

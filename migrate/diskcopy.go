@@ -170,7 +170,7 @@ func (m *outgoing) describe() (*SourceInfo, error) {
 // hello announces the operation, and learns what the target has of the container.
 func (m *outgoing) hello(ctx context.Context, source *SourceInfo) (err error) {
 	msg := helloMsg{Level: cluster.CurrentLevel, Format: compression.Version, Operation: m.op.ID, Source: source}
-	msg.Snapshots = fingerprintSnapshots(m.Host.savedDir(m.spec.ID), false)
+	msg.Snapshots = m.Host.fingerprintSnapshots(m.Host.savedDir(m.spec.ID))
 	m.progress.stage(0, "checking %s", m.op.To)
 	if err := m.s.Send(msgHello, msg); err != nil {
 		return err

@@ -19,6 +19,7 @@ import (
 	"github.com/vzcluster/vzcluster/migrate/memory"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/changes"
 )
 
 const (
@@ -509,7 +510,7 @@ func hostOf(fake any) Host {
 	h := Host{
 		Lifecycle: fake.(Lifecycle), Inspector: fake.(Inspector), Destroyer: fake.(Destroyer), Scanner: fake.(Scanner),
 		Freezer: fake.(Freezer), Checkpointer: fake.(Checkpointer), Restorer: fake.(Restorer),
-		DiskChecker: fake.(DiskChecker),
+		DiskChecker: fake.(DiskChecker), SealOf: changes.SealOf,
 	}
 	h.Packets, _ = fake.(PacketBuffer)
 	h.Snapshots, _ = fake.(SnapshotStore)

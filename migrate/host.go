@@ -25,8 +25,12 @@ type Host struct {
 	Guests    stall.Guests  // nil: a migration without progress is not aborted
 	// Usage may be nil. A migration then reports no OOM kills.
 	Usage func(id int) (runtime.Usage, error)
-	// StatImage is runtime.Storage.Stat. If it is nil, the host has only one storage pool.
-	StatImage func(image string) (runtime.ImageInfo, error)
+	// StatImage and RetireImage are Stat and Unreserve of runtime.Storage. If they are nil, the host has only one
+	// storage pool.
+	StatImage   func(image string) (runtime.ImageInfo, error)
+	RetireImage func(image string) error
+	// SealOf returns the current seal of a file or an image. If it is nil, cached snapshots are sent again.
+	SealOf func(path string) runtime.Seal
 	// WaitBooted waits for the end of the boot of a container that was just started, and reports whether it saw it.
 	// If it is nil, the downtime of a restart ends when init starts.
 	WaitBooted func(ctx context.Context, s runtime.Spec) bool

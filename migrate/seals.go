@@ -13,8 +13,6 @@ import (
 	"slices"
 	"strings"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -22,17 +20,17 @@ import (
 //
 //   - Its files have the names, sizes and modification times of the source's. A migration keeps those, and sets the
 //     time last.
-//   - They have the inode numbers and change times that they had when they were cached. Every write and every
-//     replacement changes one of those, and no program can set them. That second fingerprint is the seal.
+//   - Each file matches the runtime.Seal that it got when it was cached.
 
-// sealsFile holds the seals, in the directory of the snapshots and the suspended memory.
+// sealsFile holds the seals by the relative paths of their files, in the directory of the snapshots and the suspended
+// memory.
 const sealsFile = "seals"
 
 // fingerprints holds a hash of the metadata of each snapshot, by name. It is "" for one that cannot be compared.
 type fingerprints map[string]string
 
-// fingerprintSnapshots returns the fingerprints of the snapshots in a saved directory, or their seals.
-func fingerprintSnapshots(saved string, seal bool) fingerprints {
+// fingerprintSnapshots returns the fingerprints of the snapshots in a saved directory.
+func (h Host) fingerprintSnapshots(saved string) fingerprints {
 	if saved == "" {
 		return nil
 	}
@@ -40,33 +38,26 @@ func fingerprintSnapshots(saved string, seal bool) fingerprints {
 	entries, _ := os.ReadDir(dir) // the transfer reports errors
 	all := fingerprints{}
 	for _, e := range entries {
-		all[e.Name()] = fingerprint(filepath.Join(dir, e.Name()), seal)
+		all[e.Name()] = h.fingerprint(filepath.Join(dir, e.Name()))
 	}
 	return all
 }
 
-func fingerprint(snapshot string, seal bool) string {
+func (h Host) fingerprint(snapshot string) string {
 	hash := sha256.New()
-	err := filepath.WalkDir(snapshot, func(path string, e fs.DirEntry, err error) error {
-		if err != nil || e.IsDir() {
-			return err
+	err := eachFile(snapshot, func(path string, entry fs.FileInfo) error {
+		size := entry.Size()
+		if isLink(entry) && h.StatImage != nil {
+			image, err := h.StatImage(path) // that also activates a logical volume
+			if err != nil {
+				return err
+			}
+			size = image.Size
 		}
-		var st unix.Stat_t
-		if err := unix.Stat(path, &st); err != nil {
-			return err
+		if file, err := os.Stat(path); err == nil && file.Mode().IsRegular() { // a device has only its link's time
+			entry = file
 		}
-		if st.Mode&unix.S_IFMT != unix.S_IFREG { // the times of a device say nothing about its data
-			return errors.ErrUnsupported
-		}
-		entry, err := e.Info() // in a storage pool, a migration keeps the time of the link, in microseconds
-		if err != nil {
-			return err
-		}
-		modified := unix.NsecToTimeval(entry.ModTime().UnixNano())
-		fmt.Fprintf(hash, "%q %d %d\n", strings.TrimPrefix(path, snapshot), st.Size, modified)
-		if seal {
-			fmt.Fprintln(hash, st.Ino, st.Ctim.Nano())
-		}
+		fmt.Fprintf(hash, "%q %d %d\n", strings.TrimPrefix(path, snapshot), size, entry.ModTime().UnixMicro())
 		return nil
 	})
 	if err != nil {
@@ -75,11 +66,34 @@ func fingerprint(snapshot string, seal bool) string {
 	return hex.EncodeToString(hash.Sum(nil)[:16])
 }
 
+// eachFile calls visit for all that lies below a directory and is no directory. It follows no link.
+func eachFile(dir string, visit func(path string, entry fs.FileInfo) error) error {
+	return filepath.Walk(dir, func(path string, entry fs.FileInfo, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		return visit(path, entry)
+	})
+}
+
+// isLink reports whether an entry stands for a disk in a storage pool.
+func isLink(entry fs.FileInfo) bool { return entry.Mode()&fs.ModeSymlink != 0 }
+
 // sealSnapshots prepares a saved directory for the cache. Its files must be on disk. After a failure the snapshots are
 // only sent again.
 func (h Host) sealSnapshots(saved string) {
-	seals := fingerprintSnapshots(saved, true)
-	if h.removeExcept(saved, runtime.SnapshotsDir) != nil || len(seals) == 0 {
+	if saved == "" || h.removeExcept(saved, runtime.SnapshotsDir) != nil || h.SealOf == nil {
+		return
+	}
+	seals := map[string]runtime.Seal{}
+	_ = eachFile(saved, func(path string, entry fs.FileInfo) error {
+		if isLink(entry) && h.RetireImage != nil {
+			_ = h.RetireImage(path) // otherwise the seal of a device ends with this boot
+		}
+		seals[strings.TrimPrefix(path, saved)] = h.SealOf(path)
+		return nil
+	})
+	if len(seals) == 0 {
 		return
 	}
 	raw, _ := json.Marshal(seals)
@@ -92,12 +106,18 @@ func (h Host) keepSealedSnapshots(saved string, offered fingerprints) (kept []st
 	if saved == "" {
 		return nil, nil
 	}
-	var sealed fingerprints
+	var seals map[string]runtime.Seal
 	raw, _ := os.ReadFile(filepath.Join(saved, sealsFile))
-	_ = json.Unmarshal(raw, &sealed) // without seals nothing is kept
-	seals := fingerprintSnapshots(saved, true)
-	for name, has := range fingerprintSnapshots(saved, false) {
-		if has != "" && has == offered[name] && seals[name] == sealed[name] {
+	_ = json.Unmarshal(raw, &seals) // without seals nothing is kept
+	checkSeal := func(path string, _ fs.FileInfo) error {
+		if h.SealOf == nil || !seals[strings.TrimPrefix(path, saved)].Matches(h.SealOf(path)) {
+			return errors.New("the file may have changed")
+		}
+		return nil
+	}
+	for name, has := range h.fingerprintSnapshots(saved) {
+		isOffered := has != "" && has == offered[name]
+		if isOffered && eachFile(filepath.Join(saved, runtime.SnapshotsDir, name), checkSeal) == nil {
 			kept = append(kept, name)
 		}
 	}

@@ -169,7 +169,8 @@ type Storage interface {
 	// Resize changes the limit. Live means that a container uses the image. A limit that cannot be applied is refused
 	// with an UnsupportedError. After any error but ErrNotReserved, the file system has its former size.
 	Resize(image string, limit Space, live bool) error
-	// Unreserve returns to the host the space that an image has reserved and not written.
+	// Unreserve returns to the host the space that an unused image has reserved and not written. A logical volume keeps
+	// its space, and is read-only until its next use.
 	Unreserve(image string) error
 	// Open opens the root directory of an image. The image stays mounted until all files opened in it are closed.
 	Open(image string) (*os.File, error)

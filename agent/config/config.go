@@ -86,7 +86,11 @@ type Storage struct {
 	DeviceNumbers int  `yaml:"device_numbers" doc:"reserve the anonymous device numbers below this one for containers (5 KiB each), and more when the cluster needs them; use the same value on all hosts; 0: none, for agents that share a kernel"`
 	IdmapLayers   bool `yaml:"idmap_layers" doc:"apply each container's user IDs to the layers of its root instead of the whole root, as on kernels without idmapped overlayfs mounts; opening files is then slower"`
 	CompareCopies bool `yaml:"compare_copies" doc:"read and compare all of a cached copy or a standby copy before it is used again, which finds damage that the hardware has done to it; migrations and syncs then take time in proportion to the data"`
+	ScrubMinutes  int  `yaml:"scrub_minutes" doc:"time in which all data of each running container of this host is compared with its standby copy, in small steps; the copy is repaired where it differs; 0: never"`
 }
+
+// maxScrubMinutes is ten years.
+const maxScrubMinutes = 10 * 365 * 24 * 60
 
 // Network configures the container network on this host. Only init uses the pool.
 type Network struct {
@@ -145,7 +149,7 @@ func Default() Config {
 		Labels:  map[string]string{}, TrackWrites: true,
 		Keep:  Keep{Minutes: 7 * 24 * 60},
 		Trash: Trash{Hours: 24, FailoverHours: 24}, Shutdown: ShutdownSuspend,
-		Storage:  Storage{DeviceNumbers: 4096},
+		Storage:  Storage{DeviceNumbers: 4096, ScrubMinutes: 30 * 24 * 60},
 		Network:  Network{Bridge: "vzbr0", Near: []string{}, DNS: []string{}, DrainSeconds: 30},
 		Runtime:  Runtime{CgroupParent: "vz"},
 		Log:      Log{Level: "info", Format: "text"},
@@ -347,6 +351,9 @@ func (c Config) Validate() error {
 	}
 	if s := c.Network.DrainSeconds; s < 0 || s > maxDrainSeconds {
 		return fmt.Errorf("network.drain_seconds: %d is not between 0 and %d", s, maxDrainSeconds)
+	}
+	if m := c.Storage.ScrubMinutes; m < 0 || m > maxScrubMinutes {
+		return fmt.Errorf("storage.scrub_minutes: %d is not between 0 and %d", m, maxScrubMinutes)
 	}
 	if c.Keep.Minutes < 0 || c.Keep.Disk < 0 {
 		return errors.New("keep: values must not be negative")

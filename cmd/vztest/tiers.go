@@ -55,6 +55,7 @@ var deferred = []testID{
 
 	// They copy and compare large images.
 	{"runtime/disk/storage", "TestDoubtfulCopyIsCompared"},
+	{"runtime/disk/storage", "TestDamageBelowTheFileSystemIsRepaired"},
 	{"runtime/disk/storage", "TestCopiesAreExactUnderLoad"},
 	{"runtime/disk/storage", "TestAbortedAndDivergedCopiesGetOnlyTheDifferences"},
 	{"runtime/disk/storage", "TestHostWithACopyGetsOnlyTheChanges"},

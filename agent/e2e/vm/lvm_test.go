@@ -1,12 +1,14 @@
 package vm
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -52,15 +54,18 @@ func (k *kit) testLVMPackage() {
 	if out, err := compile.CombinedOutput(); err != nil {
 		k.t.Fatalf("%v: %s", err, out)
 	}
+	var machines sync.WaitGroup
+	defer machines.Wait()
 	for _, m := range k.lab.Machines() {
-		binary, err := os.Open(path)
+		binary, err := os.ReadFile(path)
 		testenv.Must(k.t, err)
-		defer binary.Close()
-		out, err := m.Run(k.t.Context(), `install /dev/stdin /var/tmp/lvm.test &&
-			VZCLUSTER_TEST_LONG=1 TMPDIR=/var/tmp /var/tmp/lvm.test -test.v`, binary)
-		if err != nil || strings.Contains(out, "--- SKIP") {
-			k.t.Errorf("on %s: %v\n%s", m.Name, err, out)
-		}
+		machines.Go(func() {
+			out, err := m.Run(k.t.Context(), `install /dev/stdin /var/tmp/lvm.test && GOMEMLIMIT=200MiB \
+				VZCLUSTER_TEST_LONG=1 TMPDIR=/var/tmp /var/tmp/lvm.test -test.v`, bytes.NewReader(binary))
+			if err != nil || strings.Contains(out, "--- SKIP") {
+				k.t.Errorf("on %s: %v\n%s", m.Name, err, out)
+			}
+		})
 	}
 }
 
@@ -119,6 +124,18 @@ func (k *kit) openDatabases(name string) *identitytest.Subject {
 	})
 }
 
+// readFromVolumes returns the bytes that all machines have read from their logical volumes.
+func (k *kit) readFromVolumes() (total int64) {
+	for _, m := range k.lab.Machines() {
+		var sectors int64
+		_, err := fmt.Sscan(k.on(m.Name, `for d in /sys/block/dm-*; do grep -q ^vg-vz $d/dm/name && cat $d/stat; done |
+			awk '{n += $3} END {print n + 0}'`), &sectors)
+		testenv.Must(k.t, err)
+		total += sectors * 512
+	}
+	return total
+}
+
 func (k *kit) liveInLVM(storage string) {
 	name := "in-" + storage
 	k.vz("volume", "create", name, "--size", "32M", "--storage", storage)
@@ -133,17 +150,23 @@ func (k *kit) liveInLVM(storage string) {
 		device+" rbps=max wbps=52428800") {
 		k.t.Errorf("the volume is on %s, and the limits are %q", device, limits)
 	}
-	k.inside(name, "echo before >/data/note")
+	k.inside(name, "echo before >/data/note; dd if=/dev/urandom of=/kept bs=1M count=24 conv=fsync")
 	k.vz("snapshot", "create", name, "s")
 	k.inside(name, "echo after >/data/note")
 	k.vz("set", name, "--disk", "128M")
 	k.inside(name, "dd if=/dev/zero of=/large bs=1M count=80 conv=fsync && rm /large")
 
 	db := k.openDatabases(name)
-	for range 2 {
-		k.migrate(name)
-		db.Check("a live migration")
+	k.migrate(name)
+	db.Check("a live migration")
+	before := k.readFromVolumes()
+	back := k.migrate(name)
+	read := k.readFromVolumes() - before
+	k.t.Logf("the return read %d KiB and sent %d KiB", read>>10, back.Bytes>>10)
+	if read > 20<<20 || back.Bytes > 20<<20 { // the layer and its snapshot have 24 MiB on each host
+		k.t.Error("the return has read or sent data that has not changed")
 	}
+	db.Check("the return")
 	k.vz("suspend", name)
 	testenv.Must(k.t, k.lab.Machines()[1].Reboot(k.t.Context(), k.lab))
 	k.waitForCluster()

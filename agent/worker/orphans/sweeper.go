@@ -75,7 +75,8 @@ func (sw *Sweeper) disposeVolumes(ctx context.Context) error {
 }
 
 // strayVolumes returns the volumes on this host that the replica assigns elsewhere or does not know. It omits those
-// that belong to a cached copy, or that a new standby may take over.
+// that belong to a cached copy or to what an interrupted migration has left, and those that a new standby may take
+// over.
 func (sw *Sweeper) strayVolumes() ([]string, error) {
 	here, err := sw.Volumes.Volumes()
 	if err != nil {
@@ -86,7 +87,16 @@ func (sw *Sweeper) strayVolumes() ([]string, error) {
 	if len(stray) == 0 {
 		return stray, nil
 	}
+	leftovers, err := sw.Guard.Store.Containers() // first, because they become cached copies
+	if err != nil {
+		return nil, err
+	}
 	var kept []string
+	for _, id := range leftovers {
+		if c := s.Container(id); c != nil && c.Host != sw.Host {
+			kept = append(kept, c.ReplicatedVolumes()...)
+		}
+	}
 	for _, k := range sw.Guard.Cached() {
 		kept = append(kept, k.Volumes...)
 	}

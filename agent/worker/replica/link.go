@@ -48,6 +48,7 @@ type link struct {
 	// The sender's own fields.
 	final  string    // the fingerprint of the images if the standby has them as they are
 	probed time.Time // when the standby last confirmed that
+	stripe int64     // the next one to scrub
 }
 
 func newLink(ctx context.Context, s *Syncer, c *cluster.Container) *link {
@@ -58,6 +59,7 @@ func newLink(ctx context.Context, s *Syncer, c *cluster.Container) *link {
 	l.ctx, l.cancel = context.WithCancel(ctx)
 	l.progress.changed = make(chan struct{})
 	l.progress.now.syncedAt = time.Now()
+	l.stripe = stripeAt(time.Now(), s.ScrubPeriod, c.ID)
 	if !c.HA.Lagging && !c.HA.Stale && !c.HA.CopyLost {
 		l.since = time.Now().Add(-c.RPO())
 	}
@@ -83,6 +85,11 @@ const unknownLag = cluster.MaxLagLimit + time.Hour
 
 // interval is the time between the starts of two syncs. The lag peaks at the interval plus the duration of a sync.
 func (l *link) interval() time.Duration { return l.container.Load().RPO() / 2 }
+
+// dueScrub returns the stripes whose time has come.
+func (l *link) dueScrub() scrub {
+	return scrubBetween(l.stripe, stripeAt(time.Now(), l.ScrubPeriod, l.id))
+}
 
 // run opens one session after the other until the link ends.
 func (l *link) run() {
@@ -117,8 +124,8 @@ func (l *link) run() {
 // errBusy means that syncs have given way to something else.
 var errBusy = errors.New("syncs wait until the container has started or its operation has ended")
 
-// errRedial ends a session between two syncs, so that the next one uses the transfer address.
-var errRedial = errors.New("the transfer address of the standby's host is available")
+// errRedial ends a session between two syncs, so that the next one uses the transfer address, or begins with a scrub.
+var errRedial = errors.New("a new session of syncs is needed")
 
 // ownFault marks an error that another standby would not cure.
 type ownFault struct{ error }

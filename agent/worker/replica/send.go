@@ -24,6 +24,7 @@ type outgoing struct {
 	stream
 	disks   []runtime.DiskReader
 	replies chan time.Time // when each arrived
+	scrub   scrub          // is part of the first sync
 	first   bool           // the connection goes to the first address of the standby's host
 }
 
@@ -85,6 +86,8 @@ func (l *link) session(c *cluster.Container, at time.Time, fingerprint string) (
 
 // offerMaps sends the change maps of the disks.
 func (out *outgoing) offerMaps(f *blockcopy.Follower) error {
+	out.scrub = out.dueScrub()
+	f.Recheck = out.scrub.extents
 	if err := f.Offer(out, false); err != nil {
 		return err
 	}
@@ -203,6 +206,7 @@ func (out *outgoing) sendSyncs(ctx context.Context, f *blockcopy.Follower, repli
 		}
 		out.progress.update(func(p *progress) { p.confirmed = cluster.TipsOf(disks) })
 		out.synced(pass.Flushed, stat)
+		out.stripe = out.scrub.end
 		if final != "" {
 			out.final = final
 			out.probed = start
@@ -227,6 +231,9 @@ func (out *outgoing) sendSyncs(ctx context.Context, f *blockcopy.Follower, repli
 		}
 		if ctx.Err() != nil {
 			return ctx.Err()
+		}
+		if final == "" && !out.urgent.Load() && out.dueScrub().touches(f.Sizes()) {
+			return errRedial
 		}
 	}
 }

@@ -29,6 +29,8 @@ type Syncer struct {
 	Log    *slog.Logger
 	Locks  *lock.Table
 	Leases *lease.Renewer
+	// ScrubPeriod is the time in which all data of a running container is compared with its standby copy; 0: never.
+	ScrubPeriod time.Duration
 
 	mu    sync.Mutex
 	links map[int]*link

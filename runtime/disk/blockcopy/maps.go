@@ -48,6 +48,7 @@ type senderMap struct {
 	sent    runtime.ChangeMap    // the last one that the receiver has got
 	copied  runtime.ChangeMap    // as the last round began; the receiver has each region that keeps its tag
 	assumed runtime.Extents      // the receiver has sent no checksums for these
+	recheck runtime.Extents      // their tags count as unknown in the first round
 	relied  bool                 // a region was left out because of its tag
 }
 

@@ -23,6 +23,10 @@ const (
 // Sender sends a set of disks to one Receiver. After an error it no longer knows what the receiver has and must be
 // closed. It is not safe for concurrent use.
 type Sender struct {
+	// Recheck, if it is set before Offer, returns the parts of a disk with a size in bytes that are compared by
+	// checksums even if the change maps show no difference.
+	Recheck func(size int64) runtime.Extents
+
 	disks  []runtime.DiskReader
 	known  []table     // what the receiver has of each disk
 	maps   []senderMap // by disk
@@ -58,7 +62,10 @@ func (s *Sender) Offer(w io.Writer, compareAll bool) error {
 		if m.disk, _ = d.(runtime.MappedReader); m.disk == nil || compareAll {
 			continue
 		}
-		m.sent = m.disk.ChangeMap()
+		if s.Recheck != nil {
+			m.recheck = s.Recheck(d.Size())
+		}
+		m.sent = m.disk.ChangeMap().With(m.recheck, 0)
 		if err := writeMap(w, i, d.Size(), runtime.ChangeMap{}, m.sent); err != nil {
 			return err
 		}
@@ -112,6 +119,7 @@ func (s *Sender) assume(theirs deltas) (err error) {
 		if m.copied, err = (runtime.ChangeMap{}).Apply(delta, size); err != nil {
 			return err
 		}
+		m.copied = m.copied.With(m.recheck, 0)
 		m.assumed = m.copied.Same(m.sent, size)
 		m.relied = len(m.assumed) > 0
 	}

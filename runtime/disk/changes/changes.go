@@ -2,7 +2,7 @@
 // regions that differ. An image is in one of three states:
 //
 //   - Tracked: it is mounted, and package writemap records its writes, also while no agent runs.
-//   - Sealed: nothing writes to it. Its map holds for as long as the image has the size and the times of the seal.
+//   - Sealed: nothing writes to it. Its map holds for as long as the image matches its runtime.Seal.
 //   - Unknown: anything else. Its copies are compared by checksums.
 //
 // Every failure leads to the last state, so nothing in this package can make an operation fail that does not write.
@@ -76,6 +76,9 @@ func (s *Store) lock(image *os.File) (*disk, identity) {
 		d.Unlock()
 		return nil, id
 	}
+	if d.Seal.Matches(id.seal) { // it may be from an earlier boot
+		d.Seal = id.seal
+	}
 	return d, id
 }
 
@@ -107,7 +110,7 @@ func (s *Store) Map(image *os.File) (m runtime.ChangeMap) {
 // Mount calls attach to get the device of an image, and then mount, and tracks the image from between the two on.
 // Attach must not change the data.
 func (s *Store) Mount(path string, attach func() (*os.File, error), mount func(device *os.File) error) error {
-	var before identity // attach may replace a block device, and with it the stamp
+	var before identity // attach may replace a block device, and with it the seal
 	s.withPath(path, func(d *disk, now identity) {
 		before = now
 		d.mounting++
@@ -126,8 +129,8 @@ func (s *Store) Mount(path string, attach func() (*os.File, error), mount func(d
 			return
 		}
 		var has runtime.ChangeMap
-		replaced := strings.HasPrefix(before.key, devicePrefix) && d.Seal == before.stamp
-		if d.Seal == now.stamp || replaced {
+		replaced := strings.HasPrefix(before.key, devicePrefix) && d.Seal == before.seal
+		if d.Seal == now.seal || replaced {
 			has = d.Map
 		}
 		if err := d.unseal(); err != nil {
@@ -162,10 +165,10 @@ func (s *Store) Unmount(device uint64, unmount func() error) error {
 	u.device, _ = os.Open(nodeOf(device))
 	u.image, _ = os.Open(imageOf(device)) // without it, there is nothing to seal
 	err := unmount()
-	if u.trySeal() == nil {
-		u.close()
-	} else {
+	if u.trySeal() {
 		s.background.Go(u.await)
+	} else {
+		u.close()
 	}
 	return err
 }
@@ -201,8 +204,8 @@ func (s *Store) Keep(path string, change func() error) error {
 	if d == nil {
 		return change()
 	}
-	if d.Seal != before.stamp {
-		if d.Seal != "" { // a device gets an old stamp again when it becomes read-only
+	if d.Seal != before.seal {
+		if !d.Seal.IsZero() { // a device may get an old seal again when it becomes read-only
 			_ = d.forget()
 		}
 		d.Unlock()
@@ -211,7 +214,7 @@ func (s *Store) Keep(path string, change func() error) error {
 	defer d.Unlock()
 	err := change()
 	now, unknown := identify(image)
-	if unknown == nil && now.stamp != before.stamp {
+	if unknown == nil && now.seal != before.seal {
 		resized := runtime.Extent{Start: min(before.size, now.size), End: max(before.size, now.size)}
 		d.seal(now, d.Map.With(runtime.Extents{resized}, 0))
 		d.saveSeal(image)

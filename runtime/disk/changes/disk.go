@@ -41,7 +41,7 @@ func (d *disk) load() {
 	}
 	d.loaded = true
 	d.record = readRecord(d.path)
-	d.savedSeal = d.Seal != ""
+	d.savedSeal = !d.Seal.IsZero()
 	if d.Bitmap == 0 {
 		return
 	}
@@ -80,7 +80,7 @@ func (d *disk) current(now identity) runtime.ChangeMap {
 	case d.tracked():
 		d.collect(now.size)
 		return d.Map
-	case d.Seal == now.stamp:
+	case d.Seal == now.seal:
 		return d.Map
 	}
 	return runtime.ChangeMap{}
@@ -126,13 +126,13 @@ func (d *disk) seal(now identity, m runtime.ChangeMap) {
 	if d.tracked() {
 		d.untrack(d.bitmap.Stop)
 	}
-	d.record = record{Map: m, Size: now.size, Seal: now.stamp}
+	d.record = record{Map: m, Size: now.size, Seal: now.seal}
 	d.unsaved = true
 }
 
 // unseal durably removes the stored seal. After a power failure, an image can have new data and its old times.
 func (d *disk) unseal() error {
-	d.Seal = ""
+	d.Seal = runtime.Seal{}
 	if !d.savedSeal {
 		return nil
 	}
@@ -143,7 +143,7 @@ func (d *disk) unseal() error {
 
 // saveSeal stores a seal that still holds, after the data and the times of the image are on disk.
 func (d *disk) saveSeal(image *os.File) {
-	if d.Seal == "" || !d.unsaved || d.Map.IsZero() {
+	if d.Seal.IsZero() || !d.unsaved || d.Map.IsZero() {
 		return
 	}
 	if image.Sync() != nil {

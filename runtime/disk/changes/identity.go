@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blocktrace"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 )
@@ -20,9 +21,25 @@ const devicePrefix = "device-"
 
 // identity is what the kernel knows about an image at one time.
 type identity struct {
-	key   string // stays the same when the image is written or renamed, and after a reboot
-	stamp string // changes whenever the image is written
-	size  int64  // bytes
+	key  string // stays the same when the image is written or renamed, and after a reboot
+	seal runtime.Seal
+	size int64 // bytes
+}
+
+// SealOf returns the current seal of a regular file or a logical volume. Unlike the seals of a Store, it also changes
+// when the path leads to another one. It returns the zero seal after an error.
+func SealOf(path string) runtime.Seal {
+	image, err := os.Open(path)
+	if err != nil {
+		return runtime.Seal{}
+	}
+	defer image.Close()
+	id, err := identify(image)
+	if err != nil {
+		return runtime.Seal{}
+	}
+	id.seal.Stamp = id.key + " " + id.seal.Stamp
+	return id.seal
 }
 
 // identify describes an open regular file or block device.
@@ -40,9 +57,25 @@ func identify(image *os.File) (identity, error) {
 		return identity{}, os.NewSyscallError("statfs", err)
 	}
 	// No program can set the time of the last status change, unlike that of the last modification.
-	return identity{
-		key: digest(host.Fsid, st.Ino, st.Btime), stamp: fmt.Sprint(st.Size, st.Mtime, st.Ctime), size: int64(st.Size),
-	}, nil
+	seal := runtime.Seal{Stamp: fmt.Sprint(st.Size, st.Mtime, st.Ctime), Boot: kernel.BootID()}
+	seal.Mount = mountOf(unix.Mkdev(st.Dev_major, st.Dev_minor))
+	return identity{key: digest(host.Fsid, st.Ino, st.Btime), seal: seal, size: int64(st.Size)}, nil
+}
+
+// mountOf names one mounting of the ext4 or XFS on a device, by the inode that it gets in sysfs. A mount ID would also
+// differ between mount namespaces. The result is "" for other file systems.
+func mountOf(device uint64) string {
+	node := nodeOf(device)
+	if node == "" {
+		return ""
+	}
+	for _, kind := range []string{"ext4", "xfs"} {
+		var st unix.Stat_t
+		if unix.Stat(filepath.Join("/sys/fs", kind, filepath.Base(node)), &st) == nil {
+			return fmt.Sprint(st.Ino)
+		}
+	}
+	return ""
 }
 
 // identifyDevice uses the I/O counters, because a device has no times. They begin again at a reboot, which only a
@@ -57,16 +90,17 @@ func identifyDevice(device uint64) (id identity, err error) {
 		return id, err
 	}
 	id.size *= blocktrace.SectorSize
-	if attribute(device, "ro") == "1" {
-		id.stamp = fmt.Sprint("read-only ", id.size)
-		return id, nil
-	}
 	const written, discarded = 6, 13
 	counters := strings.Fields(attribute(device, "stat"))
 	if len(counters) <= discarded || attribute(device, "queue/iostats") != "1" {
 		return id, errors.New("the block device has no I/O counters")
 	}
-	id.stamp = fmt.Sprintln(attachment(device), id.size, counters[written], counters[discarded])
+	writes := fmt.Sprintln(attachment(device), counters[written], counters[discarded])
+	id.seal = runtime.Seal{Stamp: fmt.Sprintln(id.size, writes), Boot: kernel.BootID()}
+	if attribute(device, "ro") == "1" {
+		id.seal.Stamp = fmt.Sprint("read-only ", id.size)
+		id.seal.Mount = writes // somebody may make it writable for a while
+	}
 	return id, nil
 }
 

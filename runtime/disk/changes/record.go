@@ -19,7 +19,7 @@ type record struct {
 	Map  runtime.ChangeMap `json:"-"`
 	Size int64             `json:"size"` // of the image, in bytes
 
-	Seal string `json:"seal,omitempty"` // the stamp of the image while nothing writes to it
+	Seal runtime.Seal `json:"seal,omitzero"` // while nothing writes to the image
 
 	Device     uint64 `json:"device,omitempty"`
 	Attachment string `json:"attachment,omitempty"` // of the device

@@ -17,17 +17,19 @@ type unmounting struct {
 	number uint64
 	device *os.File // keeps the image attached, and with that other writers out, until the seal
 	image  *os.File
+	ended  <-chan struct{} // is closed when the tracking ends that trySeal has found; nil before that
 }
 
-// trySeal seals the image if nothing has it mounted. If the image is still tracked on the device, it returns a channel
-// that is closed when that ends, and otherwise nil.
-func (u *unmounting) trySeal() (ended <-chan struct{}) {
+// trySeal seals the image if nothing has it mounted. It reports whether the image is still tracked on the device.
+func (u *unmounting) trySeal() (tracked bool) {
 	u.store.with(u.image, func(d *disk, _ identity) {
-		if !d.tracked() || d.Device != u.number {
+		mountedAgain := u.ended != nil && u.ended != d.ended
+		if !d.tracked() || d.Device != u.number || mountedAgain {
 			return
 		}
 		if d.mounting > 0 || isMounted(u.number) {
-			ended = d.ended
+			u.ended = d.ended
+			tracked = true
 			return
 		}
 		now, err := identify(u.image) // after the last write
@@ -38,23 +40,27 @@ func (u *unmounting) trySeal() (ended <-chan struct{}) {
 		u.device.Close() // a writer that waits for the image need not wait for the sync too
 		d.saveSeal(u.image)
 	})
-	return ended
+	return tracked
 }
 
-// await repeats trySeal for a while, and then closes the files.
+// await repeats trySeal for a while, and then closes the files. It gives up the device as soon as another caller has
+// sealed the image: that caller may wait for the device while it has the lock that trySeal needs.
 func (u *unmounting) await() {
-	defer u.close()
-	for start := time.Now(); time.Since(start) < unmountWait && !u.store.closed.Load(); {
-		ended := u.trySeal()
-		if ended == nil {
-			return
+	ended := u.ended
+	polled := make(chan struct{})
+	go func() {
+		defer close(polled)
+		for start := time.Now(); time.Since(start) < unmountWait && !u.store.closed.Load() && u.trySeal(); {
+			time.Sleep(min(time.Millisecond+time.Since(start)/10, maxPoll))
 		}
-		select {
-		case <-ended:
-			return
-		case <-time.After(min(time.Millisecond+time.Since(start)/10, maxPoll)):
-		}
+	}()
+	select {
+	case <-ended:
+		u.device.Close()
+		<-polled
+	case <-polled:
 	}
+	u.close()
 }
 
 func (u *unmounting) close() {

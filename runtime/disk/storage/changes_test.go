@@ -27,7 +27,8 @@ type diskHost struct {
 	Images
 	t          *testing.T
 	dir, image string
-	root       string // where the disk is mounted while this host owns it
+	root       string                           // where the disk is mounted while this host owns it
+	recheck    func(size int64) runtime.Extents // of its senders
 }
 
 var movedLimit = limit(96)
@@ -120,6 +121,7 @@ func (h *diskHost) begin(to *diskHost) transfer {
 	c.target, err = to.Write(to.image, reader.Size(), movedLimit)
 	must(t, err)
 	c.From = blockcopy.NewSender(c.source)
+	c.From.Recheck = h.recheck
 	c.To = blockcopy.NewReceiver(c.From.Sizes(), c.target)
 	var offer, sums bytes.Buffer
 	must(t, c.From.Offer(&offer, false))
@@ -262,6 +264,41 @@ func TestDoubtfulCopyIsCompared(t *testing.T) {
 		}
 		if read := owner.copyTo(other); read > fewBytes {
 			t.Errorf("%s: the next copy read %d MiB again", name, read/mib)
+		}
+	}
+}
+
+// A write to the device below the host's file system changes no time of the copy.
+func TestDamageBelowTheFileSystemIsRepaired(t *testing.T) {
+	for _, kind := range []string{"ext4", "xfs"} {
+		owner, other := newOwner(t), newDiskHost(t)
+		device, dir := hostDevice(t, kind, 400)
+		other.image = filepath.Join(dir, "disk.img")
+		owner.copyTo(other)
+		overwriteBelow := func() (offset int64) {
+			copied := readImage(t, other.image)
+			block := copied[len(copied)/2:][:blockSize]
+			at := bytes.Index(readImage(t, device), block)
+			f, err := os.OpenFile(device, os.O_WRONLY, 0)
+			must(t, err)
+			_, err = f.WriteAt(noise(16), int64(at))
+			must(t, err, f.Close())
+			if bytes.Equal(copied, readImage(t, other.image)) {
+				t.Fatal("the copy has no damage")
+			}
+			return int64(len(copied) / 2)
+		}
+
+		overwriteBelow()
+		must(t, unix.Unmount(dir, 0), run("mount", "-o", "loop", device, dir))
+		owner.copyTo(other)
+
+		middle := overwriteBelow()
+		owner.recheck = func(int64) runtime.Extents { return runtime.Extents{{Start: middle, End: middle + 1}} }
+		for range 2 {
+			if read := owner.copyTo(other); read > fewBytes {
+				t.Errorf("on %s, the source read %d MiB for a recheck", kind, read/mib)
+			}
 		}
 	}
 }

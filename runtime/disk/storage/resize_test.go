@@ -23,14 +23,21 @@ func fullyReserved(image string) bool {
 // hostDisk mounts a new file system of a type until the end of the test.
 func hostDisk(t *testing.T, kind string, mebibytes int64) string {
 	t.Helper()
-	image, dir := filepath.Join(tempDir(t), "host"), t.TempDir()
+	_, dir := hostDevice(t, kind, mebibytes)
+	return dir
+}
+
+// hostDevice is hostDisk, and also returns the file that has the file system.
+func hostDevice(t *testing.T, kind string, mebibytes int64) (image, dir string) {
+	t.Helper()
+	image, dir = filepath.Join(tempDir(t), "host"), t.TempDir()
 	testenv.NeedPrograms(t, "mkfs."+kind)
 	must(t, errors.Join(os.WriteFile(image, nil, 0o600), os.Truncate(image, mebibytes*mib)))
 	must(t, run("mkfs."+kind, "-q", image))
 	must(t, run("mount", "-o", "loop", image, dir))
 	t.Cleanup(func() { must(t, unix.Unmount(dir, unix.MNT_DETACH)) })
 	must(t, os.Mkdir(filepath.Join(dir, "101"), 0o700))
-	return dir
+	return image, dir
 }
 
 // withFile creates an image with one file of random data. The returned function checks the file, the file system and

@@ -327,7 +327,7 @@ func hostDeps(
 				Lifecycle: e.Lifecycle, Inspector: e.Inspector, Destroyer: e.Directories, Freezer: e.Checkpointer,
 				Scanner: e.Migration, Checkpointer: e.Migration, Restorer: e.Migration, Packets: e.Migration,
 				DiskChecker: c.Disks, Snapshots: e.Snapshots, Usage: e.Stats.Usage, WaitBooted: e.Inspector.WaitBooted,
-				Guests: cgroups, StatImage: disks.Stat,
+				Guests: cgroups, StatImage: disks.Stat, RetireImage: disks.Unreserve, SealOf: changes.SealOf,
 			},
 			Tmpfs: e.Migration, Disks: copies, Facts: e.Preflight, Tracer: tracer,
 		}, hook)

@@ -169,7 +169,7 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 	sweep := wait.NewBell()
 	n.pools = &pools.Keeper{
 		Host: host, DataDir: a.cfg.DataDir, Store: st, Pools: rt.Pools, Timing: a.deps.Timing, Log: log,
-		Reclaim: func(pool string) bool { return n.cache.Reclaim(pool) },
+		Thin: a.cfg.Storage.Thin, Reclaim: func(pool string) bool { return n.cache.Reclaim(pool) },
 	}
 	n.spec = func(c *cluster.Container) (runtime.Spec, error) {
 		n.pools.Configure() // c may be in a storage pool that has just been created

@@ -22,6 +22,8 @@ type ProjectRules struct {
 	// unless it is empty. Both spell out LocalStorage.
 	Storage        string   `json:"storage,omitempty" since:"3"`
 	AllowedStorage []string `json:"allowed_storage,omitempty" since:"3"`
+	// StorageQuotas limits the bytes of the project's disks and snapshots in each storage pool that it names.
+	StorageQuotas map[string]int64 `json:"storage_quotas,omitempty" since:"3"`
 }
 
 // MaxProjectAllowRules limits the allow rules of a project's firewall, because each one is combined with every rule of
@@ -54,6 +56,12 @@ func (r ProjectRules) check() error {
 		return Refuse(ErrInvalid,
 			"the default storage pool %s is not among the allowed ones (%s); change both together",
 			r.Storage, strings.Join(r.AllowedStorage, ", "))
+	}
+	for _, pool := range slices.Sorted(maps.Keys(r.StorageQuotas)) {
+		if bytes := r.StorageQuotas[pool]; bytes <= 0 || bytes >= MaxCharge {
+			return Refuse(ErrInvalid, "the quota in storage pool %s must be above 0 and below %s", pool,
+				Bytes(MaxCharge))
+		}
 	}
 	limits := ValuesOf(Limits{})
 	for _, values := range []Values{r.Defaults, r.Maxima} {

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"cmp"
+	"maps"
 	"path"
 	"regexp"
 	"slices"
@@ -141,8 +142,9 @@ func (r ProjectRules) StorageFor(named string) string {
 
 // NamedStorage returns the storage pools that the rules name, possibly with duplicates.
 func (r ProjectRules) NamedStorage() []string {
+	names := slices.Concat(r.AllowedStorage, slices.Sorted(maps.Keys(r.StorageQuotas)))
 	if r.Storage == "" {
-		return r.AllowedStorage
+		return names
 	}
-	return append(slices.Clip(r.AllowedStorage), r.Storage)
+	return append(names, r.Storage)
 }

@@ -26,6 +26,8 @@ type Disk struct {
 	Total     int64  `json:"total"`
 
 	Storage string `json:"storage,omitempty"` // the storage pool of the layer; omitted for local
+	// Unknown says why the disks were not measured. Only the limit is set then.
+	Unknown string `json:"unknown,omitempty"`
 	// Cached holds the bytes of its cached copies on other hosts, by host. They are not part of Total.
 	Cached map[string]int64 `json:"cached,omitempty"`
 }

@@ -47,6 +47,9 @@ type Project struct {
 
 	Storage        string   `json:"storage,omitempty"`         // the default storage pool
 	AllowedStorage []string `json:"allowed_storage,omitempty"` // the storage pools for new disks; omitted: all
+	// StorageQuotas holds the quotas in storage pools, by name and in the text form, such as "fast": "100G".
+	StorageQuotas map[string]string `json:"storage_quotas,omitempty"`
+	StorageUsage  map[string]int64  `json:"storage_usage,omitempty"` // the bytes that count against those quotas
 
 	Suspension *cluster.Suspension `json:"suspension,omitempty"` // omitted: it is not suspended
 	// Notes name the containers that exceed a maximum, or that did not start after a resume. A list has none.
@@ -126,6 +129,9 @@ type QuotaRequest struct {
 	Storage *string `json:"storage,omitzero"`
 	// AllowedStorage replaces the storage pools in which new disks may be. An empty list allows all.
 	AllowedStorage []string `json:"allowed_storage,omitzero"`
+	// StorageQuotas sets quotas by storage pool and in the text form, such as "fast": "100G". An empty text removes
+	// one.
+	StorageQuotas map[string]string `json:"storage_quotas,omitempty"`
 }
 
 // Change converts r to its stored form.

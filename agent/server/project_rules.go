@@ -41,6 +41,9 @@ func changeRules(s *state.State, p *cluster.Project, req api.QuotaRequest) (rule
 	if rules.Networks, err = changeGrants(s, p, req); err != nil {
 		return rules, err
 	}
+	if rules.StorageQuotas, err = setting.MergeStorageQuotas(p.StorageQuotas, req.StorageQuotas); err != nil {
+		return rules, err
+	}
 	rules.Storage = *cmp.Or(req.Storage, &p.Storage)
 	if req.AllowedStorage != nil {
 		rules.AllowedStorage = nil

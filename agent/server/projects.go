@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
@@ -37,7 +38,18 @@ func (pa *projectAPI) handlers() rpc.Handlers {
 
 func (pa *projectAPI) view(p *cluster.Project) api.Project {
 	s := pa.Store.State()
-	return api.NewProject(p, s.Usage(p.Name), s.AddressesIn)
+	v := api.NewProject(p, s.Usage(p.Name), s.AddressesIn)
+	if len(p.StorageQuotas) == 0 {
+		return v
+	}
+	v.StorageQuotas = map[string]string{}
+	v.StorageUsage = map[string]int64{}
+	uses := s.StorageUsage(p.Name)
+	for pool, quota := range p.StorageQuotas {
+		v.StorageQuotas[pool] = setting.ExactSize(quota)
+		v.StorageUsage[pool] = uses[pool].Bytes
+	}
+	return v
 }
 
 // detail is view with the notes, which take a walk over all containers.

@@ -103,6 +103,12 @@ func TestProjectsStayInTheirStoragePools(t *testing.T) {
 		t.Errorf("old is in %q, want local", c.Storage)
 	}
 	wantText(t, ann.Want(http.StatusOK, api.RouteVolumeCreate, `{"name":"v","size":16777216}`), `"storage":"fast"`)
+	hc.admin.Want(http.StatusBadRequest, set, `{"storage_quotas":{"fast":"much"}}`)
+	wantText(t, hc.admin.Want(http.StatusOK, set, `{"storage_quotas":{"fast":"40M"}}`), `"fast":33554432`)
+	wantText(t, ann.Want(http.StatusForbidden, api.RouteVolumeCreate, `{"name":"w","size":16777216}`), "fast is 40M")
+	hc.admin.Want(http.StatusOK, set, `{"storage_quotas":{"fast":""}}`)
+	wantText(t, hc.admin.Want(http.StatusUnprocessableEntity, api.RouteVolumeCreate,
+		`{"name":"huge","size":1099511627776,"storage":"fast"}`), "smaller than 1T on every host")
 	for route, body := range map[api.Route]string{
 		api.RouteCreate:            small("x", `"storage":"secret"`),
 		api.RouteVolumeCreate:      `{"name":"x","size":16777216,"storage":"secret"}`,

@@ -71,7 +71,7 @@ func (ca *containerAPI) hostsToAsk(r *http.Request, route api.Route) ([]*cluster
 	return []*cluster.Host{ca.Store.State().Host(c.Host)}, route.Query(url.Values{"ct": {strconv.Itoa(c.ID)}}), nil
 }
 
-// handleDisk returns the disk usage of containers from all hosts that respond. ?ct= selects one container.
+// handleDisk returns the disk usage of containers. ?ct= selects one container.
 func (ca *containerAPI) handleDisk(r *http.Request) (any, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), diskTimeout)
 	defer cancel()
@@ -79,13 +79,53 @@ func (ca *containerAPI) handleDisk(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	asked := ca.containersOn(r, hosts) // first, because a new container may not be in the answers
 	out := peer.FanOut[api.Disk](ctx, ca.Peers, hosts, route)
+	out = append(out, ca.unmeasured(asked, out)...)
 	out = seen(r, out, func(d api.Disk) string { return d.Project })
 	slices.SortFunc(out, func(a, b api.Disk) int { return cmp.Compare(a.ID, b.ID) })
 	if !rpc.CallerOf(r.Context()).Confined { // it must not learn the names of hosts
 		ca.addCached(r.Context(), out)
 	}
 	return out, nil
+}
+
+// containersOn returns the containers that a request selects, given the result of hostsToAsk.
+func (ca *containerAPI) containersOn(r *http.Request, hosts []*cluster.Host) (all []*cluster.Container) {
+	if ct := r.URL.Query().Get("ct"); ct != "" {
+		if c, err := ca.Store.Find(r.Context(), ct); err == nil && !c.Waiting() {
+			all = append(all, c)
+		}
+		return all
+	}
+	for _, h := range hosts {
+		all = append(all, ca.Store.State().On(h.Name)...)
+	}
+	return all
+}
+
+// unmeasured describes the containers that still exist and have no measurement.
+func (ca *containerAPI) unmeasured(asked []*cluster.Container, measured []api.Disk) (missing []api.Disk) {
+	s := ca.Store.State()
+	has := map[int]bool{}
+	for _, d := range measured {
+		has[d.ID] = true
+	}
+	for _, c := range asked {
+		host := s.Host(c.Host)
+		if has[c.ID] || host == nil || s.Container(c.ID) == nil {
+			continue
+		}
+		why := cmp.Or(host.StorageViolation(c.Need().Pools), "its host has not measured it")
+		if !ca.Peers.Alive(c.Host) {
+			why = "its host is down"
+		}
+		missing = append(missing, api.Disk{
+			ID: c.ID, Name: c.Name, Project: cluster.ProjectName(c.Project), Host: c.Host, Limit: c.Limits.Disk,
+			Storage: c.Storage, Unknown: why,
+		})
+	}
+	return missing
 }
 
 // addCached sets Disk.Cached from all hosts that respond. The disks are sorted by CTID.

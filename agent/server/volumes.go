@@ -49,8 +49,29 @@ func newVolume(s *state.State, r *http.Request, req api.VolumeRequest) (v cluste
 		v.Source = v.Name + "." + store.NewID()
 		v.Created = time.Now().UTC()
 		v.Storage = s.RulesOf(v.Project).StorageFor(req.Storage)
+		return v, checkVolumeFits(s, v)
 	}
 	return v, nil
+}
+
+// checkVolumeFits refuses a volume that exceeds its storage pool on every host, because no container could mount it.
+func checkVolumeFits(s *state.State, v cluster.Volume) error {
+	if err := s.CheckStorage(v.Project, v.Storage); err != nil {
+		return err
+	}
+	var largest int64
+	for _, h := range s.Workers() {
+		offer := s.Policy().Offer(h)
+		if v.Storage != "" {
+			offer.Disk = offer.Pools.In(v.Storage)
+		}
+		largest = max(largest, offer.Disk)
+	}
+	if largest > 0 && v.Size > largest { // a new cluster may have no capacity yet
+		return cluster.Refuse(cluster.ErrNoFit, "storage pool %s is smaller than %s on every host; choose a smaller "+
+			"size or another storage pool", cluster.StorageName(v.Storage), cluster.Bytes(v.Size))
+	}
+	return nil
 }
 
 func (ra *resourceAPI) handleVolumeResize(r *http.Request, req api.VolumeResizeRequest) (any, error) {

@@ -1,6 +1,7 @@
 package setting
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -56,6 +57,27 @@ func MergeDefaults(old cluster.Values, changes map[string]string) (cluster.Value
 		return nil, nil
 	}
 	return values, nil
+}
+
+// MergeStorageQuotas returns quotas in bytes by storage pool, with some changes in the text form, such as "100G". An
+// empty text or 0 removes a quota. It fails with ErrInvalid.
+func MergeStorageQuotas(old map[string]int64, changes map[string]string) (map[string]int64, error) {
+	quotas := map[string]int64{}
+	maps.Copy(quotas, old)
+	for _, pool := range slices.Sorted(maps.Keys(changes)) {
+		bytes, err := cluster.ParseSize(cmp.Or(changes[pool], "0"))
+		if err != nil {
+			return nil, cluster.Refuse(cluster.ErrInvalid, "the quota in storage pool %s: %v", pool, err)
+		}
+		quotas[pool] = bytes
+		if bytes == 0 {
+			delete(quotas, pool)
+		}
+	}
+	if len(quotas) == 0 {
+		return nil, nil
+	}
+	return quotas, nil
 }
 
 // MergeMaxima is MergeDefaults for maxima. A value that means "no limit" also removes one.

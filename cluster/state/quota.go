@@ -44,16 +44,25 @@ func (s *State) Usage(project string) cluster.Usage {
 		u.Disk += size
 	}
 	for _, op := range s.operations {
-		growingSwitch := op.Kind == cluster.OpSwitch && op.Task.Bytes != 0
-		needsSpace := op.Kind == cluster.OpSnapshot || growingSwitch
-		if !needsSpace || op.Final() {
+		bytes := pendingBytes(op)
+		if bytes == 0 {
 			continue
 		}
 		if c := s.containers.get(op.Container); c != nil && c.Project == project {
-			u.Disk += cluster.Charge(max(op.Task.Bytes, 1))
+			u.Disk += bytes
 		}
 	}
 	return u
+}
+
+// pendingBytes returns what an operation counts in quotas until it ends.
+func pendingBytes(op *cluster.Operation) int64 {
+	growingSwitch := op.Kind == cluster.OpSwitch && op.Task.Bytes != 0
+	needsSpace := op.Kind == cluster.OpSnapshot || growingSwitch
+	if !needsSpace || op.Final() {
+		return 0
+	}
+	return cluster.Charge(max(op.Task.Bytes, 1))
 }
 
 // HasDiskQuota reports whether a project has a disk quota.
@@ -99,6 +108,9 @@ func (s *State) checkProjects(before *State, replaced *cluster.Container) error 
 			if err := p.Admit(before.Usage(name), s.Usage(name)); err != nil {
 				return err
 			}
+		}
+		if err := s.admitStorage(before, s.Project(name)); err != nil {
+			return err
 		}
 	}
 	return s.checkRules(before, replaced)

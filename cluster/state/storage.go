@@ -75,6 +75,11 @@ func (r restorer) withoutMissingStorage(p cluster.Project) cluster.Project {
 	if missing(p.Storage) {
 		p.Storage = ""
 	}
+	p.StorageQuotas = maps.Clone(p.StorageQuotas)
+	maps.DeleteFunc(p.StorageQuotas, func(name string, _ int64) bool { return missing(name) })
+	if len(p.StorageQuotas) == 0 {
+		p.StorageQuotas = nil
+	}
 	restricted := len(p.AllowedStorage) > 0
 	p.AllowedStorage = slices.DeleteFunc(slices.Clone(p.AllowedStorage), missing)
 	if restricted && len(p.AllowedStorage) == 0 {

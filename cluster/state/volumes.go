@@ -135,7 +135,7 @@ func (c ResizeVolume) apply(s *State) (any, error) {
 	}
 	v := *s.volumes[c.Name]
 	shrinks := c.Size > 0 && c.Size < v.Size
-	if shrinks && v.Host != "" && s.HasDiskQuota(v.Project) { // its data may keep the old size
+	if shrinks && v.Host != "" && s.CountsDisks(v.Project) { // its data may keep the old size
 		return nil, cluster.Refuse(cluster.ErrQuota,
 			"cannot shrink volume %s, because its project has a disk quota; copy its files to a smaller volume instead",
 			v.Name)

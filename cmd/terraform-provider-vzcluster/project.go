@@ -30,10 +30,10 @@ func quotaAttributes() []attribute {
 	}
 }
 
-// mergeLimits is setting.MergeDefaults or setting.MergeMaxima.
-type mergeLimits func(cluster.Values, map[string]string) (cluster.Values, error)
-
-func limitsAttribute(key, help string, merge mergeLimits) attribute {
+// limitsAttribute defines a map whose values are compared after a function such as setting.MergeMaxima has parsed them.
+func limitsAttribute[M ~map[string]V, V comparable](
+	key, help string, merge func(M, map[string]string) (M, error),
+) attribute {
 	a := define(key, asMap, optional, help)
 	a.accepts = func(has, wanted []string) bool {
 		o := object{"has": has, "wanted": wanted}
@@ -54,13 +54,15 @@ func projectKind() kind {
 			define("id", asText, output, "the name"), fixed("name", asText, required, "the name"),
 			define("firewall", asFirewall, optional, "the rules for every container, which its users cannot remove"),
 			define("allowed_storage", asList, optional, "the storage pools in which new disks may be (default: all)"),
+			limitsAttribute("storage_quotas", "the quota in each storage pool", setting.MergeStorageQuotas),
 			limitsAttribute("defaults", "the limits of a new container that omits them", setting.MergeDefaults),
 			limitsAttribute("maxima", "the highest limits of a container", setting.MergeMaxima)),
 		check: func(o object) error {
 			r, err := quotaRequest(fresh, o)
 			_, errDefaults := setting.MergeDefaults(nil, r.Defaults)
 			_, errMaxima := setting.MergeMaxima(nil, r.Maxima)
-			return errors.Join(err, errDefaults, errMaxima)
+			_, errQuotas := setting.MergeStorageQuotas(nil, r.StorageQuotas)
+			return errors.Join(err, errDefaults, errMaxima, errQuotas)
 		},
 		create: func(s step, o object) (object, error) {
 			quotas, err := quotaRequest(fresh, o)
@@ -124,6 +126,13 @@ func quotaRequest(has, changes object) (r api.QuotaRequest, err error) {
 	if changes.has("allowed_storage") {
 		r.AllowedStorage = append([]string{}, changes["allowed_storage"]...) // likewise
 	}
+	if changes.has("storage_quotas") {
+		r.StorageQuotas = map[string]string{}
+		for pool := range has.pairs("storage_quotas") {
+			r.StorageQuotas[pool] = ""
+		}
+		maps.Copy(r.StorageQuotas, changes.pairs("storage_quotas"))
+	}
 	r.Defaults = replaceLimits(has, changes, "defaults")
 	r.Maxima = replaceLimits(has, changes, "maxima")
 	if !changes.has("networks") {
@@ -172,7 +181,8 @@ func projectObject(p api.Project) object {
 		"nesting": {strconv.FormatBool(p.Nesting)}, "firewall": p.Firewall, "networks": nil,
 		"storage": {p.Storage}, "allowed_storage": p.AllowedStorage,
 	}
-	for key, limits := range map[string]map[string]string{"defaults": p.Defaults, "maxima": p.Maxima} {
+	texts := map[string]map[string]string{"defaults": p.Defaults, "maxima": p.Maxima, "storage_quotas": p.StorageQuotas}
+	for key, limits := range texts {
 		o[key] = nil
 		for limit, value := range limits {
 			o[key] = append(o[key], limit+"="+value)

@@ -31,7 +31,7 @@ func (cc *Controller) measure(ctx context.Context, c *cluster.Container) (layer,
 // SnapshotSize estimates the bytes of a new snapshot, if the container's project has a disk quota.
 func (cc *Controller) SnapshotSize(ctx context.Context, c *cluster.Container, memory bool) int64 {
 	s := cc.Store.State()
-	if !s.HasDiskQuota(c.Project) {
+	if !s.CountsDisks(c.Project) {
 		return 0
 	}
 	bytes, measured := cc.measure(ctx, c)
@@ -53,7 +53,7 @@ func (cc *Controller) SnapshotSize(ctx context.Context, c *cluster.Container, me
 // checkDiskShrink refuses a disk limit below the data that the container has or can get back from a snapshot. The
 // disk quota counts the limit, so that data would no longer count.
 func (cc *Controller) checkDiskShrink(ctx context.Context, c *cluster.Container, limit int64) error {
-	if limit == 0 || limit >= c.Limits.Disk || !cc.Store.State().HasDiskQuota(c.Project) {
+	if limit == 0 || limit >= c.Limits.Disk || !cc.Store.State().CountsDisks(c.Project) {
 		return nil
 	}
 	need, _ := cc.measure(ctx, c)

@@ -103,8 +103,10 @@ func (mc *Controller) Check(ctx context.Context, ct string, req api.MigrateReque
 		}
 	}
 	moves := []cluster.Move{{Container: c.ID, From: c.Host, To: to}}
-	if req.Storage == "" { // the prediction counts on copies, which are of no use in another storage pool
+	if s := mc.Store.State(); s.InStorage(c, req.Storage) == c {
 		mc.Placement.Predict(moves)
+	} else if to != c.Host {
+		moves[0].Cost = mc.Placement.PredictFullCopy(c, to)
 	}
 	v, err := mc.check(ctx, c, to, req.Storage, mode)
 	v.Cost = moves[0].Cost

@@ -86,6 +86,18 @@ func (ps *Service) Predict(moves []cluster.Move) {
 	})
 }
 
+// PredictFullCopy returns the cost of a move that can use no copy on its target, as into another storage pool.
+func (ps *Service) PredictFullCopy(c *cluster.Container, to string) (cost cluster.MoveCost) {
+	ps.Measured(ForRequest(), nil, func(snap scheduler.Snapshot) []cluster.Move {
+		if files, measured := snap.Files[c.ID]; measured {
+			snap.Files = map[int]scheduler.Files{c.ID: {Full: files.Full}}
+		}
+		cost = snap.Cost(c, to)
+		return []cluster.Move{{Container: c.ID, From: c.Host, To: to}}
+	})
+	return cost
+}
+
 // Survey measures the files and the memory of the containers on a host for the next snapshots.
 func (ps *Service) Survey(host string) {
 	ps.measure(ps.Context, time.Now().Add(-ForRequest().MaxAge), []cluster.Move{{From: host}})

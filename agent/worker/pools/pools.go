@@ -34,6 +34,7 @@ import (
 type Keeper struct {
 	Host    string
 	DataDir string
+	Thin    bool // the host reserves no space for images
 	Store   *store.Store
 	Pools   *pool.Set
 	Timing  config.Timing
@@ -133,7 +134,11 @@ func (k *Keeper) list(ctx context.Context, d pool.Definition) (pool.Listing, err
 	answer := k.probes.DoChan(d.ID, func() (any, error) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
 		defer cancel()
-		return k.Pools.List(ctx, d)
+		listing, err := k.Pools.List(ctx, d)
+		if k.Thin && d.Kind == pool.KindDir {
+			listing.Reserves = false
+		}
+		return listing, err
 	})
 	select {
 	case a := <-answer:

@@ -189,7 +189,8 @@ func showProject(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 		"disk", row[4] + unlimited(p.Usage.NoDiskLimit), "addresses", row[5], "ports", cmp.Or(string(p.Ports), "none"),
 		"nesting", quotas(p)["nesting"], "backups", backups, "networks", cmp.Or(rules["networks"], "none"),
 		"firewall", rules["firewall"], "defaults", rules["defaults"], "maxima", rules["maxima"],
-		"storage pool", rules["storage"], "allowed storage", rules["allowed-storage"], "created", view.Time(p.Created),
+		"storage pool", rules["storage"], "allowed storage", rules["allowed-storage"],
+		"storage quotas", rules["storage-quota"], "created", view.Time(p.Created),
 	}})
 }
 

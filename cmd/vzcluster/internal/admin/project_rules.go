@@ -11,6 +11,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
@@ -42,6 +43,11 @@ func ruleFlags() []cli.Flag {
 			Name:  "allowed-storage",
 			Usage: "allow new disks only in the comma-separated storage pools `NAMES` (empty: in all, the default)",
 		},
+		&cli.StringSliceFlag{
+			Name: "storage-quota",
+			Usage: "limit all disks in one storage pool, as `NAME=SIZE`, such as fast=100G; NAME= removes the quota " +
+				"(repeatable)",
+		},
 	}
 }
 
@@ -64,6 +70,9 @@ func readRules(c *cli.Context, req *api.QuotaRequest) (err error) {
 		if *to, err = setting.ParseLabels(c.StringSlice(flag)); err != nil {
 			return command.Usagef(c, "--%s: use LIMIT=VALUE, such as ram=1G", flag)
 		}
+	}
+	if req.StorageQuotas, err = setting.ParseLabels(c.StringSlice("storage-quota")); err != nil {
+		return command.Usagef(c, "--storage-quota: use NAME=SIZE, such as fast=100G")
 	}
 	for _, word := range c.StringSlice("grant-network") {
 		name, quota, limited := strings.Cut(word, "=")
@@ -92,8 +101,12 @@ func ruleTexts(p api.Project) map[string]string {
 		}
 		return fmt.Sprintf("%s (%d/%d addresses)", g.Network, g.Used, g.Addresses)
 	})
+	storageQuotas := view.Strings(slices.Sorted(maps.Keys(p.StorageQuotas)), func(pool string) string {
+		return fmt.Sprintf("%s (%s/%s)", pool, cluster.Bytes(p.StorageUsage[pool]), p.StorageQuotas[pool])
+	})
 	return map[string]string{
-		"firewall": strings.Join(p.Firewall, ", "), "defaults": limits(p.Defaults), "maxima": limits(p.Maxima),
+		"storage-quota": strings.Join(storageQuotas, ", "),
+		"firewall":      strings.Join(p.Firewall, ", "), "defaults": limits(p.Defaults), "maxima": limits(p.Maxima),
 		"networks": strings.Join(networks, ", "),
 		"storage":  p.Storage, "allowed-storage": strings.Join(p.AllowedStorage, ", "),
 	}

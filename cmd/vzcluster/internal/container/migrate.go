@@ -239,12 +239,12 @@ func showMigration(e *command.Env, c *cli.Context, ct string, op api.Operation) 
 // migrationSummary formats a migration's result as one line.
 func migrationSummary(ct string, r cluster.MoveResult, storage string) string {
 	to := view.Destination(r.From, r.To, storage)
-	if !view.HadDowntime(r) {
-		return fmt.Sprintf("%s was migrated to %s (not running)\n", ct, to)
-	}
 	sent := ", " + cluster.Bytes(r.Bytes) + " sent"
 	if r.From == r.To {
 		sent = ""
+	}
+	if !view.HadDowntime(r) {
+		return fmt.Sprintf("%s was migrated to %s (not running), %s total%s\n", ct, to, view.Duration(r.TotalMS), sent)
 	}
 	over := ""
 	if r.MaxDowntimeMS > 0 && r.DowntimeMS > float64(r.MaxDowntimeMS) {
@@ -268,6 +268,9 @@ func showPreflight(e *command.Env, c *cli.Context, ct string, v api.PreflightRes
 		to := ""
 		if v.To != "" {
 			to = " to " + v.To
+		}
+		if c.String("storage") != "" {
+			to += " into storage pool " + c.String("storage")
 		}
 		out.Prose = fmt.Sprintf("%s can be live-migrated%s\n", ct, to)
 		if v.Cost.Seconds > 0 {

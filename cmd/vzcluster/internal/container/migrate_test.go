@@ -3,6 +3,7 @@ package container
 import (
 	"encoding/json"
 	"maps"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -132,9 +133,10 @@ func TestMigrateStopped(t *testing.T) {
 		ID: "op1", Status: cluster.OpDone, From: "host1",
 		Migration: cluster.Migration{To: "host2", Mode: "offline", Result: clitest.MigrationResult()},
 	}}
-	done.Result.To, done.Result.DowntimeMS = "host2", 0
+	done.Result.From, done.Result.To, done.Result.DowntimeMS = "host1", "host2", 0
 	f := newAgent(t, map[api.Route]any{api.RouteMigrate: done})
-	if r := f.Run("migrate", "bx"); r != (clitest.Result{Stdout: "bx was migrated to host2 (not running)\n"}) {
+	r := f.Run("migrate", "bx")
+	if ok, _ := filepath.Match("bx was migrated to host2 (not running), * total, * sent\n", r.Stdout); !ok {
 		t.Errorf("%+v", r)
 	}
 }

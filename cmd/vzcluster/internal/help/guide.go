@@ -85,7 +85,7 @@ func FlagGroups(command string) []Selection {
 		return []Selection{
 			selection("Quotas", "containers cpus ram disk backups addresses"),
 			selection("Rules", "firewall default max grant-network revoke-network ports nesting"),
-			selection("Storage pools", "storage allowed-storage"),
+			selection("Storage pools", "storage allowed-storage storage-quota"),
 		}
 	case "settings set":
 		return []Selection{

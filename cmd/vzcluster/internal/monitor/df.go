@@ -31,6 +31,11 @@ migrations have left on other hosts. They give way when their space is needed.`,
 				if err != nil {
 					return err
 				}
+				for _, d := range all {
+					if d.Unknown != "" {
+						e.Progressf("warning: the disk usage of %s is unknown: %s", d.Name, d.Unknown)
+					}
+				}
 				return e.Show(c, all, diskView(all))
 			}),
 	}
@@ -48,11 +53,14 @@ func diskView(all []api.Disk) view.View {
 			use = fmt.Sprintf("%d%%", (100*d.Layer+d.Limit-1)/d.Limit)
 		}
 		v.Names = append(v.Names, cluster.Qualify(d.Project, d.Name))
-		v.Rows = append(v.Rows, []string{
-			strconv.Itoa(d.ID), d.Name, d.Host, view.Size(d.Limit), cluster.Bytes(d.Layer), use,
-			strconv.FormatInt(d.Files, 10), view.Size(d.Snapshots), view.Size(d.Memory), view.Size(d.Volumes),
-			cluster.Bytes(d.Total),
-		})
+		amounts := []string{
+			cluster.Bytes(d.Layer), use, strconv.FormatInt(d.Files, 10), view.Size(d.Snapshots), view.Size(d.Memory),
+			view.Size(d.Volumes), cluster.Bytes(d.Total),
+		}
+		if d.Unknown != "" {
+			amounts = slices.Repeat([]string{"?"}, len(amounts))
+		}
+		v.Rows = append(v.Rows, append([]string{strconv.Itoa(d.ID), d.Name, d.Host, view.Size(d.Limit)}, amounts...))
 	}
 	if slices.ContainsFunc(all, func(d api.Disk) bool { return len(d.Cached) > 0 }) {
 		v.Header = append(v.Header, "CACHED")

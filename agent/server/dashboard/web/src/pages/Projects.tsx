@@ -109,6 +109,9 @@ function ProjectPanel({ project }: { project: Project }) {
           Maxima: pairs(project.maxima).join(", ") || "none",
           "Default storage pool": project.storage,
           "Allowed storage pools": project.allowed_storage?.join(", "),
+          "Quotas in storage pools": Object.entries(project.storage_quotas ?? {})
+            .map(([pool, quota]) => `${pool} (${bytes(project.storage_usage?.[pool] ?? 0)} of ${quota})`)
+            .join(", "),
         }}
       />
       {notes.length > 0 && <small>{notes.join(" ")}</small>}
@@ -170,12 +173,12 @@ const lines = (text: string) =>
     .filter(Boolean);
 
 /** Returns the request that turns `old` into the lines of `text`. An empty value removes a key. */
-function changes(label: string, text: string, old: Record<string, string> = {}) {
+function changes(label: string, text: string, old: Record<string, string> = {}, form = "LIMIT=VALUE") {
   const values = Object.fromEntries(Object.keys(old).map((key) => [key, ""]));
   for (const line of lines(text)) {
     const [, key, value] = /^([\w-]+)\s*=\s*(\S+)$/.exec(line) ?? [];
-    if (!key || !value) throw new Error(`${label}: "${line}" is not of the form LIMIT=VALUE.`);
-    values[key.replaceAll("-", "_")] = value;
+    if (!key || !value) throw new Error(`${label}: "${line}" is not of the form ${form}.`);
+    values[form === "LIMIT=VALUE" ? key.replaceAll("-", "_") : key] = value;
   }
   return values;
 }
@@ -185,6 +188,9 @@ function RulesDialog({ project }: { project: Project }) {
   const [form, bind] = useForm({
     storage: project.storage ?? "",
     allowed: project.allowed_storage?.join("\n") ?? "",
+    quotas: Object.entries(project.storage_quotas ?? {})
+      .map((entry) => entry.join("="))
+      .join("\n"),
     firewall: project.firewall?.join("\n") ?? "",
     defaults: pairs(project.defaults).join("\n"),
     maxima: pairs(project.maxima).join("\n"),
@@ -205,6 +211,7 @@ function RulesDialog({ project }: { project: Project }) {
       maxima: changes("Maxima", form.maxima, project.maxima),
       storage: form.storage,
       allowed_storage: lines(form.allowed),
+      storage_quotas: changes("Quotas in storage pools", form.quotas, project.storage_quotas, "NAME=SIZE"),
       grant_networks: granted,
       revoke_networks: grants(project)
         .map((g) => g.network)
@@ -235,6 +242,7 @@ function RulesDialog({ project }: { project: Project }) {
             {...bind("storage")}
           />
           <TextArea label="Allowed storage pools" hint="One per line. Empty: all." {...bind("allowed")} />
+          <TextArea label="Quotas in storage pools" hint="One per line, such as fast=100G." {...bind("quotas")} />
         </>
       )}
     </FormDialog>

@@ -98,7 +98,10 @@ export function useCurrentUse(): (container: Container) => Use {
     const cpu = (now: Stats) => between(before.get(now.id) ?? now, now)?.milli_cpu ?? now.usual_cpu;
     return new Map(stats.data?.map((sample) => [sample.id, { cpu: cpu(sample), ram: sample.ram }]));
   }, [stats.data]);
-  const layers = useMemo(() => new Map(disks.data?.map(({ id, layer }) => [id, layer])), [disks.data]);
+  const layers = useMemo(
+    () => new Map(disks.data?.filter((d) => !d.unknown).map(({ id, layer }) => [id, layer])),
+    [disks.data],
+  );
   return (container) => ({ ...(isRunning(container) && running.get(container.id)), disk: layers.get(container.id) });
 }
 

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -25,22 +26,38 @@ func (all storageUses) add(stored string, bytes int64, unlimited bool) {
 	all[cluster.StorageName(stored)] = use
 }
 
-// addContainer counts a layer and its snapshots in a storage pool.
-func (all storageUses) addContainer(stored string, c *cluster.Container) {
-	all.add(stored, c.LayerSpace(), c.Limits.Disk == 0)
+// addContainer counts a layer and the snapshots.
+func (all storageUses) addContainer(c *cluster.Container) {
+	all.add(c.Storage, c.LayerSpace(), c.Limits.Disk == 0)
 	for _, snap := range c.Snapshots {
-		all.add(stored, snap.Bytes, false)
+		all.addSnapshot(c, snap.Volumes, snap.Bytes)
 	}
 }
 
-// StorageUsage returns what counts against the storage quotas of a project, by the name of the storage pool. A snapshot
-// counts in the storage pool of its layer, and a disk that is moving counts in both. It visits all containers.
+// addSnapshot counts a snapshot with some volumes. Only its total size is known, so it counts in each of its storage
+// pools, up to the limits of its disks there.
+func (all storageUses) addSnapshot(c *cluster.Container, volumes []cluster.Mount, bytes int64) {
+	limits := map[string]int64{c.Storage: cluster.Charge(cmp.Or(c.LayerSpace(), bytes))}
+	for _, m := range volumes {
+		pool := c.Storage // the image of a former volume moves with the layer
+		if i := slices.IndexFunc(c.Mounts, m.SameSource); i >= 0 {
+			pool = c.Mounts[i].Storage
+		}
+		limits[pool] += cluster.Charge(cmp.Or(m.Size, bytes))
+	}
+	for pool, limit := range limits {
+		all.add(pool, min(bytes, limit), false)
+	}
+}
+
+// StorageUsage returns what counts against the storage quotas of a project, by the name of the storage pool. A disk
+// that is moving counts in both. It visits all containers.
 func (s *State) StorageUsage(project string) map[string]StorageUse {
 	project = cluster.StoredProject(project)
 	all := storageUses{}
 	for _, c := range s.list() {
 		if c.Project == project {
-			all.addContainer(c.Storage, c)
+			all.addContainer(c)
 		}
 	}
 	for _, v := range s.volumes {
@@ -53,7 +70,7 @@ func (s *State) StorageUsage(project string) map[string]StorageUse {
 		if op.Final() || c == nil || c.Project != project {
 			continue
 		}
-		all.add(c.Storage, pendingBytes(op), false)
+		all.addSnapshot(c, c.WrittenVolumes(), pendingBytes(op))
 		if op.Kind.MovesDisks() && op.Storage != "" {
 			s.addMove(all, c, op)
 		}
@@ -64,9 +81,12 @@ func (s *State) StorageUsage(project string) map[string]StorageUse {
 // addMove counts the disks that an operation has yet to bring into another storage pool.
 func (s *State) addMove(all storageUses, c *cluster.Container, op *cluster.Operation) {
 	to := cluster.StoredStorage(op.Storage)
-	if c.Storage != to {
-		all.addContainer(to, c)
-	}
+	was := storageUses{}
+	moved := storageUses{}
+	was.addContainer(c)
+	moved.addContainer(c.InStorage(op.Storage, op.Volumes))
+	name := cluster.StorageName(to)
+	all.add(to, max(moved[name].Bytes-was[name].Bytes, 0), moved[name].Unlimited > was[name].Unlimited)
 	for _, source := range op.Volumes {
 		if v := s.VolumeBySource(source); v != nil && v.Storage != to {
 			all.add(to, v.Size, v.Size == 0)

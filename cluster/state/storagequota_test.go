@@ -20,12 +20,16 @@ func TestStorageQuota(t *testing.T) {
 		Task: &cluster.Task{Snapshot: "a", Bytes: 3 * gib},
 	}}
 	grow := SetContainer{ID: 101, Values: cluster.Values{"disk": int64(13 * gib)}}
+	local := create(101, "h1")
+	local.Container.Mounts = []cluster.Mount{{Volume: "data", Path: "/srv"}}
+	onlyVolume := []Command{start[0], start[1], volume(10 * gib), local}
 	const exceeded = "in storage pool fast is 12G: 10G in use, 3G more requested"
 	testRefusals(t, []refused{
 		{"container", start, inFast(102, "h2", 3*gib), cluster.ErrQuota, exceeded},
 		{"volume", start, volume(3 * gib), cluster.ErrQuota, exceeded},
 		{"growth", start, grow, cluster.ErrQuota, exceeded},
 		{"snapshot", start, snapshot, cluster.ErrQuota, exceeded},
+		{"snapshot of a volume", onlyVolume, snapshot, cluster.ErrQuota, exceeded},
 		{"container without a limit", start, inFast(102, "h2", 0), cluster.ErrQuota, "no limit requested"},
 		{"volume without a limit", start, volume(0), cluster.ErrQuota, "no limit requested"},
 		{"unknown pool", nil, quotaInFast(gib), cluster.ErrNotFound, `storage pool "fast" not found`},

@@ -84,7 +84,7 @@ func (k *Keeper) reportLent(ctx context.Context, c *cluster.Container) error {
 		return fmt.Errorf("%s is failing over", c.Ref())
 	}
 	report := k.copyReport(c, false)
-	report.Lent = k.Store.State().MayUse(state.LentCopiesLevel)
+	report.Lent = k.Store.State().Level() >= state.LentCopiesLevel // a report cannot raise the level
 	limited, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	_, err := k.Store.Commit(limited, report)

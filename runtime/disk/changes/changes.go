@@ -72,6 +72,9 @@ func (s *Store) lock(image *os.File) (*disk, identity) {
 	d := entry.(*disk)
 	d.Lock()
 	d.load()
+	if id.uncounted && d.Seal.Boot == id.seal.Boot {
+		_ = d.forget() // a file that stays is out of date at the next write
+	}
 	if id, err = identify(image); err != nil { // again, because the lock may have been awaited
 		d.Unlock()
 		return nil, id

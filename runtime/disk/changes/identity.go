@@ -24,6 +24,8 @@ type identity struct {
 	key  string // stays the same when the image is written or renamed, and after a reboot
 	seal runtime.Seal
 	size int64 // bytes
+	// uncounted marks a block device that has not counted its writes until now.
+	uncounted bool
 }
 
 // SealOf returns the current seal of a regular file or a logical volume. Unlike the seals of a Store, it also changes
@@ -90,9 +92,15 @@ func identifyDevice(device uint64) (id identity, err error) {
 		return id, err
 	}
 	id.size *= blocktrace.SectorSize
+	// The device mapper of older kernels begins with the counters switched off.
+	if id.uncounted = attribute(device, "queue/iostats") != "1"; id.uncounted {
+		if err := blocktrace.EnableCounters(device); err != nil {
+			return id, err
+		}
+	}
 	const written, discarded = 6, 13
 	counters := strings.Fields(attribute(device, "stat"))
-	if len(counters) <= discarded || attribute(device, "queue/iostats") != "1" {
+	if len(counters) <= discarded {
 		return id, errors.New("the block device has no I/O counters")
 	}
 	writes := fmt.Sprintln(attachment(device), counters[written], counters[discarded])

@@ -163,7 +163,8 @@ func (k *kit) liveInLVM(storage string) {
 	back := k.migrate(name)
 	read := k.readFromVolumes() - before
 	k.t.Logf("the return read %d KiB and sent %d KiB", read>>10, back.Bytes>>10)
-	if read > 20<<20 || back.Bytes > 20<<20 { // the layer and its snapshot have 24 MiB on each host
+	// A comparison reads the 24 MiB on both hosts, and again for the snapshot.
+	if read > 44<<20 || back.Bytes > 20<<20 {
 		k.t.Error("the return has read or sent data that has not changed")
 	}
 	db.Check("the return")

@@ -39,6 +39,8 @@ type HA struct {
 	// TakenOver is the generation that the last committed failover created. While it is the container's generation, the
 	// owner's standby copy, if it still has one, is the container's data.
 	TakenOver uint64 `json:"taken_over,omitempty"`
+	// Reassigned is the last generation that was taken over on shared storage without a standby.
+	Reassigned uint64 `json:"reassigned,omitempty" since:"3"`
 	// Left describes the old copy of the last failover; zero: that failover lost no writes.
 	Left LeftBehind `json:"left_behind,omitzero"`
 }

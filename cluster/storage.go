@@ -27,10 +27,11 @@ func StoredStorage(name string) string {
 // StorageKind says how a storage pool keeps its disks.
 type StorageKind string
 
-// The kinds of storage pool. Each host has its own directory or volume group.
+// The kinds of storage pool.
 const (
-	StorageDir StorageKind = "dir" // image files in a directory
-	StorageLVM StorageKind = "lvm" // logical volumes
+	StorageDir  StorageKind = "dir"  // image files in a directory
+	StorageLVM  StorageKind = "lvm"  // logical volumes
+	StorageCeph StorageKind = "ceph" // RBD images
 )
 
 // Since implements Leveled.
@@ -41,11 +42,14 @@ type StoragePool struct {
 	Name    string      `json:"name" since:"3"`
 	ID      string      `json:"id" since:"3"` // tells it from an earlier storage pool of the same name
 	Kind    StorageKind `json:"kind" since:"3"`
-	Source  string      `json:"source" since:"3"` // the directory, or VG[/THINPOOL]
+	Source  string      `json:"source" since:"3"`           // the directory, VG[/THINPOOL], or the pool of Ceph
+	Shared  bool        `json:"shared,omitempty" since:"3"` // all of its hosts see the same disks
 	Created time.Time   `json:"created" since:"3"`
 }
 
 var lvmSource = regexp.MustCompile(`^[\w+][\w+.-]{0,126}(/[\w+][\w+.-]{0,126})?$`)
+
+var cephSource = regexp.MustCompile(`^(\w[\w.-]{0,63}@)?\w[\w.-]{0,126}$`)
 
 // Check returns ErrInvalid unless the name, the kind and the source are valid.
 func (p *StoragePool) Check() error {
@@ -66,8 +70,16 @@ func (p *StoragePool) Check() error {
 		if !lvmSource.MatchString(p.Source) {
 			return Refuse(ErrInvalid, "invalid volume group %q; use VG or VG/THINPOOL, such as vg0/data", p.Source)
 		}
+		if p.Shared {
+			return Refuse(ErrInvalid, "a volume group cannot be shared; use --dir with --shared, or --ceph")
+		}
+	case StorageCeph:
+		if !cephSource.MatchString(p.Source) || !p.Shared {
+			return Refuse(ErrInvalid, "invalid pool of Ceph %q; use [USER@]POOL, such as rbd or vz@rbd", p.Source)
+		}
 	default:
-		return Refuse(ErrInvalid, "invalid kind of storage pool %q; use %s or %s", p.Kind, StorageDir, StorageLVM)
+		return Refuse(ErrInvalid, "invalid kind of storage pool %q; use %s, %s or %s", p.Kind, StorageDir, StorageLVM,
+			StorageCeph)
 	}
 	return nil
 }

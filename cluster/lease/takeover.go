@@ -15,6 +15,7 @@ type Copy struct {
 	Final    bool            // the disks were not in use at the last sync
 	// Recovered means that the last sync was before a recovery of the cluster, which may have lost the owner's reports.
 	Recovered bool
+	Shared    bool // the disks lie in shared storage pools, so there is no copy that could lag
 }
 
 // Assess decides whether a copy is new enough to replace the owner's. Synced means that the owner has yielded after a
@@ -34,7 +35,7 @@ func Assess(
 	atRest := c.State == cluster.Stopped || c.State == cluster.Suspended
 	idle := cp.Final && atRest
 	switch {
-	case synced:
+	case synced, cp.Shared:
 		return 0, ""
 	case cp.Version.Compare(h.Synced.At(0)) == cluster.Older:
 		refusal = fmt.Sprintf(

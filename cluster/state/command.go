@@ -45,7 +45,7 @@ func FreesSpace(c Command) bool {
 		EndBackup, FinishRestore, SkipBackupItem, ReportData, ReportDiskFault, TickTrash, RevokeAPIToken, DropUser,
 		ReportCertificate, AdvanceRotation, SetPassword, DropOIDC, ReportDelivery, DropNotificationTarget,
 		ClaimFloating, ReportDHCP, DropSnapshotSchedule, SkipScheduledSnapshot, ReportRestart, ReportHostNetwork,
-		ReportStorage:
+		ReportStorage, ReportDisks, ReleaseDisk:
 		return true
 	case SetDesired:
 		return c.Desired == cluster.WantStopped || c.Desired == cluster.WantDestroyed
@@ -196,6 +196,9 @@ var commandTypes = map[Kind]reflect.Type{
 	210: reflect.TypeFor[AddStoragePool](),
 	211: reflect.TypeFor[DropStoragePool](),
 	212: reflect.TypeFor[ReportStorage](),
+	213: reflect.TypeFor[ReportDisks](),
+	214: reflect.TypeFor[ReleaseDisk](),
+	215: reflect.TypeFor[Reassign](),
 }
 
 // kindOf returns a command's kind, or 0 if it is missing from commandTypes.

@@ -375,6 +375,11 @@ func (c CommitFailover) apply(s *State) (any, error) {
 		s.putContainer(&ct)
 		return &ct, nil
 	}
+	return s.takeOver(old, c)
+}
+
+// takeOver makes c.Host the owner of a container, without the consent of its former owner.
+func (s *State) takeOver(old *cluster.Container, c CommitFailover) (*cluster.Container, error) {
 	if err := s.interruptOperation(old, c.At); err != nil {
 		return nil, err
 	}
@@ -392,7 +397,7 @@ func (c CommitFailover) apply(s *State) (any, error) {
 	ct.Detail = failedOverFrom + old.Host
 	ct.Lost = ""
 	ct.Preflight = nil
-	ct.Snapshots = nil // they are part of the former owner's copy only
+	ct.Snapshots = s.sharedSnapshots(old) // the others are part of the former owner's copy only
 	switch ct.Desired {
 	case cluster.WantRunning:
 		ct.State = cluster.Starting

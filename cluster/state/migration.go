@@ -133,6 +133,9 @@ func (c CommitMigration) apply(s *State) (any, error) {
 			}
 		}
 	}
+	if err := s.commitDisks(&ct, &op); err != nil {
+		return nil, err
+	}
 	s.putContainer(&ct)
 	put(s, &s.operations, op.ID, &op)
 	return &ct, nil

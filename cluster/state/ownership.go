@@ -32,9 +32,12 @@ func (s *State) abandon(c *cluster.Container, f CommitFailover) {
 		return replaced || !s.Accounts(a.Stamp)
 	})
 	why := fmt.Sprintf("%s failed over to %s", c.Ref(), f.Host)
-	if f.LossMS > 0 {
+	switch {
+	case s.OnSharedStorage(c):
+		why += " and lost no synced writes; only this copy has its saved memory"
+	case f.LossMS > 0:
 		why += "; this copy has its snapshots, and any writes after the last sync"
-	} else {
+	default:
 		why += " and lost no writes; only this copy has its snapshots"
 	}
 	for _, st := range stamps {

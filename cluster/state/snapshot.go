@@ -51,6 +51,7 @@ type snapshot struct {
 	SnapshotSchedules []*cluster.SnapshotSchedule `json:"snapshot_schedules,omitempty"`
 
 	StoragePools []*cluster.StoragePool `json:"storage_pools,omitempty" since:"3"`
+	Disks        []*diskRecord          `json:"disks,omitempty" since:"3"`
 
 	Floating     []*cluster.Floating `json:"floating,omitempty"`
 	FloatingTerm uint64              `json:"floating_term,omitempty"`
@@ -98,6 +99,7 @@ func (s *State) Snapshot(w io.Writer) error {
 		SnapshotSchedules: s.SnapshotSchedules(),
 
 		StoragePools: s.StoragePools(),
+		Disks:        s.diskRecords(),
 
 		Floating:     s.FloatingAddresses(),
 		FloatingTerm: s.floatingTerm,
@@ -163,6 +165,7 @@ func ReadState(r io.Reader) (*State, error) {
 	fill(s.backupTargets, snap.BackupTargets, func(t *cluster.BackupTarget) string { return t.Name })
 	fill(s.backupSchedules, snap.BackupSchedules, func(p *cluster.BackupSchedule) string { return p.Name })
 	fill(s.snapshotSchedules, snap.SnapshotSchedules, func(p *cluster.SnapshotSchedule) string { return p.Name })
+	fill(s.disks, snap.Disks, (*diskRecord).key)
 	fill(s.storagePools, snap.StoragePools, func(p *cluster.StoragePool) string { return p.Name })
 	s.hostsChanged()
 	s.changed = false

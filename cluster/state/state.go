@@ -46,6 +46,7 @@ type State struct {
 	snapshotSchedules map[string]*cluster.SnapshotSchedule
 
 	storagePools map[string]*cluster.StoragePool // without the local one
+	disks        map[string]*diskRecord          // by diskRecord.key
 
 	nextID     int    // next CTID to try
 	highID     int    // the highest CTID ever used
@@ -98,7 +99,7 @@ func NewState() *State {
 
 		snapshotSchedules: map[string]*cluster.SnapshotSchedule{},
 
-		storagePools: map[string]*cluster.StoragePool{},
+		storagePools: map[string]*cluster.StoragePool{}, disks: map[string]*diskRecord{},
 	}
 	s.hostsChanged()
 	s.touch()

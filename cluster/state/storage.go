@@ -33,8 +33,21 @@ func ErrNoStorage(name string) error {
 }
 
 // CheckStorage checks that a project may create disks in a storage pool, which may be in its stored form. It fails with
-// ErrQuota or ErrNotFound. The former does not tell whether the storage pool exists.
+// ErrQuota or ErrNotFound. The former does not tell whether the storage pool exists. A shared one that is nearly full
+// causes ErrNoFit, because it reserves no space for the disks that it has.
 func (s *State) CheckStorage(project, name string) error {
+	if err := s.checkMayUseStorage(project, name); err != nil || !s.IsShared(name) {
+		return err
+	}
+	for _, h := range s.hostList() {
+		if own := h.StorageNamed(name); own != nil && own.Warning != "" {
+			return cluster.Refuse(cluster.ErrNoFit, "storage pool %s takes no new disks: %s", name, own.Warning)
+		}
+	}
+	return nil
+}
+
+func (s *State) checkMayUseStorage(project, name string) error {
 	if rules := s.RulesOf(project); !rules.AllowsStorage(name) {
 		return cluster.Refuse(cluster.ErrQuota,
 			"project %s may not use storage pool %q; choose one of its own with --storage: %s",
@@ -49,7 +62,7 @@ func (s *State) CheckStorage(project, name string) error {
 // storageOfCopy returns the stored form of the storage pool for a copy of a disk that was in former. Unless the user
 // has named one, the copy stays there if it may, and otherwise goes to the project's default.
 func (s *State) storageOfCopy(project, named, former string) string {
-	if named == "" && s.CheckStorage(project, former) == nil {
+	if named == "" && s.checkMayUseStorage(project, former) == nil {
 		return former
 	}
 	return s.RulesOf(project).StorageFor(named)

@@ -226,6 +226,7 @@ func (c EndTask) apply(s *State) (any, error) {
 			s.restoreVolumeSizes(ct, op.Task)
 		}
 		s.commitStorage(ct, &op)
+		s.commitTaskDisks(ct, &op)
 		applyTask(ct, &op, c)
 	})
 	if created := s.containers.get(op.Task.Clone); op.Kind == cluster.OpClone && created != nil &&

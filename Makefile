@@ -198,7 +198,8 @@ test-all: ## run test and test-rest: also QEMU machines, a browser and the race 
 
 # The packages take turns, because a campaign uses the whole machine. See docs/internals/testing.md.
 test-long: need-containers machines dashboard package ## run the long tests; PKG and RUN select (needs root)
-	@sh cmd/vzcluster/setup.sh packages ansible-core python3-aiosmtpd gcc libc6-dev libcap-dev
+	@sh cmd/vzcluster/setup.sh packages ansible-core python3-aiosmtpd gcc libc6-dev libcap-dev \
+		ceph-mon ceph-mgr ceph-osd ceph-common qemu-block-extra
 	$(GO) -C $(PROVIDER) test ./...
 	VZCLUSTER_TEST_LONG=1 VZCLUSTER_TEST_SEED='$(SEED)' VZCLUSTER_TEST_DURATION='$(DURATION)' \
 	VZCLUSTER_TEST_ONLY='$(value ONLY)' $(GO) test -count=1 -timeout 0 -p 1 -v -run '$(value RUN)' $(or $(PKG),./...)

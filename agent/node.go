@@ -41,6 +41,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
 	"github.com/vzcluster/vzcluster/agent/worker/relief"
 	"github.com/vzcluster/vzcluster/agent/worker/replica"
+	"github.com/vzcluster/vzcluster/agent/worker/shareddisks"
 	"github.com/vzcluster/vzcluster/agent/worker/sleep"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster/gossip"
@@ -84,6 +85,7 @@ type node struct {
 	cache      *cache.Cache
 	syncer     *replica.Syncer
 	keeper     *replica.Keeper
+	shared     *shareddisks.Registrar
 	pacer      *pace.Pacer
 	pools      *pools.Keeper
 	renewer    *lease.Renewer

@@ -47,6 +47,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/relief"
 	"github.com/vzcluster/vzcluster/agent/worker/replica"
 	"github.com/vzcluster/vzcluster/agent/worker/session"
+	"github.com/vzcluster/vzcluster/agent/worker/shareddisks"
 	"github.com/vzcluster/vzcluster/agent/worker/sleep"
 	"github.com/vzcluster/vzcluster/agent/worker/survey"
 	"github.com/vzcluster/vzcluster/agent/worker/tasks"
@@ -80,6 +81,7 @@ func (a *Agent) wireLeader(n *node) {
 	}
 	changer := &containers.Controller{
 		Store: st, Peers: peers, Standbys: assigner, Log: log, Trash: a.cfg.Trash.Hours > 0,
+		Reassign: migrator.Reassign,
 	}
 	var repositories backup.Repositories = backup.Remote{Store: st, Peers: peers}
 	var observe func(*cluster.Container) (cluster.ContainerState, string)
@@ -177,9 +179,15 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 	}
 	n.locks = &lock.Table{Host: host, State: st.State, Log: log}
 	n.pacer = pace.New()
+	n.shared = &shareddisks.Registrar{
+		Host: host, Store: st, Disks: rt.Disks, Snapshots: rt.Snapshots, Shared: rt.Shared,
+	}
+	if rt.Shared != nil {
+		rt.Shared.SetRelease(n.shared.Release)
+	}
 	n.guard = &ownership.Guard{
 		Host: host, Store: ownership.Store{Dir: a.cfg.ContainersDir()}, Engine: rt.Data, Cluster: st, Log: log,
-		Removed: n.applied.Remove, OrphansChanged: sweep.Ring,
+		Removed: n.applied.Remove, OrphansChanged: sweep.Ring, Publish: n.shared.Publish,
 	}
 	n.cache = &cache.Cache{
 		Host: host, Store: st, Guard: n.guard, Log: log, Disks: rt.Disks,
@@ -302,7 +310,7 @@ func (a *Agent) wireMigrator(n *node) {
 		Config: a.cfg, Store: n.store, Peers: n.peers, Log: a.log, Templates: n.templates, Reconciler: rc,
 		Locks: n.locks, Leases: n.renewer, Keeper: n.keeper, Guard: n.guard, Scripts: rc.Scripts, Scripted: rc.Scripted,
 		Spec: n.spec, RootFS: rt.RootFS, Suspender: rt.Suspender, Recheck: make(chan int, 64),
-		ReportUsage: n.meter.Flush, Cache: n.cache,
+		ReportUsage: n.meter.Flush, Cache: n.cache, Clones: n.shared,
 	}
 	runner, preflight := a.deps.Migrator(host)
 	n.checker = &migrator.PreflightChecker{

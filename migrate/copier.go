@@ -19,6 +19,7 @@ type Copier interface {
 type DiskSender interface {
 	Sizes() []int64
 	Offer(w io.Writer, compareAll bool) error
+	SkipHistory(disk int) error
 	Learn(checksums io.Reader) error
 	Send(ctx context.Context, w io.Writer, last bool) (bytes int64, err error)
 	SendTree(ctx context.Context, w io.Writer, dir string, skip ...string) error
@@ -28,6 +29,7 @@ type DiskSender interface {
 // DiskReceiver is the target's side of one copy; see blockcopy.Receiver.
 type DiskReceiver interface {
 	Consider(ctx context.Context, offer io.Reader) error
+	AssumeOffered(disk int) error
 	Checksums(ctx context.Context, w io.Writer) error
 	Receive(ctx context.Context, r io.Reader) (bytes int64, err error)
 	ReceiveTree(ctx context.Context, r io.Reader, dir string) error

@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -170,7 +171,9 @@ func (m *outgoing) describe() (*SourceInfo, error) {
 // hello announces the operation, and learns what the target has of the container.
 func (m *outgoing) hello(ctx context.Context, source *SourceInfo) (err error) {
 	msg := helloMsg{Level: cluster.CurrentLevel, Format: compression.Version, Operation: m.op.ID, Source: source}
-	msg.Snapshots = m.Host.fingerprintSnapshots(m.Host.savedDir(m.spec.ID))
+	if shared, _ := m.Host.sharedDisks(m.op); shared.Layer == "" { // otherwise no host has a cached copy
+		msg.Snapshots = m.Host.fingerprintSnapshots(m.Host.savedDir(m.spec.ID))
+	}
 	m.progress.stage(0, "checking %s", m.op.To)
 	if err := m.s.Send(msgHello, msg); err != nil {
 		return err
@@ -199,12 +202,24 @@ func (m *outgoing) openDisks(ctx context.Context) (err error) {
 	if m.disks, err = m.Copy.Read(m.spec, m.op.Volumes); err != nil {
 		return err
 	}
-	if err := m.s.Send(msgDisks, disksMsg{Sizes: m.disks.Sizes()}); err != nil {
+	if m.shared, err = m.Host.sharedDisks(m.op); err != nil {
+		return err
+	}
+	var maps bytes.Buffer // they must be older than the target's clones
+	if err := m.disks.Offer(&maps, m.needsBase); err != nil {
+		return err
+	}
+	for _, disk := range clonedDisks(m.op, m.shared) {
+		if err := m.disks.SkipHistory(disk); err != nil {
+			return err
+		}
+	}
+	if err := m.s.Send(msgDisks, disksMsg{Sizes: m.disks.Sizes(), Shared: m.shared}); err != nil {
 		return err
 	}
 	defer stall.Exempt(ctx)() // the target may read large disks, and reports no progress
 	offer := m.s.BulkWriter()
-	if err := m.disks.Offer(offer, m.needsBase); err != nil {
+	if _, err := maps.WriteTo(offer); err != nil {
 		return err
 	}
 	if err := offer.Close(); err != nil {
@@ -296,7 +311,9 @@ func (m *outgoing) catchUp(ctx context.Context) error {
 // return.
 func (m *outgoing) leave(ctx context.Context) {
 	m.closeDisks()
-	m.Host.sealSnapshots(m.Host.savedDir(m.spec.ID))
+	if m.shared.Layer == "" {
+		m.Host.sealSnapshots(m.Host.savedDir(m.spec.ID))
+	}
 	if err := remove(ctx, m.Host, m.Cache, m.spec.ID); err != nil {
 		m.Log.Error("failed to remove the source's copy", "container", m.spec.ID, "error", err)
 	}
@@ -343,7 +360,16 @@ func (a *incoming) openDisks(ctx context.Context, body []byte) (err error) {
 	if a.disks != nil {
 		return fmt.Errorf("host %s sent unexpected message %d", a.peer, msgDisks)
 	}
-	if a.isStandby {
+	hasClones := len(msg.Shared.All()) > 0
+	if hasClones {
+		if a.Host.Clones == nil {
+			return errors.New("this host has no shared storage pool")
+		}
+		if err := a.Host.Clones.Clone(ctx, a.op, msg.Shared); err != nil {
+			return err
+		}
+	}
+	if a.isStandby && !hasClones { // an abort could not give the standby copy its images back
 		if a.giveBack, err = a.Borrow(ctx, a.spec.ID, a.op.Volumes); err != nil {
 			return fmt.Errorf("failed to take the standby copy of container %d: %w", a.spec.ID, err)
 		}
@@ -364,6 +390,14 @@ func (a *incoming) openDisks(ctx context.Context, body []byte) (err error) {
 		return err
 	}
 	if err := offer.Drain(); err != nil {
+		return err
+	}
+	for _, disk := range clonedDisks(a.op, msg.Shared) {
+		if err := a.disks.AssumeOffered(disk); err != nil {
+			return err
+		}
+	}
+	if err := a.Host.announce(ctx, a.op); err != nil {
 		return err
 	}
 	w := a.s.BulkWriter()

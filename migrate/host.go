@@ -22,6 +22,7 @@ type Host struct {
 
 	Packets   PacketBuffer  // nil: senders repeat the packets of the downtime
 	Snapshots SnapshotStore // nil: the host keeps no snapshots
+	Clones    Cloner        // nil: the host has no shared storage pools
 	Guests    stall.Guests  // nil: a migration without progress is not aborted
 	// Usage may be nil. A migration then reports no OOM kills.
 	Usage func(id int) (runtime.Usage, error)

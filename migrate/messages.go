@@ -45,6 +45,8 @@ type helloMsg struct {
 // disksMsg is followed by chunks with the change maps of the source's disks.
 type disksMsg struct {
 	Sizes []int64 `json:"sizes"` // in bytes, of the layer's image and of the operation's volumes
+	// Shared names the disks that the target clones. The maps that follow are older than this message.
+	Shared cluster.DiskRefs `json:"shared,omitzero"`
 }
 
 // readyMsg answers helloMsg. The source's later frames have the format of package compression.

@@ -22,6 +22,7 @@ type PoolInfo struct {
 	Free         int64    // bytes
 	Reserved     int64    // as in TargetInfo
 	SharesBlocks bool
+	Cloned       bool // the disks are there already, and the target only clones them
 }
 
 // AddFree counts more bytes as free in a storage pool.
@@ -52,7 +53,7 @@ func checkPools(o SourceInfo, p TargetInfo) (local runtime.Requirements, found [
 		if pool.SharesBlocks {
 			need -= sum.Shared
 		}
-		if pool.Free < need {
+		if pool.Free < need && !pool.Cloned {
 			found = append(found, Blocker{
 				What: fmt.Sprintf("the container needs %s in storage pool %s and %s has %s free there",
 					cluster.Bytes(need), name, p.Host, cluster.Bytes(pool.Free)),

@@ -334,6 +334,8 @@ func (k simKernel) Write(runtime.Spec, []string, []int64) (DiskReceiver, error) 
 
 func (simCopy) Sizes() []int64                             { return nil }
 func (simCopy) Offer(io.Writer, bool) error                { return nil }
+func (simCopy) SkipHistory(int) error                      { return nil }
+func (simCopy) AssumeOffered(int) error                    { return nil }
 func (simCopy) Consider(context.Context, io.Reader) error  { return nil }
 func (simCopy) Learn(io.Reader) error                      { return nil }
 func (simCopy) Checksums(context.Context, io.Writer) error { return nil }

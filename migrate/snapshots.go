@@ -22,7 +22,7 @@ func (m *outgoing) sendSnapshots(ctx context.Context) error {
 	} else if err != nil {
 		return fmt.Errorf("failed to find the snapshots of container %d: %w", m.spec.ID, err)
 	}
-	var skip []string
+	skip := clonedImages(m.shared)
 	for _, name := range m.keptSnapshots {
 		skip = append(skip, filepath.Join(runtime.SnapshotsDir, name))
 	}
@@ -64,6 +64,9 @@ func (a *incoming) receiveSnapshots(ctx context.Context) error {
 	}
 	if err != nil {
 		return fmt.Errorf("failed to receive the snapshots and memory of container %d: %w", a.spec.ID, err)
+	}
+	if err := a.Host.announce(ctx, a.op); err != nil {
+		return err
 	}
 	return a.s.Send(msgPassDone, struct{}{})
 }

@@ -102,8 +102,9 @@ type outgoing struct {
 	sameDevices bool // the target has confirmed that files keep their device numbers
 	disksLast   bool // the disks follow the memory, so that the standby on the target stays ready meanwhile
 
-	keptSnapshots []string // that the target still has
-	needsBase     bool     // the others are sent as differences from the disks
+	keptSnapshots []string         // that the target still has
+	shared        cluster.DiskRefs // the disks that the target clones
+	needsBase     bool             // the others are sent as differences from the disks
 
 	progress  *progress
 	need      runtime.Requirements // as sent to the target

@@ -15,6 +15,7 @@ type HA struct {
 	LagMS    *int64    `json:"lag_ms,omitempty"`   // nil: no host that responded knows of a complete copy
 	SyncedAt time.Time `json:"synced_at,omitzero"` // the instant that the standby's copy shows
 	Error    string    `json:"error,omitempty"`    // why the last sync failed
+	Shared   bool      `json:"shared,omitempty"`   // all disks are on shared storage, so the standby needs no copy
 	// progress of a sync that compares all data, such as the first
 	CopiedBytes int64 `json:"copied_bytes,omitempty"`
 	TotalBytes  int64 `json:"total_bytes,omitempty"`

@@ -48,6 +48,8 @@ type RemovedHost struct {
 	Containers []Container `json:"containers"` // including those in the trash
 	Volumes    []Volume    `json:"volumes"`    // whose data is on the host
 	Kept       []Volume    `json:"kept"`       // locked, because the host's containers may still write to them
+	// Reassigned are the containers on shared storage, which other hosts take with their volumes and snapshots.
+	Reassigned []Container `json:"reassigned,omitempty"`
 }
 
 // PowerRequest powers a host off or on.

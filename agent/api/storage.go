@@ -1,6 +1,7 @@
 package api
 
 import (
+	"slices"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -11,7 +12,8 @@ import (
 type StoragePool struct {
 	Name    string              `json:"name"`
 	Kind    cluster.StorageKind `json:"kind"`
-	Source  string              `json:"source,omitempty"`  // the directory, or VG[/THINPOOL]; omitted for local
+	Source  string              `json:"source,omitempty"`  // as in its creation; omitted for local
+	Shared  bool                `json:"shared,omitempty"`  // its hosts see the same disks and free space
 	Default bool                `json:"default,omitempty"` // of the selected project, or of the default project
 	Created time.Time           `json:"created,omitzero"`
 	Hosts   []StorageHost       `json:"hosts"` // that have it, sorted by name
@@ -40,4 +42,12 @@ type StoragePoolRequest struct {
 	Dir   string   `json:"dir,omitempty"`   // an absolute path
 	LVM   string   `json:"lvm,omitempty"`   // instead of dir: VG or VG/THINPOOL
 	Hosts []string `json:"hosts,omitempty"` // which must all have it; empty: every host that has it
+
+	Ceph   string `json:"ceph,omitempty"`   // instead of dir: [USER@]POOL
+	Shared bool   `json:"shared,omitempty"` // all hosts see the same dir
+}
+
+// HasOneSource reports whether exactly one of Dir, LVM and Ceph is set.
+func (r StoragePoolRequest) HasOneSource() bool {
+	return len(slices.DeleteFunc([]string{r.Dir, r.LVM, r.Ceph}, func(source string) bool { return source == "" })) == 1
 }

@@ -107,6 +107,9 @@ func (g *Guard) cache(ctx context.Context, id int) (removed bool, err error) {
 	if err != nil || !hasLayer {
 		return false, err
 	}
+	if g.Cluster.State().IsShared(r.Settings.Storage) { // a return takes a new clone
+		return false, nil
+	}
 	err = g.replaceCached(r.Stamp)
 	if err == nil {
 		err = g.dropCached(id)

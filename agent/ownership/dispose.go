@@ -165,9 +165,14 @@ func (g *Guard) FinishAdoptions(ctx context.Context, s *state.State) error {
 		err = errors.Join(err, g.finishVolumeAdoption(s, v))
 	}
 	for _, c := range s.On(g.Host) {
-		if slices.Contains(ids, c.AdoptedFrom) {
-			err = errors.Join(err, g.Prepare(ctx, c, Directory))
+		if !slices.Contains(ids, c.AdoptedFrom) {
+			continue
 		}
+		failure := g.Prepare(ctx, c, Directory)
+		if failure == nil && g.Publish != nil {
+			failure = g.Publish(ctx, c)
+		}
+		err = errors.Join(err, failure)
 	}
 	return err
 }

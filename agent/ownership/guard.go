@@ -69,6 +69,8 @@ type Guard struct {
 	Removed func(id int) error
 	// OrphansChanged is called when an orphan was added or removed. It must not block.
 	OrphansChanged func()
+	// Publish records the disks that a container has in shared storage pools. It may be nil.
+	Publish func(ctx context.Context, c *cluster.Container) error
 
 	containers sync.Map   // CTID -> *sync.Mutex
 	volumes    sync.Mutex // taken after a container's lock
@@ -236,8 +238,14 @@ func (g *Guard) readContainer(id int) (r cluster.OwnerRecord, present bool, err 
 }
 
 // Confirm tells the cluster that a prepared container's layer and volumes now exist, so that their absence is an error
-// from now on. It commits nothing if the cluster already knows, or if there is still no layer.
+// from now on. It commits nothing if the cluster already knows, or if there is still no layer. It also calls
+// Publish.
 func (g *Guard) Confirm(ctx context.Context, c *cluster.Container) error {
+	if g.Publish != nil {
+		if err := g.Publish(ctx, c); err != nil {
+			return err
+		}
+	}
 	s := g.Cluster.State()
 	report := state.ReportData{ID: c.ID, Created: c.Created, Host: g.Host}
 	for _, v := range volumesOf(s, c) {

@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -135,6 +136,17 @@ func (ha *hostAPI) handleHostRemove(r *http.Request) (any, error) {
 		}
 	}
 	removed := lostWith(ha.Store.State(), name)
+	for i, kept := range removed.Reassigned {
+		c := ha.Store.State().Container(kept.ID)
+		if c == nil {
+			continue
+		}
+		moved, err := ha.Migrations.Reassign(r.Context(), c, true)
+		if err != nil {
+			return nil, err
+		}
+		removed.Reassigned[i] = api.NewContainer(moved)
+	}
 	kept, err := store.CommitAs[[]*cluster.Volume](r.Context(), ha.Store,
 		state.RemoveHost{Name: name, Force: true, At: time.Now().UTC(), Lost: true})
 	for _, v := range kept {
@@ -143,11 +155,20 @@ func (ha *hostAPI) handleHostRemove(r *http.Request) (any, error) {
 	return removed, err
 }
 
-// lostWith lists the containers and volumes that only a host has.
+// lostWith lists the containers and volumes that only a host has, and the containers that other hosts can take.
 func lostWith(s *state.State, host string) api.RemovedHost {
-	lost := api.RemovedHost{Containers: api.ConvertAll(s.On(host), api.NewContainer), Volumes: []api.Volume{}}
+	lost := api.RemovedHost{Containers: []api.Container{}, Volumes: []api.Volume{}}
+	var saved []string
+	for _, c := range s.On(host) {
+		if s.CheckReassign(c, true) != nil {
+			lost.Containers = append(lost.Containers, api.NewContainer(c))
+			continue
+		}
+		lost.Reassigned = append(lost.Reassigned, api.NewContainer(c))
+		saved = append(saved, c.ReplicatedVolumes()...)
+	}
 	for _, v := range s.Volumes() {
-		if v.Host == host {
+		if v.Host == host && !slices.Contains(saved, v.Source) {
 			lost.Volumes = append(lost.Volumes, api.NewVolume(v))
 		}
 	}

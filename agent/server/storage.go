@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -73,6 +74,7 @@ func (sa *storageAPI) describeLocal(s *state.State) api.StoragePool {
 
 func (sa *storageAPI) describe(s *state.State, p *cluster.StoragePool) api.StoragePool {
 	v := api.StoragePool{Name: p.Name, Kind: p.Kind, Source: p.Source, Created: p.Created, Hosts: []api.StorageHost{}}
+	v.Shared = p.Shared
 	for _, h := range s.Hosts() {
 		if own := h.StorageNamed(p.Name); own != nil {
 			v.Hosts = append(v.Hosts, api.StorageHost{
@@ -90,14 +92,20 @@ func newPool(s *state.State, req api.StoragePoolRequest) (cluster.StoragePool, e
 	p := cluster.StoragePool{
 		Name: req.Name, ID: store.NewID(), Kind: cluster.StorageDir, Source: req.Dir, Created: time.Now().UTC(),
 	}
-	if (req.Dir == "") == (req.LVM == "") {
-		return p, api.Errorf(api.CodeUsage, "", "a storage pool needs either a directory or a volume group")
+	if !req.HasOneSource() {
+		return p, api.Errorf(api.CodeUsage, "", "a storage pool needs a directory, a volume group or a pool of Ceph")
 	}
+	p.Shared = req.Shared || req.Ceph != ""
 	if req.LVM != "" {
 		p.Kind = cluster.StorageLVM
 		p.Source = req.LVM
 	}
-	if old := s.StoragePool(p.Name); old != nil && old.Source == p.Source {
+	if req.Ceph != "" {
+		p.Kind = cluster.StorageCeph
+		p.Source = req.Ceph
+	}
+	old := s.StoragePool(p.Name)
+	if old != nil && old.Source == p.Source && old.Kind == p.Kind && old.Shared == p.Shared {
 		p = *old
 	}
 	for _, host := range req.Hosts {
@@ -139,7 +147,12 @@ func (sa *storageAPI) create(r *http.Request, req api.StoragePoolRequest) (_ any
 		}
 		var done peer.StorageSetUp
 		tried = append(tried, h.Name)
-		err := sa.call(ctx, h.Name, api.RoutePeerStorageSetUp, &p, &done)
+		route := api.RoutePeerStorageSetUp
+		marked := len(add.Hosts) > 0 || s.StoragePool(p.Name) != nil
+		if p.Shared && marked {
+			route = route.Query(url.Values{"join": {"1"}})
+		}
+		err := sa.call(ctx, h.Name, route, &p, &done)
 		lacks := errors.Is(err, errHostDown) || errors.Is(err, cluster.ErrNotFound)
 		switch {
 		case lacks && !named:
@@ -197,8 +210,15 @@ func (sa *storageAPI) call(ctx context.Context, host string, route api.Route, p 
 
 // tearDown removes the marks of a storage pool, also if the request has ended.
 func (sa *storageAPI) tearDown(ctx context.Context, p *cluster.StoragePool, hosts []string) (err error) {
+	if now := sa.Store.State().StoragePool(p.Name); p.Shared && now != nil && now.ID == p.ID {
+		return nil // the other hosts need its only mark
+	}
 	for _, host := range hosts {
-		if failed := sa.call(context.WithoutCancel(ctx), host, api.RoutePeerStorageTearDown, p, nil); failed != nil {
+		failed := sa.call(context.WithoutCancel(ctx), host, api.RoutePeerStorageTearDown, p, nil)
+		if failed == nil && p.Shared {
+			return nil
+		}
+		if failed != nil {
 			err = errors.Join(err, fmt.Errorf("%s: %s", host, rpc.ToAPI(failed).Message))
 		}
 	}

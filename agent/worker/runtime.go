@@ -49,6 +49,8 @@ type Runtime struct {
 	Pools      *pool.Set
 	Data       ownership.Engine
 	Guests     stall.Guests // nil: operations are not watched
+	// Shared is nil if the host cannot use shared storage pools.
+	Shared runtime.SharedDisks
 	// SetSpare names the data that gives way to disk images. It may be nil.
 	SetSpare func(runtime.SpareSpace)
 	// TemplateRoot returns the read-only root directory of a template that this host has.

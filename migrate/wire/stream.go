@@ -296,6 +296,12 @@ func (b *BulkReader) Read(p []byte) (int, error) {
 			return 0, &ConnError{"the other host closed the connection", io.ErrUnexpectedEOF}
 		}
 		n := binary.BigEndian.Uint32(head[1:])
+		if Kind(head[0]) == kindError && n <= MaxFrame {
+			body := make([]byte, n)
+			if _, err := io.ReadFull(b.s.r, body); err == nil {
+				return 0, b.s.Decode(kindError, body, kindChunk, nil, "the other host")
+			}
+		}
 		if Kind(head[0]) != kindChunk || n > MaxFrame {
 			return 0, fmt.Errorf("the other host interrupted a transfer with message %d", head[0])
 		}

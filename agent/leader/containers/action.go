@@ -30,6 +30,8 @@ type Controller struct {
 	Log      *slog.Logger
 	// Trash makes destroy move a container to the trash.
 	Trash bool
+	// Reassign gives a container on shared storage whose host is down to another host.
+	Reassign func(ctx context.Context, c *cluster.Container, removed bool) (*cluster.Container, error)
 
 	locks store.Locks // by CTID
 }
@@ -75,6 +77,12 @@ func (cc *Controller) Act(
 	}
 	if err := cc.checkAction(ctx, c, action, req); err != nil {
 		return nil, err
+	}
+	mayReassign := action == "start" && !c.InTrash() && cc.Store.State().CheckReassign(c, false) == nil
+	if mayReassign && cc.Peers.Down(ctx, c.Host) {
+		if c, err = cc.Reassign(ctx, c, false); err != nil {
+			return nil, err
+		}
 	}
 
 	startsFailed := want == cluster.WantRunning && c.State == cluster.Failed

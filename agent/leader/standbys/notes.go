@@ -33,5 +33,12 @@ func Notes(s *state.State, old, c *cluster.Container) (notes []string) {
 					"test that with 'vzcluster failover %s'", n.Name, n.Bridge, c.Key()))
 		}
 	}
+	if s.OnSharedStorage(c) {
+		return append(notes, "it needs no copy; a failover keeps its synced writes and snapshots, but no saved memory")
+	}
+	if s.UsesSharedStorage(c) {
+		notes = append(notes, "some of its disks are not in a shared storage pool, so all are copied to the standby, "+
+			"and a failover can lose the last writes")
+	}
 	return append(notes, "snapshots and suspended memory are not replicated; a failover leaves them in the old copy")
 }

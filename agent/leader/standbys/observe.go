@@ -29,6 +29,7 @@ func (as *Assigner) Observe(ctx context.Context, cs []api.Container) []api.Conta
 	for i := range cs {
 		if c := s.Container(cs[i].ID); c != nil && cs[i].HighlyAvailable() {
 			addReports(&cs[i], reports[c.ID])
+			cs[i].HA.Shared = s.OnSharedStorage(c)
 			cs[i].HA.Warning = as.warning(s, c, cs[i].HA)
 		}
 	}

@@ -182,6 +182,9 @@ func (sb *Standby) reason(c *cluster.Container, cp protocol.Copy, loss time.Dura
 	} else if f.DiskFailed {
 		why = "its disks on " + c.Host + " could not be used"
 	}
+	if cp.Shared {
+		return why + "; its disks are on shared storage, and have all synced writes"
+	}
 	why += "; the disks are as of " + cp.SyncedAt.UTC().Format(time.RFC3339)
 	if loss < time.Millisecond {
 		return why + ", and no writes stayed behind"

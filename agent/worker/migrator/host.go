@@ -40,6 +40,7 @@ type Host struct {
 	Locks      *lock.Table
 	Leases     *lease.Renewer
 	Keeper     *replica.Keeper
+	Clones     migrate.Cloner
 	Cache      *cache.Cache
 	Scripts    *hooks.Scripts
 	Scripted   *reconcile.ScriptedLifecycle

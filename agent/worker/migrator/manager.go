@@ -59,6 +59,7 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 	if !cfg.TrackWrites {
 		engine.Tracer = nil
 	}
+	engine.Containers.Clones = h.Clones
 	dir := journalDir(cfg)
 	disk := hook.Disk(migrate.LocalDisk{})
 	coordinator := &migrate.ClusterCoordinator{Host: cfg.Name, Cluster: h.Store}

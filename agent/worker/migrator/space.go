@@ -74,6 +74,9 @@ func (mh *Host) describeSpace(ctx context.Context, p *migrate.TargetInfo, spec r
 		}
 		pool.Disks = append(pool.Disks, disk.Source)
 		own := self.StorageNamed(disk.Storage)
+		s := mh.Store.State()
+		now := s.Container(spec.ID)
+		pool.Cloned = now != nil && s.IsShared(disk.Storage) && slices.Contains(now.Pools(), disk.Storage)
 		pool.SharesBlocks = own != nil && own.Clones
 		if own != nil && own.Reserves {
 			pool.Reserved += disk.Size

@@ -71,7 +71,11 @@ func (dw *DiskWatcher) Run(ctx context.Context) error {
 
 func (dw *DiskWatcher) report(ctx context.Context, c *cluster.Container, fault runtime.DiskFault) {
 	lag := max(0, dw.Unsynced(c)-fault.Stalled)
-	if !ends(c, fault, dw.StallTimeout, lag <= c.MaxLag() && dw.Follows(c.HA.Standby)) {
+	standbyHelps := lag <= c.MaxLag() && dw.Follows(c.HA.Standby)
+	if dw.Store.State().UsesSharedStorage(c) { // the standby's host has the same outage
+		standbyHelps = false
+	}
+	if !ends(c, fault, dw.StallTimeout, standbyHelps) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, store.ReadTimeout)

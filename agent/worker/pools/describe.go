@@ -18,13 +18,16 @@ const (
 )
 
 // describe returns the record of a storage pool after a measurement. With an error, it keeps the former sizes.
-func describe(was cluster.HostStorage, l pool.Listing, err error) cluster.HostStorage {
+func describe(was cluster.HostStorage, shared bool, l pool.Listing, err error) cluster.HostStorage {
 	if err != nil {
 		was.Fault = cluster.Shorten(strings.TrimPrefix(err.Error(), pool.Unavailable(was.Name, "").Error()))
 		was.Warning = ""
 		return was
 	}
 	usable := min(l.Size, l.Available+taken(l)) // other programs may use a part, and clones share their blocks
+	if shared {                                 // the listing lacks the disks of the other hosts
+		usable = l.Size
+	}
 	low := l.Available < l.Size/100*lowPercent
 	if low && l.Warning == "" {
 		l.Warning = fmt.Sprintf("less than %d%% of it is free; enlarge it, or delete snapshots or move containers",

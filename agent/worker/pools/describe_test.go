@@ -11,7 +11,7 @@ import (
 func TestDescribe(t *testing.T) {
 	measure := func(available, disks int64) cluster.HostStorage {
 		l := pool.Listing{Size: 10_000, Available: available, Disks: map[string]int64{"a": disks}}
-		return describe(cluster.HostStorage{Name: "fast"}, l, nil)
+		return describe(cluster.HostStorage{Name: "fast"}, false, l, nil)
 	}
 	was := measure(6000, 2000) // other programs use the rest
 	if was.Capacity != 7200 || was.Warning != "" {
@@ -20,7 +20,7 @@ func TestDescribe(t *testing.T) {
 	if full := measure(400, 30_000); full.Capacity != 9000 || full.Warning == "" {
 		t.Errorf("a nearly full storage pool with clones is %+v", full)
 	}
-	faulty := describe(was, pool.Listing{}, errors.New("not mounted"))
+	faulty := describe(was, false, pool.Listing{}, errors.New("not mounted"))
 	if !worthReporting(was, faulty) || !worthReporting(faulty, was) || !worthReporting(was, measure(5000, 3000)) {
 		t.Error("a fault, its end or a large change is not reported")
 	}

@@ -49,6 +49,7 @@ type Keeper struct {
 func (k *Keeper) definition(s *state.State, p *cluster.StoragePool) pool.Definition {
 	return pool.Definition{
 		Name: p.Name, ID: p.ID, Kind: string(p.Kind), Source: p.Source, Cluster: s.Settings().ID, Host: k.Host,
+		Shared: p.Shared,
 	}
 }
 
@@ -118,7 +119,7 @@ func (k *Keeper) check(ctx context.Context) []cluster.HostStorage {
 				was = *h.StorageNamed(d.Name)
 			}
 			listing, err := k.list(ctx, d)
-			all[i] = describe(was, listing, err)
+			all[i] = describe(was, d.Shared, listing, err)
 			if ctx.Err() == nil && worthReporting(was, all[i]) {
 				k.report(ctx, state.ReportStorage{Host: k.Host, ID: d.ID, Storage: all[i]})
 			}
@@ -169,13 +170,20 @@ func (k *Keeper) Handlers() rpc.Handlers {
 	}
 }
 
-// setUp fails with api.CodeNotFound if the host does not have the directory or the volume group.
+// setUp fails with api.CodeNotFound if the host does not have the directory or the volume group. With ?join=1, the host
+// must find the mark that another one has given a shared storage pool.
 func (k *Keeper) setUp(r *http.Request, p cluster.StoragePool) (any, error) {
 	if err := p.Check(); err != nil {
 		return nil, err
 	}
 	d := k.definition(k.Store.State(), &p)
-	err := k.Pools.SetUp(r.Context(), d)
+	var err error
+	if r.URL.Query().Get("join") != "1" {
+		err = k.Pools.SetUp(r.Context(), d)
+	} else if _, unseen := k.list(r.Context(), d); unseen != nil {
+		err = fmt.Errorf("%w: it does not see what the other hosts see: %s", pool.ErrAbsent,
+			describe(cluster.HostStorage{Name: p.Name}, true, pool.Listing{}, unseen).Fault)
+	}
 	if errors.Is(err, pool.ErrAbsent) {
 		return nil, api.Errorf(api.CodeNotFound, "", "%v", err)
 	} else if err != nil {
@@ -183,7 +191,7 @@ func (k *Keeper) setUp(r *http.Request, p cluster.StoragePool) (any, error) {
 	}
 	listing, err := k.list(r.Context(), d)
 	return peer.StorageSetUp{
-		Storage:    describe(cluster.HostStorage{Name: p.Name}, listing, nil),
+		Storage:    describe(cluster.HostStorage{Name: p.Name}, p.Shared, listing, nil),
 		OnDataDisk: p.Kind == cluster.StorageDir && sameFileSystem(p.Source, k.DataDir),
 		InMemory:   p.Kind == cluster.StorageDir && isTmpfs(p.Source),
 	}, err

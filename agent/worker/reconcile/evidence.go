@@ -28,6 +28,8 @@ func (e evidence) objection(c *cluster.Container, stored cluster.OwnerRecord) st
 	switch {
 	case c.HighlyAvailable() || wasHighlyAvailable:
 		return "it may have failed over"
+	case e.known.OnSharedStorage(c):
+		return "its disks are on shared storage, so another host may have taken it"
 	case c.Operation != "" || slices.ContainsFunc(e.migrations, func(id string) bool {
 		op := e.known.Operation(id)
 		return op == nil || op.Container == c.ID

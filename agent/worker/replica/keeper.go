@@ -12,12 +12,14 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
+	"github.com/vzcluster/vzcluster/agent/worker/shareddisks"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
@@ -35,6 +37,7 @@ type Keeper struct {
 	Templates *templates.Cache
 	Disks     worker.Disks
 	Locks     *lock.Table
+	Shared    *shareddisks.Registrar
 	Log       *slog.Logger
 	// Record adds an event to the timeline.
 	Record func(cluster.TimelineEvent)
@@ -51,6 +54,7 @@ type label struct {
 	Epoch   string                         `json:"epoch,omitempty"` // of the cluster
 	Layer   cluster.OwnerRecord            `json:"layer"`
 	Volumes map[string]cluster.OwnerRecord `json:"volumes,omitempty"` // by source
+	Shared  bool                           `json:"shared,omitempty"`  // the disks lie in shared storage pools
 }
 
 // labelOf returns the label of a copy of c whose disks have the versions of some stamps.
@@ -61,7 +65,7 @@ func (k *Keeper) labelOf(s *state.State, c *cluster.Container, disks []cluster.S
 		}
 		return r
 	}
-	l := label{assignmentOf(c), k.Epoch, versioned(s.ContainerRecord(c)), map[string]cluster.OwnerRecord{}}
+	l := label{assignmentOf(c), k.Epoch, versioned(s.ContainerRecord(c)), map[string]cluster.OwnerRecord{}, false}
 	for _, source := range c.ReplicatedVolumes() {
 		if v := s.VolumeBySource(source); v != nil {
 			l.Volumes[source] = versioned(s.VolumeRecord(v))
@@ -100,6 +104,9 @@ func (k *Keeper) read(id int) (l label, st standby.Status, err error) {
 	found, err := k.copyOf(id).Label(&l)
 	if !found {
 		return label{}, st, err
+	}
+	if l.Shared {
+		return l, standby.Status{Complete: true, SyncedAt: time.Now(), Final: sharedFingerprint}, nil
 	}
 	st, err = k.copyOf(id).Status()
 	return l, st, err
@@ -162,7 +169,11 @@ func (k *Keeper) awaitsPromotion(c *cluster.Container) (bool, error) {
 		return false, nil
 	}
 	l, _, err := k.read(c.ID)
-	return l.Created == c.Created.UnixNano() && l.Generation < c.Generation, err
+	labeled := l.Created == c.Created.UnixNano()
+	if !labeled {
+		return c.HA.Reassigned == c.Generation, err
+	}
+	return l.Generation < c.Generation, err
 }
 
 // Promote makes the standby copy the data of a container that has failed over to this host. It is idempotent, also
@@ -189,6 +200,18 @@ func (k *Keeper) promote(ctx context.Context, c *cluster.Container) error {
 	if err != nil {
 		return err
 	}
+	if c.HA.Reassigned == c.Generation { // this host was not its standby
+		former := k.labelOf(k.Store.State(), c, nil)
+		former.Generation--
+		if l, err = k.labelShared(ctx, c.ID, l, former); err != nil {
+			return err
+		}
+	}
+	if l.Shared {
+		if err := k.seize(ctx, c); err != nil {
+			return err
+		}
+	}
 	disks, err := cp.Release()
 	if err = errors.Join(err, k.Guard.SetAside(ctx, c)); err != nil {
 		return err
@@ -206,6 +229,11 @@ func (k *Keeper) promote(ctx context.Context, c *cluster.Container) error {
 			err = k.Guard.InstallVolume(c, d.Volume, l.record(d.Volume).Version, cp.Image(d.Volume), to)
 		}
 		if err != nil {
+			return err
+		}
+	}
+	if l.Shared {
+		if err := k.Shared.FinishTakeover(ctx, c); err != nil {
 			return err
 		}
 	}

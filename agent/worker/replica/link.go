@@ -151,6 +151,9 @@ func (l *link) serves(c *cluster.Container) bool {
 // attempt runs a session unless the standby is known to be current. It returns nil only if the standby is.
 func (l *link) attempt() error {
 	c := l.container.Load()
+	if l.Store.State().OnSharedStorage(c) {
+		return l.attemptShared(c)
+	}
 	now := time.Now()
 	fingerprint := l.fingerprint()
 	urgent := l.urgent.Swap(false)

@@ -139,6 +139,9 @@ func (in *incoming) greet(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if s.OnSharedStorage(c) {
+		return in.greetShared(ctx, old, in.labelOf(s, c, nil))
+	}
 	if st.Complete && st.Final != "" && st.Final == in.hello.Fingerprint {
 		in.errors.Delete(in.id)
 		if err := cp.SetLabel(now); err != nil {

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -33,9 +34,12 @@ func (k *Keeper) Describe(c *cluster.Container) (lease.Copy, bool) {
 	}
 	return lease.Copy{
 		SyncedAt: st.SyncedAt, HeardAt: k.heardAt(c.ID, st), Version: l.Layer.Version, Final: st.Final != "",
-		Recovered: l.Epoch != k.Epoch,
+		Recovered: l.Epoch != k.Epoch, Shared: l.Shared,
 	}, true
 }
+
+// storageTimeout is how long CheckTakeover waits for a shared storage pool.
+const storageTimeout = 5 * time.Second
 
 // CheckTakeover fails if this host could not start a container from its complete copy.
 func (k *Keeper) CheckTakeover(c *cluster.Container) error {
@@ -43,6 +47,13 @@ func (k *Keeper) CheckTakeover(c *cluster.Container) error {
 		return fmt.Errorf("the disk of %s is full", k.Host)
 	} else if err != nil {
 		return fmt.Errorf("%s cannot write to its copy: %w", k.Host, err)
+	}
+	if k.Store.State().OnSharedStorage(c) {
+		ctx, cancel := context.WithTimeout(context.Background(), storageTimeout)
+		defer cancel()
+		if err := k.Shared.CheckTakeover(ctx, c); err != nil {
+			return err
+		}
 	}
 	if !k.Templates.Use(c.Digest) {
 		if why := k.Templates.Unavailable(c.Digest); why != "" {

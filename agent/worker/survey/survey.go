@@ -149,8 +149,12 @@ func (sv *Service) handleSurvey(r *http.Request) (any, error) {
 		}
 		volumes := s.MigratingVolumes(c)
 		var disks []runtime.DiskContents
-		for _, image := range sv.Disks.ImagePaths(c.ID, volumes) {
-			disks = append(disks, sv.Disks.Contents(image))
+		for i, image := range sv.Disks.ImagePaths(c.ID, volumes) {
+			var contents runtime.DiskContents
+			if !s.IsShared(poolOf(c, volumes, i)) { // otherwise the target only clones it
+				contents = sv.Disks.Contents(image)
+			}
+			disks = append(disks, contents)
 		}
 		all[c.ID] = filesOf(disks, sv.measureSaved(c, volumes, disks), copies[c.ID], mapSize(c))
 	}
@@ -179,6 +183,7 @@ func (sv *Service) measureSaved(
 			}
 		}
 	}
+	cloned := sv.Store.State().DiskRefs(c).Snapshots
 	_ = filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil {
 			return nil // what cannot be read counts as empty
@@ -188,6 +193,9 @@ func (sv *Service) measureSaved(
 			name, _, _ = strings.Cut(below, "/")
 		}
 		transfer := saved[name]
+		if cloned[strings.TrimPrefix(path, filepath.Join(dir, runtime.SnapshotsDir)+"/")] != "" {
+			return nil
+		}
 		if base, isImage := bases[path]; isImage {
 			used := sv.Disks.Contents(path).Used
 			transfer.Send += max(used-base, 0)

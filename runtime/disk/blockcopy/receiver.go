@@ -41,6 +41,17 @@ func (r *Receiver) Consider(ctx context.Context, in io.Reader) error {
 	return err
 }
 
+// AssumeOffered follows Consider for an image that was cloned from the sender's disk after Sender.Offer. The image then
+// has every region whose tag is still that of the offer.
+func (r *Receiver) AssumeOffered(disk int) error {
+	m := &r.maps[disk]
+	if err := m.unseal(); err != nil {
+		return err
+	}
+	m.has = m.offered
+	return nil
+}
+
 // Checksums describes the current contents of the images for Sender.Learn. It reads their data, except for the
 // regions that have the same tag in the sender's offer.
 func (r *Receiver) Checksums(ctx context.Context, w io.Writer) error {

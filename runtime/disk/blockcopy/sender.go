@@ -73,6 +73,17 @@ func (s *Sender) Offer(w io.Writer, compareAll bool) error {
 	return header{kind: kindEnd}.write(w, nil)
 }
 
+// SkipHistory follows Offer for a disk that the receiver is about to clone; see Receiver.AssumeOffered. The first pass
+// then has only the later writes. The maps alone could not tell those, because a busy disk's regions keep getting new
+// tags for a while.
+func (s *Sender) SkipHistory(disk int) error {
+	if s.maps[disk].sent.IsZero() { // the receiver sends checksums
+		return nil
+	}
+	_, err := s.disks[disk].Changes()
+	return err
+}
+
 // Learn reads the output of Receiver.Checksums. It may read beyond the end of that output.
 func (s *Sender) Learn(r io.Reader) (err error) {
 	r = bufio.NewReader(r)

@@ -249,8 +249,11 @@ var imagePatterns = []string{
 	"*/" + runtime.SavedDir + "/" + runtime.SnapshotsDir + "/*/*.img",
 }
 
-// Sweep deletes the maps of all files but the images below a directory. Call it before any image is used or renamed.
-func (s *Store) Sweep(dir string) (err error) {
+// sweepTimeout is how long Sweep waits for the images. A file server that is down blocks the calls.
+const sweepTimeout = 5 * time.Second
+
+// imageKeys returns the keys of the images below a directory.
+func imageKeys(dir string) map[string]bool {
 	used := map[string]bool{}
 	for _, pattern := range imagePatterns {
 		paths, _ := fs.Glob(os.DirFS(dir), pattern) // the pattern is valid
@@ -260,6 +263,20 @@ func (s *Store) Sweep(dir string) (err error) {
 			used[id.key] = true
 			image.Close()
 		}
+	}
+	return used
+}
+
+// Sweep deletes the maps of all files but the images below a directory. Call it before any image is used or renamed.
+// It deletes nothing and fails if a storage pool does not answer within seconds.
+func (s *Store) Sweep(dir string) (err error) {
+	var used map[string]bool
+	found := make(chan map[string]bool, 1)
+	go func() { found <- imageKeys(dir) }()
+	select {
+	case used = <-found:
+	case <-time.After(sweepTimeout):
+		return errors.New("the storage of a disk does not answer")
 	}
 	entries, _ := os.ReadDir(s.Dir) // it is created with the first map
 	for _, e := range entries {

@@ -16,8 +16,11 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 )
 
-// devicePrefix begins the keys of block devices.
-const devicePrefix = "device-"
+// These begin the keys of logical volumes, and of other block devices.
+const (
+	devicePrefix  = "device-"
+	mappingPrefix = "mapping-"
+)
 
 // identity is what the kernel knows about an image at one time.
 type identity struct {
@@ -61,7 +64,11 @@ func identify(image *os.File) (identity, error) {
 	// No program can set the time of the last status change, unlike that of the last modification.
 	seal := runtime.Seal{Stamp: fmt.Sprint(st.Size, st.Mtime, st.Ctime), Boot: kernel.BootID()}
 	seal.Mount = mountOf(unix.Mkdev(st.Dev_major, st.Dev_minor))
-	return identity{key: digest(host.Fsid, st.Ino, st.Btime), seal: seal, size: int64(st.Size)}, nil
+	fileSystem := fmt.Sprint(host.Fsid)
+	if host.Fsid == (unix.Fsid{}) { // as on NFS
+		fileSystem = fmt.Sprint(seal.Boot, st.Dev_major, st.Dev_minor)
+	}
+	return identity{key: digest(fileSystem, " ", st.Ino, st.Btime), seal: seal, size: int64(st.Size)}, nil
 }
 
 // mountOf names one mounting of the ext4 or XFS on a device, by the inode that it gets in sysfs. A mount ID would also
@@ -83,11 +90,13 @@ func mountOf(device uint64) string {
 // identifyDevice uses the I/O counters, because a device has no times. They begin again at a reboot, which only a
 // read-only device outlasts with the same stamp.
 func identifyDevice(device uint64) (id identity, err error) {
-	uuid := attribute(device, "dm/uuid")
-	if uuid == "" {
-		return id, errors.New("the block device has no UUID")
+	if uuid := attribute(device, "dm/uuid"); uuid != "" {
+		id.key = devicePrefix + digest(uuid)
+	} else if attribute(device, "diskseq") != "" { // such as a mapping of RBD, which ends with this boot
+		id.key = mappingPrefix + digest(attachment(device))
+	} else {
+		return id, errors.New("the block device has no identity")
 	}
-	id.key = devicePrefix + digest(uuid)
 	if _, err := fmt.Sscan(attribute(device, "size"), &id.size); err != nil {
 		return id, err
 	}

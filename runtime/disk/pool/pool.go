@@ -19,6 +19,9 @@ type Ref struct {
 	ID   string // opaque; unique in the pool
 }
 
+// String returns the form POOL/ID.
+func (r Ref) String() string { return r.Pool + "/" + r.ID }
+
 // ErrUnavailable reports a pool that cannot be used now, such as a directory whose disk is not mounted. It says nothing
 // about the disks in the pool, so it never matches fs.ErrNotExist.
 var ErrUnavailable = errors.New("the storage pool is not available")
@@ -68,6 +71,14 @@ type Pool interface {
 type Protector interface {
 	// Protect makes an unused disk read-only, also after a reboot, until it is attached or opened for writing.
 	Protect(ctx context.Context, id string) error
+}
+
+// Fencer is a shared Pool that can cut a host off from a disk.
+type Fencer interface {
+	// Exists returns nil if the pool has a disk, which any host may have created. It does not attach the disk.
+	Exists(ctx context.Context, id string) error
+	// Fence returns when no write of the host that has a disk attached can reach it any more.
+	Fence(ctx context.Context, id string) error
 }
 
 // Disk is the open bytes of a disk. Use Size instead of Stat, which does not know the size of a block device.

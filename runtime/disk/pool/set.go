@@ -2,6 +2,8 @@ package pool
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -17,18 +19,31 @@ import (
 
 // The values of Definition.Kind.
 const (
-	KindDir = "dir"
-	KindLVM = "lvm"
+	KindDir  = "dir"
+	KindLVM  = "lvm"
+	KindCeph = "ceph"
 )
 
 // Definition says where a storage pool lies on this host.
 type Definition struct {
 	Name    string `json:"name"`
 	ID      string `json:"id"`      // unique in the cluster, and never used again
-	Kind    string `json:"kind"`    // KindDir or KindLVM
-	Source  string `json:"source"`  // the user's directory, or VG[/THINPOOL]
+	Kind    string `json:"kind"`    // KindDir, KindLVM or KindCeph
+	Source  string `json:"source"`  // the user's directory, VG[/THINPOOL], or the pool of Ceph
 	Cluster string `json:"cluster"` // the ID of the cluster
 	Host    string `json:"host"`    // the name of this host
+	// Shared means that all hosts see the same disks. Pool.Clone then also takes those of other hosts, and Pool.List
+	// names only those with this host's Prefix.
+	Shared bool `json:"shared,omitempty"`
+}
+
+// Prefix begins the ID of each disk that this host creates. It is empty unless the pool is shared and has a Host.
+func (d Definition) Prefix() string {
+	if !d.Shared || d.Host == "" {
+		return ""
+	}
+	sum := sha256.Sum256([]byte(d.Cluster + "/" + d.Host))
+	return hex.EncodeToString(sum[:6])
 }
 
 // ErrAbsent reports that a host does not have the directory or the volume group of a Definition.
@@ -39,6 +54,7 @@ type Managed interface {
 	Pool
 	// SetUp marks the place of the pool as that of this pool and this host (idempotent). Until then the pool is
 	// unavailable. It returns ErrAbsent if the place does not exist, and refuses one that has another mark.
+	// A shared pool has one mark for all hosts, so only the first one calls SetUp, and only the last one TearDown.
 	SetUp(ctx context.Context) error
 	// TearDown removes the mark. It refuses a pool that has disks, and returns ErrUnavailable if it finds no mark.
 	TearDown(ctx context.Context) error
@@ -205,6 +221,16 @@ func (s *Set) Get(name string) (Pool, error) {
 		}
 	}
 	return nil, Unavailable(name, "this host does not have it; 'vzcluster storage show "+name+"' lists its hosts")
+}
+
+// Definition returns the definition of a pool by its name, or the zero value.
+func (s *Set) Definition(name string) Definition {
+	for _, m := range s.current() {
+		if m.Name == name {
+			return m.Definition
+		}
+	}
+	return Definition{}
 }
 
 // Find returns the disk for which Pool.Path returns path, or ErrUnavailable if no configured pool would.

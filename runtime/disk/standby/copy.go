@@ -211,6 +211,9 @@ func (c Copy) Reinstate(syncedAt time.Time) error {
 	return c.saveState(state{Disks: s.Disks}, syncedAt)
 }
 
+// Declare makes the copy complete, after the caller has put the images of some disks into it. The layer comes first.
+func (c Copy) Declare(disks []DiskInfo) error { return c.saveState(state{Disks: disks}, time.Now()) }
+
 // Empty deletes everything but the label and the format version.
 func (c Copy) Empty() error { return errors.Join(c.Invalidate(), c.removeExcept(nil)) }
 

@@ -13,7 +13,9 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+	"sync/atomic"
 
+	"golang.org/x/sync/singleflight"
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/disk/pool"
@@ -32,10 +34,10 @@ const (
 // diskID matches the IDs that this package gives to disks. A link without one is not an entry.
 var diskID = regexp.MustCompile(`[0-9a-f]{32}`)
 
-func newID() string {
+func newID(prefix string) string {
 	var id [16]byte
 	rand.Read(id[:])
-	return hex.EncodeToString(id[:])
+	return prefix + hex.EncodeToString(id[:])[len(prefix):]
 }
 
 func idOf(target string) string { return diskID.FindString(filepath.Base(target)) }
@@ -62,6 +64,9 @@ type Catalog struct {
 	known    sync.Map // IDs that had an entry or a note at the start, or have got one since
 	busy     sync.Map // IDs whose notes a call is using
 	searched sync.Map // IDs of the pools in which every disk is known
+
+	deleting singleflight.Group                     // by note
+	release  atomic.Pointer[func(ref string) error] // see runtime.SharedDisks
 }
 
 // OpenCatalog reads the entries, which all lie below dirs. It keeps its own files in the first of them. Nothing may
@@ -169,14 +174,36 @@ func (c *Catalog) deleteUnlessLinked(entry, target string, change func() error) 
 	if now, unknown := targetOf(entry); now == target || unknown != nil {
 		return errors.Join(err, os.Remove(note))
 	}
-	if failed := c.finishDeletion(note); failed != nil {
-		c.log.Warn("failed to delete a disk; it is tried again later", "disk", target, "error", failed)
+	finish := func() {
+		if failed := c.finishDeletion(note); failed != nil {
+			c.log.Warn("failed to delete a disk; it is tried again later", "disk", target, "error", failed)
+		}
+	}
+	if ref, _ := c.pools.Find(target); c.pools.Definition(ref.Pool).Shared {
+		go finish() // it waits for the leader and for another system
+	} else {
+		finish()
 	}
 	return err
 }
 
-// finishDeletion deletes the disk of a note, and then the note.
+// released reports whether a disk may be deleted. One in a shared pool needs the consent of the leader.
+func (c *Catalog) released(ref pool.Ref) bool {
+	d := c.pools.Definition(ref.Pool)
+	if !d.Shared {
+		return true
+	}
+	release := c.release.Load()
+	return strings.HasPrefix(ref.ID, d.Prefix()) && release != nil && (*release)(ref.String()) == nil
+}
+
+// finishDeletion deletes the disk of a note, and then the note. It leaves both while the disk is not released.
 func (c *Catalog) finishDeletion(note string) error {
+	_, err, _ := c.deleting.Do(note, func() (any, error) { return nil, c.deleteNoted(note) })
+	return err
+}
+
+func (c *Catalog) deleteNoted(note string) error {
 	target, err := targetOf(note)
 	if target == "" {
 		return err
@@ -186,7 +213,7 @@ func (c *Catalog) finishDeletion(note string) error {
 		return err
 	}
 	p, err := c.pools.Get(ref.Pool)
-	if err != nil {
+	if err != nil || !c.released(ref) {
 		return err
 	}
 	used, err := c.used() // a person may have copied the directory of a container, with its links

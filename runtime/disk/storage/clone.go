@@ -70,6 +70,9 @@ func (s Images) Copy(
 
 // clones reports whether a disk is copied by Pool.Clone. On XFS and Btrfs, share does that part by part instead.
 func (p place) clones() bool {
+	if p.shared {
+		return true
+	}
 	if !p.isFile() {
 		listing, err := p.pool.List(context.Background())
 		return err == nil && listing.Clones
@@ -93,16 +96,7 @@ func (s Images) clone(
 		return from, runtime.RawImage{}, err
 	}
 	d := &clonedDisk{DiskReader: from}
-	err = s.replace(to, func(p place) error {
-		if err := p.pool.Clone(context.Background(), original.ID, p.ID); err != nil {
-			return err
-		}
-		clone, err := p.open(false) // that gives a logical volume its device node
-		if err != nil {
-			return err
-		}
-		return clone.Close()
-	})
+	err = s.replace(to, func(p place) error { return p.cloneFrom(context.Background(), original.ID) })
 	if errors.Is(err, errors.ErrUnsupported) {
 		d.lacking = before.Extents
 	} else if err != nil {
@@ -114,6 +108,18 @@ func (s Images) clone(
 	image := d.to
 	image.Data = func() (runtime.Extents, error) { return nil, nil } // nothing is sent, so nothing is compared
 	return d, image, nil
+}
+
+// cloneFrom creates the disk as a clone of another one in its pool.
+func (p place) cloneFrom(ctx context.Context, id string) error {
+	if err := p.pool.Clone(ctx, id, p.ID); err != nil {
+		return err
+	}
+	clone, err := p.open(false) // that gives a block device its node
+	if err != nil {
+		return err
+	}
+	return clone.Close()
 }
 
 // clonedDisk is a DiskReader that writes its changes to its clone itself.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -20,7 +21,8 @@ import (
 // place is a disk in its pool. Its calls have no context, because a step that is begun on a disk must end.
 type place struct {
 	pool.Ref
-	pool pool.Pool
+	pool   pool.Pool
+	shared bool
 }
 
 func (p place) path() string { return p.pool.Path(p.ID) }
@@ -90,6 +92,7 @@ func (s Images) at(ref pool.Ref) (p place, err error) {
 	p = place{Ref: ref, pool: directory.Pool{}}
 	if ref.Pool != runtime.LocalPool {
 		p.pool, err = s.pools().Get(ref.Pool)
+		p.shared = s.pools().Definition(ref.Pool).Shared
 	}
 	return p, err
 }
@@ -103,6 +106,10 @@ func (s Images) locate(image string) (place, error) {
 	}
 	if err != nil {
 		return place{}, err
+	}
+	if !strings.HasPrefix(ref.ID, s.pools().Definition(ref.Pool).Prefix()) { // as in a copy of a data directory
+		return place{}, runtime.UnsupportedError(fmt.Sprintf("%s links to a disk that another host has created in "+
+			"storage pool %s, and two hosts must not use one disk; give this host its former name", image, ref.Pool))
 	}
 	return s.at(ref)
 }
@@ -124,7 +131,7 @@ func (s Images) replace(image string, create func(place) error) error {
 	}
 	target := ""
 	if p.Pool != runtime.LocalPool {
-		p.ID = newID()
+		p.ID = newID(s.pools().Definition(p.Pool).Prefix())
 		target = p.path()
 	}
 	build := func(next string) error {

@@ -21,7 +21,7 @@ const shareUnit = 32 << 10
 func (s Images) share(from runtime.DiskReader, to string, use runtime.CopyUse) runtime.DiskReader {
 	disk, ok := from.(located)
 	kind := blockcopy.FileSystem(to)
-	if !ok || kind == "" {
+	if !ok || kind == "" || disk.place().shared {
 		return from
 	}
 	original := disk.place().path()

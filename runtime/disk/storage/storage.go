@@ -239,6 +239,7 @@ func (s Images) write(image string, size int64, limit runtime.Space) (runtime.Ra
 	if err != nil {
 		return runtime.RawImage{}, err
 	}
+	s.Thin = s.Thin || p.shared
 	if s.reserves(limit) {
 		if err := p.stopCopyOnWrite(); err != nil { // Shortfall reports it
 			s.log().Warn("failed to reserve the space of a disk image", "image", image, "error", err)

@@ -131,6 +131,10 @@ func removeHost(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 	if err != nil {
 		return err
 	}
+	if n := len(loss.Reassigned); n > 0 {
+		e.Progressf("other hosts take %s on shared storage; %s must be off, or they would run twice",
+			view.Count(n, "container"), host)
+	}
 	if c.Bool("dry-run") {
 		return e.Show(c, loss, lossView(host, loss))
 	}
@@ -145,6 +149,9 @@ func removeHost(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 		return err
 	}
 	reportRemoval(e, host)
+	for _, ct := range left.Reassigned {
+		e.Progressf("%s is now on %s", ct.Key(), ct.Host)
+	}
 	for _, v := range left.Kept {
 		e.Progressf("volume %[2]s stays locked because %[1]s may still write to it; "+
 			"once %[3]s is powered off, run 'vzcluster volume release %[2]s'", v.StaleWriter.Container, v.Name, host)

@@ -29,6 +29,7 @@ waits for its host. The container boots from the standby's disks, so it loses it
 its snapshots. If its host is up, that host first freezes it and sends a last sync, so the
 disks lose nothing. If that sync fails, or the standby cannot take over, the container
 continues where it was. Without a last sync, the standby must be within the maximum lag.
+On shared storage, it keeps its snapshots and all synced writes in every case.
 
 --force lifts both conditions. It names the writes that would be lost, and asks. They stay in
 the old copy on the former host.
@@ -58,6 +59,9 @@ func failOver(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cl
 		strings.Contains(old.HA.Error, cluster.UnsyncedLost)
 	if c.Bool("force") || unsynced {
 		loses = "its memory, its snapshots and " + unsyncedWrites(old.HA)
+	}
+	if old.HA.Shared {
+		loses = "its memory"
 	}
 	if err := e.Confirm(c, "fail %s over from %s to its standby, and lose %s?", old.Name, old.Host, loses); err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/runtime/disk/changes"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool/ceph"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool/directory"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool/lvm"
 	"github.com/vzcluster/vzcluster/runtime/disk/storage"
@@ -20,7 +21,7 @@ import (
 
 // openPools returns the storage pools of this host. The fault injector is nil outside tests.
 func openPools(cfg config.Config, injector *fault.Injector) (*pool.Set, error) {
-	kinds := map[string]pool.Kind{pool.KindDir: directory.New, pool.KindLVM: lvm.New}
+	kinds := map[string]pool.Kind{pool.KindDir: directory.New, pool.KindLVM: lvm.New, pool.KindCeph: ceph.New}
 	if injector != nil {
 		for name, kind := range kinds {
 			kinds[name] = pool.WithFailpoints(kind, injector.At)

@@ -33,6 +33,8 @@ func poolCommand() *cli.Command {
 				Flags: []cli.Flag{
 					&cli.StringFlag{Name: "dir", Usage: "keep disks as files in the directory `DIR`"},
 					&cli.StringFlag{Name: "lvm", Usage: "keep disks as logical volumes in `VG[/THINPOOL]`"},
+					&cli.BoolFlag{Name: "shared", Usage: "with --dir: all hosts see the same directory, as with NFS"},
+					&cli.StringFlag{Name: "ceph", Usage: "keep disks as RBD images in the pool `[USER@]POOL` of Ceph"},
 					&cli.StringSliceFlag{
 						Name: "host", Usage: "add it only on `HOST` (repeatable; default: every host that has it)",
 					},
@@ -40,9 +42,13 @@ func poolCommand() *cli.Command {
 				Description: `Each host needs its own directory or volume group of that name. Mount the disk first. A host
 that gets the disk later, or is down now, is added when you repeat the command.
 
+With --shared or --ceph, all hosts use the same storage. A migration then copies no disks, and
+a failover loses no synced writes.
+
 Examples:
   vzcluster storage create fast --dir /mnt/nvme
   vzcluster storage create thin --lvm vg0/data --host host3
+  vzcluster storage create nas --dir /mnt/nas --shared
   vzcluster run db --storage fast`,
 				Action: command.WithClient(1, 1, createPool),
 			},
@@ -65,10 +71,10 @@ Example:
 func createPool(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 	r := api.StoragePoolRequest{
 		Name: c.Args().First(), Dir: setting.CleanPath(c.String("dir")), LVM: c.String("lvm"),
-		Hosts: c.StringSlice("host"),
+		Hosts: c.StringSlice("host"), Ceph: c.String("ceph"), Shared: c.Bool("shared"),
 	}
-	if (r.Dir == "") == (r.LVM == "") {
-		return command.Usagef(c, "give exactly one of --dir DIR and --lvm VG[/THINPOOL]")
+	if !r.HasOneSource() {
+		return command.Usagef(c, "give exactly one of --dir DIR, --lvm VG[/THINPOOL] and --ceph POOL")
 	}
 	p, err := cl.CreateStoragePool(ctx, r)
 	if err != nil {
@@ -126,6 +132,9 @@ func poolsView(all []api.StoragePool) view.View {
 		var hosts, faulty, warned []string
 		for _, h := range p.Hosts {
 			hosts = append(hosts, h.Host)
+			if p.Shared && h.Alive && h.Fault == "" { // each host reports the same space
+				sum.Available = 0
+			}
 			sum.Capacity += h.Capacity
 			sum.Reserved += h.Reserved
 			if h.Fault != "" {
@@ -149,6 +158,12 @@ func poolsView(all []api.StoragePool) view.View {
 		row := []string{p.Name, string(p.Kind), yes(p.Default), view.Dash(p.Source), "-", "-", "-", "-"}
 		if len(hosts) > 0 {
 			copy(row[4:], []string{someHosts(hosts), reservation(sum), cluster.Bytes(sum.Available), condition})
+		}
+		if p.Shared { // it reserves nothing
+			row[5] = "-"
+		}
+		if p.Shared && p.Kind == cluster.StorageDir {
+			row[1] = "shared dir"
 		}
 		v.Names = append(v.Names, p.Name)
 		v.Rows = append(v.Rows, row)

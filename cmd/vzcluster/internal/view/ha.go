@@ -67,6 +67,12 @@ func haPairs(c *api.Container) []string {
 	if h.Failover.Blocked != "" {
 		failover = "blocked since " + Time(h.Failover.Started)
 	}
+	if h.Shared {
+		return []string{
+			"standby", where, "lag", "none, on shared storage", "sync error", h.Error, "failover", failover,
+			"warning", h.Warning, "old copy", h.OldCopy,
+		}
+	}
 	return []string{
 		"standby", where, "lag", lag, "rpo", c.RPO().String(), "max lag", c.MaxLag().String(),
 		"sync error", h.Error, "failover", failover, "warning", h.Warning, "old copy", h.OldCopy,

@@ -88,7 +88,7 @@ func (p Pool) syncDir() error {
 
 // Create implements pool.Pool.
 func (p Pool) Create(_ context.Context, id string, size int64, reserve bool) error {
-	return p.create(id, func(f *os.File) error { return allocate(f, size, reserve) })
+	return p.create(id, func(f *os.File) error { return allocate(f, size, reserve && !p.definition.Shared) })
 }
 
 // Clone implements pool.Pool. The original loses the guarantee of its reservation while the clone exists.
@@ -99,7 +99,10 @@ func (p Pool) Clone(_ context.Context, from, to string) error {
 			return err
 		}
 		defer original.Close()
-		return clone(original, f)
+		if err := clone(original, f); err != nil {
+			return err
+		}
+		return f.Sync()
 	})
 }
 
@@ -178,7 +181,7 @@ func (p Pool) Resize(_ context.Context, id string, size int64, reserve bool) err
 			return err
 		}
 		defer f.Close()
-		if err := allocate(f, size, reserve); err != nil {
+		if err := allocate(f, size, reserve && !p.definition.Shared); err != nil {
 			return err
 		}
 		dev, err := loop.Find(f.Name())
@@ -216,23 +219,25 @@ func (p Pool) List(context.Context) (l pool.Listing, err error) {
 		}
 		can := Known(p.dir)
 		l = pool.Listing{Size: int64(st.Blocks) * st.Bsize, Reserves: can.Reserves, Clones: can.Clones}
+		l.Reserves = l.Reserves && !p.definition.Shared // every generation of a disk shares its blocks
 		if l.Available, err = Available(p.dir); err != nil {
 			return err
 		}
-		l.Disks, err = p.disks()
+		l.Disks, err = p.disks(p.definition.Prefix())
 		return err
 	})
 	return l, err
 }
 
-// disks returns the bytes that each image takes, by ID.
-func (p Pool) disks() (map[string]int64, error) {
+// disks returns the bytes that each image takes, by ID. It leaves out the IDs without a prefix.
+func (p Pool) disks(prefix string) (map[string]int64, error) {
 	files, err := os.ReadDir(p.dir)
 	disks := map[string]int64{}
 	for _, f := range files {
 		id, isImage := strings.CutSuffix(f.Name(), imageSuffix)
 		var st unix.Stat_t
-		if isImage && pool.ValidID(id) && unix.Stat(p.Path(id), &st) == nil { // it may be deleted meanwhile
+		wanted := isImage && pool.ValidID(id) && strings.HasPrefix(id, prefix)
+		if wanted && unix.Stat(p.Path(id), &st) == nil { // it may be deleted meanwhile
 			disks[id] = st.Blocks * 512
 		}
 	}

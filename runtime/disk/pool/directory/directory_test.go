@@ -2,6 +2,7 @@ package directory
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -124,5 +125,32 @@ func TestOnlyOneOfTwoHostsGetsADirectory(t *testing.T) {
 		if (errs[0] == nil) == (errs[1] == nil) {
 			t.Fatal(errs)
 		}
+	}
+}
+
+func TestSharedDirectory(t *testing.T) {
+	shared := func(dir, host string) pool.Definition {
+		d := define(dir)
+		d.Host = host
+		d.Shared = true
+		return d
+	}
+	err := New(shared(mountNew(t, "ext4"), "host1")).SetUp(t.Context())
+	if !strings.Contains(fmt.Sprint(err), "clone") {
+		t.Errorf("a file system that cannot clone: %v", err)
+	}
+
+	dir := mountNew(t, "xfs")
+	first, second := shared(dir, "host1"), shared(dir, "host2")
+	must(t, New(first).SetUp(t.Context()))
+	pooltest.Run(t, pooltest.Subject{Pool: New(shared(dir, ""))})
+	if _, err := New(shared(t.TempDir(), "host2")).List(t.Context()); !errors.Is(err, pool.ErrUnavailable) {
+		t.Errorf("a host that sees another directory: %v", err)
+	}
+	must(t, New(first).Create(t.Context(), first.Prefix()+"a", mib, true),
+		New(second).Clone(t.Context(), first.Prefix()+"a", second.Prefix()+"b"))
+	l, err := New(second).List(t.Context())
+	if _, own := l.Disks[second.Prefix()+"b"]; err != nil || !own || len(l.Disks) != 1 || l.Reserves {
+		t.Errorf("the second host lists %+v (%v)", l, err)
 	}
 }

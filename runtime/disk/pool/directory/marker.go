@@ -35,8 +35,8 @@ func (p Pool) readMarker() error {
 	case has.Cluster != want.Cluster:
 		return fmt.Errorf("%s belongs to the storage pool %s of another cluster; %s %s", want.Source, has.Name, remedy,
 			p.marker())
-	case has.Host != want.Host:
-		return fmt.Errorf("the hosts %s and %s both see %s; each host needs a directory of its own, on its own disk",
+	case has.Host != want.Host && !has.Shared && !want.Shared:
+		return fmt.Errorf("the hosts %s and %s both see %s; give each host a directory of its own, or use --shared",
 			has.Host, want.Host, want.Source)
 	case has.ID != want.ID:
 		return fmt.Errorf("%s already belongs to the storage pool %s; %s %s", want.Source, has.Name, remedy, p.marker())
@@ -50,6 +50,14 @@ func (p Pool) checkMarker() error {
 		return nil
 	}
 	err := p.readMarker()
+	if errors.Is(err, fs.ErrNotExist) && p.definition.Shared {
+		// An NFS client remembers that a name was missing, until the directory above it is opened.
+		for _, dir := range []string{p.definition.Source, p.dir} {
+			opened, _ := os.Open(dir)
+			opened.Close()
+		}
+		err = p.readMarker()
+	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return pool.Unavailable(p.definition.Name, fmt.Sprintf("%s is missing on %s; mount its disk on %s",
 			p.marker(), p.definition.Host, p.definition.Source))
@@ -73,6 +81,9 @@ func (p Pool) SetUp(context.Context) error {
 	if err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
+	if err := p.checkShareable(); err != nil {
+		return err
+	}
 	raw, err := json.Marshal(p.definition)
 	if err != nil {
 		return err
@@ -90,10 +101,24 @@ func (p Pool) SetUp(context.Context) error {
 	return atomicfile.Sync(p.dir, source)
 }
 
+// checkShareable refuses the directory of a shared pool if its file system cannot clone files.
+func (p Pool) checkShareable() error {
+	if !p.definition.Shared {
+		return nil
+	}
+	can, err := Try(p.dir)
+	if err != nil || can.Clones {
+		return err
+	}
+	_ = os.Remove(p.dir) // it stays if it holds files
+	return fmt.Errorf("the file system of %s cannot clone files, and each host needs its own clone of a disk; use "+
+		"NFS 4.2 from a server with XFS, Btrfs or ZFS, or use --ceph", p.definition.Source)
+}
+
 // TearDown implements pool.Managed.
 func (p Pool) TearDown(context.Context) error {
 	return p.whileAvailable(func() error {
-		disks, err := p.disks()
+		disks, err := p.disks("")
 		if err != nil {
 			return err
 		}

@@ -1,0 +1,265 @@
+// Package ceph is a shared storage pool whose disks are RBD images. It runs the host's own rbd and ceph commands, with
+// their configuration and keys, and maps the images with the kernel's client. It touches only the images whose names
+// have the prefix of its cluster and storage pool.
+//
+// The one rule for callers: only the host that has created a disk may open or attach it.
+package ceph
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/disk/pool"
+)
+
+// features are those that the kernel's client has since Linux 5.3. Only with exclusive-lock does a client learn of
+// every snapshot before it writes, also after it has lost its connection.
+const features = "layering,exclusive-lock,object-map,fast-diff,deep-flatten"
+
+// markerID names an empty image that shows which Ceph cluster has the storage pool. It is no valid ID of a disk.
+const markerID = "pool-marker"
+
+// Pool implements pool.Managed and pool.Fencer.
+type Pool struct {
+	client
+	definition pool.Definition
+	prefix     string // comes before the ID in the name of an image
+	mappings   mappings
+	chains     chains
+
+	measuring  sync.Mutex
+	space      space
+	measuredAt time.Time
+}
+
+// New implements pool.Kind.
+func New(d pool.Definition) pool.Managed {
+	user, name, named := strings.Cut(d.Source, "@")
+	if !named {
+		user = "admin"
+		name = d.Source
+	}
+	sum := sha256.Sum256([]byte(d.Cluster + "/" + d.ID))
+	p := &Pool{client: client{user: user, pool: name}, definition: d, prefix: fmt.Sprintf("vz-%x-", sum[:6])}
+	p.mappings = mappings{client: p.client, prefix: p.prefix}
+	p.chains = chains{client: p.client}
+	return p
+}
+
+// image returns the argument of rbd that names a disk.
+func (p *Pool) image(id string) string { return p.pool + "/" + p.prefix + id }
+
+// Path implements pool.Pool.
+func (p *Pool) Path(id string) string { return p.mappings.link(id) }
+
+func (p *Pool) unavailable(reason error) error {
+	return pool.Unavailable(p.definition.Name, reason.Error())
+}
+
+// ids returns the IDs of the disks of all hosts. It fails with pool.ErrUnavailable.
+func (p *Pool) ids(ctx context.Context) (ids []string, _ error) {
+	var names []string
+	if err := p.query(ctx, &names, "rbd", "ls", p.pool); err != nil {
+		return nil, p.unavailable(err)
+	}
+	if !slices.Contains(names, p.prefix+markerID) {
+		return nil, p.unavailable(fmt.Errorf("the image %s is missing; check that %s is configured for the same Ceph "+
+			"cluster as before", p.image(markerID), p.definition.Host))
+	}
+	for _, name := range names {
+		if id, ours := strings.CutPrefix(name, p.prefix); ours && pool.ValidID(id) {
+			ids = append(ids, id)
+		}
+	}
+	return ids, nil
+}
+
+// explain gives the error of a command on a disk the form that pool.Pool promises.
+func (p *Pool) explain(ctx context.Context, id string, err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case failedWith(err, unix.EEXIST):
+		return fmt.Errorf("%w: %w", fs.ErrExist, err)
+	case failedWith(err, unix.ENOSPC), failedWith(err, unix.EDQUOT):
+		return fmt.Errorf("%w: %w", unix.ENOSPC, err)
+	case !errors.As(err, new(commandError)):
+		return p.unavailable(err)
+	}
+	ids, unavailable := p.ids(ctx)
+	if unavailable == nil && id != markerID && !slices.Contains(ids, id) {
+		return &fs.PathError{Op: "find", Path: p.image(id), Err: fs.ErrNotExist}
+	}
+	return cmp.Or(unavailable, err)
+}
+
+// SetUp implements pool.Managed.
+func (p *Pool) SetUp(ctx context.Context) error {
+	err := p.rbd(ctx, "create", "--size", "0", "--image-feature", "layering", p.image(markerID))
+	if err != nil && !failedWith(err, unix.EEXIST) {
+		return fmt.Errorf("the pool %s of Ceph: %w: %w", p.pool, pool.ErrAbsent, err)
+	}
+	return nil
+}
+
+// TearDown implements pool.Managed.
+func (p *Pool) TearDown(ctx context.Context) error {
+	ids, err := p.ids(ctx)
+	if err != nil {
+		return err
+	}
+	if len(ids) > 0 {
+		return fmt.Errorf("the storage pool %s still has disks, such as %s; see 'vzcluster orphan ls'",
+			p.definition.Name, p.image(ids[0]))
+	}
+	return p.rbd(ctx, "rm", "--no-progress", p.image(markerID))
+}
+
+func sizeArg(size int64) string { return fmt.Sprint(size>>20, "M") }
+
+// Create implements pool.Pool. An image never reserves its space.
+func (p *Pool) Create(ctx context.Context, id string, size int64, _ bool) error {
+	if _, err := p.ids(ctx); err != nil {
+		return err
+	}
+	if err := p.rbd(ctx, "create", "--size", sizeArg(size), "--image-feature", features, p.image(id)); err != nil {
+		return p.explain(ctx, markerID, err)
+	}
+	return p.withDevice(ctx, id, func(string) error { return nil }) // programs use its path
+}
+
+// Clone implements pool.Pool. Ceph keeps the snapshot between the two images for as long as the clone needs it.
+func (p *Pool) Clone(ctx context.Context, from, to string) error {
+	depth, err := p.chains.depth(ctx, p.image(from))
+	if err != nil {
+		return p.explain(ctx, from, err)
+	}
+	snapshot := p.image(from) + "@" + rand.Text()
+	if err := p.rbd(ctx, "snap", "create", "--no-progress", snapshot); err != nil {
+		return p.explain(ctx, from, err)
+	}
+	err = p.rbd(ctx, "clone", "--rbd-default-clone-format", "2", "--image-feature", features, snapshot, p.image(to))
+	_ = p.rbd(context.WithoutCancel(ctx), "snap", "rm", "--no-progress", snapshot) // otherwise Remove does that
+	if err == nil {
+		err = p.chains.extend(ctx, p.image(to), depth+1)
+	}
+	return p.explain(ctx, from, err)
+}
+
+// Exists implements pool.Fencer.
+func (p *Pool) Exists(ctx context.Context, id string) error {
+	return p.explain(ctx, id, p.rbd(ctx, "info", p.image(id)))
+}
+
+// Fence implements pool.Fencer. It puts the clients of an image on Ceph's blocklist. Each mapping is a client of its
+// own, so the other disks of that host are not affected.
+func (p *Pool) Fence(ctx context.Context, id string) error {
+	var locks []struct{ ID, Locker string }
+	if err := p.query(ctx, &locks, "rbd", "lock", "ls", p.image(id)); err != nil {
+		return p.explain(ctx, id, err)
+	}
+	refused := func(err error) error {
+		return fmt.Errorf("failed to cut the former host off from %s; give client.%s the capability "+
+			"\"mon 'profile rbd'\": %w", p.image(id), p.user, err)
+	}
+	for _, l := range locks {
+		err := p.rbd(ctx, "lock", "rm", "--rbd-blocklist-on-break-lock", "true", p.image(id), l.ID, l.Locker)
+		if err != nil && !failedWith(err, unix.ENOENT) {
+			return refused(err)
+		}
+	}
+	var status struct{ Watchers []struct{ Address string } }
+	if err := p.query(ctx, &status, "rbd", "status", p.image(id)); err != nil {
+		return p.explain(ctx, id, err)
+	}
+	for _, w := range status.Watchers { // it could take the lock again, and a dead one would delay the snapshot
+		if _, err := p.run(ctx, "ceph", "osd", "blocklist", "add", w.Address); err != nil {
+			return refused(err)
+		}
+	}
+	return nil
+}
+
+// Remove implements pool.Pool. An image that has clones goes to Ceph's trash, and Ceph deletes it with the last one.
+func (p *Pool) Remove(ctx context.Context, id string) error {
+	ids, err := p.ids(ctx)
+	if err != nil {
+		return err
+	}
+	p.chains.forget(p.image(id))
+	if err := p.mappings.remove(ctx, id); err != nil || !slices.Contains(ids, id) {
+		return err
+	}
+	if err := p.rbd(ctx, "snap", "purge", "--no-progress", p.image(id)); err != nil {
+		return err
+	}
+	_, err = p.runUntil(ctx, "rbd", "rm", "--no-progress", "--rbd-move-parent-to-trash-on-remove", "true",
+		"--rbd-move-to-trash-on-remove", "false", p.image(id))
+	return err
+}
+
+// space is what 'ceph df' says about a pool, in bytes and without the replicas.
+type space struct {
+	Stored    int64 `json:"stored"`
+	Available int64 `json:"max_avail"`
+}
+
+// measureInterval is the least time between two runs of 'ceph df', which takes half a second of CPU time.
+const measureInterval = 30 * time.Second
+
+func (p *Pool) measure(ctx context.Context) (space, error) {
+	p.measuring.Lock()
+	defer p.measuring.Unlock()
+	if time.Since(p.measuredAt) < measureInterval {
+		return p.space, nil
+	}
+	var df struct {
+		Pools []struct {
+			Name  string
+			Stats space
+		}
+	}
+	if err := p.query(ctx, &df, "ceph", "df"); err != nil {
+		return space{}, p.unavailable(err)
+	}
+	for _, found := range df.Pools {
+		if found.Name == p.pool && found.Stats != (space{}) {
+			p.space = found.Stats
+			p.measuredAt = time.Now()
+			return p.space, nil
+		}
+	}
+	return space{}, p.unavailable(fmt.Errorf("'ceph df' shows no space for the pool %s; check that a ceph-mgr runs",
+		p.pool))
+}
+
+// List implements pool.Pool. It reports every disk with 0 bytes, because clones share their data. It also begins to
+// flatten the chains that have become long.
+func (p *Pool) List(ctx context.Context) (pool.Listing, error) {
+	ids, err := p.ids(ctx)
+	if err != nil {
+		return pool.Listing{}, err
+	}
+	s, err := p.measure(ctx)
+	l := pool.Listing{Disks: map[string]int64{}, Size: s.Stored + s.Available, Available: s.Available, Clones: true}
+	var own []string
+	for _, id := range ids {
+		if strings.HasPrefix(id, p.definition.Prefix()) {
+			l.Disks[id] = 0
+			own = append(own, p.image(id))
+		}
+	}
+	p.chains.shorten(own)
+	return l, err
+}

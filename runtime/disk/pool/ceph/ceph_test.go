@@ -1,0 +1,81 @@
+package ceph
+
+import (
+	"bytes"
+	"crypto/rand"
+	"flag"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/vzcluster/vzcluster/runtime/disk/pool"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool/pooltest"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
+)
+
+var source = flag.String("ceph.source", "", "USER@POOL of a Ceph that the tests may use")
+
+// newPool sets up a storage pool of a new cluster.
+func newPool(t *testing.T) *Pool {
+	if *source == "" {
+		t.Skip("only TestCeph in agent/e2e runs this")
+	}
+	p := New(pool.Definition{Name: "test", ID: "1", Source: *source, Cluster: rand.Text(), Shared: true}).(*Pool)
+	testenv.Must(t, p.SetUp(t.Context()))
+	return p
+}
+
+func TestConformance(t *testing.T) {
+	p := newPool(t)
+	other := newPool(t) // of another cluster
+	testenv.Must(t, other.Create(t.Context(), "a", 1<<20, false))
+	pooltest.Run(t, pooltest.Subject{Pool: p})
+	testenv.Must(t, p.TearDown(t.Context()), other.Exists(t.Context(), "a"))
+	if other.TearDown(t.Context()) == nil {
+		t.Error("a storage pool with a disk was removed")
+	}
+	testenv.Must(t, other.Remove(t.Context(), "a"), other.TearDown(t.Context()))
+}
+
+// Each step clones the disk and removes the former one, as a migration does.
+func TestChainsAreBounded(t *testing.T) {
+	p := newPool(t)
+	ctx := t.Context()
+	data := bytes.Repeat([]byte("data"), 1<<10)
+	testenv.Must(t, p.Create(ctx, "0", 8<<20, false))
+	d, err := p.Open(ctx, "0", true)
+	testenv.Must(t, err)
+	_, err = d.Write(data)
+	testenv.Must(t, err, d.Sync(), d.Close())
+	ancestors := func() (n int) {
+		var trash []struct{ Name string }
+		testenv.Must(t, p.query(ctx, &trash, "rbd", "trash", "ls", "--all", p.pool))
+		for _, image := range trash {
+			if bytes.HasPrefix([]byte(image.Name), []byte(p.prefix)) {
+				n++
+			}
+		}
+		return n
+	}
+
+	const steps = maxDepth + longDepth
+	for i := range steps {
+		testenv.Must(t, p.Clone(ctx, fmt.Sprint(i), fmt.Sprint(i+1)), p.Remove(ctx, fmt.Sprint(i)))
+		if n := ancestors(); n != (i+1)%maxDepth {
+			t.Fatalf("after %d clones, the pool keeps %d former disks", i+1, n)
+		}
+	}
+	last := fmt.Sprint(steps)
+	p.chains.due = map[string]time.Time{p.image(last): time.Now()}
+	p.chains.shorten([]string{p.image(last)})
+	<-p.chains.ended
+	d, err = p.Open(ctx, last, false)
+	testenv.Must(t, err)
+	got := make([]byte, len(data))
+	_, err = d.Read(got)
+	testenv.Must(t, err, d.Close())
+	if n := ancestors(); n != 0 || !bytes.Equal(got, data) {
+		t.Errorf("after the flattening, the pool keeps %d former disks, and the disk has %.8q", n, got)
+	}
+	testenv.Must(t, p.Remove(ctx, last), p.TearDown(ctx))
+}

@@ -68,6 +68,9 @@ func newCrashLabOf(t *testing.T, name string, hosts int, template string, option
 			t.Fatal(err)
 		}
 	}
+	if o.SharedStorage {
+		c.vz("project", "set", "default", "--storage", lab.SharedPool)
+	}
 	c.vz("volume", "create", "answers", "--size", "16M")
 	ct := c.run(c.name, template, "--volume", "answers:/srv", "--disk", "100M")
 	c.id, c.addr = ct.ID, address(ct)+":"+port
@@ -368,6 +371,7 @@ func (c *crashLab) checkAgentViews() error {
 			want := cluster.Resources{}
 			if h.Name == ct.Host {
 				want = want.Add(ct.Need())
+				want.Pools = "" // the API reports them with each storage pool
 			}
 			if h.Reserved != want {
 				return fmt.Errorf("%s sees %v reserved on %s, and the container needs %v on %s", asked, h.Reserved,

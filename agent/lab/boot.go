@@ -30,13 +30,15 @@ const (
 	homeDir      = "/run/lab" // the machine's directory in the lab
 	faultsDir    = "faults"   // below homeDir
 	binDir       = "/run/bin"
+	ownBin       = "bin"           // below homeDir; its programs outlast a power cut
 	realNetFile  = "/run/real-net" // the network namespace of the real machine
 	stayDownFile = "stay"          // init does not start the agent while this file exists
 	pidFile      = "agent.pid"     // in the machine's pid namespace
 )
 
 // searchPath prefers vzcluster's own runc and CRIU to the system's.
-const searchPath = binDir + ":" + config.ProgramPath + ":/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+const searchPath = binDir + ":" + homeDir + "/" + ownBin + ":" + config.ProgramPath +
+	":/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 // minCPUs is the least that a host offers, even on a smaller machine. CPU time is shared by weight, so this is safe.
 const minCPUs = 4
@@ -108,7 +110,7 @@ func agentConfig(m *machine, s *state) config.Config {
 	c.RunDir = runDir
 	c.Capacity = config.Capacity{CPUs: s.CPUs, RAM: config.Size(s.RAM), Disk: config.Size(s.Disk)}
 	// The hosts share a kernel, and a lab must not fill the real machine's disk.
-	c.Storage = config.Storage{Thin: !s.Reserve, DeviceNumbers: 0}
+	c.Storage = config.Storage{Thin: !s.Reserve, DeviceNumbers: 0, ScrubMinutes: c.Storage.ScrubMinutes}
 	if !s.NAT {
 		c.Network.Uplink = "eth0"
 		c.Network.Pool = pool
@@ -154,6 +156,7 @@ func (l *Lab) boot(ctx context.Context, m *machine) error {
 	conf := initConfig{Role: roleHost, Name: m.Name, Home: home, Labs: l.state.Root, Group: l.group(m.Name)}
 	if m.Name != Outside {
 		conf.RAM = l.state.RAM
+		conf.Shared = l.sharedImage()
 		conf.Agent = l.state.Agent
 		if len(conf.Agent) == 0 {
 			conf.Agent = []string{binDir + "/vzcluster", "agent"}

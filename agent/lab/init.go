@@ -36,6 +36,8 @@ type initConfig struct {
 	Agent []string `json:"agent"`
 	RAM   int64    `json:"ram,omitempty"` // limit of all containers of the machine together, in bytes; 0: none
 	Net   string   `json:"net,omitempty"` // a path of the real machine's network namespace
+	// Shared is the image of the file system that the machine mounts on SharedDir, or "".
+	Shared string `json:"shared,omitempty"`
 	// Forward has the destination of each listener that the LAN's process inherits.
 	Forward []string `json:"forward,omitempty"`
 }
@@ -109,6 +111,10 @@ func isolate(c initConfig) error {
 	if err != nil {
 		return fmt.Errorf("failed to open the machine's network namespace: %w", err)
 	}
+	shared, err := sharedMounts(c.Shared)
+	if err != nil {
+		return err
+	}
 	hierarchies, err := cgroupMounts()
 	if err != nil {
 		return err
@@ -138,7 +144,7 @@ func isolate(c initConfig) error {
 		bind(homeDir+"/hosts", "/etc/hosts"),
 		bind(homeDir+"/hostname", "/etc/hostname"),
 	)
-	for _, m := range steps {
+	for _, m := range append(steps, shared...) {
 		if err := m.apply(); err != nil {
 			return err
 		}

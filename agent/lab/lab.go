@@ -51,6 +51,9 @@ type Options struct {
 	Faults   bool     // enable fault injection through the files in FaultDir
 	Agent    []string // command that each host runs; empty: the real agent, and Up forms a cluster
 	Progress func(string)
+
+	SharedStorage bool // the cluster has the storage pool SharedPool, on a file system that all hosts see
+	Ceph          bool // the cluster has the storage pool CephPool, in a real Ceph
 }
 
 func (o *Options) setDefaults() error {
@@ -139,6 +142,9 @@ func Up(ctx context.Context, o Options) (_ *Lab, err error) {
 		if err := l.form(ctx, o.Spare, o.Progress); err != nil {
 			return nil, l.withLogs(err)
 		}
+		if err := l.createPools(ctx, o); err != nil {
+			return nil, l.withLogs(err)
+		}
 	}
 	return l, nil
 }
@@ -154,6 +160,9 @@ func (l *Lab) build(ctx context.Context, o Options) error {
 		return err
 	}
 	if err := createMountPoints(); err != nil {
+		return err
+	}
+	if err := l.formatShared(ctx); err != nil {
 		return err
 	}
 	o.Progress("LAN")

@@ -31,6 +31,7 @@ type state struct {
 	Disk      int64      `json:"disk"`
 	Reserve   bool       `json:"reserve,omitempty"`
 	NAT       bool       `json:"nat,omitempty"`
+	Shared    bool       `json:"shared_storage,omitempty"`
 	LAN       process    `json:"lan"`
 	Machines  []*machine `json:"machines"`
 	Partition []string   `json:"partition,omitempty"`
@@ -88,7 +89,7 @@ func newState(dir string, o Options) (*state, error) {
 	s := &state{
 		Name: o.Name, Root: o.Dir, Binary: o.Binary, Agent: o.Agent, Faults: o.Faults, CPUs: o.CPUs, RAM: o.RAM,
 		Disk: o.Disk, Reserve: o.Reserve, dir: dir,
-		NAT: o.NAT,
+		NAT: o.NAT, Shared: o.SharedStorage,
 	}
 	if err := os.MkdirAll(dir, 0o711); err != nil {
 		return nil, err

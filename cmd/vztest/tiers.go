@@ -24,6 +24,7 @@ var mainEndToEnd = []string{
 	"TestOfflineMigration", "TestMigrateReports", "TestMigrationNeedsCapacity", "TestCrashOnEachSideOfTheCommit",
 
 	"TestCordonedHostTakesNothingNew", "TestDrain", "TestConsolidate", "TestHAFailover", "TestSleep",
+	"TestSharedStorage",
 }
 
 // deferred lists tests that run in the second tier, and without the race detector.

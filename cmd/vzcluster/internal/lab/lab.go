@@ -46,6 +46,8 @@ the containers, but runs no agent.`,
 				&cli.StringFlag{
 					Name: "host-disk", Value: "0", Usage: "disk `SIZE` that each host offers (0: an equal share)",
 				},
+				&cli.BoolFlag{Name: "shared-storage", Usage: "create the shared storage pool 'shared', on an XFS"},
+				&cli.BoolFlag{Name: "ceph", Usage: "start a real Ceph, and create the storage pool 'ceph' in it"},
 				&cli.BoolFlag{
 					Name:  "reserve-disk",
 					Usage: "reserve each container's --disk on this machine's disk, as real hosts do",
@@ -128,6 +130,8 @@ func up(e *command.Env, c *cli.Context) error {
 		return err
 	}
 	o := lab.Options{Name: name, Hosts: c.Int("hosts"), Progress: func(step string) { e.Progressf("lab: %s", step) }}
+	o.SharedStorage = c.Bool("shared-storage")
+	o.Ceph = c.Bool("ceph")
 	if o.Hosts < 1 || o.Hosts > lab.MaxHosts {
 		return command.Usagef(c, "--hosts must be between 1 and %d", lab.MaxHosts)
 	}

@@ -54,6 +54,14 @@ var deferred = []testID{
 	{"runtime/engine", "TestStatesOfSocketsAreKept"},
 	{"runtime/engine", "TestStatesOfSocketsThatWouldBeLostAreRefused"},
 
+	// They mostly wait, in the package that takes longest.
+	{"runtime/engine", "TestExitReason"},
+	{"runtime/engine", "TestFreezeWaitsForTheChildOfVfork"},
+	{"runtime/engine", "TestMountedSocketsStayReachable"},
+	{"runtime/engine", "TestSandboxesAreKept"},
+	{"runtime/engine", "TestSettingsThatTheHostCannotApply"},
+	{"runtime/engine", "TestSocketBuffersAreLimitedOnCgroupV1"},
+
 	// They copy and compare large images.
 	{"runtime/disk/storage", "TestDoubtfulCopyIsCompared"},
 	{"runtime/disk/storage", "TestDamageBelowTheFileSystemIsRepaired"},

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -33,6 +34,9 @@ func TestSharedStorage(t *testing.T) {
 			k.vz("volume", "create", "data", "--size", "32M", "--storage", "common")
 			k.run("db", "busybox", "--host", "host1", "--disk", "64M", "--storage", "common", "--volume", "data:/data")
 			k.migrateWithoutACopy()
+			if name == "nfs" {
+				k.outlastTheNFSServer()
+			}
 			k.failOverWithoutLoss()
 		})
 	}
@@ -41,7 +45,7 @@ func TestSharedStorage(t *testing.T) {
 func (k *kit) createNFSPool() {
 	server := k.lab.Machines()[0].Address
 	k.on("host1", `truncate -s 2G /var/export && mkfs.xfs -q /var/export && mkdir /export &&
-		mount -o loop /var/export /export && systemctl start nfs-server &&
+		mount -o loop /var/export /export && echo 0 >/proc/sys/fs/leases-enable && systemctl start nfs-server &&
 		exportfs -i -o rw,sync,no_root_squash,no_subtree_check 10.78.0.0/24:/export`)
 	for _, m := range k.lab.Machines() {
 		k.on(m.Name, "mount -t nfs -o vers=4.2,hard "+server+":/export /mnt")
@@ -87,6 +91,26 @@ func (k *kit) migrateWithoutACopy() {
 	if got := k.inside("db", checksum); got != want {
 		k.t.Errorf("the file has the checksum %s, want %s", got, want)
 	}
+}
+
+// outlastTheNFSServer stops the server for longer than a lease, while the container waits for a synced write.
+func (k *kit) outlastTheNFSServer() {
+	k.vz("set", "db", "--ha")
+	k.waitForContainer("db", func(c api.Container) bool { return c.HA.Ready })
+	k.inside("db", `setsid sh -c 'while :; do date | dd of=/clock conv=fsync 2>/dev/null || touch /dev/shm/failed
+		sleep 1; done' </dev/null >/dev/null 2>&1 &`)
+	k.on("host1", "rpc.nfsd 0")
+	k.waitFor("the fault of the storage pool", func() error {
+		if out := k.vz("storage", "show", "common"); !strings.Contains(out, "answer") {
+			return errors.New(out)
+		}
+		return nil
+	})
+	k.on("host1", "rpc.nfsd --grace-time 10 8")
+	k.inside("db", "date | dd of=/after conv=fsync && test ! -e /dev/shm/failed && pidof sh")
+	k.waitForContainer("db", func(c api.Container) bool {
+		return c.Host == "host2" && c.Restarted == 0 && c.HA.Attempts == 0
+	})
 }
 
 // failOverWithoutLoss cuts the power of the second machine while the container writes to both of its disks.

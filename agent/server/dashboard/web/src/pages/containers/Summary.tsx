@@ -38,8 +38,10 @@ const lines = (items?: string[] | null) => !!items?.length && <span class="lines
 
 function Details({ container: c }: Props) {
   const { cluster } = useAccess();
-  const disk = useQuery<Disk[]>(c.has_layer ? path`/v1/disk?ct=${c.id}` : null, { every: 60_000, timerOnly: true })
-    .data?.find((d) => !d.unknown);
+  const disk = useQuery<Disk[]>(c.has_layer ? path`/v1/disk?ct=${c.id}` : null, {
+    every: 60_000,
+    timerOnly: true,
+  }).data?.find((d) => !d.unknown);
   const diskLimit = c.disk ? bytes(c.disk) : "no limit";
   return (
     <Panel title="Details">

@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"strconv"
 	"time"
+
+	"github.com/vzcluster/vzcluster/agent/lab"
+	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // largeDisk is a container whose files do not compress, on hosts with links of 1 Gbit/s. It measures how long a move
@@ -12,6 +15,7 @@ import (
 type largeDisk struct {
 	*bench
 	id    int
+	pool  string // the storage pool
 	times map[string][]float64 // ms, by step
 }
 
@@ -23,7 +27,7 @@ func largeDiskCases() (cases []benchmark) {
 	for _, size := range []struct{ gib, runs int }{{4, 3}, {16, 1}} {
 		name := fmt.Sprintf("disk-%dg", size.gib)
 		run := func(ctx context.Context, b *bench, runs int) ([]result, error) {
-			d := &largeDisk{bench: b, times: map[string][]float64{}}
+			d := &largeDisk{bench: b, pool: cluster.LocalStorage, times: map[string][]float64{}}
 			return d.compare(ctx, name, b.sized(size.gib<<10), runs)
 		}
 		cases = append(cases, benchmark{name: name, set: "disks", runs: size.runs, run: run})
@@ -45,7 +49,7 @@ func (d *largeDisk) compare(ctx context.Context, name string, mib, runs int) (re
 		{"to-standby", d.moveToStandby},
 		{"protected-again", d.awaitSync},
 	}
-	if err := d.prepare(ctx); err != nil {
+	if err := d.prepare(ctx, largeHosts(3)); err != nil {
 		return nil, err
 	}
 	for range runs {
@@ -74,8 +78,8 @@ func (d *largeDisk) compare(ctx context.Context, name string, mib, runs int) (re
 func (d *largeDisk) key() string { return strconv.Itoa(d.id) }
 
 // prepare creates the lab, gives its hosts the template, and then limits their links.
-func (d *largeDisk) prepare(ctx context.Context) error {
-	if err := d.up(ctx, largeHosts(3)); err != nil {
+func (d *largeDisk) prepare(ctx context.Context, o lab.Options) error {
+	if err := d.up(ctx, o); err != nil {
 		return err
 	}
 	if err := d.ours.warm(ctx, "busybox", d.lab.Hosts()...); err != nil {
@@ -95,7 +99,7 @@ func (d *largeDisk) prepare(ctx context.Context) error {
 func (d *largeDisk) fill(ctx context.Context, mib int) error {
 	d.id = d.newID()
 	err := d.ours.do(ctx, "run", d.key(), "--template", "busybox", "--host", "host1", "--wait", "--cpus", "0",
-		"--ram", "64M", "--disk", fmt.Sprint(mib+mib/8+512, "M"))
+		"--ram", "64M", "--disk", fmt.Sprint(mib+mib/8+512, "M"), "--storage", d.pool)
 	if err != nil {
 		return err
 	}

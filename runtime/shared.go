@@ -12,7 +12,7 @@ type SharedDisks interface {
 	// Check returns an error unless this host could clone a disk now.
 	Check(ctx context.Context, ref string) error
 	// Clone creates or replaces each image with a clone of the disk that it maps to. Each clone has all writes that
-	// were complete before the call, and may have some later ones.
+	// were complete before the call, and may have some later ones. It may copy data to shorten a chain of clones.
 	Clone(ctx context.Context, refs map[string]string) error
 	// Seize is Clone for the disks of a host that may still write to them. It cuts that host off if the pool can. The
 	// clones together have the state of one instant.

@@ -15,7 +15,7 @@ import (
 type largeDisk struct {
 	*bench
 	id    int
-	pool  string // the storage pool
+	pool  string               // the storage pool
 	times map[string][]float64 // ms, by step
 }
 

@@ -48,7 +48,7 @@ func (k *kit) createNFSPool() {
 		mount -o loop /var/export /export && echo 0 >/proc/sys/fs/leases-enable && systemctl start nfs-server &&
 		exportfs -i -o rw,sync,no_root_squash,no_subtree_check 10.78.0.0/24:/export`)
 	for _, m := range k.lab.Machines() {
-		k.on(m.Name, "mount -t nfs -o vers=4.2,hard "+server+":/export /mnt")
+		k.on(m.Name, "modprobe nfs recover_lost_locks=1 && mount -t nfs -o vers=4.2,hard "+server+":/export /mnt")
 	}
 	k.vz("storage", "create", "common", "--dir", "/mnt", "--shared", "--host", "host1", "--host", "host2")
 }

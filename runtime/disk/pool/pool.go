@@ -81,6 +81,12 @@ type Fencer interface {
 	Fence(ctx context.Context, id string) error
 }
 
+// Chained is a Pool whose clones read through a chain of their originals.
+type Chained interface {
+	// Shorten copies the data of a long chain into a clone that was never opened. That may take long.
+	Shorten(ctx context.Context, id string) error
+}
+
 // Disk is the open bytes of a disk. Use Size instead of Stat, which does not know the size of a block device.
 type Disk struct {
 	*os.File

@@ -115,7 +115,12 @@ func (p place) cloneFrom(ctx context.Context, id string) error {
 	if err := p.pool.Clone(ctx, id, p.ID); err != nil {
 		return err
 	}
-	clone, err := p.open(false) // that gives a block device its node
+	return p.createNode()
+}
+
+// createNode opens a new clone once, which gives a block device its node.
+func (p place) createNode() error {
+	clone, err := p.open(false)
 	if err != nil {
 		return err
 	}

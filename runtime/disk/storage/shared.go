@@ -64,6 +64,20 @@ const maxClones = 8
 
 // Clone implements runtime.SharedDisks.
 func (s Shared) Clone(ctx context.Context, refs map[string]string) error {
+	return s.cloneAll(refs, func(from, to place) error {
+		err := to.pool.Clone(ctx, from.ID, to.ID)
+		if chained, ok := to.unwrapped().(pool.Chained); ok && err == nil {
+			err = chained.Shorten(ctx, to.ID)
+		}
+		if err != nil {
+			return err
+		}
+		return to.createNode()
+	})
+}
+
+// cloneAll makes the images of refs with a function that clones one disk.
+func (s Shared) cloneAll(refs map[string]string, cloneDisk func(from, to place) error) error {
 	var all errgroup.Group
 	all.SetLimit(maxClones)
 	for image, ref := range refs {
@@ -72,7 +86,7 @@ func (s Shared) Clone(ctx context.Context, refs map[string]string) error {
 			if err != nil {
 				return err
 			}
-			clone := func(to place) error { return to.cloneFrom(ctx, from.ID) }
+			clone := func(to place) error { return cloneDisk(from, to) }
 			if err := s.Images.in(from.Pool).replace(image, clone); err != nil {
 				return fmt.Errorf("failed to clone the disk %s: %w", ref, err)
 			}
@@ -95,8 +109,9 @@ func (s Shared) Seize(ctx context.Context, refs map[string]string) error {
 	if err != nil {
 		return err
 	}
+	clone := func(from, to place) error { return to.cloneFrom(ctx, from.ID) }
 	if len(refs) == 1 || len(unfenced) == 0 { // each clone by itself is of one instant
-		return s.Clone(ctx, refs)
+		return s.cloneAll(refs, clone)
 	}
 	for deadline := time.Now().Add(seizeTimeout); time.Now().Before(deadline); {
 		before, err := lastChanges(unfenced)
@@ -106,7 +121,7 @@ func (s Shared) Seize(ctx context.Context, refs map[string]string) error {
 		if now, err := lastChanges(unfenced); err == nil && now != before {
 			continue
 		}
-		if err := s.Clone(ctx, refs); err != nil {
+		if err := s.cloneAll(refs, clone); err != nil {
 			return err
 		}
 		if after, err := lastChanges(unfenced); err != nil || after == before {

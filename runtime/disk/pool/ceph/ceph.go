@@ -30,13 +30,12 @@ const features = "layering,exclusive-lock,object-map,fast-diff,deep-flatten"
 // markerID names an empty image that shows which Ceph cluster has the storage pool. It is no valid ID of a disk.
 const markerID = "pool-marker"
 
-// Pool implements pool.Managed and pool.Fencer.
+// Pool implements pool.Managed, pool.Fencer and pool.Chained.
 type Pool struct {
 	client
 	definition pool.Definition
 	prefix     string // comes before the ID in the name of an image
 	mappings   mappings
-	chains     chains
 
 	measuring  sync.Mutex
 	space      space
@@ -53,7 +52,6 @@ func New(d pool.Definition) pool.Managed {
 	sum := sha256.Sum256([]byte(d.Cluster + "/" + d.ID))
 	p := &Pool{client: client{user: user, pool: name}, definition: d, prefix: fmt.Sprintf("vz-%x-", sum[:6])}
 	p.mappings = mappings{client: p.client, prefix: p.prefix}
-	p.chains = chains{client: p.client}
 	return p
 }
 
@@ -141,18 +139,19 @@ func (p *Pool) Create(ctx context.Context, id string, size int64, _ bool) error 
 
 // Clone implements pool.Pool. Ceph keeps the snapshot between the two images for as long as the clone needs it.
 func (p *Pool) Clone(ctx context.Context, from, to string) error {
-	depth, err := p.chains.depth(ctx, p.image(from))
+	depth, err := p.depth(ctx, p.image(from))
 	if err != nil {
 		return p.explain(ctx, from, err)
 	}
 	snapshot := p.image(from) + "@" + rand.Text()
-	if err := p.rbd(ctx, "snap", "create", "--no-progress", snapshot); err != nil {
+	// The command takes the lock of the image. If it were killed, the container would wait until its watch times out.
+	if err := p.rbd(context.WithoutCancel(ctx), "snap", "create", "--no-progress", snapshot); err != nil {
 		return p.explain(ctx, from, err)
 	}
 	err = p.rbd(ctx, "clone", "--rbd-default-clone-format", "2", "--image-feature", features, snapshot, p.image(to))
 	_ = p.rbd(context.WithoutCancel(ctx), "snap", "rm", "--no-progress", snapshot) // otherwise Remove does that
 	if err == nil {
-		err = p.chains.extend(ctx, p.image(to), depth+1)
+		err = p.extend(ctx, p.image(to), depth+1)
 	}
 	return p.explain(ctx, from, err)
 }
@@ -161,6 +160,10 @@ func (p *Pool) Clone(ctx context.Context, from, to string) error {
 func (p *Pool) Exists(ctx context.Context, id string) error {
 	return p.explain(ctx, id, p.rbd(ctx, "info", p.image(id)))
 }
+
+// blockSeconds is five years, instead of Ceph's one hour. A client that returns after the end of its entry sends its
+// queued writes without knowing of the snapshot, which would change the data below the new owner's clone.
+const blockSeconds = "157680000"
 
 // Fence implements pool.Fencer. It puts the clients of an image on Ceph's blocklist. Each mapping is a client of its
 // own, so the other disks of that host are not affected.
@@ -174,7 +177,8 @@ func (p *Pool) Fence(ctx context.Context, id string) error {
 			"\"mon 'profile rbd'\": %w", p.image(id), p.user, err)
 	}
 	for _, l := range locks {
-		err := p.rbd(ctx, "lock", "rm", "--rbd-blocklist-on-break-lock", "true", p.image(id), l.ID, l.Locker)
+		err := p.rbd(ctx, "lock", "rm", "--rbd-blocklist-on-break-lock", "true",
+			"--rbd-blocklist-expire-seconds", blockSeconds, p.image(id), l.ID, l.Locker)
 		if err != nil && !failedWith(err, unix.ENOENT) {
 			return refused(err)
 		}
@@ -184,7 +188,7 @@ func (p *Pool) Fence(ctx context.Context, id string) error {
 		return p.explain(ctx, id, err)
 	}
 	for _, w := range status.Watchers { // it could take the lock again, and a dead one would delay the snapshot
-		if _, err := p.run(ctx, "ceph", "osd", "blocklist", "add", w.Address); err != nil {
+		if _, err := p.run(ctx, "ceph", "osd", "blocklist", "add", w.Address, blockSeconds); err != nil {
 			return refused(err)
 		}
 	}
@@ -197,7 +201,6 @@ func (p *Pool) Remove(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	p.chains.forget(p.image(id))
 	if err := p.mappings.remove(ctx, id); err != nil || !slices.Contains(ids, id) {
 		return err
 	}
@@ -244,8 +247,7 @@ func (p *Pool) measure(ctx context.Context) (space, error) {
 		p.pool))
 }
 
-// List implements pool.Pool. It reports every disk with 0 bytes, because clones share their data. It also begins to
-// flatten the chains that have become long.
+// List implements pool.Pool. It reports every disk with 0 bytes, because clones share their data.
 func (p *Pool) List(ctx context.Context) (pool.Listing, error) {
 	ids, err := p.ids(ctx)
 	if err != nil {
@@ -253,13 +255,10 @@ func (p *Pool) List(ctx context.Context) (pool.Listing, error) {
 	}
 	s, err := p.measure(ctx)
 	l := pool.Listing{Disks: map[string]int64{}, Size: s.Stored + s.Available, Available: s.Available, Clones: true}
-	var own []string
 	for _, id := range ids {
 		if strings.HasPrefix(id, p.definition.Prefix()) {
 			l.Disks[id] = 0
-			own = append(own, p.image(id))
 		}
 	}
-	p.chains.shorten(own)
 	return l, err
 }

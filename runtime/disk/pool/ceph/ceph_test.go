@@ -6,7 +6,6 @@ import (
 	"flag"
 	"fmt"
 	"testing"
-	"time"
 
 	"github.com/vzcluster/vzcluster/runtime/disk/pool"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool/pooltest"
@@ -66,9 +65,7 @@ func TestChainsAreBounded(t *testing.T) {
 		}
 	}
 	last := fmt.Sprint(steps)
-	p.chains.due = map[string]time.Time{p.image(last): time.Now()}
-	p.chains.shorten([]string{p.image(last)})
-	<-p.chains.ended
+	testenv.Must(t, p.Shorten(ctx, last))
 	d, err = p.Open(ctx, last, false)
 	testenv.Must(t, err)
 	got := make([]byte, len(data))
@@ -78,4 +75,34 @@ func TestChainsAreBounded(t *testing.T) {
 		t.Errorf("after the flattening, the pool keeps %d former disks, and the disk has %.8q", n, got)
 	}
 	testenv.Must(t, p.Remove(ctx, last), p.TearDown(ctx))
+}
+
+// The former owner of a container can read its disks as orphans.
+func TestFencedDiskIsMappedAgain(t *testing.T) {
+	p := newPool(t)
+	ctx := t.Context()
+	data := bytes.Repeat([]byte("data"), 1<<10)
+	testenv.Must(t, p.Create(ctx, "a", 8<<20, false))
+	d, err := p.Open(ctx, "a", true)
+	testenv.Must(t, err)
+	_, err = d.Write(data)
+	testenv.Must(t, err, d.Sync(), p.Fence(ctx, "a"))
+	for i := 0; err == nil; i++ { // the servers learn of the blocklist a little later
+		if i == 1000 {
+			t.Fatal("the fenced disk still takes writes")
+		}
+		if _, err = d.WriteAt(data, 0); err == nil {
+			err = d.Sync()
+		}
+	}
+	d.Close()
+
+	d, err = p.Open(ctx, "a", false)
+	testenv.Must(t, err)
+	got := make([]byte, len(data))
+	_, err = d.Read(got)
+	if testenv.Must(t, err, d.Close()); !bytes.Equal(got, data) {
+		t.Errorf("the disk has %.8q", got)
+	}
+	testenv.Must(t, p.Remove(ctx, "a"), p.TearDown(ctx))
 }

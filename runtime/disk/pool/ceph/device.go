@@ -75,10 +75,36 @@ func (m *mappings) ask(ctx context.Context, id string) (string, error) {
 	return "", err
 }
 
-// ensure returns the device of a locked disk, and maps it if it has none.
+// isCutOff reports whether a mapping without a loop device fails to read. The kernel never recovers one that has been
+// on the blocklist.
+func isCutOff(device string) bool {
+	if attached, err := loop.Find(device); attached != nil || err != nil {
+		attached.Close()
+		return false
+	}
+	f, err := os.OpenFile(device, os.O_RDONLY|unix.O_DIRECT, 0)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	aligned, err := unix.Mmap(-1, 0, os.Getpagesize(), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_ANON|unix.MAP_PRIVATE)
+	if err != nil {
+		return false
+	}
+	defer unix.Munmap(aligned)
+	_, err = f.ReadAt(aligned, 0)
+	return err != nil && !errors.Is(err, io.EOF)
+}
+
+// ensure returns the device of a locked disk. It maps the disk if it has no device, or one that is cut off.
 func (m *mappings) ensure(ctx context.Context, id string) (string, error) {
 	if device := m.find(id); device != "" {
-		return device, nil
+		if !isCutOff(device) {
+			return device, nil
+		}
+		if err := m.rbd(ctx, "device", "unmap", device); err != nil {
+			return "", err
+		}
 	}
 	if err := os.Remove(m.link(id)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", err

@@ -67,47 +67,68 @@ func (sw *Sweeper) Run(ctx context.Context) error {
 
 func (sw *Sweeper) disposeVolumes(ctx context.Context) error {
 	ifIdle := sw.Locks.WatchVolumes() // first, because a migration that ends meanwhile caches its volumes
-	stray, err := sw.strayVolumes()
-	if err != nil || len(stray) == 0 {
-		return err
+	stray, undecided, err := sw.strayVolumes()
+	if err == nil && len(stray) > 0 {
+		err = sw.Guard.DisposeVolumes(ctx, stray, ifIdle)
 	}
-	return sw.Guard.DisposeVolumes(ctx, stray, ifIdle)
+	if err == nil && undecided { // no change of the state announces the removal of a leftover
+		return ownership.ErrAwaitsProof
+	}
+	return err
 }
 
 // strayVolumes returns the volumes on this host that the replica assigns elsewhere or does not know. It omits those
-// that belong to a cached copy or to what an interrupted migration has left, and those that a new standby may take
-// over.
-func (sw *Sweeper) strayVolumes() ([]string, error) {
+// that are kept, and those of what a migration has left. Undecided reports whether there are any of the latter.
+func (sw *Sweeper) strayVolumes() (stray []string, undecided bool, _ error) {
 	here, err := sw.Volumes.Volumes()
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	s := sw.Store.State()
-	stray := s.StrayVolumes(sw.Host, here)
-	if len(stray) == 0 {
-		return stray, nil
+	elsewhere := s.StrayVolumes(sw.Host, here)
+	if len(elsewhere) == 0 {
+		return nil, false, nil
 	}
-	leftovers, err := sw.Guard.Store.Containers() // first, because they become cached copies
+	left, err := sw.leftoverVolumes() // first, because they become cached copies
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
-	var kept []string
-	for _, id := range leftovers {
-		if c := s.Container(id); c != nil && c.Host != sw.Host {
-			kept = append(kept, c.ReplicatedVolumes()...)
+	kept := sw.keptVolumes(s)
+	for _, source := range elsewhere {
+		exists := s.VolumeBySource(source) != nil
+		switch {
+		case exists && slices.Contains(kept, source):
+		case exists && slices.Contains(left, source):
+			undecided = true
+		default:
+			stray = append(stray, source)
 		}
 	}
+	return stray, undecided, nil
+}
+
+// leftoverVolumes returns the volumes of other hosts' containers that still have a directory here.
+func (sw *Sweeper) leftoverVolumes() (sources []string, _ error) {
+	ids, err := sw.Guard.Store.Containers()
+	for _, id := range ids {
+		if c := sw.Store.State().Container(id); c != nil && c.Host != sw.Host {
+			sources = append(sources, c.ReplicatedVolumes()...)
+		}
+	}
+	return sources, err
+}
+
+// keptVolumes returns the volumes that belong to a cached copy, and those that a new standby may take over.
+func (sw *Sweeper) keptVolumes(s *state.State) (sources []string) {
 	for _, k := range sw.Guard.Cached() {
-		kept = append(kept, k.Volumes...)
+		sources = append(sources, k.Volumes...)
 	}
 	for _, c := range s.HighlyAvailable() {
 		if c.MayGetStandbyOn(sw.Host) {
-			kept = append(kept, c.ReplicatedVolumes()...)
+			sources = append(sources, c.ReplicatedVolumes()...)
 		}
 	}
-	return slices.DeleteFunc(stray, func(source string) bool {
-		return s.VolumeBySource(source) != nil && slices.Contains(kept, source)
-	}), nil
+	return sources
 }
 
 // reportOrphans commits the number of this host's orphans if the replica shows another one.
@@ -143,9 +164,9 @@ func (sw *Sweeper) settled() bool {
 			return false
 		}
 	}
-	stray, _ := sw.strayVolumes()
+	stray, undecided, _ := sw.strayVolumes()
 	orphans, _ := sw.Guard.Store.OrphanIDs()
 	h := s.Host(sw.Host)
 	reported := h == nil || h.Orphans == len(orphans)
-	return len(stray) == 0 && reported
+	return len(stray) == 0 && !undecided && reported
 }

@@ -21,7 +21,8 @@ import (
 func withSharedStorage(o *lab.Options) { o.SharedStorage = true }
 
 // storageLab has a highly available container with a volume and a snapshot, all in one shared storage pool. The
-// container writes each number of a sequence to its layer and then to its volume, with a sync after each.
+// container writes each number of a sequence to its layer and then to its volume, with a sync after each. It ends at
+// the first failure, because a fence reaches the disks at slightly different times.
 type storageLab struct {
 	*haLab
 	pool string
@@ -31,7 +32,7 @@ type storageLab struct {
 const (
 	largeBytes    = 24 << 20
 	numbersWriter = `n=$(tail -1 /numbers); while :; do n=$((n + 1))
-		for f in /numbers /srv/numbers; do echo $n | dd of=$f oflag=append conv=notrunc,fsync 2>/dev/null; done
+		for f in /numbers /srv/numbers; do echo $n | dd of=$f oflag=append conv=notrunc,fsync || exit; done
 		sleep 0.05; done`
 )
 

@@ -56,13 +56,16 @@ func (k *kit) createNFSPool() {
 func (k *kit) createCephPool() {
 	testenv.NeedPrograms(k.t, "ceph-mon", "ceph-osd", "ceph-mgr")
 	dir := k.t.TempDir()
-	// The servers end with their PID namespace.
-	servers := exec.CommandContext(k.t.Context(), "unshare", "--pid", "--fork", "--kill-child", "--mount-proc", "sh",
+	// The servers end with their PID namespace, after the test has destroyed its containers.
+	servers := exec.Command("unshare", "--pid", "--fork", "--kill-child", "--mount-proc", "sh",
 		"-c", `sh ../../lab/ceph/server.sh "$@" >&2 && echo ready && exec sleep infinity`, "sh", dir, vm.Gateway, "4G")
 	servers.Stderr = os.Stderr
 	out, err := servers.StdoutPipe()
 	testenv.Must(k.t, err, k.lab.OnLAN(servers.Start))
-	k.t.Cleanup(func() { _ = servers.Wait() }) // it was killed
+	k.t.Cleanup(func() {
+		testenv.Must(k.t, servers.Process.Kill())
+		_ = servers.Wait() // it was killed
+	})
 	_, err = bufio.NewReader(out).ReadString('\n')
 	testenv.Must(k.t, err)
 	for from, to := range map[string]string{"ceph.conf": "ceph.conf", "keyring": "ceph.client.vzcluster.keyring"} {

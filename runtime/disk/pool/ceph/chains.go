@@ -45,8 +45,8 @@ func (c client) extend(ctx context.Context, image string, depth int) error {
 }
 
 func (c client) flatten(ctx context.Context, image string) error {
-	const objectsAtOnce = "4" // of 4 MiB each
-	_, err := c.runUntil(ctx, "rbd", "flatten", "--no-progress", "--rbd-concurrent-management-ops", objectsAtOnce, image)
+	const atOnce = "4" // objects of 4 MiB
+	_, err := c.runUntil(ctx, "rbd", "flatten", "--no-progress", "--rbd-concurrent-management-ops", atOnce, image)
 	if err != nil {
 		return err
 	}

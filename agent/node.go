@@ -37,6 +37,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/netfault"
 	"github.com/vzcluster/vzcluster/agent/worker/orphans"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
+	"github.com/vzcluster/vzcluster/agent/worker/pooledmemory"
 	"github.com/vzcluster/vzcluster/agent/worker/pools"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
 	"github.com/vzcluster/vzcluster/agent/worker/relief"
@@ -86,6 +87,7 @@ type node struct {
 	syncer     *replica.Syncer
 	keeper     *replica.Keeper
 	shared     *shareddisks.Registrar
+	pooled     *pooledmemory.Keeper
 	pacer      *pace.Pacer
 	pools      *pools.Keeper
 	renewer    *lease.Renewer
@@ -271,7 +273,10 @@ func (a *Agent) runNode(n *node, key string) {
 	a.spawn("flows", afterReplay(n.translator.Run))
 	a.spawn("anchors", afterReplay(n.anchors.Run))
 	a.spawn("takeovers", afterReplay(n.standby.Run))
-	a.spawn("strays", orphans.Strays{Find: a.deps.Runtime.StrayDisks, Guard: n.guard, Log: a.log}.Run)
+	collector := &shareddisks.Collector{Host: a.cfg.Name, Store: n.store, Shared: a.deps.Runtime.Shared}
+	strays := orphans.Strays{Find: a.deps.Runtime.StrayDisks, Collect: collector.Collect, Guard: n.guard, Log: a.log}
+	a.spawn("strays", strays.Run)
+	a.spawn("pooled memory", afterReplay(n.pooled.Run))
 	a.spawn("backups", afterReplay(n.backups.Run))
 	a.spawn("orphans", afterReplay(n.orphans.Run))
 	a.spawn("cached copies", afterReplay(n.cache.Run))

@@ -15,7 +15,7 @@ func (a *Agent) wireReplication(n *node) {
 	n.keeper = &replica.Keeper{
 		Host: a.cfg.Name, Dir: filepath.Join(a.cfg.ContainersDir(), runtime.Standbys), Store: n.store, Log: a.log,
 		Guard: n.guard, Templates: n.templates, Disks: rt.Disks, Record: n.events.Record, Turns: n.pacer.Copies,
-		Epoch: n.peers.Epoch, Locks: n.locks, Shared: n.shared,
+		Epoch: n.peers.Epoch, Locks: n.locks, Shared: n.shared, Memory: n.pooled,
 	}
 	n.syncer = &replica.Syncer{
 		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Log: a.log, Guard: n.guard, Keeper: n.keeper, Spec: n.spec,

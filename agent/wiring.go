@@ -42,6 +42,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/netfault"
 	"github.com/vzcluster/vzcluster/agent/worker/orphans"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
+	"github.com/vzcluster/vzcluster/agent/worker/pooledmemory"
 	"github.com/vzcluster/vzcluster/agent/worker/pools"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
 	"github.com/vzcluster/vzcluster/agent/worker/relief"
@@ -185,6 +186,10 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 	if rt.Shared != nil {
 		rt.Shared.SetRelease(n.shared.Release)
 	}
+	n.pooled = &pooledmemory.Keeper{
+		Runtime: rt, Host: host, Store: st, Locks: n.locks, Log: log, Publish: n.shared.Publish,
+		Retry: a.deps.Timing.Quorum,
+	}
 	n.guard = &ownership.Guard{
 		Host: host, Store: ownership.Store{Dir: a.cfg.ContainersDir()}, Engine: rt.Data, Cluster: st, Log: log,
 		Removed: n.applied.Remove, OrphansChanged: sweep.Ring, Publish: n.shared.Publish,
@@ -283,6 +288,7 @@ func (a *Agent) wireReconciler(n *node) {
 		Runtime: rt, Host: a.cfg.Name, Store: n.store, Timing: a.deps.Timing, Log: a.log,
 		Locks: n.locks, Applied: n.applied, Guard: n.guard, Spec: n.spec, Templates: n.templates, Scripts: scripts,
 		Leases: n.renewer, Limits: n.limits, Turns: n.pacer.Starts, Record: n.events.Record,
+		Withdraw:   n.pooled.Withdraw,
 		Migrations: func() ([]string, error) { return migrator.Unfinished(a.cfg) },
 		Go:         func(f func(context.Context) error) { a.spawn("reconciler", f) },
 		Takeover: reconcile.Takeover{

@@ -12,7 +12,7 @@ type DiskRefs struct {
 	Layer string `json:"layer,omitempty" since:"3"`
 	// Volumes is keyed by source. An empty reference says that the volume has data, and that its pool is not shared.
 	Volumes   map[string]string `json:"volumes,omitempty" since:"3"`
-	Snapshots map[string]string `json:"snapshots,omitempty" since:"3"` // by the results of Snapshot.Images
+	Snapshots map[string]string `json:"snapshots,omitempty" since:"3"` // by the paths of their images
 }
 
 // All returns the references, sorted.
@@ -30,6 +30,12 @@ func (s *Snapshot) Images() []string {
 	}
 	return images
 }
+
+// MemoryImage is the name of the disk that holds the memory of a snapshot that has been in a shared storage pool.
+const MemoryImage = "memory.img"
+
+// MemoryImage returns the path of that disk, like Images.
+func (s *Snapshot) MemoryImage() string { return path.Join(s.Name, MemoryImage) }
 
 // Pools returns the stored forms of the storage pools of a container's layer and managed volumes, the layer's first.
 func (c *Container) Pools() []string {

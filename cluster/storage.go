@@ -45,6 +45,8 @@ type StoragePool struct {
 	Source  string      `json:"source" since:"3"`           // the directory, VG[/THINPOOL], or the pool of Ceph
 	Shared  bool        `json:"shared,omitempty" since:"3"` // all of its hosts see the same disks
 	Created time.Time   `json:"created" since:"3"`
+	// Removed lists the hosts that were removed from the cluster and may have left disks in a shared storage pool.
+	Removed []string `json:"removed,omitempty" since:"3"`
 }
 
 var lvmSource = regexp.MustCompile(`^[\w+][\w+.-]{0,126}(/[\w+][\w+.-]{0,126})?$`)

@@ -12,11 +12,16 @@ type SharedDisks interface {
 	// Check returns an error unless this host could clone a disk now.
 	Check(ctx context.Context, ref string) error
 	// Clone creates or replaces each image with a clone of the disk that it maps to. Each clone has all writes that
-	// were complete before the call, and may have some later ones. It may copy data to shorten a chain of clones.
+	// were complete before the call, and may have some later ones.
 	Clone(ctx context.Context, refs map[string]string) error
 	// Seize is Clone for the disks of a host that may still write to them. It cuts that host off if the pool can. The
 	// clones together have the state of one instant.
 	Seize(ctx context.Context, refs map[string]string) error
+	// DisksOf returns the disks that a removed host has left in a pool. If there are none, it finishes the work that the
+	// pool does for that host. It reports whether any disk or work is left.
+	DisksOf(ctx context.Context, pool, host string) (refs []string, left bool, err error)
+	// Collect deletes such a disk. With keep, this host first gets a clone of it as a StrayDisk.
+	Collect(ctx context.Context, ref string, keep bool) error
 	// SetRelease names the function that allows the deletion of a disk by returning nil. Until then none is deleted.
 	SetRelease(release func(ref string) error)
 }

@@ -207,6 +207,9 @@ func TestSharedStorageWithoutAStandby(t *testing.T) {
 		k.vz("migrate", name, "--storage", lab.SharedPool)
 		k.inside(name, "pidof sleep; echo later >>/note; sync")
 	}
+	k.vz("volume", "create", "spare", "--size", "32M", "--storage", lab.SharedPool)
+	k.run("brief", "busybox", "--host", "host4", "--disk", "64M", "--volume", "spare:/srv")
+	k.vz("destroy", "--yes", "--now", "--force", "brief")
 	k.vz("stop", "stopped")
 	testenv.Must(t, k.lab.PowerOff(t.Context(), "host4"))
 
@@ -227,6 +230,98 @@ func TestSharedStorageWithoutAStandby(t *testing.T) {
 		}
 		k.vz("snapshot", "switch", "-y", name, "s")
 	}
+
+	// Of the removed host's disks, only the unused volume is still wanted.
+	storageLab{haLab: &haLab{kit: k}, pool: lab.SharedPool}.waitForDisks(5)
+	k.waitFor("the orphan", recoveryTimeout, func() error {
+		if found := vzJSON[[]api.Orphan](k, "orphan", "ls"); len(found) != 1 {
+			return fmt.Errorf("the orphans are %+v", found)
+		}
+		return nil
+	})
+}
+
+// startKeeper starts a process whose only state is in memory, and returns a function that reads that state.
+func (k *kit) startKeeper(name string) (want string, read func() string) {
+	const show = "cat /proc/$(pidof sleep)/environ /dev/shm/note"
+	k.inside(name, "echo $RANDOM >/dev/shm/note; N=$RANDOM setsid sleep 9999 </dev/null >/dev/null 2>&1 &")
+	k.waitFor("the process", recoveryTimeout, func() error {
+		if r := k.try("exec", name, "--", "pidof", "sleep"); r.code != 0 {
+			return errors.New(r.String())
+		}
+		return nil
+	})
+	return k.inside(name, show), func() string { return k.inside(name, show+" || true") }
+}
+
+func TestSavedMemoryOnSharedStorage(t *testing.T) {
+	k := ownLab(t, "nasmemory", 3, withSharedStorage)
+	want := map[string]string{}
+	read := map[string]func() string{}
+	for _, name := range []string{"suspended", "sleeping", "protected", "woken"} {
+		pool := lab.SharedPool
+		if name == "woken" {
+			pool = cluster.LocalStorage
+		}
+		k.run(name, "busybox", "--host", "host3", "--disk", "64M", "--ram", "64M", "--storage", pool)
+		want[name], read[name] = k.startKeeper(name)
+	}
+	k.vz("snapshot", "create", "woken", "warm", "--memory")
+	k.vz("migrate", "woken", "--storage", lab.SharedPool)
+	k.vz("snapshot", "create", "suspended", "warm", "--memory")
+	k.vz("set", "protected", "--ha")
+	k.waitFor("the standby", recoveryTimeout, func() error {
+		if ha := k.show("protected").HA; !ha.Ready {
+			return fmt.Errorf("%+v", ha)
+		}
+		return nil
+	})
+	k.vz("suspend", "suspended")
+	for _, name := range []string{"sleeping", "protected", "woken"} {
+		k.vz("sleep", name)
+	}
+	k.inside("woken", "echo later >/note; sync")
+	storageLab{haLab: &haLab{kit: k}, pool: lab.SharedPool}.waitForDisks(11) // 4 layers, 2 snapshots, 5 with memory
+	testenv.Must(t, k.lab.PowerOff(t.Context(), "host3"))
+
+	for _, name := range []string{"suspended", "sleeping", "protected"} {
+		k.waitFor(name+" on another host", recoveryTimeout, func() error {
+			if name != "protected" {
+				k.try("start", name)
+			}
+			if c := k.show(name); c.Host == "host3" {
+				return fmt.Errorf("it is %s", c.State)
+			}
+			return nil
+		})
+		k.vz("start", name)
+		if got := read[name](); got != want[name] || k.show(name).Restarted != 0 {
+			t.Errorf("%s has the memory %q, want %q", name, got, want[name])
+		}
+	}
+
+	// Memory from before a wake does not match the disk.
+	if r := k.try("start", "woken"); r.code == 0 || k.show("woken").Host != "host3" {
+		t.Errorf("a container that has woken has left its host: %s", r)
+	}
+	k.vz("host", "leave", "--force", "--yes", "host3")
+	k.vz("start", "woken")
+	if got := k.inside("woken", "cat /note; pidof sleep || true"); strings.TrimSpace(got) != "later" {
+		t.Errorf("it has not booted from its latest disk: %q", got)
+	}
+
+	k.vz("migrate", "suspended")
+	k.vz("migrate", "woken", "--storage", cluster.LocalStorage)
+	k.vz("migrate", "woken")
+	for _, name := range []string{"suspended", "woken"} {
+		k.inside(name, "echo changed >/dev/shm/note")
+		k.vz("snapshot", "switch", "-y", name, "warm")
+		if got := read[name](); got != want[name] {
+			t.Errorf("the snapshot of %s has the memory %q, want %q", name, got, want[name])
+		}
+	}
+	k.vz("destroy", "--yes", "--now", "--force", "--all")
+	storageLab{haLab: &haLab{kit: k}, pool: lab.SharedPool}.waitForDisks(0)
 }
 
 func TestCrashesOnSharedStorage(t *testing.T) {

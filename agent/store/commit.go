@@ -169,6 +169,10 @@ func hostCommand(s *state.State, host string, c state.Command) (result any, allo
 		return &struct{}{}, c.Host == host
 	case state.ReportDisks:
 		return &struct{}{}, c.Host == host
+	case state.OfferMemory:
+		return &struct{}{}, c.Host == host
+	case state.WithdrawMemory:
+		return &struct{}{}, c.Host == host
 	case state.ReleaseDisk: // every host can delete any disk anyway
 		return &struct{}{}, true
 	case state.ReportDHCP:

@@ -45,7 +45,7 @@ func FreesSpace(c Command) bool {
 		EndBackup, FinishRestore, SkipBackupItem, ReportData, ReportDiskFault, TickTrash, RevokeAPIToken, DropUser,
 		ReportCertificate, AdvanceRotation, SetPassword, DropOIDC, ReportDelivery, DropNotificationTarget,
 		ClaimFloating, ReportDHCP, DropSnapshotSchedule, SkipScheduledSnapshot, ReportRestart, ReportHostNetwork,
-		ReportStorage, ReportDisks, ReleaseDisk:
+		ReportStorage, ReportDisks, ReleaseDisk, WithdrawMemory:
 		return true
 	case SetDesired:
 		return c.Desired == cluster.WantStopped || c.Desired == cluster.WantDestroyed
@@ -199,6 +199,8 @@ var commandTypes = map[Kind]reflect.Type{
 	213: reflect.TypeFor[ReportDisks](),
 	214: reflect.TypeFor[ReleaseDisk](),
 	215: reflect.TypeFor[Reassign](),
+	216: reflect.TypeFor[OfferMemory](),
+	217: reflect.TypeFor[WithdrawMemory](),
 }
 
 // kindOf returns a command's kind, or 0 if it is missing from commandTypes.

@@ -215,7 +215,8 @@ func everyCommand() []Command {
 		DropStoragePool{Name: "fast", Host: "h1"},
 		ReportStorage{Host: "h1", ID: "1", Storage: cluster.HostStorage{Name: "fast", Fault: "not mounted"}},
 		ReportDisks{101, at(1), "h2", 1, "m", cluster.DiskRefs{Layer: "nas/1", Volumes: map[string]string{"v": ""}}},
-		ReleaseDisk{"nas/1"},
+		ReleaseDisk{"nas/1", "h2"},
+		OfferMemory{101, "h1", 1, "a-0", "fast/m"}, WithdrawMemory{101, "h1", 1},
 		Reassign{101, "h1", 1, "h2", true, at(1)},
 	}
 }

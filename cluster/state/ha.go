@@ -2,6 +2,7 @@ package state
 
 import (
 	"cmp"
+	"strings"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -384,6 +385,13 @@ func (s *State) takeOver(old *cluster.Container, c CommitFailover) (*cluster.Con
 		return nil, err
 	}
 	s.abandon(old, c)
+	if lost := s.LostInTakeover(old); s.OnSharedStorage(old) && len(lost) > 0 {
+		c.Why += "; the storage pool lacked " + cluster.Shorten(strings.Join(lost, ", "))
+	}
+	resumes := s.CanResumeElsewhere(old)
+	if !resumes {
+		s.withdrawMemory(old)
+	}
 	ct := *s.containers.get(c.ID)
 	ct.Host = c.Host
 	ct.Generation++
@@ -398,11 +406,17 @@ func (s *State) takeOver(old *cluster.Container, c CommitFailover) (*cluster.Con
 	ct.Lost = ""
 	ct.Preflight = nil
 	ct.Snapshots = s.sharedSnapshots(old) // the others are part of the former owner's copy only
-	switch ct.Desired {
-	case cluster.WantRunning:
+	switch {
+	case resumes && ct.Desired == cluster.WantSuspended:
+		ct.State = cluster.Suspended
+	case resumes && old.State == cluster.Sleeping:
+		ct.State = cluster.Sleeping
+	case resumes:
+		ct.State = cluster.Starting
+	case ct.Desired == cluster.WantRunning:
 		ct.State = cluster.Starting
 		ct.Restarted++
-	case cluster.WantSuspended:
+	case ct.Desired == cluster.WantSuspended:
 		ct.Desired = cluster.WantStopped
 	}
 	recordEvent(&ct, cluster.Event{

@@ -471,6 +471,7 @@ func (c RemoveHost) apply(s *State) (any, error) {
 		}
 	}
 	s.dropStandbys(c.Name)
+	s.noteRemoval(h)
 	drop(s, &s.hosts, c.Name)
 	s.freeFloating()
 	s.dropInvalidLogins()

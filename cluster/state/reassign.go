@@ -8,10 +8,11 @@ import (
 
 // CheckReassign returns ErrConflict unless a container can get another host without its owner and without a standby.
 //
-// Only a stopped container certainly does not run. Its host cannot start it either, because a container on shared
-// storage never starts without a leader. With removed, an administrator has declared that its host is off for good.
+// A container certainly does not run if it is stopped, or if its saved memory is offered. Its host cannot start or wake
+// it either, because both need a commit. With removed, an administrator has declared that its host is off for good.
 func (s *State) CheckReassign(c *cluster.Container, removed bool) error {
 	why := s.HABlocker(c)
+	isAtRest := c.State == cluster.Stopped || s.CanResumeElsewhere(c)
 	switch {
 	case !s.OnSharedStorage(c):
 		why = "not all of its disks are in shared storage pools"
@@ -21,8 +22,8 @@ func (s *State) CheckReassign(c *cluster.Container, removed bool) error {
 		why = "it has a standby; run 'vzcluster failover " + c.Key() + "'"
 	case c.WritesShared():
 		why = "it writes to a shared directory"
-	case !removed && (c.State != cluster.Stopped || c.Operation != ""):
-		why = "it was not stopped when " + c.Host + " last reported"
+	case !removed && (!isAtRest || c.Operation != ""):
+		why = "it may still run there"
 	}
 	if why != "" {
 		return cluster.Refuse(cluster.ErrConflict, "%s cannot leave %s without that host: %s", c.Ref(), c.Host, why)
@@ -61,7 +62,7 @@ func (c Reassign) apply(s *State) (any, error) {
 			return nil, err
 		}
 	}
-	why := c.From + " is down, and the container was stopped"
+	why := c.From + " is down, and the container did not run"
 	if c.Removed {
 		why = c.From + " was removed"
 	}
@@ -71,6 +72,11 @@ func (c Reassign) apply(s *State) (any, error) {
 	}
 	ct := *taken
 	ct.HA.Reassigned = ct.Generation
+	if ct.State == cluster.Sleeping && !c.Removed { // somebody has asked for its start
+		ct.State = cluster.Starting
+		ct.SavedCPUClass = ""
+		ct.Sleep.Bytes = 0
+	}
 	s.putContainer(&ct)
 	return &ct, nil
 }

@@ -18,6 +18,13 @@ type diskRecord struct {
 	Refs  cluster.DiskRefs `json:"refs" since:"3"`  // the disk of a volume is in Layer
 	// Operation is the migration or task whose success makes these disks the current ones, also those in Refs.Volumes.
 	Operation string `json:"operation,omitempty" since:"3"`
+	// Memory is the disk with the saved memory that belongs to this layer; see OfferMemory.
+	Memory      string `json:"memory,omitempty" since:"3"`
+	Withdrawals uint64 `json:"withdrawals,omitempty" since:"3"`
+}
+
+func (r *diskRecord) names(ref string) bool {
+	return r.Memory == ref || slices.Contains(r.Refs.All(), ref)
 }
 
 func (r *diskRecord) key() string {
@@ -42,6 +49,12 @@ func (s *State) record(owner cluster.Stamp, operation string, refs cluster.DiskR
 	owner.Generation = 0
 	r := &diskRecord{Owner: owner, Refs: refs, Operation: operation}
 	old := s.recorded(owner, operation)
+	if old != nil && old.Refs.Layer == refs.Layer {
+		r.Memory = old.Memory
+		r.Withdrawals = old.Withdrawals
+	} else if old != nil {
+		r.Withdrawals = old.Withdrawals + 1
+	}
 	switch {
 	case len(refs.All()) > 0 || operation != "":
 		if old == nil || !reflect.DeepEqual(old.Refs, refs) {
@@ -114,8 +127,8 @@ func (s *State) CheckDiskRefs(c *cluster.Container) error {
 	return nil
 }
 
-// sharedSnapshots returns the snapshots of a container that another host can take over. They lack their memory, which
-// lies in the data directory.
+// sharedSnapshots returns the snapshots of a container that another host can take over. They lack the memory that has
+// not reached the storage pool yet.
 func (s *State) sharedSnapshots(c *cluster.Container) (kept []cluster.Snapshot) {
 	if !s.OnSharedStorage(c) {
 		return nil
@@ -123,7 +136,7 @@ func (s *State) sharedSnapshots(c *cluster.Container) (kept []cluster.Snapshot) 
 	refs := s.DiskRefs(c)
 	for _, snap := range c.Snapshots {
 		if !slices.ContainsFunc(snap.Images(), func(image string) bool { return refs.Snapshots[image] == "" }) {
-			snap.Memory = false
+			snap.Memory = refs.Snapshots[snap.MemoryImage()] != ""
 			kept = append(kept, snap)
 		}
 	}
@@ -204,7 +217,7 @@ func (s *State) holds(r *diskRecord) bool {
 	}
 	if r.Owner.Volume != "" {
 		v := s.VolumeBySource(r.Owner.Volume)
-		return v != nil && r.Owner.Same(s.VolumeStamp(v))
+		return v != nil && v.LostWith == "" && r.Owner.Same(s.VolumeStamp(v))
 	}
 	c := s.containers.get(r.Owner.Container)
 	return c != nil && r.Owner.Same(s.ContainerStamp(c)) && c.Desired != cluster.WantDestroyed
@@ -213,7 +226,7 @@ func (s *State) holds(r *diskRecord) bool {
 // CheckRelease returns ErrLocked if a disk is the current one of a container or a volume, or may become that.
 func (s *State) CheckRelease(ref string) error {
 	for _, r := range s.disks {
-		if slices.Contains(r.Refs.All(), ref) && s.holds(r) {
+		if r.names(ref) && s.holds(r) {
 			return cluster.Refuse(cluster.ErrLocked, "the disk %s is still in use", ref)
 		}
 	}
@@ -224,6 +237,8 @@ func (s *State) CheckRelease(ref string) error {
 // like CheckRelease.
 type ReleaseDisk struct {
 	Ref string `json:"ref" since:"3"`
+	// Removed names the creator of the disk if another host asks. The error is ErrStale if that host has joined again.
+	Removed string `json:"removed,omitempty" since:"3"`
 }
 
 // Since implements cluster.Leveled.
@@ -233,13 +248,49 @@ func (c ReleaseDisk) apply(s *State) (any, error) {
 	if err := s.CheckRelease(c.Ref); err != nil {
 		return nil, err
 	}
+	if c.Removed != "" && s.Host(c.Removed) != nil {
+		return nil, cluster.Refuse(cluster.ErrStale, "host %s is a member again", c.Removed)
+	}
 	var ended []string
 	for key, r := range s.disks {
-		mayHaveEnded := r.Operation != "" || slices.Contains(r.Refs.All(), c.Ref)
+		mayHaveEnded := r.Operation != "" || r.names(c.Ref)
 		if mayHaveEnded && !s.holds(r) {
 			ended = append(ended, key)
 		}
 	}
 	drop(s, &s.disks, ended...)
 	return nil, nil
+}
+
+// IsReplaced reports whether a takeover has replaced a disk with a clone, or is about to.
+func (s *State) IsReplaced(ref string) bool {
+	return slices.ContainsFunc(s.abandoned, func(a abandonedCopy) bool { return slices.Contains(a.Replaced, ref) })
+}
+
+// noteRemoval lists a host that is being removed in its shared storage pools.
+func (s *State) noteRemoval(h *cluster.Host) {
+	for _, own := range h.Storage {
+		if old := s.storagePools[own.Name]; old.Shared && !slices.Contains(old.Removed, h.Name) {
+			p := *old
+			p.Removed = append(slices.Clone(old.Removed), h.Name)
+			put(s, &s.storagePools, p.Name, &p)
+		}
+	}
+}
+
+// LostInTakeover returns what a container on shared storage has only on its owner, as a list for a sentence.
+func (s *State) LostInTakeover(c *cluster.Container) (lost []string) {
+	hasMemory := c.State == cluster.Suspended || c.State == cluster.Sleeping
+	if hasMemory && !s.CanResumeElsewhere(c) {
+		lost = append(lost, "its saved memory")
+	}
+	kept := cluster.Container{Snapshots: s.sharedSnapshots(c)}
+	for _, snap := range c.Snapshots {
+		if same := kept.Snapshot(snap.Name); same == nil {
+			lost = append(lost, "the snapshot "+snap.Name)
+		} else if same.Memory != snap.Memory {
+			lost = append(lost, "the memory of the snapshot "+snap.Name)
+		}
+	}
+	return lost
 }

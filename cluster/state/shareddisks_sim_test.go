@@ -18,6 +18,8 @@ const (
 	deletesWithoutLeader = "a host deletes a disk without a release"
 	ignoresGeneration    = "a late report counts for the current generation"
 	skipsLastPass        = "a migration commits without the last writes"
+	wakesWithoutLeader   = "a container wakes without a withdrawal"
+	ignoresTerm          = "a late offer counts for the current term"
 )
 
 // diskSim runs the real state against a model of three hosts and their shared storage. Container 101 changes hosts by
@@ -34,6 +36,9 @@ type diskSim struct {
 	runs      map[string]uint64 // by host: the generation for which it has attached that disk
 	confirmed int               // the writes that a client has seen
 	serial    int
+	asleep    map[string]bool // by host
+	saved     map[string]int  // by memory disk: the writes that its container had made
+	mismatch  bool            // memory was resumed on a disk that had changed
 }
 
 func (d *diskSim) commit(c Command) bool {
@@ -76,6 +81,10 @@ func (d *diskSim) start() {
 	if d.bug != mountsRecordedDisk {
 		disk = d.clone(c.Host, disk)
 	}
+	if memory := d.state.PooledMemory(c); memory != "" && d.saved[memory] != d.writes[disk] {
+		d.mismatch = true
+	}
+	d.asleep[c.Host] = false
 	if report := d.report(c.Host, "", disk); d.bug == writesBeforeReport || d.commit(report) {
 		d.attached[c.Host] = disk
 		d.runs[c.Host] = c.Generation
@@ -85,7 +94,7 @@ func (d *diskSim) start() {
 func (d *diskSim) write() {
 	host := d.anyHost()
 	disk := d.attached[host]
-	if disk == "" || d.runs[host] == 0 {
+	if disk == "" || d.runs[host] == 0 || d.asleep[host] {
 		return
 	}
 	d.writes[disk]++
@@ -104,6 +113,7 @@ func (d *diskSim) migrate() {
 		if d.isRunning() && d.commit(begin(id, c.ID, c.Host, to, c.Generation)) {
 			d.attached[to] = d.clone(to, d.attached[c.Host])
 			d.runs[to] = 0
+			d.asleep[to] = false
 			d.commit(d.report(to, id, d.attached[to]))
 		}
 		return
@@ -122,6 +132,24 @@ func (d *diskSim) migrate() {
 	delete(d.attached, loser)
 }
 
+// sleep puts the container to sleep, or wakes it. An offer may arrive only after the wake.
+func (d *diskSim) sleep() {
+	c := d.container()
+	switch {
+	case !d.isRunning():
+	case !d.asleep[c.Host]:
+		d.asleep[c.Host] = true
+		memory := d.clone(c.Host, "")
+		d.saved[memory] = d.writes[d.attached[c.Host]]
+		offer := OfferMemory{c.ID, c.Host, c.Generation, d.state.MemoryTerm(c), memory}
+		if d.late = append(d.late, offer); d.IntN(2) == 0 {
+			d.commit(offer)
+		}
+	case d.bug == wakesWithoutLeader || d.commit(WithdrawMemory{c.ID, c.Host, c.Generation}):
+		d.asleep[c.Host] = false
+	}
+}
+
 func (d *diskSim) takeOver() {
 	c := d.container()
 	d.commit(Reassign{c.ID, c.Host, c.Generation, d.anyHost(), true, at(9)})
@@ -136,7 +164,7 @@ func (d *diskSim) collect() {
 	}
 	delete(d.attached, host)
 	for _, disk := range slices.Sorted(maps.Keys(d.writes)) {
-		if d.creator[disk] == host && (d.bug == deletesWithoutLeader || d.commit(ReleaseDisk{disk})) {
+		if d.creator[disk] == host && (d.bug == deletesWithoutLeader || d.commit(ReleaseDisk{Ref: disk})) {
 			delete(d.writes, disk)
 		}
 	}
@@ -146,11 +174,18 @@ func (d *diskSim) deliver() {
 	if len(d.late) == 0 {
 		return
 	}
-	report := d.late[d.IntN(len(d.late))].(ReportDisks)
-	if d.bug == ignoresGeneration {
-		report.Generation = d.container().Generation
+	switch late := d.late[d.IntN(len(d.late))].(type) {
+	case ReportDisks:
+		if d.bug == ignoresGeneration {
+			late.Generation = d.container().Generation
+		}
+		d.commit(late)
+	case OfferMemory:
+		if d.bug == ignoresTerm {
+			late.Term = d.state.MemoryTerm(d.container())
+		}
+		d.commit(late)
 	}
-	d.commit(report)
 }
 
 // violation returns the invariant that does not hold, or "".
@@ -162,6 +197,9 @@ func (d *diskSim) violation() string {
 	writes, exists := d.writes[d.state.DiskRefs(d.container()).Layer]
 	if !exists {
 		return "the recorded disk is deleted"
+	}
+	if d.mismatch {
+		return "saved memory is resumed on a disk that has changed"
 	}
 	if writes < d.confirmed {
 		return "the recorded disk lacks a confirmed write"
@@ -176,8 +214,9 @@ func simulateDisks(s *State, bug string, seed uint64) string {
 		Rand: rand.New(rand.NewPCG(seed, 0)), bug: bug, state: s,
 		writes: map[string]int{first: 0}, creator: map[string]string{first: "h1"},
 		attached: map[string]string{"h1": first}, runs: map[string]uint64{"h1": 1},
+		asleep: map[string]bool{}, saved: map[string]int{},
 	}
-	steps := []func(){d.start, d.write, d.write, d.migrate, d.migrate, d.takeOver, d.collect, d.deliver}
+	steps := []func(){d.start, d.write, d.write, d.migrate, d.migrate, d.takeOver, d.collect, d.deliver, d.sleep}
 	for i := range 100 {
 		steps[d.IntN(len(steps))]()
 		if v := d.violation(); v != "" {
@@ -188,12 +227,14 @@ func simulateDisks(s *State, bug string, seed uint64) string {
 }
 
 func TestSimulationOfSharedDisks(t *testing.T) {
-	s := onSharedStorage(t)
+	s := must(t, onSharedStorage(t), SetDesired{ID: 101, Desired: cluster.WantRunning},
+		ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Running})
 	for _, bug := range []string{
 		"", mountsRecordedDisk, writesBeforeReport, deletesWithoutLeader, ignoresGeneration, skipsLastPass,
+		wakesWithoutLeader, ignoresTerm,
 	} {
 		found := ""
-		for seed := uint64(0); seed < 200 && found == ""; seed++ {
+		for seed := uint64(0); seed < 500 && found == ""; seed++ {
 			found = simulateDisks(s, bug, seed)
 		}
 		if (found != "") != (bug != "") {

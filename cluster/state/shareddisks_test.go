@@ -42,7 +42,7 @@ func wantDisks(t *testing.T, s *State, current string, held ...string) {
 	}
 	for _, host := range []string{"h1", "h2"} {
 		for _, ref := range refsOf(host).All() {
-			if _, _, err := s.Apply(ReleaseDisk{ref}); (err != nil) != slices.Contains(held, host) {
+			if _, _, err := s.Apply(ReleaseDisk{Ref: ref}); (err != nil) != slices.Contains(held, host) {
 				t.Errorf("the release of %s: %v", ref, err)
 			}
 		}

@@ -17,6 +17,7 @@ keyring = $dir/keyring
 log_file = $dir/\$name.log
 mon_cluster_log_file = $dir/cluster.log
 crash_dir = $dir
+pid_file = $dir/\$name.pid
 mon_data = $dir/\$name
 mgr_data = $dir/\$name
 osd_data = $dir/\$name

@@ -72,17 +72,18 @@ func (cc *Controller) Act(
 	if action == "sleep" {
 		return sleep(ctx, cc, c)
 	}
+	starts := action == "start" || action == "resume"
+	mayReassign := starts && !c.InTrash() && cc.Store.State().CheckReassign(c, false) == nil
+	if mayReassign && cc.Peers.Down(ctx, c.Host) {
+		if c, err = cc.Reassign(ctx, c, false); err != nil {
+			return nil, err
+		}
+	}
 	if c.State == cluster.Sleeping && c.Desired == want && action != "restart" {
 		return wake(ctx, cc, c, "'vzcluster "+action+"'")
 	}
 	if err := cc.checkAction(ctx, c, action, req); err != nil {
 		return nil, err
-	}
-	mayReassign := action == "start" && !c.InTrash() && cc.Store.State().CheckReassign(c, false) == nil
-	if mayReassign && cc.Peers.Down(ctx, c.Host) {
-		if c, err = cc.Reassign(ctx, c, false); err != nil {
-			return nil, err
-		}
 	}
 
 	startsFailed := want == cluster.WantRunning && c.State == cluster.Failed
@@ -92,7 +93,24 @@ func (cc *Controller) Act(
 	if err != nil {
 		return nil, err
 	}
-	return cc.waitForDesired(ctx, now, want, restart, req.Force)
+	now, err = cc.waitForDesired(ctx, now, want, restart, req.Force)
+	if err == nil && want == cluster.WantSuspended {
+		waitForPool(ctx, cc.Store, c.ID)
+	}
+	return now, err
+}
+
+// poolWait is how long a command waits for the copy of saved memory to a shared storage pool, which then goes on.
+const poolWait = 30 * time.Second
+
+// waitForPool waits until the memory that a container on shared storage has saved would outlast its host.
+func waitForPool(ctx context.Context, st *store.Store, id int) {
+	ctx, cancel := context.WithTimeout(ctx, poolWait)
+	defer cancel()
+	_ = st.WaitFor(ctx, func(s *state.State) bool {
+		c := s.Container(id)
+		return c == nil || !s.OnSharedStorage(c) || len(s.LostInTakeover(c)) == 0
+	})
 }
 
 // Stopper returns the Stopper for the same cluster.

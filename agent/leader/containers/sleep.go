@@ -21,6 +21,7 @@ func sleep(ctx context.Context, cc *Controller, c *cluster.Container) (*cluster.
 	if err := cc.Peers.Call(ctx, c.Host, api.RoutePeerSleep.With(c.ID), nil, nil); err != nil {
 		return nil, err
 	}
+	defer waitForPool(ctx, cc.Store, c.ID)
 	return waitForSleep(ctx, cc, c, true)
 }
 

@@ -37,7 +37,11 @@ func (cc *Controller) Snapshot(ctx context.Context, ct string, req api.SnapshotR
 	task := cluster.Task{
 		Snapshot: req.Name, Text: req.Text, Memory: req.Memory, Bytes: cc.SnapshotSize(ctx, c, req.Memory),
 	}
-	return cc.runTask(ctx, c, cluster.OpSnapshot, task, state.BeginTask{}, req.Wait)
+	now, err := cc.runTask(ctx, c, cluster.OpSnapshot, task, state.BeginTask{}, req.Wait)
+	if err == nil && req.Memory {
+		waitForPool(ctx, cc.Store, c.ID)
+	}
+	return now, err
 }
 
 // Switch restores a container to a snapshot. If the snapshot includes memory, the container resumes from it.

@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
+	"github.com/vzcluster/vzcluster/agent/worker/pooledmemory"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -193,8 +194,12 @@ func (ca *ContainerAPI) handleRestorable(r *http.Request, req peer.RestorableReq
 	action := "resume"
 	discard := fmt.Sprintf("discard its memory with 'vzcluster stop --force %d'", id)
 	if req.Snapshot != "" {
-		images = filepath.Join(worker.SnapshotDir(ca.Snapshots, id, req.Snapshot),
-			worker.SnapshotMemory)
+		var done func()
+		images, done, err = pooledmemory.OpenSnapshot(ca.Images, worker.SnapshotDir(ca.Snapshots, id, req.Snapshot))
+		if err != nil {
+			return nil, err
+		}
+		defer done()
 		action = "switch"
 		discard = "use --discard-memory to boot from the snapshot's disk"
 	}

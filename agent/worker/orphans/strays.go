@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"path/filepath"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/ownership"
@@ -18,16 +17,23 @@ const strayInterval = 10 * time.Second
 
 // Strays makes orphans of the disks in storage pools that nothing in the data directory refers to.
 type Strays struct {
-	Find  func(context.Context) ([]runtime.StrayDisk, error) // also finishes deletions; nil: there are no pools
-	Guard *ownership.Guard
-	Log   *slog.Logger
+	Find func(context.Context) ([]runtime.StrayDisk, error) // also finishes deletions; nil: there are no pools
+	// Collect turns the disks of removed hosts into stray ones. It may be nil.
+	Collect func(context.Context) error
+	Guard   *ownership.Guard
+	Log     *slog.Logger
 }
 
 // Run works until ctx ends.
 func (st Strays) Run(ctx context.Context) error {
 	var previous error
 	for st.Find != nil {
+		var uncollected error
+		if st.Collect != nil {
+			uncollected = st.Collect(ctx)
+		}
 		found, err := st.Find(ctx)
+		err = errors.Join(err, uncollected)
 		for _, disk := range found {
 			err = errors.Join(err, st.keep(disk))
 		}
@@ -46,7 +52,7 @@ func (st Strays) keep(disk runtime.StrayDisk) error {
 	record := cluster.OwnerRecord{Storage: disk.Pool}
 	name := runtime.LayerImage
 	if disk.IsVolume {
-		record.Volume = "volume." + filepath.Base(disk.Image)[:8]
+		record.Volume = "volume." + disk.Image[len(disk.Image)-8:] // the ID of a shared disk begins with its host
 		name = runtime.VolumeImage
 	}
 	reason := "the storage pool " + disk.Pool + " has this disk, and the data directory has no record of it"

@@ -81,6 +81,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	defer checks.Wait()
 	configured := wait.NewBell()
 	checks.Go(func() { k.watch(ctx, configured) })
+	checks.Go(func() { k.shortenChains(ctx) })
 	for {
 		changed := k.Store.Changed()
 		k.Configure()
@@ -103,6 +104,18 @@ func (k *Keeper) watch(ctx context.Context, configured wait.Bell) {
 		select {
 		case <-configured:
 		case <-ctx.Done():
+		}
+	}
+}
+
+// shortenChains lets one storage pool after the other shorten its chains of clones, until ctx is done.
+func (k *Keeper) shortenChains(ctx context.Context) {
+	for wait.Sleep(ctx, wait.Aligned(k.Timing.Measure)) == nil {
+		for _, d := range k.Pools.Definitions() {
+			_, err := k.Pools.Shorten(ctx, d)
+			if err != nil && !errors.Is(err, pool.ErrUnavailable) && ctx.Err() == nil {
+				k.Log.Warn("failed to shorten a chain of clones", "pool", d.Name, "error", err)
+			}
 		}
 	}
 }

@@ -56,6 +56,8 @@ type Reconciler struct {
 	// Admit sets the host's memory aside for a start until done is called, which is also due after an error. It may
 	// put other containers to sleep through SleepSteps.
 	Admit func(*cluster.Container) (done func(), err error)
+	// Withdraw keeps other hosts from resuming a container that is about to run; see package pooledmemory.
+	Withdraw func(context.Context, *cluster.Container) error
 	// Migrations lists the operations that have left a journal on this host.
 	Migrations func() ([]string, error)
 	// Go runs a function in a goroutine that the agent waits for when it exits.

@@ -293,6 +293,9 @@ func (ss *SleepSteps) wake(
 	if err := rc.Locks.Revoke(ctx, c.ID, lock.Root|lock.Disks); err != nil {
 		return err
 	}
+	if err := rc.Withdraw(ctx, c); err != nil {
+		return fmt.Errorf("%w: %w", worker.ErrBusy, err)
+	}
 	done := applied.State{
 		Generation: c.Generation, Epoch: l.Sleep.Epoch, Limits: c.Limits, Guarantee: c.Rules.Guarantee, DNS: unknownDNS,
 		Backoff: applied.Backoff{Started: uptime()},

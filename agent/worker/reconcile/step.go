@@ -302,6 +302,9 @@ func (rc *Reconciler) start(
 	if now == nil || decide(rc.Host, now, l).Do != doStart {
 		return rc.Store.State().Container(c.ID) != c, nil // otherwise the change has not reached the replica yet
 	}
+	if err := rc.Withdraw(ctx, now); err != nil {
+		return false, err
+	}
 	rc.waitForBootOrder(ctx, c)
 	now = rc.Store.WaitDHCP(ctx, now) // services that bind to an address expect it at boot
 	if err := rc.Leases.Admit(ctx, now); err != nil {

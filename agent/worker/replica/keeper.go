@@ -19,6 +19,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
+	"github.com/vzcluster/vzcluster/agent/worker/pooledmemory"
 	"github.com/vzcluster/vzcluster/agent/worker/shareddisks"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -38,6 +39,7 @@ type Keeper struct {
 	Disks     worker.Disks
 	Locks     *lock.Table
 	Shared    *shareddisks.Registrar
+	Memory    *pooledmemory.Keeper
 	Log       *slog.Logger
 	// Record adds an event to the timeline.
 	Record func(cluster.TimelineEvent)
@@ -233,6 +235,9 @@ func (k *Keeper) promote(ctx context.Context, c *cluster.Container) error {
 		}
 	}
 	if l.Shared {
+		if err := k.Memory.Take(ctx, c); err != nil {
+			return err
+		}
 		if err := k.Shared.FinishTakeover(ctx, c); err != nil {
 			return err
 		}

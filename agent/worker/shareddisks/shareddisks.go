@@ -226,7 +226,7 @@ func (r *Registrar) FinishTakeover(ctx context.Context, c *cluster.Container) er
 	own, _ := r.Refs(c.ID, nil) // without a layer, there are no snapshots
 	lacking := map[string]string{}
 	for _, snap := range c.Snapshots {
-		for _, name := range snap.Images() {
+		for _, name := range append(snap.Images(), snap.MemoryImage()) {
 			if own.Snapshots[name] == "" && recorded[name] != "" {
 				lacking[name] = recorded[name]
 			}
@@ -244,11 +244,15 @@ func (r *Registrar) FinishTakeover(ctx context.Context, c *cluster.Container) er
 
 // Release returns nil if the leader allows this host to delete a disk.
 func (r *Registrar) Release(ref string) error {
-	if err := r.Store.State().CheckRelease(ref); err != nil { // spares the log an entry at every attempt
+	return release(context.Background(), r.Store, state.ReleaseDisk{Ref: ref})
+}
+
+func release(ctx context.Context, st *store.Store, c state.ReleaseDisk) error {
+	if err := st.State().CheckRelease(c.Ref); err != nil { // spares the log an entry at every attempt
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), store.ReadTimeout)
+	ctx, cancel := context.WithTimeout(ctx, store.ReadTimeout)
 	defer cancel()
-	_, err := r.Store.Commit(ctx, state.ReleaseDisk{Ref: ref})
+	_, err := st.Commit(ctx, c)
 	return err
 }

@@ -175,6 +175,10 @@ func (m *move) copySnapshots(ctx context.Context) error {
 func (r replacement) imagesOf(snap cluster.Snapshot) []string {
 	dir := worker.SnapshotDir(r.runner.Snapshots, r.old.ID, snap.Name)
 	images := []string{filepath.Join(dir, runtime.LayerImage)}
+	memory := filepath.Join(dir, cluster.MemoryImage)
+	if _, err := os.Lstat(memory); err == nil {
+		images = append(images, memory)
+	}
 	for _, v := range imagesIn(dir, snap.Volumes) {
 		stays := slices.Contains(r.old.ReplicatedVolumes(), v.Source) && !slices.Contains(r.op.Volumes, v.Source)
 		if !stays {

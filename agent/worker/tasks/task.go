@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/pooledmemory"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
@@ -189,12 +190,13 @@ func (t *task) removeSnapshot(ctx context.Context, dir string) error {
 // switchTo replaces the layer and volumes with copies of the snapshot's. Next has the settings of the snapshot.
 func (t *task) switchTo(ctx context.Context, r replacement, next runtime.Spec) error {
 	dir := t.snapshotDir(t.params.Snapshot)
-	memory := filepath.Join(dir, worker.SnapshotMemory)
-	if err := t.runner.Checkpointer.CheckRestore(memory); err != nil && r.withMemory() {
-		return fmt.Errorf("%w; use --discard-memory to boot from the snapshot's disk", err)
-	}
 	if err := t.runner.Checkpointer.ClearImages(ctx, r.images()); err != nil {
 		return err
+	}
+	if r.withMemory() {
+		if err := t.fetchMemory(ctx, dir, r.images()); err != nil {
+			return fmt.Errorf("%w; use --discard-memory to boot from the snapshot's disk", err)
+		}
 	}
 	volumes := slices.DeleteFunc(imagesIn(dir, t.c.Snapshot(t.params.Snapshot).Volumes),
 		func(v runtime.VolumeCopy) bool { return !slices.Contains(r.volumes(), v.Source) })
@@ -204,9 +206,6 @@ func (t *task) switchTo(ctx context.Context, r replacement, next runtime.Spec) e
 	if !r.withMemory() {
 		return r.exchange(ctx, next)
 	}
-	if err := blockcopy.CopyTree(ctx, filepath.Join(dir, worker.SnapshotMemory), r.images()); err != nil {
-		return err
-	}
 	if err := atomicfile.SyncFS(r.images()); err != nil {
 		return err
 	}
@@ -215,6 +214,19 @@ func (t *task) switchTo(ctx context.Context, r replacement, next runtime.Spec) e
 		return err
 	}
 	return r.exchangeWithMemory(ctx, t.spec, next)
+}
+
+// fetchMemory copies the checkpoint of the snapshot in a directory, if this host can restore it.
+func (t *task) fetchMemory(ctx context.Context, snapshot, to string) error {
+	memory, done, err := pooledmemory.OpenSnapshot(t.runner.Images, snapshot)
+	if err != nil {
+		return err
+	}
+	defer done()
+	if err := t.runner.Checkpointer.CheckRestore(memory); err != nil {
+		return err
+	}
+	return blockcopy.CopyTree(ctx, memory, to)
 }
 
 // checkMounts refuses memory that no longer matches the mounts that the switch leaves as they are: a database would

@@ -83,8 +83,11 @@ type Fencer interface {
 
 // Chained is a Pool whose clones read through a chain of their originals.
 type Chained interface {
-	// Shorten copies the data of a long chain into a clone that was never opened. That may take long.
-	Shorten(ctx context.Context, id string) error
+	// HandOver is Clone for a clone that is to replace its original. The pool prefers to shorten a chain there.
+	HandOver(ctx context.Context, from, to string) error
+	// Shorten copies the data of the long chains that this host has made, while their disks may be in use. That may
+	// take long. It reports whether work is left for a later call. Its calls must not overlap.
+	Shorten(ctx context.Context) (left bool, err error)
 }
 
 // Disk is the open bytes of a disk. Use Size instead of Stat, which does not know the size of a block device.

@@ -202,15 +202,31 @@ func (s *Set) TearDown(ctx context.Context, d Definition) error {
 
 // List calls Pool.List for a pool, which need not be configured.
 func (s *Set) List(ctx context.Context, d Definition) (Listing, error) {
-	members := s.current()
-	if i := slices.IndexFunc(members, func(m member) bool { return m.Definition == d }); i >= 0 {
-		return members[i].pool.List(ctx)
-	}
 	members, err := s.build(d)
 	if err != nil {
 		return Listing{}, err
 	}
 	return members[0].pool.List(ctx)
+}
+
+// Shorten calls Chained.Shorten for a pool, which need not be configured. It does nothing for other kinds of pools.
+func (s *Set) Shorten(ctx context.Context, d Definition) (left bool, _ error) {
+	members, err := s.build(d)
+	if err != nil {
+		return true, err
+	}
+	if chained, ok := Unwrap(members[0].pool).(Chained); ok {
+		return chained.Shorten(ctx)
+	}
+	return false, nil
+}
+
+// Unwrap returns a pool without the wrapper that injects faults.
+func Unwrap(p Pool) Pool {
+	if wrapper, ok := p.(interface{ Unwrap() Pool }); ok {
+		return wrapper.Unwrap()
+	}
+	return p
 }
 
 // Get returns a pool by its name, or ErrUnavailable if it is not configured.

@@ -34,12 +34,7 @@ func (p place) isFile() bool {
 }
 
 // unwrapped returns the pool without the wrapper that injects faults.
-func (p place) unwrapped() pool.Pool {
-	if wrapper, ok := p.pool.(interface{ Unwrap() pool.Pool }); ok {
-		return wrapper.Unwrap()
-	}
-	return p.pool
-}
+func (p place) unwrapped() pool.Pool { return pool.Unwrap(p.pool) }
 
 func (p place) open(write bool) (*pool.Disk, error) {
 	return p.pool.Open(context.Background(), p.ID, write)

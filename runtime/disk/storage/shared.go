@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -65,11 +66,11 @@ const maxClones = 8
 // Clone implements runtime.SharedDisks.
 func (s Shared) Clone(ctx context.Context, refs map[string]string) error {
 	return s.cloneAll(refs, func(from, to place) error {
-		err := to.pool.Clone(ctx, from.ID, to.ID)
-		if chained, ok := to.unwrapped().(pool.Chained); ok && err == nil {
-			err = chained.Shorten(ctx, to.ID)
+		clone := to.pool.Clone
+		if chained, ok := to.unwrapped().(pool.Chained); ok {
+			clone = chained.HandOver
 		}
-		if err != nil {
+		if err := clone(ctx, from.ID, to.ID); err != nil {
 			return err
 		}
 		return to.createNode()
@@ -168,6 +169,46 @@ func (p place) lastChange() (unix.StatxTimestamp, error) {
 		return st.Ctime, &os.PathError{Op: "stat", Path: p.path(), Err: err}
 	}
 	return st.Ctime, nil
+}
+
+// DisksOf implements runtime.SharedDisks.
+func (s Shared) DisksOf(ctx context.Context, name, host string) (refs []string, left bool, _ error) {
+	pools := s.Images.pools()
+	d := pools.Definition(name)
+	if !d.Shared {
+		return nil, true, pool.Unavailable(name, "this host does not have it")
+	}
+	d.Host = host
+	listing, err := pools.List(ctx, d)
+	for id := range listing.Disks {
+		refs = append(refs, pool.Ref{Pool: name, ID: id}.String())
+	}
+	if err != nil || len(refs) > 0 {
+		return refs, true, err
+	}
+	left, err = pools.Shorten(ctx, d)
+	return nil, left, err
+}
+
+// Collect implements runtime.SharedDisks.
+func (s Shared) Collect(ctx context.Context, ref string, keep bool) error {
+	p, err := s.find(ref)
+	if err != nil {
+		return err
+	}
+	if _, err := s.fence(ctx, map[string]string{"": ref}); err != nil { // Ceph deletes no image that is still mapped
+		return err
+	}
+	if keep {
+		found := filepath.Join(s.Images.Catalog.dirs[0], foundDir)
+		if err := os.MkdirAll(found, 0o700); err != nil {
+			return err
+		}
+		if err := s.Seize(ctx, map[string]string{filepath.Join(found, p.ID): ref}); err != nil {
+			return err
+		}
+	}
+	return p.pool.Remove(ctx, p.ID)
 }
 
 // SetRelease implements runtime.SharedDisks.

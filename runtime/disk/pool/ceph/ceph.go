@@ -36,6 +36,7 @@ type Pool struct {
 	definition pool.Definition
 	prefix     string // comes before the ID in the name of an image
 	mappings   mappings
+	inserting  sync.RWMutex // held for reading while a base has no clone yet
 
 	measuring  sync.Mutex
 	space      space
@@ -67,8 +68,8 @@ func (p *Pool) unavailable(reason error) error {
 
 // ids returns the IDs of the disks of all hosts. It fails with pool.ErrUnavailable.
 func (p *Pool) ids(ctx context.Context) (ids []string, _ error) {
-	var names []string
-	if err := p.query(ctx, &names, "rbd", "ls", p.pool); err != nil {
+	names, err := p.names(ctx)
+	if err != nil {
 		return nil, p.unavailable(err)
 	}
 	if !slices.Contains(names, p.prefix+markerID) {
@@ -121,6 +122,9 @@ func (p *Pool) TearDown(ctx context.Context) error {
 		return fmt.Errorf("the storage pool %s still has disks, such as %s; see 'vzcluster orphan ls'",
 			p.definition.Name, p.image(ids[0]))
 	}
+	if _, err := p.shorten(ctx, ""); err != nil { // the pins of all hosts
+		return err
+	}
 	return p.rbd(ctx, "rm", "--no-progress", p.image(markerID))
 }
 
@@ -137,23 +141,26 @@ func (p *Pool) Create(ctx context.Context, id string, size int64, _ bool) error 
 	return p.withDevice(ctx, id, func(string) error { return nil }) // programs use its path
 }
 
-// Clone implements pool.Pool. Ceph keeps the snapshot between the two images for as long as the clone needs it.
+// Clone implements pool.Pool.
 func (p *Pool) Clone(ctx context.Context, from, to string) error {
-	depth, err := p.depth(ctx, p.image(from))
-	if err != nil {
-		return p.explain(ctx, from, err)
-	}
+	return p.explain(ctx, from, p.clone(ctx, from, to, longDepth))
+}
+
+// cloneImage makes clones of one instant. Ceph keeps the snapshot below them for as long as they need it.
+func (p *Pool) cloneImage(ctx context.Context, from string, clones ...string) error {
 	snapshot := p.image(from) + "@" + rand.Text()
 	// The command takes the lock of the image. If it were killed, the container would wait until its watch times out.
 	if err := p.rbd(context.WithoutCancel(ctx), "snap", "create", "--no-progress", snapshot); err != nil {
-		return p.explain(ctx, from, err)
+		return err
 	}
-	err = p.rbd(ctx, "clone", "--rbd-default-clone-format", "2", "--image-feature", features, snapshot, p.image(to))
-	_ = p.rbd(context.WithoutCancel(ctx), "snap", "rm", "--no-progress", snapshot) // otherwise Remove does that
-	if err == nil {
-		err = p.extend(ctx, p.image(to), depth+1)
+	defer p.rbd(context.WithoutCancel(ctx), "snap", "rm", "--no-progress", snapshot) // otherwise Remove does that
+	for _, to := range clones {
+		err := p.rbd(ctx, "clone", "--rbd-default-clone-format", "2", "--image-feature", features, snapshot, p.image(to))
+		if err != nil {
+			return err
+		}
 	}
-	return p.explain(ctx, from, err)
+	return nil
 }
 
 // Exists implements pool.Fencer.
@@ -204,10 +211,14 @@ func (p *Pool) Remove(ctx context.Context, id string) error {
 	if err := p.mappings.remove(ctx, id); err != nil || !slices.Contains(ids, id) {
 		return err
 	}
+	return p.removeImage(ctx, id)
+}
+
+func (p *Pool) removeImage(ctx context.Context, id string) error {
 	if err := p.rbd(ctx, "snap", "purge", "--no-progress", p.image(id)); err != nil {
 		return err
 	}
-	_, err = p.runUntil(ctx, "rbd", "rm", "--no-progress", "--rbd-move-parent-to-trash-on-remove", "true",
+	_, err := p.runUntil(ctx, "rbd", "rm", "--no-progress", "--rbd-move-parent-to-trash-on-remove", "true",
 		"--rbd-move-to-trash-on-remove", "false", p.image(id))
 	return err
 }

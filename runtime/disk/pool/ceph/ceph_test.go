@@ -57,24 +57,34 @@ func TestChainsAreBounded(t *testing.T) {
 		return n
 	}
 
-	const steps = maxDepth + longDepth
-	for i := range steps {
-		testenv.Must(t, p.Clone(ctx, fmt.Sprint(i), fmt.Sprint(i+1)), p.Remove(ctx, fmt.Sprint(i)))
-		if n := ancestors(); n != (i+1)%maxDepth {
-			t.Fatalf("after %d clones, the pool keeps %d former disks", i+1, n)
+	last := 0
+	migrate := func(times int) {
+		for range times {
+			last++
+			testenv.Must(t, p.HandOver(ctx, fmt.Sprint(last-1), fmt.Sprint(last)), p.Remove(ctx, fmt.Sprint(last-1)))
 		}
 	}
-	last := fmt.Sprint(steps)
-	testenv.Must(t, p.Shorten(ctx, last))
-	d, err = p.Open(ctx, last, false)
-	testenv.Must(t, err)
-	got := make([]byte, len(data))
-	_, err = d.Read(got)
-	testenv.Must(t, err, d.Close())
-	if n := ancestors(); n != 0 || !bytes.Equal(got, data) {
-		t.Errorf("after the flattening, the pool keeps %d former disks, and the disk has %.8q", n, got)
+	check := func(when string, wantAncestors int, wantPin bool) {
+		t.Helper()
+		pinned, err := p.Shorten(ctx)
+		testenv.Must(t, err)
+		d, err := p.Open(ctx, fmt.Sprint(last), false)
+		testenv.Must(t, err)
+		got := make([]byte, len(data))
+		_, err = d.Read(got)
+		testenv.Must(t, err, d.Close())
+		if n := ancestors(); n != wantAncestors || pinned != wantPin || !bytes.Equal(got, data) {
+			t.Fatalf("%s, the pool keeps %d former disks (pinned: %v), and the disk has %.8q", when, n, pinned, got)
+		}
 	}
-	testenv.Must(t, p.Remove(ctx, last), p.TearDown(ctx))
+
+	migrate(handoverDepth)
+	check("while a disk from before the flattening exists", handoverDepth+1, true)
+	migrate(1)
+	check("after that", 2, false)
+	migrate(maxDepth - 3) // the base is one of the ancestors
+	check("after clones that were faster than the flattening", 0, false)
+	testenv.Must(t, p.Remove(ctx, fmt.Sprint(last)), p.TearDown(ctx))
 }
 
 // The former owner of a container can read its disks as orphans.

@@ -3,61 +3,216 @@ package ceph
 import (
 	"context"
 	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
 	"strconv"
+	"strings"
 )
 
 // Every migration puts a clone on top of a disk. A read of old data passes through all of them, and the kernel maps no
-// image with more than 16 ancestors. Flattening copies that data into the image, which then needs no parent.
+// image with more than 16 ancestors. Flattening copies that data into an image, which then needs no parent.
 //
-// Only a new clone is flattened. The kernel's client cannot flatten for another client, so rbd would compete with a
-// running container for the lock of its image. A mapped clone of that image would also keep reading former ancestors.
+// rbd would compete with a running container for the lock of its image. So a long chain gets a base: one more image
+// below the new clone, which no host maps. Shorten flattens that base in the background.
+//
+// The kernel reads the ancestors of an image only when it maps it. So a pin, which is an empty clone, keeps the former
+// ancestors of a base until the disks that were above it during the flattening are gone.
 const (
-	depthKey = "vzcluster.depth" // in the metadata of an image: at least the number of its ancestors
-	// Shorten flattens an image of longDepth. The rest is for the clones that should not wait, as in a failover.
-	longDepth = 12
-	maxDepth  = 15
+	baseSuffix = ".base"
+	pinSuffix  = ".pin"
+
+	// The depths at which a clone gets a base. A handover comes first, because snapshots would each get their own.
+	handoverDepth = 9
+	longDepth     = 12
+	// maxDepth is reached only if clones are faster than the flattening. Such a clone waits until it is flattened.
+	maxDepth = 15
+
+	// Keys in the metadata of an image. A clone inherits them.
+	depthKey   = "vzcluster.depth"
+	baseKey    = "vzcluster.base"
+	readersKey = "vzcluster.readers" // of a pin: the names of the images that need it
 )
 
-// depth returns an upper bound for the number of ancestors of an image.
-func (c client) depth(ctx context.Context, image string) (int, error) {
+// chain describes the ancestors of an image.
+type chain struct {
+	depth     int    // at least their number
+	base      string // the name of the one that is to be flattened, if any
+	baseDepth int    // the depth of that one
+}
+
+func (c client) metadata(ctx context.Context, image string) (metadata map[string]string, _ error) {
 	out, err := c.run(ctx, "rbd", "image-meta", "list", "--format", "json", image)
 	if err != nil || len(out) == 0 {
-		return 0, err
+		return nil, err
 	}
-	var metadata map[string]string
-	if err := json.Unmarshal(out, &metadata); err != nil {
-		return 0, err
-	}
-	depth, _ := strconv.Atoi(metadata[depthKey]) // an image that is no clone has none
-	return depth, nil
+	err = json.Unmarshal(out, &metadata)
+	return metadata, err
 }
 
-func (c client) setDepth(ctx context.Context, image string, depth int) error {
-	return c.rbd(ctx, "image-meta", "set", image, depthKey, strconv.Itoa(depth))
+func (c client) names(ctx context.Context) (names []string, err error) {
+	err = c.query(ctx, &names, "rbd", "ls", c.pool)
+	return names, err
 }
 
-// extend records the depth of a new clone.
-func (c client) extend(ctx context.Context, image string, depth int) error {
-	if depth >= maxDepth {
-		return c.flatten(ctx, image)
+// chainOf returns the chain of an image as its metadata has it, and as it is now.
+func (c client) chainOf(ctx context.Context, image string) (stored, now chain, _ error) {
+	metadata, err := c.metadata(ctx, image)
+	if err != nil {
+		return stored, now, err
 	}
-	return c.setDepth(ctx, image, depth)
+	stored.depth, _ = strconv.Atoi(metadata[depthKey])                   // an image that is no clone has none
+	_, _ = fmt.Sscan(metadata[baseKey], &stored.baseDepth, &stored.base) // and most have no base
+	if stored.base == "" {
+		return stored, stored, nil
+	}
+	names, err := c.names(ctx)
+	if err != nil || slices.Contains(names, stored.base) {
+		return stored, stored, err
+	}
+	return stored, chain{depth: stored.depth - stored.baseDepth}, nil // a base is removed once it is flat
 }
 
-func (c client) flatten(ctx context.Context, image string) error {
-	const atOnce = "4" // objects of 4 MiB
-	_, err := c.runUntil(ctx, "rbd", "flatten", "--no-progress", "--rbd-concurrent-management-ops", atOnce, image)
+// setChain changes the metadata that a new clone has inherited.
+func (c client) setChain(ctx context.Context, image string, inherited, now chain) error {
+	if now.base != inherited.base {
+		err := c.rbd(ctx, "image-meta", "set", image, baseKey, fmt.Sprint(now.baseDepth, " ", now.base))
+		if err != nil {
+			return err
+		}
+	}
+	return c.rbd(ctx, "image-meta", "set", image, depthKey, strconv.Itoa(now.depth))
+}
+
+// clone clones a disk, and inserts a base if the clone would have the depth long.
+func (p *Pool) clone(ctx context.Context, from, to string, long int) error {
+	stored, now, err := p.chainOf(ctx, p.image(from))
 	if err != nil {
 		return err
 	}
-	return c.setDepth(ctx, image, 0)
+	now.depth++
+	needsBase := now.depth >= long && now.depth < maxDepth-1 && now.base == ""
+	if needsBase {
+		now = chain{depth: now.depth + 1, base: p.prefix + to + baseSuffix, baseDepth: now.depth}
+		err = p.cloneWithBase(ctx, from, to)
+	} else {
+		err = p.cloneImage(ctx, from, to)
+	}
+	if err == nil && now.depth >= maxDepth {
+		now = chain{}
+		err = p.flatten(ctx, p.image(to))
+	}
+	if err != nil {
+		return err
+	}
+	return p.setChain(ctx, p.image(to), stored, now)
+}
+
+func (p *Pool) cloneWithBase(ctx context.Context, from, to string) error {
+	p.inserting.RLock()
+	defer p.inserting.RUnlock()
+	if err := p.cloneImage(ctx, from, to+pinSuffix, to+baseSuffix); err != nil {
+		return err
+	}
+	return p.cloneImage(ctx, to+baseSuffix, to)
+}
+
+func (c client) flatten(ctx context.Context, image string) error {
+	const atOnce = "2" // objects of 4 MiB
+	_, err := c.runUntil(ctx, "rbd", "flatten", "--no-progress", "--rbd-concurrent-management-ops", atOnce, image)
+	return err
+}
+
+// HandOver implements pool.Chained.
+func (p *Pool) HandOver(ctx context.Context, from, to string) error {
+	return p.explain(ctx, from, p.clone(ctx, from, to, handoverDepth))
 }
 
 // Shorten implements pool.Chained.
-func (p *Pool) Shorten(ctx context.Context, id string) error {
-	depth, err := p.depth(ctx, p.image(id))
-	if err == nil && depth >= longDepth {
-		err = p.flatten(ctx, p.image(id))
+func (p *Pool) Shorten(ctx context.Context) (left bool, _ error) {
+	return p.shorten(ctx, p.definition.Prefix())
+}
+
+// shorten works on the bases and pins of the disks whose IDs have a prefix.
+func (p *Pool) shorten(ctx context.Context, prefix string) (left bool, _ error) {
+	p.inserting.Lock()
+	names, err := p.names(ctx)
+	p.inserting.Unlock()
+	if err != nil {
+		return true, p.unavailable(err)
 	}
-	return p.explain(ctx, id, err)
+	for _, name := range names {
+		id, isPin := strings.CutSuffix(strings.TrimPrefix(name, p.prefix), pinSuffix)
+		if !isPin || !strings.HasPrefix(name, p.prefix+prefix) {
+			continue
+		}
+		if slices.Contains(names, p.prefix+id+baseSuffix) {
+			if failed := p.finishBase(ctx, id); failed != nil {
+				left = true
+				err = errors.Join(err, failed)
+				continue
+			}
+		}
+		removed, failed := p.unpin(ctx, id)
+		left = left || !removed
+		err = errors.Join(err, failed)
+	}
+	return left, err
+}
+
+// descendants returns the names of the images above an image, apart from those in the trash.
+func (c client) descendants(ctx context.Context, image string) (names []string, _ error) {
+	var found []struct{ Image string }
+	err := c.query(ctx, &found, "rbd", "children", "--descendants", image)
+	for _, child := range found {
+		names = append(names, child.Image)
+	}
+	return names, err
+}
+
+// finishBase flattens and removes the base of a disk (idempotent). Ceph keeps it in the trash for its clones.
+func (p *Pool) finishBase(ctx context.Context, id string) error {
+	base := p.image(id + baseSuffix)
+	var info struct {
+		Parent    *struct{}
+		Snapshots int `json:"snapshot_count"`
+	}
+	if err := p.query(ctx, &info, "rbd", "info", base); err != nil {
+		return err
+	}
+	if hasClones := info.Snapshots > 0; hasClones && info.Parent != nil {
+		if err := p.flatten(ctx, base); err != nil {
+			return err
+		}
+	}
+	readers, err := p.descendants(ctx, base)
+	if err != nil {
+		return err
+	}
+	if len(readers) > 0 {
+		err := p.rbd(ctx, "image-meta", "set", p.image(id+pinSuffix), readersKey, strings.Join(readers, " "))
+		if err != nil {
+			return err
+		}
+	}
+	return p.removeImage(ctx, id+baseSuffix)
+}
+
+// unpin removes the pin of a finished base, unless a mapping may still read the former ancestors.
+func (p *Pool) unpin(ctx context.Context, id string) (removed bool, _ error) {
+	metadata, err := p.metadata(ctx, p.image(id+pinSuffix))
+	if err != nil {
+		return false, err
+	}
+	names, err := p.names(ctx)
+	if err != nil {
+		return false, err
+	}
+	for reader := range strings.FieldsSeq(metadata[readersKey]) {
+		if slices.Contains(names, reader) {
+			return false, nil
+		}
+	}
+	err = p.removeImage(ctx, id+pinSuffix)
+	return err == nil, err
 }

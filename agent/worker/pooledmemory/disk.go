@@ -1,0 +1,64 @@
+package pooledmemory
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+)
+
+// A memory disk is an ordinary disk image with a checkpoint in the directory worker.SnapshotMemory.
+
+// pack creates a memory disk with a copy of a checkpoint.
+func pack(ctx context.Context, in runtime.Storage, checkpoint, image string) error {
+	size, err := worker.DiskUsage(checkpoint)
+	if err != nil {
+		return err
+	}
+	// The limit reserves nothing in a shared pool. It is generous, because the checkpoint may lie in a file system that
+	// compresses.
+	if err := in.Create(image, runtime.Space{Bytes: 4*size + 4*runtime.MinDisk}); err != nil {
+		return err
+	}
+	dir, done, err := open(in, image)
+	if err != nil {
+		return err
+	}
+	defer done()
+	if err := blockcopy.CopyTree(ctx, checkpoint, dir); err != nil {
+		return err
+	}
+	return atomicfile.SyncFS(dir)
+}
+
+// open returns the path of the checkpoint in a memory disk. Only this process can use it, until it calls done.
+func open(images runtime.Storage, image string) (dir string, done func(), _ error) {
+	root, err := images.Open(image)
+	if err != nil {
+		return "", nil, err
+	}
+	return fmt.Sprintf("/proc/self/fd/%d/%s", root.Fd(), worker.SnapshotMemory), func() { root.Close() }, nil
+}
+
+// OpenSnapshot returns the path of the checkpoint of the snapshot in a directory, wherever that is kept. Only this
+// process can use the path, until it calls done. The path does not exist if the snapshot has no memory.
+func OpenSnapshot(images runtime.Storage, snapshot string) (dir string, done func(), _ error) {
+	image := filepath.Join(snapshot, cluster.MemoryImage)
+	if !exists(image) {
+		return filepath.Join(snapshot, worker.SnapshotMemory), func() {}, nil
+	}
+	return open(images, image)
+}
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return !errors.Is(err, fs.ErrNotExist)
+}

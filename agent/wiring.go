@@ -188,7 +188,7 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 	}
 	n.pooled = &pooledmemory.Keeper{
 		Runtime: rt, Host: host, Store: st, Locks: n.locks, Log: log, Publish: n.shared.Publish,
-		Retry: a.deps.Timing.Quorum,
+		Retry: a.deps.Timing.Quorum, Record: n.events.Record,
 	}
 	n.guard = &ownership.Guard{
 		Host: host, Store: ownership.Store{Dir: a.cfg.ContainersDir()}, Engine: rt.Data, Cluster: st, Log: log,

@@ -81,6 +81,13 @@ type Wake struct {
 // ShouldRun reports whether the container must have processes.
 func (s *Status) ShouldRun() bool { return s.Desired == WantRunning && s.State != Sleeping }
 
+// Awake returns a copy of the container that reserves as much as if it did not sleep.
+func (c *Container) Awake() *Container {
+	awake := *c
+	awake.Sleep.ReservedPercent = 0
+	return &awake
+}
+
 // UpdateSleep derives the reservation of a container from its state and the policy. A container with a standby reserves
 // everything, because a failover boots it. So does one that needs memory to wake, so that a target must have it.
 func (c *Container) UpdateSleep(p Policy) {

@@ -17,11 +17,12 @@ type SharedDisks interface {
 	// Seize is Clone for the disks of a host that may still write to them. It cuts that host off if the pool can. The
 	// clones together have the state of one instant.
 	Seize(ctx context.Context, refs map[string]string) error
-	// DisksOf returns the disks that a removed host has left in a pool. If there are none, it finishes the work that the
-	// pool does for that host. It reports whether any disk or work is left.
-	DisksOf(ctx context.Context, pool, host string) (refs []string, left bool, err error)
-	// Collect deletes such a disk. With keep, this host first gets a clone of it as a StrayDisk.
-	Collect(ctx context.Context, ref string, keep bool) error
+	// DisksOf returns the disks that a removed host has left in a pool.
+	DisksOf(ctx context.Context, pool, host string) ([]string, error)
+	// Keep gives this host a clone of such a disk, as a StrayDisk.
+	Keep(ctx context.Context, ref string) error
+	// Delete deletes such a disk.
+	Delete(ctx context.Context, ref string) error
 	// SetRelease names the function that allows the deletion of a disk by returning nil. Until then none is deleted.
 	SetRelease(release func(ref string) error)
 }

@@ -256,6 +256,7 @@ func (k *kit) startKeeper(name string) (want string, read func() string) {
 
 func TestSavedMemoryOnSharedStorage(t *testing.T) {
 	k := ownLab(t, "nasmemory", 3, withSharedStorage)
+	s := storageLab{haLab: &haLab{kit: k}, pool: lab.SharedPool}
 	want := map[string]string{}
 	read := map[string]func() string{}
 	for _, name := range []string{"suspended", "sleeping", "protected", "woken"} {
@@ -281,7 +282,7 @@ func TestSavedMemoryOnSharedStorage(t *testing.T) {
 		k.vz("sleep", name)
 	}
 	k.inside("woken", "echo later >/note; sync")
-	storageLab{haLab: &haLab{kit: k}, pool: lab.SharedPool}.waitForDisks(11) // 4 layers, 2 snapshots, 5 with memory
+	s.waitForDisks(11) // 4 layers, 2 snapshots, 5 with memory
 	testenv.Must(t, k.lab.PowerOff(t.Context(), "host3"))
 
 	for _, name := range []string{"suspended", "sleeping", "protected"} {
@@ -310,6 +311,7 @@ func TestSavedMemoryOnSharedStorage(t *testing.T) {
 		t.Errorf("it has not booted from its latest disk: %q", got)
 	}
 
+	s.waitForDisks(8) // those of the removed host are gone
 	k.vz("migrate", "suspended")
 	k.vz("migrate", "woken", "--storage", cluster.LocalStorage)
 	k.vz("migrate", "woken")
@@ -321,7 +323,7 @@ func TestSavedMemoryOnSharedStorage(t *testing.T) {
 		}
 	}
 	k.vz("destroy", "--yes", "--now", "--force", "--all")
-	storageLab{haLab: &haLab{kit: k}, pool: lab.SharedPool}.waitForDisks(0)
+	s.waitForDisks(0)
 }
 
 func TestCrashesOnSharedStorage(t *testing.T) {

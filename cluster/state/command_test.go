@@ -216,7 +216,8 @@ func everyCommand() []Command {
 		ReportStorage{Host: "h1", ID: "1", Storage: cluster.HostStorage{Name: "fast", Fault: "not mounted"}},
 		ReportDisks{101, at(1), "h2", 1, "m", cluster.DiskRefs{Layer: "nas/1", Volumes: map[string]string{"v": ""}}},
 		ReleaseDisk{"nas/1", "h2"},
-		OfferMemory{101, "h1", 1, "a-0", "fast/m"}, WithdrawMemory{101, "h1", 1},
+		OfferMemory{101, "h1", 1, "a-0", "fast/m"},
+		WithdrawMemory{101, "h1", 1},
 		Reassign{101, "h1", 1, "h2", true, at(1)},
 	}
 }

@@ -300,6 +300,9 @@ func (c ReportContainer) apply(s *State) (any, error) {
 		return old, nil
 	}
 
+	if c.State == cluster.Stopped { // its disks may change from now on
+		s.withdrawMemory(old)
+	}
 	ct := *old
 	ct.FormerSpace = former
 	ct.SavedMemory = memory

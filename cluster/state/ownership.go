@@ -16,8 +16,8 @@ type abandonedCopy struct {
 	Host  string        `json:"host"`
 	Why   string        `json:"why"`
 	At    time.Time     `json:"at"`
-	// Replaced lists the disks in shared storage pools of which the new owner has taken clones.
-	Replaced []string `json:"replaced,omitempty" since:"3"`
+	// Disks lists its disks in shared storage pools, if the new owner is to take clones of them.
+	Disks []string `json:"disks,omitempty" since:"3"`
 }
 
 // abandon records the copies that the failover of a container leaves on its host. The records outlast later migrations,
@@ -35,21 +35,22 @@ func (s *State) abandon(c *cluster.Container, f CommitFailover) {
 		return replaced || !s.Accounts(a.Stamp)
 	})
 	why := fmt.Sprintf("%s failed over to %s", c.Ref(), f.Host)
-	var cloned []string
 	switch lost := s.LostInTakeover(c); {
 	case s.OnSharedStorage(c) && len(lost) > 0:
 		why += " and lost no synced writes; only this copy has " + cluster.Shorten(strings.Join(lost, ", "))
 	case s.OnSharedStorage(c):
 		why += " and lost no synced writes"
-		cloned = append(s.DiskRefs(c).All(), s.PooledMemory(c))
 	case f.LossMS > 0:
 		why += "; this copy has its snapshots, and any writes after the last sync"
 	default:
 		why += " and lost no writes; only this copy has its snapshots"
 	}
 	for _, st := range stamps {
-		s.abandoned = append(s.abandoned, abandonedCopy{st, c.Host, why, f.At, cloned})
-		cloned = nil // one record has them all
+		a := abandonedCopy{Stamp: st, Host: c.Host, Why: why, At: f.At}
+		if r := s.recorded(st, ""); r != nil && s.OnSharedStorage(c) && len(s.LostInTakeover(c)) == 0 {
+			a.Disks = r.all()
+		}
+		s.abandoned = append(s.abandoned, a)
 	}
 	s.touch()
 }

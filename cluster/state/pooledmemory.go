@@ -31,8 +31,8 @@ func (s *State) MemoryTerm(c *cluster.Container) string {
 // CanResumeElsewhere reports whether another host could continue the processes of a container without its owner.
 func (s *State) CanResumeElsewhere(c *cluster.Container) bool {
 	wanted := c.Desired == cluster.WantRunning || c.Desired == cluster.WantSuspended
-	discarded := c.State == cluster.Stopped
-	return wanted && !discarded && s.OnSharedStorage(c) && s.PooledMemory(c) != ""
+	mayRun := c.State == cluster.Running || c.State == cluster.Stopping
+	return wanted && !mayRun && s.OnSharedStorage(c) && s.PooledMemory(c) != ""
 }
 
 // OfferMemory records the disk with the saved memory of a container. It is idempotent, and fails with ErrStale unless

@@ -58,7 +58,7 @@ func (c Reassign) apply(s *State) (any, error) {
 		return nil, err
 	}
 	if c.To != old.HA.Standby { // that host has reserved the capacity
-		if err := s.checkFits(c.To, old); err != nil {
+		if err := s.checkFits(c.To, old.Awake()); err != nil {
 			return nil, err
 		}
 	}

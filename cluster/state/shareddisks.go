@@ -23,8 +23,12 @@ type diskRecord struct {
 	Withdrawals uint64 `json:"withdrawals,omitempty" since:"3"`
 }
 
-func (r *diskRecord) names(ref string) bool {
-	return r.Memory == ref || slices.Contains(r.Refs.All(), ref)
+// all returns the disks of the record.
+func (r *diskRecord) all() []string {
+	if r.Memory == "" {
+		return r.Refs.All()
+	}
+	return append(r.Refs.All(), r.Memory)
 }
 
 func (r *diskRecord) key() string {
@@ -226,7 +230,7 @@ func (s *State) holds(r *diskRecord) bool {
 // CheckRelease returns ErrLocked if a disk is the current one of a container or a volume, or may become that.
 func (s *State) CheckRelease(ref string) error {
 	for _, r := range s.disks {
-		if r.names(ref) && s.holds(r) {
+		if slices.Contains(r.all(), ref) && s.holds(r) {
 			return cluster.Refuse(cluster.ErrLocked, "the disk %s is still in use", ref)
 		}
 	}
@@ -253,7 +257,7 @@ func (c ReleaseDisk) apply(s *State) (any, error) {
 	}
 	var ended []string
 	for key, r := range s.disks {
-		mayHaveEnded := r.Operation != "" || r.names(c.Ref)
+		mayHaveEnded := r.Operation != "" || slices.Contains(r.all(), c.Ref)
 		if mayHaveEnded && !s.holds(r) {
 			ended = append(ended, key)
 		}
@@ -262,9 +266,13 @@ func (c ReleaseDisk) apply(s *State) (any, error) {
 	return nil, nil
 }
 
-// IsReplaced reports whether a takeover has replaced a disk with a clone, or is about to.
+// IsReplaced reports whether a takeover has replaced a disk with a clone.
 func (s *State) IsReplaced(ref string) bool {
-	return slices.ContainsFunc(s.abandoned, func(a abandonedCopy) bool { return slices.Contains(a.Replaced, ref) })
+	return slices.ContainsFunc(s.abandoned, func(a abandonedCopy) bool {
+		r := s.recorded(a.Stamp, "")
+		hasSuccessor := r != nil && s.holds(r) && !slices.Contains(a.Disks, r.Refs.Layer)
+		return hasSuccessor && slices.Contains(a.Disks, ref)
+	})
 }
 
 // noteRemoval lists a host that is being removed in its shared storage pools.
@@ -276,6 +284,21 @@ func (s *State) noteRemoval(h *cluster.Host) {
 			put(s, &s.storagePools, p.Name, &p)
 		}
 	}
+}
+
+// RemovedHostsFor returns the removed hosts after which a host must clean up in a storage pool. That is the duty of the
+// pool's first host.
+func (s *State) RemovedHostsFor(pool, host string) []string {
+	p := s.storagePools[pool]
+	if p == nil || len(p.Removed) == 0 {
+		return nil
+	}
+	hosts := s.Hosts()
+	first := slices.IndexFunc(hosts, func(h *cluster.Host) bool { return h.StorageNamed(pool) != nil })
+	if first < 0 || hosts[first].Name != host {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(p.Removed), func(name string) bool { return s.Host(name) != nil })
 }
 
 // LostInTakeover returns what a container on shared storage has only on its owner, as a list for a sentence.

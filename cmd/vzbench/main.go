@@ -61,6 +61,7 @@ func benchmarks() []benchmark {
 		{name: "ha-idle", set: "ha", runs: 1, run: haIdle},
 		{name: "leader-loss", set: "ha", runs: 20, run: leaderLoss},
 		{name: "shared", set: "shared", runs: 3, run: sharedStorage},
+		{name: "ceph", set: "ceph", runs: 3, run: cephStorage},
 		{name: "backup", set: "backup", runs: 5, run: backup},
 		{name: "wake", set: "sleep", runs: 50, run: wake},
 		{name: "sleep-and-wake", set: "sleep", runs: 20, run: sleepAndWake},

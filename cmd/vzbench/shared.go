@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -13,6 +14,9 @@ import (
 
 // sharedMigrations is the number of migrations in a row, after which a shared storage pool must not have grown.
 const sharedMigrations = 100
+
+// cephMigrations in a row make a chain of clones that is flattened in the background.
+const cephMigrations = 12
 
 // storedDisk is a container with some MiB of files in a storage pool, and the figures of its migrations in ms.
 type storedDisk struct {
@@ -29,13 +33,10 @@ func sharedStorage(ctx context.Context, b *bench, runs int) ([]result, error) {
 	if err := (&largeDisk{bench: b}).prepare(ctx, o); err != nil {
 		return nil, err
 	}
-	disk := func(pool string, mib int) *storedDisk {
-		return &storedDisk{largeDisk: largeDisk{bench: b, pool: pool}, mib: b.sized(mib)}
-	}
-	local := disk(cluster.LocalStorage, 4<<10)
-	empty := disk(lab.SharedPool, 1)
-	small := disk(lab.SharedPool, 4<<10)
-	large := disk(lab.SharedPool, 16<<10)
+	local := newStoredDisk(b, cluster.LocalStorage, 4<<10)
+	empty := newStoredDisk(b, lab.SharedPool, 1)
+	small := newStoredDisk(b, lab.SharedPool, 4<<10)
+	large := newStoredDisk(b, lab.SharedPool, 16<<10)
 	migrate := func(d *storedDisk) error { return d.migrate(ctx) }
 	if err := alternate([]*storedDisk{empty, small, large, local}, runs, migrate); err != nil {
 		return nil, err
@@ -47,6 +48,37 @@ func sharedStorage(ctx context.Context, b *bench, runs int) ([]result, error) {
 	}
 	growth, err := small.migrateInARow(ctx)
 	return append(results, growth...), err
+}
+
+// cephStorage is like sharedStorage for a real Ceph, which shares the machine's CPUs. It is smaller.
+func cephStorage(ctx context.Context, b *bench, runs int) ([]result, error) {
+	o := largeHosts(3)
+	o.Ceph = true
+	if err := (&largeDisk{bench: b}).prepare(ctx, o); err != nil {
+		return nil, err
+	}
+	local := newStoredDisk(b, cluster.LocalStorage, 4<<10)
+	empty := newStoredDisk(b, lab.CephPool, 1)
+	filled := newStoredDisk(b, lab.CephPool, 4<<10)
+	migrate := func(d *storedDisk) error { return d.migrate(ctx) }
+	if err := alternate([]*storedDisk{empty, filled, local}, runs, migrate); err != nil {
+		return nil, err
+	}
+	results := []result{
+		compare("ceph-4g-over-local", filled.total, local.total),
+		compare("ceph-4g-over-empty", filled.total, empty.total),
+		compare("ceph-downtime-over-local", filled.downtimes, local.downtimes),
+	}
+	for len(filled.total) < cephMigrations {
+		if err := filled.migrate(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return append(results, absolute("ceph-4g-longest-in-a-row", "ms", slices.Max(filled.total))), nil
+}
+
+func newStoredDisk(b *bench, pool string, mib int) *storedDisk {
+	return &storedDisk{largeDisk: largeDisk{bench: b, pool: pool}, mib: b.sized(mib)}
 }
 
 // migrate times one migration. A container in a local storage pool is new each time, so that no host has a copy.
@@ -65,7 +97,7 @@ func (d *storedDisk) migrate(ctx context.Context) error {
 	d.total = append(d.total, ms(time.Since(begin)))
 	d.downtimes = append(d.downtimes, move.DowntimeMS)
 	d.host, d.other = d.other, d.host
-	if d.pool == lab.SharedPool {
+	if d.pool != cluster.LocalStorage {
 		return nil
 	}
 	destroy := destroyCommand(d.key())

@@ -135,6 +135,9 @@ func (k *kit) migrateWithoutACopy(chained bool) {
 			k.t.Errorf("after %s, the file has the checksum %s, want %s", after, got, want)
 		}
 	}
+	if chained { // each real clone of a long chain would take a minute here
+		k.on("host1", "for i in $(rbd --id vzcluster ls); do rbd --id vzcluster image-meta set $i vzcluster.depth 8; done")
+	}
 	move(1)
 	check("a live migration")
 	if !chained {
@@ -143,7 +146,6 @@ func (k *kit) migrateWithoutACopy(chained bool) {
 	waitForNo := func(suffix string) {
 		k.on("host1", "while rbd --id vzcluster ls | grep -q "+suffix+"$; do sleep 5; done")
 	}
-	move(8)
 	waitForNo(".base")
 	k.on("host1", "rbd --id vzcluster ls | grep -q .pin$")
 	check("the flattening")

@@ -16,7 +16,7 @@ import (
 func (mc *Controller) Reassign(ctx context.Context, c *cluster.Container, removed bool) (*cluster.Container, error) {
 	s := mc.Store.State()
 	d := scheduler.Place(mc.Placement.Snapshot(c.Digest), scheduler.Request{
-		ID: c.ID, Need: s.NeedElsewhere(c), Rules: s.Constrained(c).PlacementRules(), Exclude: c.Host,
+		ID: c.ID, Need: s.NeedElsewhere(c.Awake()), Rules: s.Constrained(c).PlacementRules(), Exclude: c.Host,
 	})
 	if d.Host == "" {
 		return nil, api.Errorf(api.CodeNoFit, "", "%s is down, and no other host can take %s: %s", c.Host, c.Ref(),

@@ -19,13 +19,20 @@ import (
 
 // pack creates a memory disk with a copy of a checkpoint.
 func pack(ctx context.Context, in runtime.Storage, checkpoint, image string) error {
-	size, err := worker.DiskUsage(checkpoint)
+	size, err := spaceFor(checkpoint)
 	if err != nil {
 		return err
 	}
-	// The limit reserves nothing in a shared pool. It is generous, because the checkpoint may lie in a file system that
-	// compresses.
-	if err := in.Create(image, runtime.Space{Bytes: 4*size + 4*runtime.MinDisk}); err != nil {
+	// A shared pool reserves nothing, and the writes of all containers would fail if the copy filled it.
+	free, err := in.Available(filepath.Dir(image))
+	if err != nil {
+		return err
+	}
+	if free < 2*size {
+		return fmt.Errorf("the storage pool has only %s free, and the copy takes %s; enlarge it",
+			cluster.Bytes(free), cluster.Bytes(size))
+	}
+	if err := in.Create(image, runtime.Space{Bytes: size}); err != nil {
 		return err
 	}
 	dir, done, err := open(in, image)
@@ -37,6 +44,23 @@ func pack(ctx context.Context, in runtime.Storage, checkpoint, image string) err
 		return err
 	}
 	return atomicfile.SyncFS(dir)
+}
+
+// spaceFor returns the bytes of a disk that certainly holds a checkpoint. It counts lengths instead of blocks, because
+// the data directory may compress its files.
+func spaceFor(checkpoint string) (size int64, _ error) {
+	const perFile = 32 << 10 // covers its last block, and the bytes for which a disk has one inode
+	err := filepath.WalkDir(checkpoint, func(_ string, e fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		info, err := e.Info()
+		if err == nil {
+			size += info.Size() + perFile
+		}
+		return err
+	})
+	return size + size/16 + runtime.MinDisk, err
 }
 
 // open returns the path of the checkpoint in a memory disk. Only this process can use it, until it calls done.

@@ -12,8 +12,12 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
+	"strconv"
 	"sync"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
@@ -32,17 +36,19 @@ import (
 // pool. That of a snapshot moves to the pool.
 type Keeper struct {
 	worker.Runtime
-	Host  string
-	Store *store.Store
-	Locks *lock.Table
-	Log   *slog.Logger
+	Host   string
+	Store  *store.Store
+	Locks  *lock.Table
+	Log    *slog.Logger
+	Record func(cluster.TimelineEvent)
 	// Publish records the disks of a container; see package shareddisks.
 	Publish func(context.Context, *cluster.Container) error
-	// Retry is the time between a failure and the next attempt.
+	// Retry is the time between the first failure and the next attempt.
 	Retry time.Duration
 
-	busy    sync.Map // CTIDs that a goroutine works on
-	handled sync.Map // CTID -> the revision for which nothing is left to do
+	turns   chan struct{} // a semaphore for the copies
+	busy    sync.Map      // CTID -> the context.CancelFunc of the goroutine that works on it
+	handled sync.Map      // CTID -> the revision for which nothing is left to do
 }
 
 // revision changes whenever a container may need other memory disks.
@@ -52,32 +58,50 @@ type revision struct {
 }
 
 const (
-	maxCopies = 4 // at the same time
-	// Names in the directory of a container.
-	unfinishedImage = "unfinished-memory.img"
-	offeredPattern  = "memory-*.img" // with the result of state.MemoryTerm
+	maxCopies   = 4              // at the same time
+	maxRetries  = 64             // the longest wait after a failure, as a multiple of Keeper.Retry
+	offeredGlob = "memory-*.img" // in the directory of a container, with the result of state.MemoryTerm
 )
+
+// errBusy reports that a container has begun other work during a copy.
+var errBusy = errors.New("the container is busy")
 
 func (k *Keeper) path(id int, name string) string {
 	return filepath.Join(filepath.Dir(k.Snapshots.SavedDir(id)), name)
 }
 
+// unfinished returns the memory disk that is being written. It lies outside of the container's directory, which may be
+// deleted or renamed meanwhile.
+func (k *Keeper) unfinished(id string) string { return k.path(0, "../.memory-"+id+".img") }
+
 // Run creates and offers memory disks until ctx ends.
 func (k *Keeper) Run(ctx context.Context) error {
+	if k.Shared == nil {
+		return nil
+	}
+	left, _ := filepath.Glob(k.unfinished("*")) // by an earlier agent
+	for _, image := range left {
+		if err := k.Images.Remove(image); err != nil {
+			k.Log.Warn("failed to delete an unfinished copy of saved memory", "image", image, "error", err)
+		}
+	}
 	var workers sync.WaitGroup
 	defer workers.Wait()
-	turns := make(chan struct{}, maxCopies)
+	k.turns = make(chan struct{}, maxCopies)
 	finished := wait.NewBell()
 	for {
 		changed := k.Store.Changed()
 		for _, due := range k.due(k.Store.State()) {
-			if _, busy := k.busy.LoadOrStore(due.record.ID, true); busy {
-				continue
-			}
+			id := due.record.ID
+			work, cancel := context.WithCancel(ctx)
+			k.busy.Store(id, cancel)
 			workers.Go(func() {
-				defer finished.Ring()
-				defer k.busy.Delete(due.record.ID)
-				k.attempt(ctx, due, turns)
+				if k.persist(work, id) {
+					k.handled.Store(id, due)
+				}
+				cancel()
+				k.busy.Delete(id)
+				finished.Ring()
 			})
 		}
 		select {
@@ -91,7 +115,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 
 // due returns the containers that have changed since they were handled.
 func (k *Keeper) due(s *state.State) (due []revision) {
-	if k.Shared == nil || len(s.StoragePools()) == 0 {
+	if len(s.StoragePools()) == 0 {
 		return nil
 	}
 	for id := range k.handled.Range {
@@ -102,48 +126,38 @@ func (k *Keeper) due(s *state.State) (due []revision) {
 	for _, c := range s.On(k.Host) {
 		now := revision{c, s.MemoryTerm(c), s.PooledMemory(c)}
 		last, _ := k.handled.Load(c.ID)
-		if c.Operation == "" && last != now {
+		_, busy := k.busy.Load(c.ID)
+		if c.Operation == "" && last != now && !busy {
 			due = append(due, now)
 		}
 	}
 	return due
 }
 
-func (k *Keeper) attempt(ctx context.Context, due revision, turns chan struct{}) {
-	c := due.record
-	if due.term == "" && len(k.offered(c.ID)) == 0 {
-		k.handled.Store(c.ID, due)
-		return
-	}
-	held, unlock, err := k.Locks.Share(ctx, c, lock.Disks, "a copy of its saved memory")
-	if err != nil { // the end of the operation changes the record
-		k.handled.Store(c.ID, due)
-		return
-	}
-	select {
-	case turns <- struct{}{}:
-		err = k.update(held, c.ID)
-		<-turns
-	case <-held.Done():
-		err = held.Err()
-	}
-	revoked := held.Err() != nil
-	unlock()
-	switch {
-	case err == nil:
-		k.handled.Store(c.ID, due)
-	case !revoked:
-		k.Log.Warn("failed to put saved memory into its storage pool", "container", c.ID, "error", err)
-		_ = wait.Sleep(ctx, k.Retry)
+// persist updates a container until that succeeds. It reports false if ctx has ended first.
+func (k *Keeper) persist(ctx context.Context, id int) bool {
+	for delay := k.Retry; ; {
+		err := k.update(ctx, id)
+		if err == nil || ctx.Err() != nil {
+			return err == nil
+		}
+		pause := k.Retry / 4
+		if !errors.Is(err, errBusy) {
+			k.Log.Warn("failed to put saved memory into its storage pool", "container", id, "error", err)
+			pause = delay
+			delay = min(2*delay, maxRetries*k.Retry)
+		}
+		if wait.Sleep(ctx, pause) != nil {
+			return false
+		}
 	}
 }
 
-// update needs the lock on the disks, which keeps a container without processes from getting any.
 func (k *Keeper) update(ctx context.Context, id int) error {
 	s := k.Store.State()
 	c := s.Container(id)
-	if c == nil || c.Host != k.Host {
-		return nil
+	if c == nil || c.Host != k.Host || c.Operation != "" {
+		return nil // the next change of its record causes another update
 	}
 	layer, _ := k.Shared.Ref(k.Disks.ImagePaths(id, nil)[0]) // a layer that is missing is not the recorded one
 	if layer != s.DiskRefs(c).Layer {
@@ -155,12 +169,12 @@ func (k *Keeper) update(ctx context.Context, id int) error {
 			err = k.moveSnapshot(ctx, c, snap)
 		}
 	}
-	return errors.Join(err, k.Images.Remove(k.path(id, unfinishedImage)))
+	return errors.Join(err, k.Images.Remove(k.unfinished(strconv.Itoa(id))))
 }
 
 // offered returns the memory disks of a container that the state may name.
 func (k *Keeper) offered(id int) []string {
-	images, _ := fs.Glob(os.DirFS(k.path(id, ".")), offeredPattern) // the pattern is valid
+	images, _ := fs.Glob(os.DirFS(k.path(id, ".")), offeredGlob) // the pattern is valid
 	for i, name := range images {
 		images[i] = k.path(id, name)
 	}
@@ -168,44 +182,88 @@ func (k *Keeper) offered(id int) []string {
 }
 
 func (k *Keeper) updateOffer(ctx context.Context, s *state.State, c *cluster.Container) error {
-	suspension, err := k.Suspender.Suspension(c.ID)
-	if err != nil {
-		return err
-	}
+	checkpoint := k.Checkpointer.MemoryDir(c.ID)
+	before, err := os.Lstat(checkpoint)
 	term := s.MemoryTerm(c)
-	wanted := suspension == runtime.Suspended && term != ""
+	wanted := err == nil && term != ""
 	image := k.path(c.ID, "memory-"+term+".img")
-	for _, other := range k.offered(c.ID) {
-		if !wanted || other != image {
-			return k.Withdraw(ctx, c) // that changes the term, so another update follows
-		}
+	isOutdated := func(other string) bool { return !wanted || other != image }
+	isLost := s.PooledMemory(c) != "" && !exists(image) // the state may have gone back
+	if isLost || slices.ContainsFunc(k.offered(c.ID), isOutdated) {
+		return k.withdraw(ctx, c) // that changes the term, so another update follows
 	}
-	if !wanted {
+	if !wanted || s.PooledMemory(c) != "" {
 		return nil
 	}
+	unfinished := ""
 	if !exists(image) {
-		unfinished, err := k.pack(ctx, c, k.Checkpointer.MemoryDir(c.ID))
-		if err == nil {
-			err = k.Images.Rename(unfinished, image)
+		// The copy holds no lock, so a wake does not wait for it.
+		if unfinished, err = k.pack(ctx, c, checkpoint); err != nil {
+			return err
 		}
-		if err != nil {
+	}
+
+	// While its disks are locked, a container without processes gets none.
+	ctx, unlock, err := k.Locks.Share(ctx, c, lock.Disks, "an offer of its saved memory")
+	if err != nil {
+		return errBusy
+	}
+	defer unlock()
+	now, err := os.Lstat(checkpoint)
+	unchanged := err == nil && os.SameFile(before, now) && before.ModTime().Equal(now.ModTime())
+	if !unchanged || ctx.Err() != nil {
+		return errBusy
+	}
+	if err := k.flush(c); err != nil {
+		return err
+	}
+	if unfinished != "" {
+		if err := k.Images.Rename(unfinished, image); err != nil {
 			return err
 		}
 	}
 	ref, err := k.Shared.Ref(image)
-	if err != nil || ref == s.PooledMemory(c) {
+	if err != nil {
 		return err
 	}
 	return k.commit(ctx, state.OfferMemory{ID: c.ID, Host: k.Host, Generation: c.Generation, Term: term, Ref: ref})
 }
 
+// flush writes out the disks of a container that are still mounted. Its saved processes count on all their writes.
+func (k *Keeper) flush(c *cluster.Container) error {
+	for _, image := range k.Disks.ImagePaths(c.ID, c.ReplicatedVolumes()) {
+		if k.Images.Device(image) == 0 {
+			continue
+		}
+		root, err := k.Images.Open(image)
+		if err != nil {
+			return err
+		}
+		err = os.NewSyscallError("syncfs", unix.Syncfs(int(root.Fd())))
+		if err = errors.Join(err, root.Close()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // pack returns a new memory disk in the pool of a container's layer.
 func (k *Keeper) pack(ctx context.Context, c *cluster.Container, checkpoint string) (string, error) {
-	image := k.path(c.ID, unfinishedImage)
+	select {
+	case k.turns <- struct{}{}:
+		defer func() { <-k.turns }()
+	case <-ctx.Done():
+		return "", ctx.Err()
+	}
+	image := k.unfinished(strconv.Itoa(c.ID))
 	if err := k.Images.Remove(image); err != nil {
 		return "", err
 	}
-	return image, pack(ctx, k.Images.In(c.Storage), checkpoint, image)
+	err := pack(ctx, k.Images.In(c.Storage), checkpoint, image)
+	if err != nil && !exists(checkpoint) {
+		return "", errBusy
+	}
+	return image, err
 }
 
 func (k *Keeper) commit(ctx context.Context, c state.Command) error {
@@ -216,16 +274,16 @@ func (k *Keeper) commit(ctx context.Context, c state.Command) error {
 }
 
 // moveSnapshot replaces the checkpoint of a snapshot with a memory disk (idempotent).
-func (k *Keeper) moveSnapshot(ctx context.Context, c *cluster.Container, snap cluster.Snapshot) error {
+func (k *Keeper) moveSnapshot(ctx context.Context, c *cluster.Container, snap cluster.Snapshot) (err error) {
 	dir := worker.SnapshotDir(k.Snapshots, c.ID, snap.Name)
 	checkpoint := filepath.Join(dir, worker.SnapshotMemory)
 	image := filepath.Join(dir, cluster.MemoryImage)
-	if !exists(checkpoint) {
+	isUnrecorded := exists(image) && k.Store.State().DiskRefs(c).Snapshots[snap.MemoryImage()] == ""
+	if !exists(checkpoint) && !isUnrecorded {
 		return nil
 	}
 	unfinished := ""
 	if !exists(image) {
-		var err error
 		if unfinished, err = k.pack(ctx, c, checkpoint); err != nil {
 			return err
 		}
@@ -236,9 +294,9 @@ func (k *Keeper) moveSnapshot(ctx context.Context, c *cluster.Container, snap cl
 	}
 	defer unlock()
 	now := k.Store.State().Container(c.ID)
-	isIdle := now != nil && now.Operation == "" && !k.Locks.Held(c.ID, lock.Migration)
+	isIdle := now != nil && now.Host == k.Host && now.Operation == "" && !k.Locks.Held(c.ID, lock.Migration)
 	if !isIdle || now.Snapshot(snap.Name) == nil || !now.Snapshot(snap.Name).Created.Equal(snap.Created) {
-		return nil // the record has changed, so another update follows
+		return errBusy
 	}
 	if unfinished != "" {
 		if err := k.Images.Rename(unfinished, image); err != nil {
@@ -257,6 +315,13 @@ func (k *Keeper) Withdraw(ctx context.Context, c *cluster.Container) error {
 	if k.Shared == nil {
 		return nil
 	}
+	if cancel, busy := k.busy.Load(c.ID); busy {
+		cancel.(context.CancelFunc)()
+	}
+	return k.withdraw(ctx, c)
+}
+
+func (k *Keeper) withdraw(ctx context.Context, c *cluster.Container) error {
 	images := k.offered(c.ID)
 	if len(images) == 0 && k.Store.State().PooledMemory(c) == "" {
 		return nil
@@ -279,11 +344,21 @@ func (k *Keeper) Take(ctx context.Context, c *cluster.Container) error {
 	if !s.CanResumeElsewhere(c) {
 		return nil
 	}
+	var err error
 	if !exists(k.Checkpointer.MemoryDir(c.ID)) {
-		if err := k.fetch(ctx, c.ID, s.PooledMemory(c)); err != nil {
-			return fmt.Errorf("failed to fetch its saved memory: %w; to boot it instead, run "+
-				"'vzcluster stop --force %s' and start it", err, c.Key())
-		}
+		err = k.fetch(ctx, c.ID, s.PooledMemory(c))
+	}
+	mustRun := c.HighlyAvailable() && c.Desired == cluster.WantRunning
+	if err == nil && mustRun {
+		err = k.Checkpointer.CheckRestore(k.Checkpointer.MemoryDir(c.ID))
+	}
+	if err != nil && mustRun {
+		k.Record(c.NewEvent(cluster.TypeWakeFailed, "boots without its saved memory", runtime.Explain(err, k.Host)))
+		return k.Suspender.DropMemory(ctx, c.ID)
+	}
+	if err != nil {
+		return fmt.Errorf("failed to fetch its saved memory: %w; to boot it instead, run "+
+			"'vzcluster stop --force %s' and start it", err, c.Key())
 	}
 	if c.State == cluster.Sleeping {
 		return nil
@@ -296,7 +371,7 @@ func (k *Keeper) fetch(ctx context.Context, id int, ref string) (err error) {
 	if err != nil {
 		return err
 	}
-	image := k.path(id, unfinishedImage)
+	image := k.path(id, "fetched-memory.img")
 	if err := k.Shared.Seize(ctx, map[string]string{image: ref}); err != nil {
 		return err
 	}

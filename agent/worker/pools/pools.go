@@ -112,7 +112,8 @@ func (k *Keeper) watch(ctx context.Context, configured wait.Bell) {
 func (k *Keeper) shortenChains(ctx context.Context) {
 	for wait.Sleep(ctx, wait.Aligned(k.Timing.Measure)) == nil {
 		for _, d := range k.Pools.Definitions() {
-			_, err := k.Pools.Shorten(ctx, d)
+			hosts := append(k.Store.State().RemovedHostsFor(d.Name, k.Host), k.Host)
+			err := k.Pools.Shorten(ctx, d.Name, hosts)
 			if err != nil && !errors.Is(err, pool.ErrUnavailable) && ctx.Err() == nil {
 				k.Log.Warn("failed to shorten a chain of clones", "pool", d.Name, "error", err)
 			}

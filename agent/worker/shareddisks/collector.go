@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -19,6 +20,7 @@ type Collector struct {
 	Shared runtime.SharedDisks // may be nil
 
 	cleared map[removal]bool
+	kept    sync.Map // the disks that have a clone, so that a failed deletion does not cause another one
 }
 
 type removal struct{ poolID, host string }
@@ -31,53 +33,43 @@ func (c *Collector) Collect(ctx context.Context) (err error) {
 	s := c.Store.State()
 	cleared := map[removal]bool{} // a host that joins and is removed again drops out in between
 	for _, p := range s.StoragePools() {
-		if len(p.Removed) == 0 || firstHost(s, p.Name) != c.Host {
-			continue
-		}
-		for _, host := range p.Removed {
+		for _, host := range s.RemovedHostsFor(p.Name, c.Host) {
 			r := removal{p.ID, host}
-			switch {
-			case s.Host(host) != nil:
-			case c.cleared[r]:
-				cleared[r] = true
-			default:
-				done, failed := c.clear(ctx, p.Name, host)
-				cleared[r] = done
+			done := c.cleared[r]
+			if !done {
+				var failed error
+				done, failed = c.clear(ctx, p.Name, host)
 				err = errors.Join(err, failed)
 			}
+			cleared[r] = done
 		}
 	}
 	c.cleared = cleared
 	return err
 }
 
-func firstHost(s *state.State, pool string) string {
-	for _, h := range s.Hosts() {
-		if h.StorageNamed(pool) != nil {
-			return h.Name
-		}
-	}
-	return ""
-}
-
 // clear reports true if a host has nothing left in a storage pool.
 func (c *Collector) clear(ctx context.Context, pool, host string) (bool, error) {
-	refs, left, err := c.Shared.DisksOf(ctx, pool, host)
+	refs, err := c.Shared.DisksOf(ctx, pool, host)
 	if err != nil {
 		return false, err
 	}
 	for _, ref := range refs {
-		s := c.Store.State()
 		err := release(ctx, c.Store, state.ReleaseDisk{Ref: ref, Removed: host})
 		if errors.Is(err, cluster.ErrLocked) { // a takeover still needs it
 			continue
 		}
+		_, isKept := c.kept.Load(ref)
+		if err == nil && !isKept && !c.Store.State().IsReplaced(ref) {
+			err = c.Shared.Keep(ctx, ref)
+		}
 		if err == nil {
-			err = c.Shared.Collect(ctx, ref, !s.IsReplaced(ref))
+			c.kept.Store(ref, true)
+			err = c.Shared.Delete(ctx, ref)
 		}
 		if err != nil {
 			return false, fmt.Errorf("failed to clear the disk %s of the removed host %s: %w", ref, host, err)
 		}
 	}
-	return !left, nil
+	return len(refs) == 0, nil
 }

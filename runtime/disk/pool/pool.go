@@ -85,9 +85,9 @@ type Fencer interface {
 type Chained interface {
 	// HandOver is Clone for a clone that is to replace its original. The pool prefers to shorten a chain there.
 	HandOver(ctx context.Context, from, to string) error
-	// Shorten copies the data of the long chains that this host has made, while their disks may be in use. That may
-	// take long. It reports whether work is left for a later call. Its calls must not overlap.
-	Shorten(ctx context.Context) (left bool, err error)
+	// Shorten copies the data of the long chains below the disks whose IDs have one of some prefixes. The disks may be
+	// in use. It may take long, and must be called periodically. Its calls must not overlap.
+	Shorten(ctx context.Context, prefixes ...string) error
 }
 
 // Disk is the open bytes of a disk. Use Size instead of Stat, which does not know the size of a block device.

@@ -209,16 +209,19 @@ func (s *Set) List(ctx context.Context, d Definition) (Listing, error) {
 	return members[0].pool.List(ctx)
 }
 
-// Shorten calls Chained.Shorten for a pool, which need not be configured. It does nothing for other kinds of pools.
-func (s *Set) Shorten(ctx context.Context, d Definition) (left bool, _ error) {
-	members, err := s.build(d)
-	if err != nil {
-		return true, err
+// Shorten calls Chained.Shorten for the chains that some hosts have made. It does nothing for other kinds of pools.
+func (s *Set) Shorten(ctx context.Context, name string, hosts []string) error {
+	p, err := s.Get(name)
+	chained, ok := Unwrap(p).(Chained)
+	if !ok {
+		return err
 	}
-	if chained, ok := Unwrap(members[0].pool).(Chained); ok {
-		return chained.Shorten(ctx)
+	var prefixes []string
+	d := s.Definition(name)
+	for _, d.Host = range hosts {
+		prefixes = append(prefixes, d.Prefix())
 	}
-	return false, nil
+	return chained.Shorten(ctx, prefixes...)
 }
 
 // Unwrap returns a pool without the wrapper that injects faults.

@@ -172,41 +172,37 @@ func (p place) lastChange() (unix.StatxTimestamp, error) {
 }
 
 // DisksOf implements runtime.SharedDisks.
-func (s Shared) DisksOf(ctx context.Context, name, host string) (refs []string, left bool, _ error) {
+func (s Shared) DisksOf(ctx context.Context, name, host string) (refs []string, _ error) {
 	pools := s.Images.pools()
 	d := pools.Definition(name)
 	if !d.Shared {
-		return nil, true, pool.Unavailable(name, "this host does not have it")
+		return nil, pool.Unavailable(name, "this host does not have it")
 	}
 	d.Host = host
 	listing, err := pools.List(ctx, d)
 	for id := range listing.Disks {
 		refs = append(refs, pool.Ref{Pool: name, ID: id}.String())
 	}
-	if err != nil || len(refs) > 0 {
-		return refs, true, err
-	}
-	left, err = pools.Shorten(ctx, d)
-	return nil, left, err
+	return refs, err
 }
 
-// Collect implements runtime.SharedDisks.
-func (s Shared) Collect(ctx context.Context, ref string, keep bool) error {
+// Keep implements runtime.SharedDisks.
+func (s Shared) Keep(ctx context.Context, ref string) error {
+	found := filepath.Join(s.Images.Catalog.dirs[0], foundDir)
+	if err := os.MkdirAll(found, 0o700); err != nil {
+		return err
+	}
+	return s.Seize(ctx, map[string]string{filepath.Join(found, filepath.Base(ref)): ref})
+}
+
+// Delete implements runtime.SharedDisks.
+func (s Shared) Delete(ctx context.Context, ref string) error {
 	p, err := s.find(ref)
 	if err != nil {
 		return err
 	}
 	if _, err := s.fence(ctx, map[string]string{"": ref}); err != nil { // Ceph deletes no image that is still mapped
 		return err
-	}
-	if keep {
-		found := filepath.Join(s.Images.Catalog.dirs[0], foundDir)
-		if err := os.MkdirAll(found, 0o700); err != nil {
-			return err
-		}
-		if err := s.Seize(ctx, map[string]string{filepath.Join(found, p.ID): ref}); err != nil {
-			return err
-		}
 	}
 	return p.pool.Remove(ctx, p.ID)
 }

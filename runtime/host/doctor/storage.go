@@ -27,6 +27,7 @@ type Pool struct {
 	Name, Source string
 	Error        string // why it could not be tried, with the remedy
 	Warning      string // with the remedy
+	Risk         string // a setting that makes it unsafe; the remedy follows a semicolon
 	Unreserved   bool   // it cannot reserve space
 	Clones       bool   // disks can share blocks
 	NoHoles      bool
@@ -61,6 +62,9 @@ func storagePool(c Config, p Pool) Finding {
 			"make "+p.Source+" available on this host")
 	case p.Warning != "":
 		return warn(name, p.Warning, "writes to its disks may fail", "free or add space in "+p.Source)
+	case p.Risk != "":
+		risk, remedy, _ := strings.Cut(p.Risk, "; ")
+		return warn(name, risk, "the containers and volumes in this storage pool", remedy)
 	}
 	snapshots := "snapshots are full copies"
 	if p.Clones {

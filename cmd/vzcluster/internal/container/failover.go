@@ -29,7 +29,7 @@ waits for its host. The container boots from the standby's disks, so it loses it
 its snapshots. If its host is up, that host first freezes it and sends a last sync, so the
 disks lose nothing. If that sync fails, or the standby cannot take over, the container
 continues where it was. Without a last sync, the standby must be within the maximum lag.
-On shared storage, it keeps its snapshots and all synced writes in every case.
+On shared storage, it always keeps its snapshots, its saved memory and all synced writes.
 
 --force lifts both conditions. It names the writes that would be lost, and asks. They stay in
 the old copy on the former host.

@@ -77,7 +77,10 @@ func tryDirectory(dir string) doctor.Pool {
 	if err != nil {
 		return doctor.Pool{Error: err.Error()}
 	}
-	return doctor.Pool{Unreserved: !can.Reserves, Clones: can.Clones, NoHoles: !can.Holes, NoDirectIO: !can.DirectIO}
+	return doctor.Pool{
+		Unreserved: !can.Reserves, Clones: can.Clones, NoHoles: !can.Holes, NoDirectIO: !can.DirectIO,
+		Risk: directory.NFSRisk(dir),
+	}
 }
 
 // openChangeMaps returns the change maps of this host's disks, or nil if it is to keep none.

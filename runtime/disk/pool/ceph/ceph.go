@@ -122,7 +122,7 @@ func (p *Pool) TearDown(ctx context.Context) error {
 		return fmt.Errorf("the storage pool %s still has disks, such as %s; see 'vzcluster orphan ls'",
 			p.definition.Name, p.image(ids[0]))
 	}
-	if _, err := p.shorten(ctx, ""); err != nil { // the pins of all hosts
+	if err := p.Shorten(ctx, ""); err != nil { // the pins of all hosts
 		return err
 	}
 	return p.rbd(ctx, "rm", "--no-progress", p.image(markerID))

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"flag"
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/runtime/disk/pool"
@@ -66,8 +67,10 @@ func TestChainsAreBounded(t *testing.T) {
 	}
 	check := func(when string, wantAncestors int, wantPin bool) {
 		t.Helper()
-		pinned, err := p.Shorten(ctx)
+		testenv.Must(t, p.Shorten(ctx, ""))
+		names, err := p.names(ctx)
 		testenv.Must(t, err)
+		pinned := slices.Contains(names, fmt.Sprint(p.prefix, handoverDepth, pinSuffix))
 		d, err := p.Open(ctx, fmt.Sprint(last), false)
 		testenv.Must(t, err)
 		got := make([]byte, len(data))

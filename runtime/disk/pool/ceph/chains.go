@@ -129,35 +129,29 @@ func (p *Pool) HandOver(ctx context.Context, from, to string) error {
 }
 
 // Shorten implements pool.Chained.
-func (p *Pool) Shorten(ctx context.Context) (left bool, _ error) {
-	return p.shorten(ctx, p.definition.Prefix())
-}
-
-// shorten works on the bases and pins of the disks whose IDs have a prefix.
-func (p *Pool) shorten(ctx context.Context, prefix string) (left bool, _ error) {
+func (p *Pool) Shorten(ctx context.Context, prefixes ...string) error {
 	p.inserting.Lock()
 	names, err := p.names(ctx)
 	p.inserting.Unlock()
 	if err != nil {
-		return true, p.unavailable(err)
+		return p.unavailable(err)
 	}
 	for _, name := range names {
 		id, isPin := strings.CutSuffix(strings.TrimPrefix(name, p.prefix), pinSuffix)
-		if !isPin || !strings.HasPrefix(name, p.prefix+prefix) {
+		begins := func(prefix string) bool { return strings.HasPrefix(name, p.prefix+prefix) }
+		if !isPin || !slices.ContainsFunc(prefixes, begins) {
 			continue
 		}
+		var failed error
 		if slices.Contains(names, p.prefix+id+baseSuffix) {
-			if failed := p.finishBase(ctx, id); failed != nil {
-				left = true
-				err = errors.Join(err, failed)
-				continue
-			}
+			failed = p.finishBase(ctx, id)
 		}
-		removed, failed := p.unpin(ctx, id)
-		left = left || !removed
+		if failed == nil {
+			failed = p.unpin(ctx, id)
+		}
 		err = errors.Join(err, failed)
 	}
-	return left, err
+	return err
 }
 
 // descendants returns the names of the images above an image, apart from those in the trash.
@@ -199,20 +193,19 @@ func (p *Pool) finishBase(ctx context.Context, id string) error {
 }
 
 // unpin removes the pin of a finished base, unless a mapping may still read the former ancestors.
-func (p *Pool) unpin(ctx context.Context, id string) (removed bool, _ error) {
+func (p *Pool) unpin(ctx context.Context, id string) error {
 	metadata, err := p.metadata(ctx, p.image(id+pinSuffix))
 	if err != nil {
-		return false, err
+		return err
 	}
 	names, err := p.names(ctx)
 	if err != nil {
-		return false, err
+		return err
 	}
 	for reader := range strings.FieldsSeq(metadata[readersKey]) {
 		if slices.Contains(names, reader) {
-			return false, nil
+			return nil
 		}
 	}
-	err = p.removeImage(ctx, id+pinSuffix)
-	return err == nil, err
+	return p.removeImage(ctx, id+pinSuffix)
 }

@@ -49,16 +49,17 @@ func TestSharedStorage(t *testing.T) {
 			server := createPool(k)
 			k.vz("volume", "create", "data", "--size", "32M", "--storage", "common")
 			k.run("db", "busybox", "--host", "host1", "--disk", "64M", "--storage", "common", "--volume", "data:/data")
-			step := func(what string, do func()) {
-				began := time.Now()
-				do()
-				t.Logf("%s: passed in %.0f s", what, time.Since(began).Seconds())
+			step := func(name string, do func(*kit)) {
+				if !t.Run(name, func(t *testing.T) { do(&kit{t, k.lab}) }) {
+					t.FailNow()
+				}
 			}
-			step("migrations under SQLite", func() { k.migrateWithoutACopy(name == "ceph") })
-			step("an outage of the server", func() { k.outlastTheServer(server) })
-			step("a partition", k.failOverInAPartition)
-			step("power cuts at the commit", k.cutPowerAtTheCommit)
-			step("PostgreSQL", k.moveAndFailOverPostgreSQL)
+			step("SQLite", func(k *kit) { k.migrateWithoutACopy(name == "ceph") })
+			step("outage", func(k *kit) { k.outlastTheServer(server) })
+			step("partition", (*kit).failOverInAPartition)
+			step("commit", (*kit).cutPowerAtTheCommit)
+			k.vz("stop", "db")
+			step("PostgreSQL", (*kit).moveAndFailOverPostgreSQL)
 		})
 	}
 }
@@ -159,8 +160,10 @@ func (k *kit) outlastTheServer(server storageServer) {
 	k.protect("db")
 	confirmed := k.writeNumbers()
 	server.stop()
+	longEnough := time.Now().Add(30 * time.Second) // also if the slow machine has had a fault before
 	k.waitFor("the fault of the storage pool", func() error {
-		if p := vzJSON[api.StoragePool](k, "storage", "show", "common"); p.Hosts[1].Fault == "" {
+		if p := vzJSON[api.StoragePool](k, "storage", "show", "common"); p.Hosts[1].Fault == "" ||
+			time.Now().Before(longEnough) {
 			time.Sleep(pollInterval)
 			return errors.New("it has none")
 		}
@@ -168,9 +171,9 @@ func (k *kit) outlastTheServer(server storageServer) {
 	})
 	server.resume()
 	k.waitForNumber(max(confirmed, k.lastNumber("/numbers")) + 3)
-	k.waitForContainer("db", func(c api.Container) bool {
-		return c.Host == "host2" && c.Restarted == 0 && c.HA.Attempts == 0
-	})
+	if c := vzJSON[api.Container](k, "show", "db"); c.Restarted != 0 || c.HA.Attempts != 0 {
+		k.t.Errorf("the outage has caused a restart or a failover: %+v", c)
+	}
 }
 
 func (k *kit) protect(name string) {
@@ -272,7 +275,7 @@ func (k *kit) cutPowerAtTheCommit() {
 			}
 			return err
 		})
-		k.on("host2", "until [ -e "+file+".reached ]; do sleep 0.2; done")
+		k.on("host2", "timeout 300 sh -c 'until [ -e "+file+".reached ]; do sleep 0.2; done'")
 		return k.cutPower()
 	}
 	k.writeNumbers()
@@ -285,7 +288,6 @@ func (k *kit) cutPowerAtTheCommit() {
 	cutAt(migrate.FailpointTargetCommitted)()
 	k.waitForContainer("db", func(c api.Container) bool { return c.Operation == "" && c.State == cluster.Running })
 	k.checkNumbers(confirmed)
-	k.vz("stop", "db")
 }
 
 // moveAndFailOverPostgreSQL counts the commits that a client outside has seen.

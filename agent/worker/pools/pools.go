@@ -110,7 +110,7 @@ func (k *Keeper) watch(ctx context.Context, configured wait.Bell) {
 
 // shortenChains lets one storage pool after the other shorten its chains of clones, until ctx is done.
 func (k *Keeper) shortenChains(ctx context.Context) {
-	for wait.Sleep(ctx, wait.Aligned(k.Timing.Measure)) == nil {
+	for wait.Sleep(ctx, wait.Aligned(4*k.Timing.Measure)) == nil {
 		for _, d := range k.Pools.Definitions() {
 			hosts := append(k.Store.State().RemovedHostsFor(d.Name, k.Host), k.Host)
 			err := k.Pools.Shorten(ctx, d.Name, hosts)

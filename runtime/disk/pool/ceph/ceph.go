@@ -16,7 +16,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -37,10 +36,7 @@ type Pool struct {
 	prefix     string // comes before the ID in the name of an image
 	mappings   mappings
 	inserting  sync.RWMutex // held for reading while a base has no clone yet
-
-	measuring  sync.Mutex
-	space      space
-	measuredAt time.Time
+	gauge      gauge
 }
 
 // New implements pool.Kind.
@@ -223,53 +219,21 @@ func (p *Pool) removeImage(ctx context.Context, id string) error {
 	return err
 }
 
-// space is what 'ceph df' says about a pool, in bytes and without the replicas.
-type space struct {
-	Stored    int64 `json:"stored"`
-	Available int64 `json:"max_avail"`
-}
-
-// measureInterval is the least time between two runs of 'ceph df', which takes half a second of CPU time.
-const measureInterval = 30 * time.Second
-
-func (p *Pool) measure(ctx context.Context) (space, error) {
-	p.measuring.Lock()
-	defer p.measuring.Unlock()
-	if time.Since(p.measuredAt) < measureInterval {
-		return p.space, nil
-	}
-	var df struct {
-		Pools []struct {
-			Name  string
-			Stats space
-		}
-	}
-	if err := p.query(ctx, &df, "ceph", "df"); err != nil {
-		return space{}, p.unavailable(err)
-	}
-	for _, found := range df.Pools {
-		if found.Name == p.pool && found.Stats != (space{}) {
-			p.space = found.Stats
-			p.measuredAt = time.Now()
-			return p.space, nil
-		}
-	}
-	return space{}, p.unavailable(fmt.Errorf("'ceph df' shows no space for the pool %s; check that a ceph-mgr runs",
-		p.pool))
-}
-
 // List implements pool.Pool. It reports every disk with 0 bytes, because clones share their data.
 func (p *Pool) List(ctx context.Context) (pool.Listing, error) {
 	ids, err := p.ids(ctx)
 	if err != nil {
 		return pool.Listing{}, err
 	}
-	s, err := p.measure(ctx)
+	s, err := p.gauge.read(ctx, p.measure)
+	if err != nil {
+		return pool.Listing{}, p.unavailable(err)
+	}
 	l := pool.Listing{Disks: map[string]int64{}, Size: s.Stored + s.Available, Available: s.Available, Clones: true}
 	for _, id := range ids {
 		if strings.HasPrefix(id, p.definition.Prefix()) {
 			l.Disks[id] = 0
 		}
 	}
-	return l, err
+	return l, nil
 }

@@ -69,7 +69,8 @@ func (a *Agent) failoverRetention() time.Duration {
 func paceTransfers(q *pace.Queue, all []rpc.Handlers) []rpc.Handlers {
 	for _, route := range []api.Route{
 		api.RouteTemplatePut, api.RoutePeerBlob, api.RoutePeerBackupExport, api.RoutePeerBackupImport,
-		api.RoutePeerRootPut, api.RoutePeerFiles, api.RoutePeerFilesPut,
+		api.RoutePeerRootPut, api.RoutePeerFiles, api.RoutePeerFilesPut, api.RoutePeerTemplateCreate,
+		api.RoutePeerSnapshotImage,
 	} {
 		for _, handlers := range all {
 			if h := handlers[route]; h != nil {

@@ -35,6 +35,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/monitor"
 	"github.com/vzcluster/vzcluster/agent/worker/nat"
 	"github.com/vzcluster/vzcluster/agent/worker/netfault"
+	"github.com/vzcluster/vzcluster/agent/worker/origin"
 	"github.com/vzcluster/vzcluster/agent/worker/orphans"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/agent/worker/pooledmemory"
@@ -88,6 +89,7 @@ type node struct {
 	keeper     *replica.Keeper
 	shared     *shareddisks.Registrar
 	pooled     *pooledmemory.Keeper
+	origin     *origin.Service
 	pacer      *pace.Pacer
 	pools      *pools.Keeper
 	renewer    *lease.Renewer

@@ -12,7 +12,9 @@ import (
 	"github.com/vzcluster/vzcluster/agent/hooks"
 	"github.com/vzcluster/vzcluster/agent/leader"
 	"github.com/vzcluster/vzcluster/agent/leader/backup"
+	"github.com/vzcluster/vzcluster/agent/leader/clones"
 	"github.com/vzcluster/vzcluster/agent/leader/containers"
+	"github.com/vzcluster/vzcluster/agent/leader/expiry"
 	"github.com/vzcluster/vzcluster/agent/leader/failover"
 	"github.com/vzcluster/vzcluster/agent/leader/migrations"
 	"github.com/vzcluster/vzcluster/agent/leader/overcommit"
@@ -40,6 +42,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/monitor"
 	"github.com/vzcluster/vzcluster/agent/worker/nat"
 	"github.com/vzcluster/vzcluster/agent/worker/netfault"
+	"github.com/vzcluster/vzcluster/agent/worker/origin"
 	"github.com/vzcluster/vzcluster/agent/worker/orphans"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/agent/worker/pooledmemory"
@@ -97,6 +100,7 @@ func (a *Agent) wireLeader(n *node) {
 		Placement: placer, Planner: planner, Power: switcher, Migrations: migrator, Standbys: assigner,
 		Epoch: n.recovery.Disk.Epoch(), Problem: n.recovery.Problem, DashboardURL: a.cfg.DashboardURL,
 		Containers: changer, Failovers: &failover.Controller{Store: st, Peers: peers, Containers: changer},
+		Clones: &clones.Maker{Controller: changer, Placement: placer},
 		Backups: &backup.Controller{
 			Catalog:   &backup.Catalog{Host: host, Store: st, Peers: peers, Repositories: repositories},
 			Placement: placer, ReadManifest: backupdata.ReadManifest,
@@ -132,6 +136,7 @@ func (a *Agent) wireLeader(n *node) {
 				Name: "record hosts going down and up",
 				Tick: (&timeline.HostWatcher{Store: st, Peers: peers, Grace: timing.DeadHost / 4}).Tick,
 			},
+			{Name: "act on expiries", Tick: (&expiry.Duty{Store: st, Record: n.events.Record}).Tick},
 			{Name: "choose voters", Tick: voters.Tick},
 			{Name: "rotate the CA and the gossip key", Tick: rotation.Tick},
 			{Name: "abort migrations of dead hosts", Tick: func(ctx context.Context, _ time.Time) error {
@@ -254,7 +259,7 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 	}
 	return paceTransfers(n.pacer.Transfers, []rpc.Handlers{
 		n.templates.Handlers(), n.reconciler.Handlers(), n.orphans.Handlers(), n.migrator.Handlers(),
-		n.backups.Handlers(), n.pools.Handlers(), surveyor.Handlers(),
+		n.backups.Handlers(), n.pools.Handlers(), surveyor.Handlers(), n.origin.Handlers(),
 		replica.Handlers(n.syncer, n.keeper),
 		n.renewer.Handlers(), n.standby.Handlers(), n.floating.Handlers(), n.translator.Handlers(),
 		n.anchors.Handlers(),
@@ -283,6 +288,10 @@ func (a *Agent) wireReconciler(n *node) {
 			Runtime: rt, Templates: a.deps.TemplateStore,
 		},
 	}
+	n.origin = &origin.Service{
+		Runtime: rt, Host: a.cfg.Name, Store: n.store, Peers: n.peers, Guard: n.guard, Locks: n.locks,
+		Templates: n.templates, Spec: n.spec, WorkDir: n.backups.Repositories.WorkDir,
+	}
 	scripts := &hooks.Scripts{Hooks: a.hooks(), Exec: rt.Execer.Exec, Log: a.log}
 	n.reconciler = &reconcile.Reconciler{
 		Runtime: rt, Host: a.cfg.Name, Store: n.store, Timing: a.deps.Timing, Log: a.log,
@@ -299,7 +308,7 @@ func (a *Agent) wireReconciler(n *node) {
 		},
 		Tasks: &tasks.Runner{
 			Runtime: rt, Store: n.store, Log: a.log, Guard: n.guard, Spec: n.spec, Templates: n.templates,
-			Backups: n.backups,
+			Backups: n.backups, Origin: n.origin,
 		},
 	}
 	n.reconciler.Mover = &tasks.Mover{

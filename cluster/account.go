@@ -78,7 +78,9 @@ type GroupMapping struct {
 
 // CompareMappings sorts by precedence: the whole cluster before a project, then the higher role, then the group's name.
 func CompareMappings(a, b GroupMapping) int {
-	rank := func(m GroupMapping) int { return slices.Index([]Role{RoleAdmin, RoleOperator, RoleViewer}, m.Role) }
+	rank := func(m GroupMapping) int {
+		return slices.Index([]Role{RoleAdmin, RoleOperator, RoleUser, RoleViewer}, m.Role)
+	}
 	return cmp.Or(cmp.Compare(min(len(a.Project), 1), min(len(b.Project), 1)), cmp.Compare(rank(a), rank(b)),
 		cmp.Compare(a.Group, b.Group))
 }

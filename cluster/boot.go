@@ -24,5 +24,5 @@ func CheckBoot(c *Container) error {
 	if c.BootOrder < -MaxBootOrder || c.BootOrder > MaxBootOrder {
 		return Refuse(ErrInvalid, "the boot order must be between -%d and %d, 0 is normal", MaxBootOrder, MaxBootOrder)
 	}
-	return cmp.Or(c.Restart.check(), c.SleepSettings.check())
+	return cmp.Or(c.Restart.check(), c.SleepSettings.check(), c.Expires.Check())
 }

@@ -16,7 +16,8 @@ type Snapshot struct {
 	Settings *FileSettings `json:"settings,omitempty"` // may hold secrets; nil: only the digest is known
 	// FormerSpace is that of the container when the snapshot was created.
 	FormerSpace int64  `json:"former_space,omitempty"`
-	Schedule    string `json:"schedule,omitempty"` // that took it; empty: a user did
+	Schedule    string `json:"schedule,omitempty"`          // that took it; empty: a user did
+	Expires     Moment `json:"expires,omitempty" since:"3"` // when a temporary snapshot is deleted
 	// Volumes has one mount for each volume that the snapshot holds. Its Source identifies the volume.
 	Volumes []Mount `json:"volumes,omitempty"`
 }

@@ -49,6 +49,10 @@ type Spec struct {
 
 	SleepSettings
 
+	// Remove moves it to the trash when its init or command ends, or when a user stops it. Expires does so at a time.
+	Remove  bool   `json:"rm,omitempty" since:"3"`
+	Expires Moment `json:"expires,omitempty" since:"3"`
+
 	RPOMS Millis `json:"rpo,omitempty"` // the lag that the standby should not exceed; 0: high availability is off
 	// MaxLagMS is the lag above which the standby does not take over by itself; 0: six times the RPO.
 	MaxLagMS Millis `json:"max_lag,omitempty"`

@@ -7,7 +7,7 @@ const (
 	OpSnapshot     OperationKind = "snapshot"      // save the layer and volumes, and optionally the memory
 	OpSwitch       OperationKind = "switch"        // restore a snapshot
 	OpDropSnapshot OperationKind = "drop-snapshot" // delete a snapshot
-	OpClone        OperationKind = "clone"         // copy the layer and volumes to a new container on the same host
+	OpClone        OperationKind = "clone"         // copy the layer and volumes to a new container
 	OpReinstall    OperationKind = "reinstall"     // reset the layer to the template
 	OpMoveStorage  OperationKind = "storage-move"  // move the disks to another storage pool of the same host
 )
@@ -43,4 +43,7 @@ type Task struct {
 	SkipVolumes []string `json:"skip_volumes,omitempty"` // switch: names of the snapshot's volumes not to restore
 	// clone: the source of each new volume, by the source of the volume that it is a copy of
 	Copies map[string]string `json:"copies,omitempty"`
+	// clone: the CTID of the original, if the operation locks only the clone. With Digest, the layer is not copied.
+	Source  int    `json:"source,omitempty" since:"3"`
+	Expires Moment `json:"expires,omitempty" since:"3"` // snapshot: when it is deleted
 }

@@ -24,6 +24,9 @@ type Template struct {
 	Hosts    []string  `json:"hosts"`              // hosts that have a copy
 	Created  time.Time `json:"created"`
 
+	// Nameless marks the template of some clones. Its name finds nothing, and it ends with its last container.
+	Nameless bool `json:"nameless,omitempty" since:"3"`
+
 	Unpacked  int64 `json:"unpacked,omitempty"`   // bytes of its disk image on a host
 	CloudInit bool  `json:"cloud_init,omitempty"` // it runs cloud-init at boot
 

@@ -31,6 +31,7 @@ const (
 	TypeWakeFailed         EventType = "container.wake-failed"
 	TypeContainerFailed    EventType = "container.failed"
 	TypeContainerRestarted EventType = "container.restarted"
+	TypeContainerExpiring  EventType = "container.expiring"
 	TypeContainerTrashed   EventType = "container.trashed"
 	TypeContainerRestored  EventType = "container.restored"
 	TypeContainerDestroyed EventType = "container.destroyed"
@@ -104,7 +105,7 @@ func EventTypes() []EventType {
 	return []EventType{
 		TypeContainerCreated, TypeContainerPlaced, TypeContainerRenamed, TypeContainerStarted, TypeContainerStopped,
 		TypeContainerSuspended, TypeContainerFailed, TypeContainerRestarted, TypeContainerTrashed,
-		TypeContainerRestored, TypeContainerSlept, TypeContainerWoke, TypeWakeFailed,
+		TypeContainerRestored, TypeContainerSlept, TypeContainerWoke, TypeWakeFailed, TypeContainerExpiring,
 		TypeContainerDestroyed, TypeTaskDone, TypeTaskFailed, TypeMigrationStarted, TypeMigrationDone,
 		TypeMigrationFailed,
 		TypeBackupDone, TypeBackupFailed, TypeBackupOverdue, TypeBackupRestored,
@@ -121,7 +122,7 @@ func EventTypes() []EventType {
 
 // Since implements Leveled.
 func (t EventType) Since() Level {
-	if t.Is("storage") {
+	if t.Is("storage") || t == TypeContainerExpiring {
 		return 3
 	}
 	return FirstLevel

@@ -27,6 +27,7 @@ type Role string
 const (
 	RoleAdmin    Role = "admin"
 	RoleOperator Role = "operator"
+	RoleUser     Role = "user"
 	RoleViewer   Role = "viewer"
 )
 
@@ -64,9 +65,17 @@ type Credential struct {
 	Suspension *Suspension `json:"suspension,omitempty"`
 }
 
+// Since implements Leveled.
+func (r Role) Since() Level {
+	if r == RoleUser {
+		return 3
+	}
+	return FirstLevel
+}
+
 // Includes reports whether r has all rights of least. An unknown role includes none, and is included in none.
 func (r Role) Includes(least Role) bool {
-	ranks := []Role{RoleViewer, RoleOperator, RoleAdmin}
+	ranks := []Role{RoleViewer, RoleUser, RoleOperator, RoleAdmin}
 	need := slices.Index(ranks, least)
 	return need >= 0 && slices.Index(ranks, r) >= need
 }

@@ -11,6 +11,8 @@ type Access int
 const (
 	// ProjectViewer admits every user.
 	ProjectViewer Access = iota + 1
+	// ProjectUser admits those who may use the existing containers, of a project or of the cluster.
+	ProjectUser
 	// ProjectOperator admits operators, of a project or of the cluster.
 	ProjectOperator
 	// ProjectAdmin admits the administrators of a project, and the operators of the cluster.
@@ -41,6 +43,8 @@ func (a Access) LeastRoles() (ofCluster, ofProject cluster.Role) {
 	switch a {
 	case ProjectViewer:
 		return cluster.RoleViewer, cluster.RoleViewer
+	case ProjectUser:
+		return cluster.RoleUser, cluster.RoleUser
 	case ProjectOperator:
 		return cluster.RoleOperator, cluster.RoleOperator
 	case ProjectAdmin:

@@ -157,6 +157,7 @@ type ActionRequest struct {
 	Force bool     `json:"force"`
 	Now   bool     `json:"now,omitempty"`   // destroy: bypass the trash
 	Grace Duration `json:"grace,omitempty"` // stop, restart: time to exit before the container is killed; 0: 30 s
+	Keep  bool     `json:"keep,omitempty"`  // stop: a container with rm does not go to the trash
 }
 
 // RestoreRequest restores a container from the trash.

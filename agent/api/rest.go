@@ -22,7 +22,7 @@ var collections = sync.OnceValue(func() (paths []string) {
 
 // Creates reports whether the route creates a resource, and so answers 201.
 func (r Route) Creates() bool {
-	if r == RouteClone || r == RouteCreateMany {
+	if r == RouteClone || r == RouteClones || r == RouteCreateMany {
 		return true
 	}
 	return r.Method() == http.MethodPost && slices.Contains(collections(), r.Path())

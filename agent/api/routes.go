@@ -161,6 +161,8 @@ const (
 	RouteDestroy           Route = "DELETE /v1/containers/{ct}"
 	RouteAction            Route = "POST /v1/containers/{ct}/{action}"
 	RouteMigrate           Route = "POST /v1/containers/{ct}/migrate"
+	RouteClones            Route = "POST /v1/containers/{ct}/clones"
+	RouteTemplateCreate    Route = "POST /v1/containers/{ct}/template"
 	RouteClone             Route = "POST /v1/containers/{ct}/clone"
 	RouteFailover          Route = "POST /v1/containers/{ct}/failover"
 	RouteReinstall         Route = "POST /v1/containers/{ct}/reinstall"
@@ -356,36 +358,38 @@ const (
 
 // Between agents: a container on the called host.
 const (
-	RoutePeerSync         Route = "POST /v1/local/containers/{id}/sync"
-	RoutePeerInterrupt    Route = "POST /v1/local/containers/{id}/interrupt"
-	RoutePeerKill         Route = "POST /v1/local/containers/{id}/kill"
-	RoutePeerHostname     Route = "POST /v1/local/containers/{id}/hostname"
-	RoutePeerCheckChange  Route = "POST /v1/local/containers/{id}/check-change"
-	RoutePeerSleep        Route = "POST /v1/local/containers/{id}/sleep"
-	RoutePeerWake         Route = "POST /v1/local/containers/{id}/wake"
-	RoutePeerAwake        Route = "GET /v1/local/containers/{id}/awake"
-	RoutePeerHoldSleep    Route = "POST /v1/local/containers/{id}/hold-sleep"
-	RoutePeerRestorable   Route = "POST /v1/local/containers/{id}/restorable"
-	RoutePeerPreflight    Route = "POST /v1/local/containers/{id}/check"
-	RoutePeerSourceInfo   Route = "GET /v1/local/containers/{id}/offer"
-	RoutePeerCheckTarget  Route = "POST /v1/local/containers/{id}/fit"
-	RoutePeerSurvey       Route = "GET /v1/local/survey"
-	RoutePeerCopies       Route = "GET /v1/local/survey/copies"
-	RoutePeerProbe        Route = "POST /v1/local/survey/links/{host}"
-	RoutePeerUsageTrack   Route = "GET /v1/local/containers/{id}/track"
-	RoutePeerStandbyTrack Route = "PUT /v1/local/containers/{id}/track"
-	RoutePeerUsageHistory Route = "GET /v1/local/containers/{id}/usage"
-	RoutePeerBeancounters Route = "GET /v1/local/containers/{id}/beans"
-	RoutePeerExec         Route = "GET /v1/local/containers/{id}/exec"
-	RoutePeerLogs         Route = "GET /v1/local/containers/{id}/logs"
-	RoutePeerFiles        Route = "GET /v1/local/containers/{id}/files"
-	RoutePeerFilesPut     Route = "PUT /v1/local/containers/{id}/files"
-	RoutePeerRootPut      Route = "PUT /v1/local/containers/{id}/root"
-	RoutePeerCustomize    Route = "POST /v1/local/containers/{id}/inside"
-	RoutePeerProcesses    Route = "GET /v1/local/containers/{id}/processes"
-	RoutePeerMount        Route = "POST /v1/local/containers/{id}/mount"
-	RoutePeerUnmount      Route = "POST /v1/local/containers/{id}/umount"
-	RoutePeerFirewall     Route = "GET /v1/local/containers/{id}/firewall/drops"
+	RoutePeerSync           Route = "POST /v1/local/containers/{id}/sync"
+	RoutePeerInterrupt      Route = "POST /v1/local/containers/{id}/interrupt"
+	RoutePeerKill           Route = "POST /v1/local/containers/{id}/kill"
+	RoutePeerHostname       Route = "POST /v1/local/containers/{id}/hostname"
+	RoutePeerCheckChange    Route = "POST /v1/local/containers/{id}/check-change"
+	RoutePeerSleep          Route = "POST /v1/local/containers/{id}/sleep"
+	RoutePeerWake           Route = "POST /v1/local/containers/{id}/wake"
+	RoutePeerAwake          Route = "GET /v1/local/containers/{id}/awake"
+	RoutePeerHoldSleep      Route = "POST /v1/local/containers/{id}/hold-sleep"
+	RoutePeerRestorable     Route = "POST /v1/local/containers/{id}/restorable"
+	RoutePeerPreflight      Route = "POST /v1/local/containers/{id}/check"
+	RoutePeerSourceInfo     Route = "GET /v1/local/containers/{id}/offer"
+	RoutePeerCheckTarget    Route = "POST /v1/local/containers/{id}/fit"
+	RoutePeerSurvey         Route = "GET /v1/local/survey"
+	RoutePeerCopies         Route = "GET /v1/local/survey/copies"
+	RoutePeerProbe          Route = "POST /v1/local/survey/links/{host}"
+	RoutePeerUsageTrack     Route = "GET /v1/local/containers/{id}/track"
+	RoutePeerStandbyTrack   Route = "PUT /v1/local/containers/{id}/track"
+	RoutePeerUsageHistory   Route = "GET /v1/local/containers/{id}/usage"
+	RoutePeerBeancounters   Route = "GET /v1/local/containers/{id}/beans"
+	RoutePeerExec           Route = "GET /v1/local/containers/{id}/exec"
+	RoutePeerLogs           Route = "GET /v1/local/containers/{id}/logs"
+	RoutePeerTemplateCreate Route = "POST /v1/local/containers/{id}/template"
+	RoutePeerSnapshotImage  Route = "GET /v1/local/containers/{id}/snapshot-image"
+	RoutePeerFiles          Route = "GET /v1/local/containers/{id}/files"
+	RoutePeerFilesPut       Route = "PUT /v1/local/containers/{id}/files"
+	RoutePeerRootPut        Route = "PUT /v1/local/containers/{id}/root"
+	RoutePeerCustomize      Route = "POST /v1/local/containers/{id}/inside"
+	RoutePeerProcesses      Route = "GET /v1/local/containers/{id}/processes"
+	RoutePeerMount          Route = "POST /v1/local/containers/{id}/mount"
+	RoutePeerUnmount        Route = "POST /v1/local/containers/{id}/umount"
+	RoutePeerFirewall       Route = "GET /v1/local/containers/{id}/firewall/drops"
 )
 
 // ServedBy says which agent handles a route.
@@ -601,7 +605,7 @@ func Routes() []RouteInfo {
 		{RouteDestroy, "Destroy a container (?force=1, ?now=1)", ByLeader, ProjectOperator, nil, nil},
 		{
 			RouteAction, "Start, stop, restart, suspend, resume or destroy a container, or put it to sleep", ByLeader,
-			ProjectOperator,
+			ProjectUser,
 			ActionRequest{},
 			Container{},
 		},
@@ -616,6 +620,12 @@ func Routes() []RouteInfo {
 			CloneRequest{},
 			Container{},
 		},
+		{RouteClones, "Make several clones of a container", ByLeader, ProjectOperator, ClonesRequest{}, []Created{}},
+		{
+			RouteTemplateCreate, "Make a template of a container's files", ByMember, ProjectOperator,
+			TemplateCreateRequest{},
+			Template{},
+		},
 		{
 			RouteFailover, "Fail a container over to its standby", ByLeader, ClusterOperator,
 			FailoverRequest{},
@@ -628,7 +638,7 @@ func Routes() []RouteInfo {
 		},
 		{RouteScript, "Set an action script; empty text deletes it", ByLeader, RootOnly, cluster.Script{}, Container{}},
 		{RouteSnapshotCreate, "Create a snapshot", ByLeader, ProjectOperator, SnapshotRequest{}, Container{}},
-		{RouteSnapshotSwitch, "Restore a snapshot", ByLeader, ProjectOperator, SwitchRequest{}, Container{}},
+		{RouteSnapshotSwitch, "Restore a snapshot", ByLeader, ProjectUser, SwitchRequest{}, Container{}},
 		{RouteSnapshotDelete, "Delete a snapshot", ByLeader, ProjectOperator, nil, Container{}},
 		{RouteSnapshotSchedules, "List snapshot schedules", ByLeader, ProjectViewer, nil, []Schedule{}},
 		{RouteSnapshotScheduleAdd, "Create a snapshot schedule", ByLeader, ClusterAdmin, ScheduleRequest{}, Schedule{}},
@@ -643,7 +653,7 @@ func Routes() []RouteInfo {
 			Container{},
 		},
 
-		{RouteExec, "Run a command over a WebSocket; see Exec", ByMember, ProjectOperator, nil, nil},
+		{RouteExec, "Run a command over a WebSocket; see Exec", ByMember, ProjectUser, nil, nil},
 		{
 			RouteLogs,
 			"Get the boot log or the output of the application (?follow=1, ?tail=LINES, ?offset=BYTES, ?raw=1)",
@@ -651,10 +661,10 @@ func Routes() []RouteInfo {
 		},
 		{
 			RouteFiles, "Download files; the trailer X-Vz-Error reports a late error (?path=PATH)", ByMember,
-			ProjectOperator, nil, MediaTar,
+			ProjectUser, nil, MediaTar,
 		},
 		{
-			RouteFilesPut, "Upload files (?path=PATH, ?rename=1, ?root=1)", ByMember, ProjectOperator, MediaTar,
+			RouteFilesPut, "Upload files (?path=PATH, ?rename=1, ?root=1)", ByMember, ProjectUser, MediaTar,
 			FilesReply{},
 		},
 		{
@@ -663,7 +673,7 @@ func Routes() []RouteInfo {
 			RootReply{},
 		},
 		{
-			RouteCustomize, "Set passwords, SSH keys or the time zone", ByMember, ProjectOperator,
+			RouteCustomize, "Set passwords, SSH keys or the time zone", ByMember, ProjectUser,
 			CustomizeRequest{},
 			nil,
 		},
@@ -993,6 +1003,8 @@ func Routes() []RouteInfo {
 		{RoutePeerBeancounters, "Get the user beancounters", ByMember, PeersOnly, nil, nil},
 		{RoutePeerExec, "Run a command over a WebSocket", ByMember, PeersOnly, nil, nil},
 		{RoutePeerLogs, "Get the boot log", ByMember, PeersOnly, nil, nil},
+		{RoutePeerTemplateCreate, "Make a template of a container's files", ByMember, PeersOnly, nil, nil},
+		{RoutePeerSnapshotImage, "Download an image of a snapshot (?image=PATH)", ByMember, PeersOnly, nil, nil},
 		{RoutePeerFiles, "Download files", ByMember, PeersOnly, nil, nil},
 		{RoutePeerFilesPut, "Upload files", ByMember, PeersOnly, nil, nil},
 		{RoutePeerRootPut, "Upload a root file system", ByMember, PeersOnly, nil, nil},

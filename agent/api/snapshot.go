@@ -54,7 +54,8 @@ type SnapshotRequest struct {
 	Memory bool   `json:"memory,omitempty"` // include the memory of the running container
 }
 
-// CloneRequest copies a container to a new one on the same host. The managed volumes that it writes to are copied too.
+// CloneRequest copies a container to a new one on the same host.
+// The managed volumes that it writes to are copied too.
 type CloneRequest struct {
 	TaskRequest
 	ID          int               `json:"id,omitempty"`   // 0: the next free one
@@ -67,7 +68,25 @@ type CloneRequest struct {
 	MountFields                   // added to the original's, replacing those with the same path
 	MountDel    []string          `json:"unbind,omitempty"` // paths of the original's mounts to leave out
 	// Storage is the storage pool of the clone and of its new volumes. If it is empty, each is beside its original.
-	Storage string `json:"storage,omitzero"`
+	Storage string         `json:"storage,omitzero"`
+	Remove  bool           `json:"rm,omitempty"`
+	Expires cluster.Moment `json:"expires,omitempty"`
+}
+
+// ClonesRequest makes several clones at once, on the hosts that the scheduler chooses.
+type ClonesRequest struct {
+	Clone   CloneRequest `json:"clone"`             // with several, the name is followed by -1, -2 and so on
+	Count   int          `json:"count,omitempty"`   // 0: one
+	Host    string       `json:"host,omitempty"`    // for all of them
+	Project string       `json:"project,omitempty"` // of the clones; empty: that of the original
+}
+
+// Timeout returns how long the request waits.
+func (r TaskRequest) Timeout() time.Duration {
+	if r.Wait <= 0 {
+		return 10 * time.Minute
+	}
+	return time.Duration(r.Wait)
 }
 
 // Inherited returns the mounts that the clone takes from the original, or from its snapshot.

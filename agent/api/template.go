@@ -23,6 +23,16 @@ type Template struct {
 	CloudInit bool `json:"cloud_init,omitempty"` // it runs cloud-init at boot, so its containers accept user data
 
 	Image cluster.Application `json:"image,omitzero"` // from the configuration of an OCI image
+
+	Notes []string `json:"notes,omitempty"` // only in the response to a creation: what it has and lacks
+}
+
+// TemplateCreateRequest makes a template of the files of a container.
+type TemplateCreateRequest struct {
+	Name     string `json:"name"`               // replaces a template of that name
+	Snapshot string `json:"snapshot,omitempty"` // empty: the current state
+	// Nameless makes a template that only the clones of the container can use.
+	Nameless bool `json:"nameless,omitempty"`
 }
 
 // NewTemplate converts a stored template.

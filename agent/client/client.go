@@ -392,6 +392,16 @@ func (c *Client) Clone(ctx context.Context, ct string, r api.CloneRequest) (api.
 	return call[api.Container](ctx, c, api.RouteClone.With(ct), r)
 }
 
+// Clones makes several clones of a container.
+func (c *Client) Clones(ctx context.Context, ct string, r api.ClonesRequest) ([]api.Created, error) {
+	return call[[]api.Created](ctx, c, api.RouteClones.With(ct), r)
+}
+
+// CreateTemplate makes a template of the files of a container.
+func (c *Client) CreateTemplate(ctx context.Context, ct string, r api.TemplateCreateRequest) (api.Template, error) {
+	return call[api.Template](ctx, c, api.RouteTemplateCreate.With(ct), r)
+}
+
 // Failover fails a container over to its standby, and returns it when it has reached its desired state there.
 func (c *Client) Failover(ctx context.Context, ct string, r api.FailoverRequest) (api.Container, error) {
 	return call[api.Container](ctx, c, api.RouteFailover.With(ct), r)

@@ -25,9 +25,9 @@ type tutorialStep struct {
 
 var fencedBlock = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```")
 
-// readTutorial returns the lines of the tutorial's sh blocks. A text block is the output of the command before it.
-func readTutorial(t *testing.T) (steps []tutorialStep) {
-	text, err := os.ReadFile("../../docs/tutorial.md")
+// readSteps returns the lines of a document's sh blocks. A text block is the output of the command before it.
+func readSteps(t *testing.T, name string) (steps []tutorialStep) {
+	text, err := os.ReadFile("../../docs/" + name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,7 +40,7 @@ func readTutorial(t *testing.T) (steps []tutorialStep) {
 		case block[1] == "text" && len(steps) > 0:
 			steps[len(steps)-1].output = block[2]
 		default:
-			t.Fatalf("the tutorial has a block that is neither commands nor their output:\n%s", block[0])
+			t.Fatalf("%s has a block that is neither commands nor their output:\n%s", name, block[0])
 		}
 	}
 	return steps
@@ -101,7 +101,7 @@ func TestTutorial(t *testing.T) {
 	})
 	var counter *tutorialCounter
 	var pids []string
-	for _, step := range readTutorial(t) {
+	for _, step := range readSteps(t, "tutorial.md") {
 		line := step.command
 		if other, ok := substitutions[singleSpaced(line)]; ok {
 			delete(substitutions, singleSpaced(line))

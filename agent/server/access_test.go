@@ -44,6 +44,7 @@ func TestEveryRouteAsEveryRole(t *testing.T) {
 	const users = "admin operator viewer acme-admin acme-operator acme-viewer"
 	admitted := map[api.Access]string{
 		api.Public: users + " nobody", api.TokenHolder: users + " nobody", api.ProjectViewer: users,
+		api.ProjectUser:     "admin operator acme-admin acme-operator",
 		api.ProjectOperator: "admin operator acme-admin acme-operator", api.ProjectAdmin: "admin operator acme-admin",
 		api.ClusterViewer: "admin operator viewer", api.ClusterOperator: "admin operator", api.ClusterAdmin: "admin",
 		api.RootOnly: "admin",

@@ -40,6 +40,7 @@ func (ca *containerAPI) handlers() rpc.Handlers {
 		api.RouteMigrate:           rpc.WithBody(ca.handleMigrate),
 		api.RouteScript:            rpc.WithBody(ca.handleScript),
 		api.RouteClone:             rpc.WithBody(ca.handleClone),
+		api.RouteClones:            rpc.WithBody(ca.handleClones),
 		api.RouteFailover:          change(ca, ca.Failovers.Force),
 		api.RouteReinstall:         change(ca, ca.Containers.Reinstall),
 		api.RouteSnapshotCreate:    change(ca, ca.Containers.Snapshot),
@@ -109,6 +110,14 @@ func (ca *containerAPI) handleClone(r *http.Request, req api.CloneRequest) (any,
 			fmt.Sprintf("the clone is not highly available; run 'vzcluster set %s --ha' to give it a standby", c.Key()))
 	}
 	return v, nil
+}
+
+func (ca *containerAPI) handleClones(r *http.Request, req api.ClonesRequest) (any, error) {
+	made, err := ca.Clones.Make(r.Context(), r.PathValue("ct"), req)
+	if err != nil {
+		return nil, err
+	}
+	return api.ConvertAll(made, func(c *cluster.Container) api.Created { return newCreated(ca.Store.State(), c) }), nil
 }
 
 func (ca *containerAPI) handleSwitch(r *http.Request, req api.SwitchRequest) (any, error) {

@@ -69,18 +69,19 @@ func isStale(r *http.Request) bool { return r.Context().Value(staleKey{}) != nil
 func (fw *forwarder) ownerHandlers(local rpc.Handlers) rpc.Handlers {
 	handlers := rpc.Handlers{}
 	for public, route := range map[api.Route]api.Route{
-		api.RouteExec:          api.RoutePeerExec,
-		api.RouteLogs:          api.RoutePeerLogs,
-		api.RouteFiles:         api.RoutePeerFiles,
-		api.RouteFilesPut:      api.RoutePeerFilesPut,
-		api.RouteRootPut:       api.RoutePeerRootPut,
-		api.RouteCustomize:     api.RoutePeerCustomize,
-		api.RouteMount:         api.RoutePeerMount,
-		api.RouteUnmount:       api.RoutePeerUnmount,
-		api.RouteProcesses:     api.RoutePeerProcesses,
-		api.RouteBeancounters:  api.RoutePeerBeancounters,
-		api.RouteFirewallDrops: api.RoutePeerFirewall,
-		api.RouteUsageHistory:  api.RoutePeerUsageHistory,
+		api.RouteExec:           api.RoutePeerExec,
+		api.RouteTemplateCreate: api.RoutePeerTemplateCreate,
+		api.RouteLogs:           api.RoutePeerLogs,
+		api.RouteFiles:          api.RoutePeerFiles,
+		api.RouteFilesPut:       api.RoutePeerFilesPut,
+		api.RouteRootPut:        api.RoutePeerRootPut,
+		api.RouteCustomize:      api.RoutePeerCustomize,
+		api.RouteMount:          api.RoutePeerMount,
+		api.RouteUnmount:        api.RoutePeerUnmount,
+		api.RouteProcesses:      api.RoutePeerProcesses,
+		api.RouteBeancounters:   api.RoutePeerBeancounters,
+		api.RouteFirewallDrops:  api.RoutePeerFirewall,
+		api.RouteUsageHistory:   api.RoutePeerUsageHistory,
 	} {
 		here := local[route]
 		handlers[public] = func(w http.ResponseWriter, r *http.Request) { fw.toOwner(w, r, route, here) }

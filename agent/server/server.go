@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/leader/backup"
+	"github.com/vzcluster/vzcluster/agent/leader/clones"
 	"github.com/vzcluster/vzcluster/agent/leader/containers"
 	"github.com/vzcluster/vzcluster/agent/leader/failover"
 	"github.com/vzcluster/vzcluster/agent/leader/migrations"
@@ -45,6 +46,7 @@ type Services struct {
 	Power      *power.Controller
 	Migrations *migrations.Controller
 	Containers *containers.Controller
+	Clones     *clones.Maker
 	Backups    *backup.Controller
 	Failovers  *failover.Controller
 	Fenced     func(id int) bool // reports whether the lease of a container has expired on this host

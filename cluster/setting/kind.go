@@ -171,6 +171,11 @@ func duration(parse func(string) (time.Duration, error), format func(time.Durati
 	}, func(m cluster.Millis) string { return format(m.Duration()) })
 }
 
+func moment() Kind {
+	parse := func(word string) (cluster.Moment, error) { return cluster.ParseMoment(word, time.Now()) }
+	return scalar("time", parse, func(m cluster.Moment) string { return string(cmp.Or(m, "never")) })
+}
+
 // Decode converts a JSON value of a request to Type. It also accepts the text form, such as "512M" or ["8080:80"].
 func (k Kind) Decode(raw json.RawMessage) (any, error) {
 	to := reflect.New(k.Type)

@@ -363,6 +363,14 @@ var table = sync.OnceValue(func() []*Setting {
 			Help: "restart the container when its init exits; `POLICY` is no, on-failure (default) or always",
 		},
 		{
+			Key: "rm", Kind: boolean, Group: Starting, Access: project,
+			Help: "move the container to the trash when its command ends or a user stops it",
+		},
+		{
+			Key: "expires", Kind: moment(), Group: Starting, Access: project,
+			Help: "move the container to the trash at `TIME`: a duration such as 4h, 'YYYY-MM-DD HH:MM', or never",
+		},
+		{
 			Key: "sleep_after", Kind: duration(parseOrNever, formatOrNever), Group: Starting, Access: project,
 			Min: cluster.MinSleepAfter.Milliseconds(), Max: cluster.MaxSleepTime.Milliseconds(),
 			Help: "put the container to sleep when it has been idle for `DURATION`; a packet wakes it (default: never)",

@@ -359,6 +359,8 @@ func (c *BeginRestore) settings(r restorer, original *cluster.Container) cluster
 		plan.Grants = grantsOf(original)
 		plan.Start = plan.Start || original.WantsToRun()
 		ct.Disabled = ct.Disabled || original.Disabled
+		ct.Remove = original.Remove
+		ct.Expires = original.Expires
 	}
 	r.s.copyRules(&ct, old, r.note)
 	ct.Storage = c.layerStorage(r.s)

@@ -58,7 +58,7 @@ func TestAnOriginalIsReplacedOnlyOnce(t *testing.T) {
 	checked := beginRestore("r2", m, inPlace)
 	checked.Base = 101
 	refuses(t, must(t, s, rename), checked, cluster.ErrConflict)
-	if checked.Original(must(t, s, rename, TrashContainer{101, at(9)})) != nil {
+	if checked.Original(must(t, s, rename, TrashContainer{ID: 101, At: at(9)})) != nil {
 		t.Error("a container in the trash with another name is the original")
 	}
 	s = must(t, s, beginRestore("r", m, inPlace))
@@ -132,7 +132,7 @@ func TestSecondRestoreReportsAnotherAddress(t *testing.T) {
 		ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Stopped},
 		beginRestore("r", m, cluster.RestoreOptions{Host: "h2", Replace: true}), EndTask{Operation: "r"},
 		FinishRestore{Operation: "r", At: at(12)},
-		TrashContainer{102, at(13)}, beginRestore("r2", m, cluster.RestoreOptions{Host: "h3"}),
+		TrashContainer{ID: 102, At: at(13)}, beginRestore("r2", m, cluster.RestoreOptions{Host: "h3"}),
 		EndTask{Operation: "r2"}, FinishRestore{Operation: "r2", At: at(14)})
 	if notes := fmt.Sprint(s.Operation("r2").Backup.Notes); !strings.Contains(notes, "its addresses are") ||
 		strings.Contains(notes, "replaced container") {

@@ -192,7 +192,7 @@ func TestRestoreBesideAndElsewhere(t *testing.T) {
 		t.Errorf("the copy is %s", got)
 	}
 
-	destroyed := must(t, s, TrashContainer{101, at(9)},
+	destroyed := must(t, s, TrashContainer{ID: 101, At: at(9)},
 		ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Stopped})
 	destroyed = must(t, must(t, destroyed, beginRestore("r", m, cluster.RestoreOptions{Host: "h2"})), complete...)
 	if got := identityOf(destroyed, 102); got != want {

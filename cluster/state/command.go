@@ -201,6 +201,8 @@ var commandTypes = map[Kind]reflect.Type{
 	215: reflect.TypeFor[Reassign](),
 	216: reflect.TypeFor[OfferMemory](),
 	217: reflect.TypeFor[WithdrawMemory](),
+	218: reflect.TypeFor[BeginClones](),
+	219: reflect.TypeFor[DropNameless](),
 }
 
 // kindOf returns a command's kind, or 0 if it is missing from commandTypes.

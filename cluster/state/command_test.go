@@ -38,13 +38,13 @@ func everyCommand() []Command {
 		RevokeToken{"t"},
 		PutTemplate{cluster.Template{Name: "deb", Digest: digest("a"), Init: []string{"/init"}, Hosts: []string{"h1"}}},
 		AddTemplateCopy{digest("a"), "h1"},
-		DropTemplate{"deb"},
+		DropTemplate{Name: "deb"},
 		create(101, "h1"),
 		SetDesired{101, cluster.WantRunning, true, 7},
 		SetContainer{ID: 101, Values: merged(cluster.ValuesOf(limits), cluster.Values{"name": name})},
 		ReportContainer{
 			101, "h1", math.MaxUint64, cluster.Running, "fine", true, true, true, true, "m", 2, "failed", gib, gib,
-			"class",
+			"class", at(1),
 		},
 		RemoveContainer{101, "h1", 1},
 		BeginMigration{op},
@@ -74,7 +74,7 @@ func everyCommand() []Command {
 			IP:        "none",
 		},
 		EndTask{"t", "why", 7, []string{"note"}, at(3), "failed", &cluster.MoveResult{From: "h1"}},
-		TrashContainer{101, at(3)},
+		TrashContainer{ID: 101, At: at(3)},
 		RestoreContainer{ID: 101, Name: "back"},
 		CreateContainers{
 			Specs: []cluster.Container{{Spec: cluster.Spec{Template: "deb", Limits: limits}}},
@@ -218,6 +218,8 @@ func everyCommand() []Command {
 		ReleaseDisk{"nas/1", "h2"},
 		OfferMemory{101, "h1", 1, "a-0", "fast/m"},
 		WithdrawMemory{101, "h1", 1},
+		DropNameless{digest("a")},
+		BeginClones{Source: 101, Snapshot: "s", Items: []NewClone{{"o", "copy", "h2", "why"}}, At: at(1)},
 		Reassign{101, "h1", 1, "h2", true, at(1)},
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
 )
@@ -251,6 +252,8 @@ type ReportContainer struct {
 	SavedMemory int64 `json:"saved_memory,omitempty"`
 	// SavedCPUClass is the CPU class of that memory; empty: there is none, or it is unknown.
 	SavedCPUClass string `json:"saved_cpu_class,omitempty"`
+	// Ended is when the init of a container with Spec.Remove has ended for good. The container goes to the trash.
+	Ended time.Time `json:"ended,omitzero" since:"3"`
 }
 
 func (c ReportContainer) apply(s *State) (any, error) {
@@ -324,6 +327,9 @@ func (c ReportContainer) apply(s *State) (any, error) {
 		ct.Restarted += 1 + c.Earlier
 	}
 	s.putContainer(&ct)
+	if mayTrash := ct.Remove && ct.Desired == cluster.WantStopped && ct.Operation == ""; mayTrash && !c.Ended.IsZero() {
+		return TrashContainer{ID: ct.ID, At: c.Ended}.apply(s)
+	}
 	return &ct, nil
 }
 

@@ -177,6 +177,9 @@ func (s *State) create(ct *cluster.Container, ip string, waits bool) error {
 		return cluster.Refuse(cluster.ErrInvalid, "the desired state of a new container must be %s or %s, not %q",
 			cluster.WantRunning, cluster.WantStopped, ct.Desired)
 	}
+	if ct.Expires.HasPassed(ct.Created) { // as in an old backup
+		ct.Expires = ""
+	}
 	ct.Detail = ""
 	ct.Operation = ""
 	ct.Restarted = 0

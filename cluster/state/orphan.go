@@ -315,7 +315,7 @@ func (a *adopter) templates(ct *cluster.Container) error {
 		}
 		switch {
 		case s.TemplateOf(ct, t.Digest) != nil:
-		case s.templates[t.Key()] == nil && here:
+		case s.templates[t.Key()] == nil && here && !t.Nameless:
 			put(s, &s.templates, t.Key(), &t)
 		default:
 			put(s, &s.replaced, replacedKey(&t), &t)

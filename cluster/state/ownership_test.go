@@ -106,7 +106,7 @@ func TestAdoptOrphan(t *testing.T) {
 		Volumes: []cluster.Orphan{{ID: "own-1", Name: "own", Host: "h2", Record: old.VolumeRecord(old.Volume("own"))}},
 		Present: []string{was.Digest}, At: at(9),
 	}
-	empty := must(t, must(t, NewState(), threeHosts()...), DropTemplate{"deb"})
+	empty := must(t, must(t, NewState(), threeHosts()...), DropTemplate{Name: "deb"})
 
 	s, got := apply[*cluster.Adoption](t, empty, adopt)
 	c := got.Container

@@ -7,8 +7,8 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// The record of a container's disks may name a disk with its saved memory. That is a promise of the owner: the container
-// has not run since the memory was saved, and will not run before a WithdrawMemory is committed.
+// The record of a container's disks may name a disk with its saved memory. That is a promise of the owner: the
+// container has not run since the memory was saved, and will not run before a WithdrawMemory is committed.
 
 // PooledMemory returns the disk with the saved memory of a container, or "" if there is none.
 func (s *State) PooledMemory(c *cluster.Container) string {

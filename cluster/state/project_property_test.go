@@ -49,7 +49,7 @@ func drawInProjects(t *rapid.T, s *State, step int, projects bool) Command {
 		c.Template.Project, c.Template.Size = project, int64(step)*gib
 		return c
 	case DropTemplate:
-		return DropTemplate{cluster.Qualify(project, c.Name)}
+		return DropTemplate{Name: cluster.Qualify(project, c.Name)}
 	case AddNetwork:
 		c.Network.Project = project
 		return c

@@ -23,7 +23,7 @@ func cloneOf(s *State, id int, snapshot string) BeginTask {
 // which a container like them comes to be.
 func origins(t *testing.T) (*State, map[string]Command) {
 	s := must(t, must(t, NewState(), threeHosts()...), addTarget(), addProject("acme", cluster.Quota{}),
-		createIn("acme", 101, "web"), createIn("acme", 102, "old"), TrashContainer{102, at(4)})
+		createIn("acme", 101, "web"), createIn("acme", 102, "old"), TrashContainer{ID: 102, At: at(4)})
 	m := s.Backups().Manifest(&cluster.Operation{Container: 101, Backup: &cluster.BackupJob{}}, at(9))
 	orphan := cluster.Orphan{ID: "o", Host: "h1", Name: "found", Record: s.ContainerRecord(s.Container(101))}
 	return s, map[string]Command{
@@ -79,7 +79,7 @@ func TestSecondInterfaceIsClonedButNotMultipliedUnderAMaximum(t *testing.T) {
 	}
 	s = must(t, s, withRules(cluster.ProjectRules{Maxima: cluster.Values{"net_out": cluster.BitRate(1e6)}}))
 	refuses(t, s, cloneOf(s, 110, ""), cluster.ErrQuota)
-	refuses(t, must(t, s, TrashContainer{110, at(5)}), RestoreContainer{ID: 110}, cluster.ErrQuota)
+	refuses(t, must(t, s, TrashContainer{ID: 110, At: at(5)}), RestoreContainer{ID: 110}, cluster.ErrQuota)
 }
 
 func TestCopyOfADisabledContainerIsDisabled(t *testing.T) {

@@ -92,7 +92,7 @@ func TestProjectRefusals(t *testing.T) {
 		{"same name", []Command{acme, web}, createIn("acme", 102, "web"), cluster.ErrConflict, "is taken"},
 		{
 			"remove with trash",
-			[]Command{acme, web, TrashContainer{101, at(4)}},
+			[]Command{acme, web, TrashContainer{ID: 101, At: at(4)}},
 			DropProject{"acme"},
 			cluster.ErrConflict, "web (101) in the trash",
 		},
@@ -146,7 +146,7 @@ func TestQuotaRefusals(t *testing.T) {
 	volume := func(size int64) AddVolume {
 		return AddVolume{cluster.Volume{Name: "data", Project: "acme", Source: "data.1", Size: size}}
 	}
-	one, disk, trash := cluster.Quota{Containers: 1}, cluster.Quota{Disk: 15 * gib}, TrashContainer{101, at(4)}
+	one, disk, trash := cluster.Quota{Containers: 1}, cluster.Quota{Disk: 15 * gib}, TrashContainer{ID: 101, At: at(4)}
 	clone := taskOn(101, cluster.OpClone, cluster.Task{})
 	clone.Clone.Limits = web.Container.Limits
 	snapshot := taskOn(101, cluster.OpSnapshot, cluster.Task{Snapshot: "a", Bytes: 3 * gib})
@@ -279,14 +279,14 @@ func TestOwnTemplateAndNetworkWin(t *testing.T) {
 func TestSameArchiveInTwoProjects(t *testing.T) {
 	s := must(t, must(t, NewState(), threeHosts()...), addProject("acme", cluster.Quota{}), createIn("", 101, "web"),
 		PutTemplate{cluster.Template{Name: "aaa", Project: "acme", Digest: digest("a"), Init: []string{"/bin/other"}}})
-	if _, _, err := s.Apply(DropTemplate{"deb"}); !errors.Is(err, cluster.ErrConflict) {
+	if _, _, err := s.Apply(DropTemplate{Name: "deb"}); !errors.Is(err, cluster.ErrConflict) {
 		t.Errorf("deleting a template in use: %v", err)
 	}
 	s = must(t, s, PutTemplate{cluster.Template{Name: "deb", Digest: digest("c")}})
 	if got := s.TemplateOf(s.Container(101), digest("a")); got == nil || got.Init[0] != "/sbin/init" {
 		t.Errorf("the container has the template %+v", got)
 	}
-	s = must(t, s, DropTemplate{"acme/aaa"}, SetDesired{ID: 101, Desired: cluster.WantDestroyed},
+	s = must(t, s, DropTemplate{Name: "acme/aaa"}, SetDesired{ID: 101, Desired: cluster.WantDestroyed},
 		RemoveContainer{101, "h1", 1})
 	if got := s.TemplateByDigest(digest("a")); got != nil {
 		t.Errorf("the unused template %+v was kept", got)

@@ -339,7 +339,7 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 		PutTemplate{cluster.Template{Name: "deb", Digest: digest(string("ab"[step%2])), Hosts: []string{host}}},
 		AddTemplateCopy{digest("a"), host},
 		RemoveTemplateCopy{digest("a"), host},
-		DropTemplate{"deb"},
+		DropTemplate{Name: "deb"},
 		BeginPlan{cluster.Operation{
 			ID: plan, Kind: cluster.OpDrain, Plan: cluster.Plan{Host: host, Steps: make([]cluster.Move, 2)},
 		}},
@@ -354,7 +354,7 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 		EndPlan{plan, cluster.OpDone, "", at(step)},
 		drawTask(t, cluster.Operation{ID: op, Container: id, From: owner, Generation: generation}, c.Container),
 		EndTask{Operation: op, Error: name, At: at(step)},
-		TrashContainer{id, at(step + 1)},
+		TrashContainer{ID: id, At: at(step + 1)},
 		RestoreContainer{ID: id, Name: name},
 		[]Command{TickTrash{}, ReportData{ID: id, Created: at(3), Host: owner, Volumes: []string{"own.1"}}}[min(step%4,
 			1)],

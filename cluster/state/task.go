@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"path"
 	"slices"
 	"strings"
@@ -30,13 +31,8 @@ func (c BeginTask) apply(s *State) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	switch {
-	case old.Desired == cluster.WantDestroyed:
-		return nil, cluster.Refuse(cluster.ErrConflict, "%s is being destroyed", old.Ref())
-	case old.InTrash():
-		return nil, errInTrash(old)
-	case old.AwaitsImport():
-		return nil, old.CheckImported(string(op.Kind))
+	if err := checkHasFiles(old, op.Kind); err != nil {
+		return nil, err
 	}
 	if err := s.checkUnlocked(old); err != nil {
 		return nil, err
@@ -51,6 +47,8 @@ func (c BeginTask) apply(s *State) (any, error) {
 		return nil, err
 	}
 	if op.Kind == cluster.OpClone {
+		c.Clone.Project = old.Project
+		c.Clone.Host = old.Host
 		if err := s.beginClone(old, &op, c.Clone, c.IP); err != nil {
 			return nil, err
 		}
@@ -66,6 +64,18 @@ func (c BeginTask) apply(s *State) (any, error) {
 	put(s, &s.operations, op.ID, &op)
 	s.putContainer(&ct)
 	return &op, nil
+}
+
+func checkHasFiles(c *cluster.Container, kind cluster.OperationKind) error {
+	switch {
+	case c.Desired == cluster.WantDestroyed:
+		return cluster.Refuse(cluster.ErrConflict, "%s is being destroyed", c.Ref())
+	case c.InTrash():
+		return errInTrash(c)
+	case c.AwaitsImport():
+		return c.CheckImported(string(kind))
+	}
+	return nil
 }
 
 // checkTask validates a task and fills in the fields that follow from the state.
@@ -97,6 +107,10 @@ func (s *State) checkTask(ct *cluster.Container, kind cluster.OperationKind, t *
 		if snap == nil {
 			return cluster.Refuse(cluster.ErrNotFound,
 				"%s has no snapshot %q; 'vzcluster snapshot ls %s' lists its snapshots", ct.Ref(), t.Snapshot, ct.Key())
+		}
+		if kind == cluster.OpDropSnapshot && s.IsBeingCloned(ct, snap.Name) {
+			return cluster.Refuse(cluster.ErrLocked, "snapshot %q of %s is being cloned; try again afterwards",
+				snap.Name, ct.Ref())
 		}
 		if t.Schedule != "" && t.Schedule != snap.Schedule {
 			return cluster.Refuse(cluster.ErrStale, "schedule %s did not take snapshot %q of %s", t.Schedule, snap.Name,
@@ -138,16 +152,18 @@ func (s *State) checkTask(ct *cluster.Container, kind cluster.OperationKind, t *
 
 // beginClone creates the target container of a clone, and locks it until the copy is complete.
 func (s *State) beginClone(from *cluster.Container, op *cluster.Operation, as cluster.Container, ip string) error {
-	as.Project = from.Project
-	as.Host = from.Host
 	as.Template = from.Template
 	as.Digest = from.Digest
-	as.Network = cluster.ExactNetwork(as.Network)
+	sameProject := as.Project == from.Project
+	if sameProject {
+		as.Network = cluster.ExactNetwork(as.Network)
+	}
 	if snap := from.Snapshot(op.Task.Snapshot); snap != nil {
 		hostname := as.Hostname
 		as = *as.AtSnapshot(snap)
 		as.Hostname = hostname
 	}
+	as.Digest = cmp.Or(op.Task.Digest, as.Digest)
 	if as.Desired == cluster.WantRunning && from.Disabled {
 		return s.checkMayRun(from)
 	}
@@ -156,11 +172,14 @@ func (s *State) beginClone(from *cluster.Container, op *cluster.Operation, as cl
 		return err
 	}
 	as.Storage = s.storageOfCopy(as.Project, as.Storage, from.Storage)
-	if ip == "" && from.DHCP {
+	if ip == "" && from.DHCP && sameProject {
 		ip = strings.Join(s.similarAddresses(from.AllNICs()[0], false), ",")
 	}
 	as.NICs = nil
 	for _, n := range from.NICs {
+		if !sameProject { // it may not use those networks
+			break
+		}
 		as.NICs = append(as.NICs, cluster.NIC{
 			Index: n.Index, Name: n.Name, Network: cluster.ExactNetwork(n.Network),
 			Addresses: s.similarAddresses(n, false),
@@ -213,6 +232,8 @@ func (c EndTask) apply(s *State) (any, error) {
 		op.Status = cluster.OpFailed
 	}
 	digests := []string{op.Task.Digest} // templates that may now be unused
+	clone := s.containers.get(op.Task.Clone)
+	isLockedClone := op.Kind == cluster.OpClone && clone != nil && clone.Operation == op.ID
 	s.unlock(&op, func(ct *cluster.Container) {
 		if c.Error != "" {
 			recordFailure(ct, c.CheckpointFailure)
@@ -229,8 +250,7 @@ func (c EndTask) apply(s *State) (any, error) {
 		s.commitTaskDisks(ct, &op)
 		applyTask(ct, &op, c)
 	})
-	if created := s.containers.get(op.Task.Clone); op.Kind == cluster.OpClone && created != nil &&
-		created.Operation == op.ID {
+	if created := s.containers.get(op.Task.Clone); isLockedClone {
 		ct := *created
 		ct.Operation = ""
 		if c.Error != "" {
@@ -256,7 +276,7 @@ func applyTask(c *cluster.Container, op *cluster.Operation, end EndTask) {
 		c.Snapshots = append(slices.Clone(c.Snapshots), cluster.Snapshot{
 			Name: t.Snapshot, Text: t.Text, Memory: t.Memory, Bytes: end.Bytes, Digest: c.Digest, Created: end.At,
 			Settings:    fileSettingsOf(c),
-			FormerSpace: c.FormerSpace, Volumes: c.WrittenVolumes(), Schedule: t.Schedule,
+			FormerSpace: c.FormerSpace, Volumes: c.WrittenVolumes(), Schedule: t.Schedule, Expires: t.Expires,
 		})
 	case cluster.OpDropSnapshot:
 		c.Snapshots = slices.DeleteFunc(slices.Clone(c.Snapshots),

@@ -27,7 +27,7 @@ func task(id string, kind cluster.OperationKind, t cluster.Task) BeginTask {
 func TestTaskRefusals(t *testing.T) {
 	kept := append(lifeCommands(), task("s", cluster.OpSnapshot, cluster.Task{Snapshot: "one"}),
 		EndTask{Operation: "s", At: at(5)})
-	trash := append(lifeCommands(), TrashContainer{101, at(5)})
+	trash := append(lifeCommands(), TrashContainer{ID: 101, At: at(5)})
 	testRefusals(t, []refused{
 		{
 			"no task", lifeCommands(),
@@ -204,8 +204,8 @@ func TestClone(t *testing.T) {
 
 func TestTrash(t *testing.T) {
 	s := must(t, must(t, NewState(), threeHosts()...), lifeCommands()...)
-	s = must(t, s, TrashContainer{101, at(5)})
-	unchanged(t, s, TrashContainer{101, at(6)})
+	s = must(t, s, TrashContainer{ID: 101, At: at(5)})
+	unchanged(t, s, TrashContainer{ID: 101, At: at(6)})
 	c := s.Container(101)
 	if !c.InTrash() || c.Desired != cluster.WantStopped || s.Find("ct101") != nil || s.Find("101") != c {
 		t.Fatalf("it is %+v", c)
@@ -229,7 +229,7 @@ func TestTrash(t *testing.T) {
 	if c := s.Find("back"); c == nil || c.InTrash() || c.ID != 101 || s.Reserved("h1").RAM != 2*gib {
 		t.Errorf("back is %+v", c)
 	}
-	s = must(t, s, TrashContainer{101, at(7)}, SetDesired{ID: 101, Desired: cluster.WantDestroyed},
+	s = must(t, s, TrashContainer{ID: 101, At: at(7)}, SetDesired{ID: 101, Desired: cluster.WantDestroyed},
 		RemoveContainer{101, "h1", 1})
 	if s.Container(101) != nil {
 		t.Error("it cannot be deleted from the trash")

@@ -82,6 +82,12 @@ func (c PutTemplate) apply(s *State) (any, error) {
 	t.Init = slices.Clone(t.Init)
 	t.Prepared = slices.Clone(t.Prepared)
 
+	if t.Nameless {
+		put(s, &s.replaced, replacedKey(&t), &t)
+		s.written(t.Project)
+		s.setCopies(t.Digest, t.Hosts)
+		return &t, nil
+	}
 	old := s.templates[t.Key()]
 	put(s, &s.templates, t.Key(), &t)
 	s.written(t.Project)
@@ -236,4 +242,33 @@ func (s *State) dropUnused(digest string) {
 			}
 		}
 	}
+}
+
+// UnusedNameless returns the nameless templates that no container uses.
+func (s *State) UnusedNameless() (unused []*cluster.Template) {
+	for key, t := range s.replaced {
+		if !t.Nameless {
+			continue
+		}
+		without := *s
+		without.replaced = maps.Clone(s.replaced)
+		delete(without.replaced, key)
+		if without.withoutTemplate(t.Digest) == 0 {
+			unused = append(unused, t)
+		}
+	}
+	return unused
+}
+
+// DropNameless removes the nameless templates with a digest, unless containers use them. It is idempotent.
+type DropNameless struct {
+	Digest string `json:"digest" since:"3"`
+}
+
+// Since implements cluster.Leveled.
+func (DropNameless) Since() cluster.Level { return 3 }
+
+func (c DropNameless) apply(s *State) (any, error) {
+	s.dropUnused(c.Digest)
+	return nil, nil
 }

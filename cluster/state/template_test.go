@@ -28,7 +28,7 @@ func TestPutTemplate(t *testing.T) {
 	if len(tm.Hosts) != 3 {
 		t.Errorf("a second name does not know who has the digest: %v", tm.Hosts)
 	}
-	must(t, s, DropTemplate{"bb"}, DropTemplate{"busybox"})
+	must(t, s, DropTemplate{Name: "bb"}, DropTemplate{Name: "busybox"})
 }
 
 func TestTemplateOn(t *testing.T) {
@@ -102,7 +102,7 @@ func TestTemplateOff(t *testing.T) {
 		why    string
 	}{
 		"used":       {nil, RemoveTemplateCopy{digest("a"), "h1"}, "used by"},
-		"in trash":   {[]Command{TrashContainer{101, at(1)}}, RemoveTemplateCopy{digest("a"), "h1"}, "used by"},
+		"in trash":   {[]Command{TrashContainer{ID: 101, At: at(1)}}, RemoveTemplateCopy{digest("a"), "h1"}, "used by"},
 		"on the way": {[]Command{migration}, RemoveTemplateCopy{digest("a"), "h2"}, "is migrating from h1 to h2"},
 		"reinstall":  {[]Command{deb2, reinstall}, RemoveTemplateCopy{digest("b"), "h1"}, "needed by operation r"},
 		"snapshot": {
@@ -155,8 +155,8 @@ func TestTemplateRefusals(t *testing.T) {
 		{"unknown host", nil, put(func(t *cluster.Template) { t.Hosts = []string{"h9"} }), cluster.ErrNotFound, `"h9"`},
 		{"on: unknown digest", nil, AddTemplateCopy{digest("c"), "h1"}, cluster.ErrNotFound, "template"},
 		{"on: unknown host", nil, AddTemplateCopy{digest("a"), "h9"}, cluster.ErrNotFound, `"h9"`},
-		{"drop unknown", nil, DropTemplate{"nope"}, cluster.ErrNotFound, `"nope"`},
-		{"drop used", []Command{create(0, "h1")}, DropTemplate{"deb"}, cluster.ErrConflict, "1 containers"},
+		{"drop unknown", nil, DropTemplate{Name: "nope"}, cluster.ErrNotFound, `"nope"`},
+		{"drop used", []Command{create(0, "h1")}, DropTemplate{Name: "deb"}, cluster.ErrConflict, "1 containers"},
 	})
 }
 

@@ -31,6 +31,8 @@ func errInTrash(c *cluster.Container) error {
 type TrashContainer struct {
 	ID int       `json:"id"`
 	At time.Time `json:"at"`
+	// Expired makes the command fail with ErrStale unless the container has expired at that time.
+	Expired bool `json:"expired,omitempty" since:"3"`
 }
 
 func (c TrashContainer) apply(s *State) (any, error) {
@@ -44,6 +46,8 @@ func (c TrashContainer) apply(s *State) (any, error) {
 		return old, nil
 	case c.At.IsZero():
 		return nil, cluster.Refuse(cluster.ErrInvalid, "cannot move a container to the trash without a timestamp")
+	case c.Expired && !old.Expires.HasPassed(c.At):
+		return nil, cluster.Refuse(cluster.ErrStale, "%s has got more time", old.Ref())
 	case old.Waiting(): // it has no data to keep
 		s.remove(old)
 		return old, nil
@@ -51,6 +55,7 @@ func (c TrashContainer) apply(s *State) (any, error) {
 	ct := *old
 	ct.Trashed = c.At
 	ct.TrashedTick = s.trashClock
+	ct.Expires = "" // or it could not be restored
 	if ct.Desired == cluster.WantRunning {
 		ct.Desired = cluster.WantStopped // a suspended container keeps its memory
 		ct.Epoch++

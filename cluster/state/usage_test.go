@@ -93,7 +93,7 @@ func TestUsageFollowsStatesLimitsAndNames(t *testing.T) {
 	b.pass(3 * time.Hour) // no command at the start of April
 	b.do(SetContainer{ID: 101, Values: cluster.Values{"name": "renamed", "ram": 2 * gib}})
 	b.pass(time.Hour)
-	b.do(TrashContainer{101, b.now})
+	b.do(TrashContainer{ID: 101, At: b.now})
 	b.pass(30 * time.Minute)
 
 	b.checkTime(march, map[billing.Column]time.Duration{billing.Running: time.Hour, billing.Stopped: time.Hour})

@@ -43,7 +43,7 @@ func (s *State) mustUser(name string) (*cluster.User, error) {
 
 func (s *State) checkRights(role cluster.Role, project string) error {
 	if !role.Includes(cluster.RoleViewer) {
-		return cluster.Refuse(cluster.ErrInvalid, "invalid role %q; use admin, operator or viewer", role)
+		return cluster.Refuse(cluster.ErrInvalid, "invalid role %q; use admin, operator, user or viewer", role)
 	}
 	if s.Project(project) == nil {
 		return cluster.ErrNoProject(project)

@@ -56,7 +56,7 @@ func TestVolumes(t *testing.T) {
 		t.Errorf("two containers that write to one volume: %+v, %v", out, err)
 	}
 	// A trashed container is not a writer, and cannot be restored while there is another writer.
-	s = must(t, s, TrashContainer{first.ID, at(5)}, withVolume("data", "h1", false))
+	s = must(t, s, TrashContainer{ID: first.ID, At: at(5)}, withVolume("data", "h1", false))
 	if next, _, err := s.Apply(RestoreContainer{ID: first.ID}); !errors.Is(err, cluster.ErrConflict) || next != s {
 		t.Errorf("it came back from the trash alongside another writer: %v", err)
 	}
@@ -106,7 +106,7 @@ func TestVolumeIsKeptUntilItsWriterExits(t *testing.T) {
 	refused("set gives it to a second one", take)
 	s = must(t, s, report(cluster.Running))
 	refused("it is taken from one that runs", SetContainer{ID: first.ID, MountDel: []string{"/srv"}})
-	trashed := must(t, s, TrashContainer{first.ID, at(5)})
+	trashed := must(t, s, TrashContainer{ID: first.ID, At: at(5)})
 	// Its host may be away, and it runs there.
 	for _, state := range []cluster.ContainerState{cluster.Running, cluster.Stopping, cluster.Suspended} {
 		s = must(t, trashed, report(state))
@@ -225,7 +225,7 @@ func TestVolumeMigrates(t *testing.T) {
 		SetContainer{ID: db.ID, Values: cluster.ValuesOf(cluster.Rules{})})
 
 	// A trashed container migrates with its volume, and no other container gets the volume meanwhile.
-	s = must(t, s, TrashContainer{db.ID, at(5)}, begin("m3", db.ID, "h2", "h3", db.Generation))
+	s = must(t, s, TrashContainer{ID: db.ID, At: at(5)}, begin("m3", db.ID, "h2", "h3", db.Generation))
 	refused("it is taken during the migration", withVolume("data", "h2", false), cluster.ErrConflict)
 	s = must(t, s, CommitMigration{Operation: "m3"}, FinishMigration{Operation: "m3", At: at(9)})
 	isAt("h3")
@@ -238,7 +238,7 @@ func TestVolumeMigratesDespiteTrashedUsers(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	s = must(t, s, AddVolume{cluster.Volume{Name: "data", Source: "data.1"}}, withVolume("data", "h1", false))
 	old := s.Containers()[0]
-	s = must(t, s, TrashContainer{old.ID, at(5)}, withVolume("data", "h1", false))
+	s = must(t, s, TrashContainer{ID: old.ID, At: at(5)}, withVolume("data", "h1", false))
 	db := s.Containers()[1]
 	for name, c := range map[string][]Command{
 		"migrating": {begin("old", old.ID, "h1", "h3", old.Generation)},
@@ -260,7 +260,7 @@ func TestLostVolumeStartsEmpty(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	s = must(t, s, AddVolume{cluster.Volume{Name: "data", Source: "data.1"}}, withVolume("data", "h1", false))
 	old := s.Containers()[0]
-	s = must(t, s, TrashContainer{old.ID, at(5)}, withVolume("data", "h1", false),
+	s = must(t, s, TrashContainer{ID: old.ID, At: at(5)}, withVolume("data", "h1", false),
 		begin("m", old.ID, "h1", "h2", old.Generation), CommitMigration{"m"})
 	s = must(t, s, FinishMigration{Operation: "m", At: at(6)},
 		RemoveHost{Name: "h1", Force: true, At: at(7), Lost: true})

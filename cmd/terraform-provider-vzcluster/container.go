@@ -287,7 +287,7 @@ func updateContainer(s step, o, changes object) error {
 	running := ct.Desired == cluster.WantRunning
 	act := func(verb string) error {
 		return s.whenUnlocked(func(s step) error { // a repeat of the whole update would not know that it was running
-			now, err := s.cl.Action(s, id, verb, api.ActionRequest{Wait: actionWait})
+			now, err := s.cl.Action(s, id, verb, api.ActionRequest{Wait: actionWait, Keep: ct.Remove})
 			s.warn(ct.Ref(), now.Notes...)
 			return err
 		})

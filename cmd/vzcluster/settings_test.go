@@ -58,7 +58,7 @@ func sampleOf(t *testing.T, s *setting.Setting) sample {
 		"max_per_host": of("2", group), "max_per_zone": of("3", group), "policy": of("pack"), "preempt": of("never"),
 		"pin": of("host1", "--host=host1"), "window": of("sat,sun 22:00-04:00"),
 		"rpo": of("1.5s", ha), "max_lag": of("1m30s", ha),
-		"sleep_after": of("10m30s"), "wake_every": of("1h30m15s"),
+		"expires": of("2100-01-31T17:00:00Z"), "sleep_after": of("10m30s"), "wake_every": of("1h30m15s"),
 		"wake_on": {words: []string{"tcp/443", "udp/5000-5010"}},
 
 		"ip_add":    edit("10.77.200.5", "ip", "--ip=10.77.200.4", "10.77.200.4,10.77.200.5"),

@@ -137,7 +137,7 @@ func (k *kit) migrateWithoutACopy(chained bool) {
 		}
 	}
 	if chained { // each real clone of a long chain would take a minute here
-		k.on("host1", "for i in $(rbd --id vzcluster ls); do rbd --id vzcluster image-meta set $i vzcluster.depth 8; done")
+		k.on("host1", "rbd --id vzcluster ls | xargs -I % rbd --id vzcluster image-meta set % vzcluster.depth 8")
 	}
 	move(1)
 	check("a live migration")
@@ -305,7 +305,7 @@ func (k *kit) moveAndFailOverPostgreSQL() {
 	var failed atomic.Bool
 	go func() {
 		for ; !failed.Load(); time.Sleep(4 * requestInterval) {
-			_, err := conn.ExecContext(k.t.Context(), fmt.Sprint("insert into ledger values (", confirmed.Load()+1, ")"))
+			_, err := conn.ExecContext(k.t.Context(), "insert into ledger values ($1)", confirmed.Load()+1)
 			if failed.Store(err != nil); err == nil {
 				confirmed.Add(1)
 			}

@@ -97,6 +97,10 @@ func (cc *Controller) Act(
 	if err == nil && want == cluster.WantSuspended {
 		waitForPool(ctx, cc.Store, c.ID)
 	}
+	endsLife := action == "stop" && c.Remove && !req.Keep && c.Desired != cluster.WantStopped
+	if err == nil && endsLife {
+		return cc.trash(ctx, now, req)
+	}
 	return now, err
 }
 

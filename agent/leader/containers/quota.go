@@ -12,9 +12,9 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// measure returns the bytes in a container's private layer and in the volumes that migrate with it, or their limits if
+// Measure returns the bytes in a container's private layer and in the volumes that migrate with it, or their limits if
 // the host does not tell.
-func (cc *Controller) measure(ctx context.Context, c *cluster.Container) (layer, volumes int64) {
+func (cc *Controller) Measure(ctx context.Context, c *cluster.Container) (layer, volumes int64) {
 	if c.Waiting() {
 		return 0, 0
 	}
@@ -34,7 +34,7 @@ func (cc *Controller) SnapshotSize(ctx context.Context, c *cluster.Container, me
 	if !s.CountsDisks(c.Project) {
 		return 0
 	}
-	bytes, measured := cc.measure(ctx, c)
+	bytes, measured := cc.Measure(ctx, c)
 	var limits, shared int64
 	for _, m := range c.WrittenVolumes() {
 		if slices.Contains(s.MigratingVolumes(c), m.Source) {
@@ -56,7 +56,7 @@ func (cc *Controller) checkDiskShrink(ctx context.Context, c *cluster.Container,
 	if limit == 0 || limit >= c.Limits.Disk || !cc.Store.State().CountsDisks(c.Project) {
 		return nil
 	}
-	need, _ := cc.measure(ctx, c)
+	need, _ := cc.Measure(ctx, c)
 	for _, snap := range c.Snapshots {
 		if len(snap.Volumes) == 0 { // otherwise the size of its layer is unknown, and only the switch checks the quota
 			need = max(need, snap.Bytes)

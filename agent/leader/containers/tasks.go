@@ -3,6 +3,7 @@ package containers
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -15,10 +16,8 @@ import (
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
-
-// defaultTaskWait is the default timeout for a task. It is long because a task may copy a lot of data.
-const defaultTaskWait = 10 * time.Minute
 
 // Snapshot creates a snapshot of a container. The default name is the current UTC time.
 func (cc *Controller) Snapshot(ctx context.Context, ct string, req api.SnapshotRequest) (*cluster.Container, error) {
@@ -68,22 +67,87 @@ func (cc *Controller) DeleteSnapshot(ctx context.Context, ct, name string) (*clu
 	return cc.runTask(ctx, c, cluster.OpDropSnapshot, cluster.Task{Snapshot: name}, state.BeginTask{}, 0)
 }
 
-// Clone creates a copy of a container on the same host and returns the copy.
+// Clone creates a copy of a container on the same host and returns the copy. It waits for other operations.
 func (cc *Controller) Clone(ctx context.Context, ct string, req api.CloneRequest) (*cluster.Container, error) {
 	c, err := cc.Store.Find(ctx, ct)
 	if err != nil {
 		return nil, err
 	}
-	mounts, err := cloneMounts(cc.Store.State(), c, req)
+	queued, cancel := context.WithTimeout(ctx, req.Timeout())
+	defer cancel()
+	for {
+		changed := cc.Store.Changed()
+		as, err := CloneOf(cc.Store.State(), c, req)
+		if err != nil {
+			return nil, err
+		}
+		clone, err := cc.runTask(ctx, c, cluster.OpClone, cluster.Task{Snapshot: req.Snapshot},
+			state.BeginTask{Clone: as, IP: req.IP}, req.Wait)
+		if !errors.Is(err, cluster.ErrLocked) || !mayRetry(queued, changed) {
+			return clone, err
+		}
+		if c, err = cc.waitUnlocked(queued, c.ID); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// waitUnlocked returns a container when it has no operation.
+func (cc *Controller) waitUnlocked(ctx context.Context, id int) (c *cluster.Container, _ error) {
+	err := cc.Store.WaitFor(ctx, func(s *state.State) bool {
+		c = s.Container(id)
+		return c == nil || c.Operation == ""
+	})
+	switch {
+	case c == nil:
+		return nil, cluster.Refuse(cluster.ErrNotFound, "container %d no longer exists", id)
+	case err != nil:
+		return nil, api.Errorf(api.CodeTimeout, "try again", "%s is still busy with operation %s", c.Ref(), c.Operation)
+	}
+	return c, nil
+}
+
+// QueueTask runs a task when the other operations of a container have ended, and waits for its end.
+func (cc *Controller) QueueTask(ctx context.Context, id int, kind cluster.OperationKind, task cluster.Task) error {
+	for {
+		changed := cc.Store.Changed()
+		c, err := cc.waitUnlocked(ctx, id)
+		if err != nil {
+			return err
+		}
+		op, err := cc.beginTask(ctx, c, kind, task, state.BeginTask{})
+		if err == nil {
+			return cc.WaitForTask(ctx, op)
+		}
+		if !errors.Is(err, cluster.ErrLocked) || !mayRetry(ctx, changed) {
+			return err
+		}
+	}
+}
+
+// mayRetry waits for a change of the state, and reports false if ctx ends first. It also waits a little after the
+// change, because that may be the refused command of another request that waits.
+func mayRetry(ctx context.Context, changed <-chan struct{}) bool {
+	select {
+	case <-changed:
+	case <-ctx.Done():
+	}
+	return wait.Sleep(ctx, 100*time.Millisecond) == nil
+}
+
+// CloneOf returns the settings of a clone of c. The state adds those that belong to its files.
+func CloneOf(s *state.State, c *cluster.Container, req api.CloneRequest) (cluster.Container, error) {
+	mounts, err := cloneMounts(s, c, req)
 	if err != nil {
-		return nil, err
+		return cluster.Container{}, err
 	}
 	as := cluster.Container{
-		ID: req.ID, Spec: cluster.Spec{
+		ID: req.ID, Project: c.Project, Spec: cluster.Spec{
 			Name: req.Name, Hostname: req.Hostname, Limits: c.Limits, Rules: c.Rules, Mounts: mounts,
 			Features: c.Features, Network: c.Network, NameServers: c.NameServers, SearchDomains: c.SearchDomains,
 			Labels: map[string]string{}, Text: c.Text,
 			Application: c.Application, SleepSettings: c.SleepSettings, Firewall: c.Firewall, Storage: req.Storage,
+			Remove: req.Remove, Expires: req.Expires,
 		}, Status: cluster.Status{
 			Desired: cluster.WantStopped, Created: time.Now().UTC(),
 			Placement: "a clone of " + c.Ref() + ", on the same host",
@@ -96,8 +160,7 @@ func (cc *Controller) Clone(ctx context.Context, ct string, req api.CloneRequest
 	if req.Start {
 		as.Desired = cluster.WantRunning
 	}
-	return cc.runTask(ctx, c, cluster.OpClone, cluster.Task{Snapshot: req.Snapshot},
-		state.BeginTask{Clone: as, IP: req.IP}, req.Wait)
+	return as, nil
 }
 
 // cloneMounts returns the mounts of old with the changes in req applied. The state copies the managed volumes that old
@@ -160,11 +223,9 @@ func CheckHasFiles(template string) error {
 	return nil
 }
 
-// runTask starts a task, waits for it to finish, and then waits until the container is in its desired state.
-func (cc *Controller) runTask(
+func (cc *Controller) beginTask(
 	ctx context.Context, c *cluster.Container, kind cluster.OperationKind, task cluster.Task, begin state.BeginTask,
-	wait api.Duration,
-) (*cluster.Container, error) {
+) (*cluster.Operation, error) {
 	if cc.Peers.Down(ctx, c.Host) {
 		return nil, api.Errorf(api.CodeConflict, "try again when "+c.Host+" is back", "%s, the host of %s, is down",
 			c.Host, c.Ref())
@@ -177,14 +238,19 @@ func (cc *Controller) runTask(
 		ID: store.NewID(), Kind: kind, Container: c.ID, Generation: c.Generation, From: c.Host, Task: &task,
 		Started: time.Now().UTC(),
 	}
-	op, err := store.CommitAs[*cluster.Operation](ctx, cc.Store, begin)
+	return store.CommitAs[*cluster.Operation](ctx, cc.Store, begin)
+}
+
+// runTask starts a task, waits for it to finish, and then waits until the container is in its desired state.
+func (cc *Controller) runTask(
+	ctx context.Context, c *cluster.Container, kind cluster.OperationKind, task cluster.Task, begin state.BeginTask,
+	wait api.Duration,
+) (*cluster.Container, error) {
+	op, err := cc.beginTask(ctx, c, kind, task, begin)
 	if err != nil {
 		return nil, err
 	}
-	if wait <= 0 {
-		wait = api.Duration(defaultTaskWait)
-	}
-	ctx, cancel := context.WithTimeout(ctx, time.Duration(wait))
+	ctx, cancel := context.WithTimeout(ctx, api.TaskRequest{Wait: wait}.Timeout())
 	defer cancel()
 	if err := cc.AwaitTask(ctx, op); err != nil {
 		if api.CodeOf(err) == api.CodeFailed && kind == cluster.OpSwitch {
@@ -223,6 +289,11 @@ func (cc *Controller) AwaitTask(ctx context.Context, op *cluster.Operation) erro
 	if rpc.Async(ctx) {
 		return rpc.Accepted{Operation: api.NewOperation(op)}
 	}
+	return cc.WaitForTask(ctx, op)
+}
+
+// WaitForTask is AwaitTask for a caller that always waits.
+func (cc *Controller) WaitForTask(ctx context.Context, op *cluster.Operation) error {
 	ref := fmt.Sprintf("container %d", op.Container)
 	if c := cc.Store.State().Container(op.Container); c != nil {
 		ref = c.Ref()

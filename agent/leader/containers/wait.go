@@ -42,6 +42,8 @@ func Reached(want cluster.Desired) Condition {
 				strings.TrimPrefix(c.Detail, peer.NotSuspended))
 		case want == cluster.WantRunning && c.Desired != want && exited:
 			return true, nil
+		case want == cluster.WantRunning && c.Remove && c.InTrash():
+			return true, api.Errorf(api.CodeFailed, "it is in the trash", "%s has ended: %s", c.Ref(), c.Detail)
 		case c.Desired != want:
 			return true, api.Errorf(api.CodeConflict, "", "another request changed the desired state of %s to %s",
 				c.Ref(), c.Desired)

@@ -66,12 +66,16 @@ func (p *policy) container() (*cluster.Container, error) {
 func (p *policy) checkRoute(route api.Route, r *http.Request) error {
 	switch route {
 	case api.RoutePeerExec, api.RoutePeerFiles, api.RoutePeerFilesPut, api.RoutePeerRootPut, api.RoutePeerCustomize,
-		api.RouteReinstall, api.RouteSnapshotSwitch:
+		api.RouteReinstall, api.RouteSnapshotSwitch, api.RoutePeerTemplateCreate:
 		c, err := p.container()
 		if err != nil {
 			return err
 		}
 		return p.checkEnter(c)
+	case api.RouteAction:
+		if r.PathValue("action") == "destroy" && !p.caller.Role.Includes(cluster.RoleOperator) {
+			return p.deny("destroy a container")
+		}
 	case api.RouteBackupExport:
 		c, err := p.container()
 		if err != nil {

@@ -97,7 +97,8 @@ func isCTID(ref string, id int) bool {
 
 func changesContainer(route api.Route) bool {
 	switch route {
-	case api.RoutePeerExec, api.RoutePeerFilesPut, api.RoutePeerRootPut, api.RoutePeerCustomize:
+	case api.RoutePeerExec, api.RoutePeerFilesPut, api.RoutePeerRootPut, api.RoutePeerCustomize,
+		api.RoutePeerTemplateCreate:
 		return true
 	}
 	return route.Method() != http.MethodGet && strings.Contains(route.Path(), "{ct}")

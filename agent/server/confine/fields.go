@@ -59,7 +59,7 @@ func requestFields() map[reflect.Type]fields {
 		reflect.TypeFor[api.TOTPRequest]():      {anyone: "Password Seed Code"},
 		reflect.TypeFor[api.APITokenRequest]():  {anyone: "TTL"}, // the state limits it
 
-		reflect.TypeFor[api.ActionRequest]():    {anyone: "Wait Force Now Grace"},
+		reflect.TypeFor[api.ActionRequest]():    {anyone: "Wait Force Now Grace Keep"},
 		reflect.TypeFor[api.RestoreRequest]():   {anyone: "Name"},
 		reflect.TypeFor[api.TaskRequest]():      {anyone: "Wait"},
 		reflect.TypeFor[api.FailoverRequest]():  {anyone: "TaskRequest Force"},
@@ -69,8 +69,15 @@ func requestFields() map[reflect.Type]fields {
 		reflect.TypeFor[api.CustomizeRequest](): {anyone: "Passwords Keys TimeZone Check RootAccess"},
 		reflect.TypeFor[api.RootAccess]():       {anyone: "SSHKeys Password"},
 		reflect.TypeFor[api.CloneRequest](): {
-			anyone:    "TaskRequest Name Hostname IP Labels Snapshot Start MountFields MountDel Storage",
+			anyone:    "TaskRequest Name Hostname IP Labels Snapshot Start MountFields MountDel Storage Remove Expires",
 			operators: map[string]string{"ID": ctid},
+		},
+		reflect.TypeFor[api.ClonesRequest](): {
+			anyone:    "Clone Count",
+			operators: map[string]string{"Host": "choose a host", "Project": "clone into another project"},
+		},
+		reflect.TypeFor[api.TemplateCreateRequest](): {
+			anyone: "Name Snapshot", admins: all("make a template without a name", "Nameless"),
 		},
 
 		reflect.TypeFor[api.VolumeRequest](): {

@@ -36,6 +36,15 @@ func (p *policy) CheckRequest(body any) error {
 		if err := p.checkClone(*req); err != nil {
 			return err
 		}
+	case *api.ClonesRequest:
+		if err := p.checkClone(req.Clone); err != nil {
+			return err
+		}
+	case *api.TemplateCreateRequest:
+		key, _ := p.caller.Key("template", req.Name) // the handler reports the error
+		if p.caller.Confined && p.caller.Role != cluster.RoleAdmin && p.state().Template(key) != nil {
+			return p.deny("replace template " + req.Name)
+		}
 	case *api.VolumeRequest:
 		if p.caller.Confined && req.Size == 0 && req.Source == "" {
 			return p.deny("create a volume without a size limit (--size)")
@@ -58,6 +67,12 @@ func (p *policy) CheckRequest(body any) error {
 			return err
 		}
 	case *api.ActionRequest:
+		if !p.caller.Role.Includes(cluster.RoleOperator) {
+			req.Keep = true
+			if req.Force && !p.caller.Confined { // that would abort the migrations of operators
+				return p.deny("use --force")
+			}
+		}
 		if p.caller.Confined && time.Duration(req.Grace) > maxGrace {
 			return p.deny("give a container more than " + maxGrace.String() + " to stop")
 		}

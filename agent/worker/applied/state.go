@@ -20,6 +20,7 @@ type State struct {
 	Guarantee    int64          `json:"guarantee,omitempty"`
 	LimitsError  string         `json:"refused,omitempty"`    // why the kernel refused Limits
 	Failed       string         `json:"failed,omitempty"`     // why it failed in this epoch
+	Exited       bool           `json:"exited,omitempty"`     // Failed describes an exit of its init
 	Fault        Fault          `json:"fault,omitempty"`      // it failed because of its disks
 	Network      string         `json:"network,omitempty"`    // fingerprint of the applied NICs
 	NetworkError string         `json:"unplugged,omitempty"`  // why the NICs could not be applied

@@ -22,6 +22,12 @@ func (rs *Repositories) removeLeftovers() (err error) {
 	return err
 }
 
+// WorkDir creates a temporary directory that the next agent deletes. Its function unmounts and deletes it earlier.
+func (rs *Repositories) WorkDir() (dir string, remove func() error, err error) {
+	dir, err = rs.newWorkDir()
+	return dir, func() error { return rs.removeWorkDir(dir) }, err
+}
+
 // newWorkDir creates a directory that only root can enter. Its path has no symbolic links.
 func (rs *Repositories) newWorkDir() (dir string, err error) {
 	parent := filepath.Join(rs.Dir, workDirs)

@@ -76,6 +76,9 @@ type View struct {
 // Refused reports whether a read has failed because the view lacks the contents of a known file.
 func (v *View) Refused() bool { return v.guard != nil && v.guard.refused.Load() }
 
+// LayerImage returns the path of the copy of the layer.
+func (v *View) LayerImage() string { return filepath.Join(v.dir, imagesDir, "0.img") }
+
 // Close unmounts and deletes the view.
 func (v *View) Close() error { return errors.Join(v.guard.close(), v.capturer.Clean(v.dir)) }
 

@@ -38,6 +38,9 @@ func (ca *ContainerAPI) handleMount(r *http.Request) (any, error) {
 		if snap == nil {
 			return nil, rpc.NotFound("snapshot", req.Snapshot, "vzcluster snapshot ls "+c.Name)
 		}
+		if ca.Store.State().IsBeingCloned(c, snap.Name) { // a mount replays its journal
+			return nil, api.Errorf(api.CodeConflict, "try again afterwards", "snapshot %s is being cloned", snap.Name)
+		}
 		digest = snap.Digest
 		saved = filepath.Join(worker.SnapshotDir(ca.Snapshots, c.ID, snap.Name),
 			runtime.LayerImage)

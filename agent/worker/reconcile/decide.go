@@ -70,6 +70,7 @@ type action struct {
 	Do     verb
 	State  cluster.ContainerState
 	Detail string
+	Ended  bool          // a doHalt moves it to the trash
 	Wake   time.Duration // the uptime at which to decide again; 0: none
 }
 

@@ -31,8 +31,12 @@ func backoffAfterStart(before, done applied.State, now, first time.Duration) app
 func afterExit(c *cluster.Container, l observedState) action {
 	b := l.Applied.Backoff
 	why := l.Applied.Failed
-	ends := !b.Reboot && !c.Restart.Restarts(b.Clean)
+	removes := c.Remove && l.Applied.Exited // and not only failed to start
+	runsOnce := removes && c.Restart == ""
+	ends := !b.Reboot && (runsOnce || !c.Restart.Restarts(b.Clean))
 	switch {
+	case ends && removes:
+		return action{Do: doHalt, State: cluster.Stopped, Detail: why, Ended: true}
 	case ends && b.Clean:
 		return action{Do: doHalt, State: cluster.Stopped, Detail: why}
 	case ends:

@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -115,6 +116,11 @@ func (rc *Reconciler) suspendOrStop(ctx context.Context, c *cluster.Container, h
 	if state == cluster.Stopped {
 		if err := rc.Scripted.Stop(ctx, c, stopTimeout); err != nil {
 			return fmt.Errorf("failed to stop container %d: %w", c.ID, err)
+		}
+	}
+	if state == cluster.Stopped && c.Remove { // without a reboot, the next agent would take the stop for its end
+		if err := rc.Applied.Record(c.ID, applied.State{Generation: c.Generation, Epoch: c.Epoch - 1}); err != nil {
+			return err
 		}
 	}
 	if leader, _ := rc.Store.Leader(); leader == "" && !replayed {

@@ -116,7 +116,7 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 		if a.Do == doStartOnBoot {
 			return true, rc.startOnBoot(ctx, c)
 		}
-		return true, rc.halt(ctx, c, a.State, a.Detail)
+		return true, rc.halt(ctx, c, a)
 	case doReportStart:
 		return true, reportStart(ctx, rc, c, l)
 	case doSuspend:
@@ -447,10 +447,14 @@ func (rc *Reconciler) destroy(ctx context.Context, c *cluster.Container) error {
 }
 
 // halt reports that a container must no longer run, because it shut itself down or its host booted.
-func (rc *Reconciler) halt(ctx context.Context, c *cluster.Container, now cluster.ContainerState, detail string) error {
-	_, err := rc.commitReport(ctx, state.ReportContainer{
-		ID: c.ID, Host: rc.Host, Generation: c.Generation, State: now, Detail: detail, Halted: true,
-	})
+func (rc *Reconciler) halt(ctx context.Context, c *cluster.Container, a action) error {
+	report := state.ReportContainer{
+		ID: c.ID, Host: rc.Host, Generation: c.Generation, State: a.State, Detail: a.Detail, Halted: true,
+	}
+	if a.Ended {
+		report.Ended = time.Now().UTC()
+	}
+	_, err := rc.commitReport(ctx, report)
 	if err == nil {
 		err = rc.Applied.Record(c.ID, applied.State{Generation: c.Generation, Epoch: c.Epoch + 1})
 	}
@@ -491,6 +495,7 @@ func (rc *Reconciler) handleExit(ctx context.Context, c *cluster.Container) erro
 		return rc.Applied.Record(c.ID, a)
 	}
 	a.Failed = describeExit(c.Name, end, len(rc.Store.State().ApplicationOf(c).Args()) > 0, oomKilled)
+	a.Exited = true
 	rc.Log.Info("a container exited", "container", c.ID, "why", a.Failed)
 	a.Backoff = a.Backoff.Ended(uptime(), rc.Timing.Restart, end == runtime.Halted || end == runtime.Finished)
 	return rc.Applied.Record(c.ID, a)

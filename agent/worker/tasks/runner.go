@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/origin"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
 )
@@ -26,6 +27,7 @@ type Runner struct {
 	Templates *templates.Cache
 	Spec      worker.SpecFunc
 	Log       *slog.Logger
+	Origin    *origin.Service
 	Backups   Backups
 }
 
@@ -82,6 +84,8 @@ func (tr *Runner) runGuarded(ctx context.Context, op *cluster.Operation, c *clus
 func requiredData(op *cluster.Operation, c *cluster.Container) ownership.Need {
 	switch {
 	case op.Kind == cluster.OpReinstall && len(op.Task.Keep) == 0:
+		return ownership.Nothing
+	case op.Kind == cluster.OpClone && op.Task.Source != 0:
 		return ownership.Nothing
 	case op.Kind == cluster.OpDropSnapshot:
 		return ownership.Directory

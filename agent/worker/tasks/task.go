@@ -267,17 +267,10 @@ func (t *task) freezeFor(ctx context.Context, do func() error) error {
 // clone copies the layer and volumes, as they are or as they were at a snapshot, to the new container. That container
 // gets a machine-id and host keys of its own when it starts.
 func (t *task) clone(ctx context.Context, to runtime.Spec) (err error) {
-	var volumes []runtime.VolumeCopy
-	if snap := t.c.Snapshot(t.params.Snapshot); snap != nil {
-		dir := t.snapshotDir(snap.Name)
-		for _, v := range imagesIn(dir, snap.Volumes) {
-			v.Source = t.params.Copies[v.Source]
-			if v.Source != "" {
-				volumes = append(volumes, v)
-			}
-		}
-		_, err = t.runner.Layers.NextLayer(ctx, to, filepath.Join(dir, runtime.LayerImage), volumes...)
+	if t.params.Snapshot != "" {
+		err = t.cloneSnapshot(ctx, to)
 	} else {
+		var volumes []runtime.VolumeCopy
 		for source, copied := range t.params.Copies {
 			image := t.runner.Layers.NextVolumeImage(to.ID, copied)
 			volumes = append(volumes, runtime.VolumeCopy{Source: source, Image: image, Storage: poolOf(to, copied)})
@@ -305,6 +298,47 @@ func (t *task) clone(ctx context.Context, to runtime.Spec) (err error) {
 		err = atomicfile.SyncFS(root)
 	}
 	return errors.Join(err, t.runner.RootFS.Unmount(to.ID))
+}
+
+// cloneSnapshot makes the next layer and volumes of a clone from a snapshot, which another host may have.
+func (t *task) cloneSnapshot(ctx context.Context, to runtime.Spec) (err error) {
+	source, err := t.runner.Store.Read(ctx, cmp.Or(t.params.Source, t.c.ID))
+	if err != nil {
+		return err
+	}
+	snap := source.Snapshot(t.params.Snapshot)
+	if snap == nil {
+		return fmt.Errorf("%s no longer has the snapshot %s", source.Ref(), t.params.Snapshot)
+	}
+	var names []string
+	if t.params.Digest == "" { // otherwise the template has the files
+		names = append(names, runtime.LayerImage)
+	}
+	var volumes []runtime.VolumeCopy
+	for _, v := range imagesIn("", snap.Volumes) {
+		if v.Source = t.params.Copies[v.Source]; v.Source != "" {
+			volumes = append(volumes, v)
+			names = append(names, v.Image)
+		}
+	}
+	scratch := filepath.Join(filepath.Dir(t.runner.Snapshots.SavedDir(to.ID)), "fetched")
+	if err := t.runner.Disks.RemoveImages(scratch); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, t.runner.Disks.RemoveImages(scratch)) }()
+	dir, err := t.runner.Origin.Fetch(ctx, source, snap.Name, names, scratch)
+	if err != nil {
+		return err
+	}
+	layer := ""
+	if t.params.Digest == "" {
+		layer = filepath.Join(dir, runtime.LayerImage)
+	}
+	for i := range volumes {
+		volumes[i].Image = filepath.Join(dir, volumes[i].Image)
+	}
+	_, err = t.runner.Layers.NextLayer(ctx, to, layer, volumes...)
+	return err
 }
 
 // reinstall replaces the layer with one that holds only the paths to keep. The old layer stays intact until then.

@@ -93,8 +93,16 @@ const (
 	fetchDelay  = time.Second
 )
 
-// handleImport stores an archive on this host and registers the template in the cluster.
 func (tc *Cache) handleImport(r *http.Request) (any, error) {
+	t, err := tc.Import(r, false)
+	if err != nil {
+		return nil, err
+	}
+	return *t, nil
+}
+
+// Import stores the archive in a request like api.RouteTemplatePut on this host, and registers its template.
+func (tc *Cache) Import(r *http.Request, nameless bool) (*api.Template, error) {
 	project, name, err := rpc.CallerOf(r.Context()).NewName("", r.PathValue("name"))
 	if err != nil {
 		return nil, err
@@ -109,8 +117,9 @@ func (tc *Cache) handleImport(r *http.Request) (any, error) {
 	if leader, _ := tc.Store.Leader(); leader == "" {
 		return nil, tc.Store.ErrNoLeader() // fail before the upload
 	}
-	t := cluster.Template{Name: name, Project: project, Hosts: []string{tc.Host}}
-	if rpc.CallerOf(r.Context()).Confined {
+	t := cluster.Template{Name: name, Project: project, Hosts: []string{tc.Host}, Nameless: nameless}
+	mayBeForATenant := nameless && project != "" // the leader asks for it
+	if rpc.CallerOf(r.Context()).Confined || mayBeForATenant {
 		done, err := tc.admitUpload(r.Context(), &t)
 		if err != nil {
 			return nil, err
@@ -121,7 +130,7 @@ func (tc *Cache) handleImport(r *http.Request) (any, error) {
 		tc.discardRefused(r.Context(), t.Digest, err)
 		return nil, err
 	}
-	return api.NewTemplate(&t), nil
+	return new(api.NewTemplate(&t)), nil
 }
 
 // importAs imports the request's body and commits it as t, which it completes.

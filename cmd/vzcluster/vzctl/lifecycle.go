@@ -94,7 +94,8 @@ func (t *tool) stopContainer(ctx context.Context, c api.Container, fast bool) er
 	} else {
 		t.printf("Stopping container ...")
 	}
-	_, err := t.cl.Action(ctx, id(c), "stop", api.ActionRequest{Wait: api.Duration(actionTimeout), Force: fast})
+	request := api.ActionRequest{Wait: api.Duration(actionTimeout), Force: fast, Keep: c.Remove}
+	_, err := t.cl.Action(ctx, id(c), "stop", request)
 	switch {
 	case api.CodeOf(err) == api.CodeTimeout && err != nil:
 		return fail(codeStop, "Unable to stop container: operation timed out")

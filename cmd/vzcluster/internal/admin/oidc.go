@@ -52,7 +52,7 @@ http://127.0.0.1:17443/ for 'vzcluster login --oidc'.`,
 			{
 				Name: "map", Usage: "give a role to the members of a group", ArgsUsage: "GROUP",
 				Flags: []cli.Flag{
-					&cli.StringFlag{Name: "role", Usage: "give the members `ROLE`: admin, operator or viewer"},
+					&cli.StringFlag{Name: "role", Usage: "give the members `ROLE`: admin, operator, user or viewer"},
 					&cli.StringFlag{Name: "project", Usage: "confine the members to `PROJECT`"},
 				},
 				Action: command.WithClient(1, 1, mapGroup),
@@ -133,7 +133,7 @@ func mapGroup(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cl
 		return err
 	}
 	if c.String("role") == "" {
-		return command.Usagef(c, "--role is required: admin, operator or viewer")
+		return command.Usagef(c, "--role is required: admin, operator, user or viewer")
 	}
 	return showOIDC(e, c)(cl.MapGroup(ctx, c.Args().First(),
 		api.GroupRequest{Role: cluster.Role(c.String("role")), Project: project}))

@@ -18,7 +18,7 @@ import (
 func userCommand() *cli.Command {
 	rights := func(more ...cli.Flag) []cli.Flag {
 		return append([]cli.Flag{
-			&cli.StringFlag{Name: "role", Usage: "give the user `ROLE`: admin, operator or viewer"},
+			&cli.StringFlag{Name: "role", Usage: "give the user `ROLE`: admin, operator, user or viewer"},
 			&cli.StringFlag{Name: "project", Usage: "confine the user to `PROJECT`"},
 		}, more...)
 	}
@@ -129,7 +129,7 @@ func createUser(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 		return err
 	}
 	if c.String("role") == "" {
-		return command.Usagef(c, "--role is required: admin, operator or viewer")
+		return command.Usagef(c, "--role is required: admin, operator, user or viewer")
 	}
 	u, err := cl.CreateUser(ctx,
 		api.UserRequest{Name: c.Args().First(), Role: cluster.Role(c.String("role")), Project: project})

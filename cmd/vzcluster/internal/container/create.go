@@ -119,6 +119,9 @@ func WaitRunning(
 	waiting, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	for ct.State != cluster.Running && ct.State != cluster.Sleeping && !cluster.Finished(ct.State, ct.Detail) {
+		if ct.Remove && ct.InTrash() {
+			return ct, api.Errorf(api.CodeFailed, "it is in the trash", "%s has ended: %s", ct.Ref(), ct.Detail)
+		}
 		if ct.State == cluster.Failed {
 			return ct, api.Errorf(api.CodeFailed, "see 'vzcluster logs "+ct.Key()+"'",
 				"%s (%d) failed to start on %s: %s", ct.Name, ct.ID, ct.Host, view.Dash(ct.Detail))
@@ -126,7 +129,7 @@ func WaitRunning(
 		err := e.Sleep(waiting, 100*time.Millisecond)
 		if err == nil {
 			var next api.Container
-			if next, err = cl.Container(waiting, strconv.Itoa(ct.ID)); err == nil {
+			if next, err = findAlsoInTrash(waiting, cl, ct.ID); err == nil {
 				ct = next
 			}
 		}
@@ -139,6 +142,21 @@ func WaitRunning(
 		}
 	}
 	return ct, nil
+}
+
+// findAlsoInTrash returns a container that may have ended already, and gone to the trash because of --rm.
+func findAlsoInTrash(ctx context.Context, cl *client.Client, id int) (api.Container, error) {
+	ct, err := cl.Container(ctx, strconv.Itoa(id))
+	if err == nil || api.CodeOf(err) != api.CodeNotFound {
+		return ct, err
+	}
+	trash, _ := cl.Trash(ctx) // the first error stands
+	for _, ended := range trash {
+		if ended.ID == id && ended.Remove {
+			return ended, nil
+		}
+	}
+	return ct, err
 }
 
 func placeCommand() *cli.Command {

@@ -36,9 +36,19 @@ func forSelected(
 	if err != nil {
 		return err
 	}
+	return forNamed(ctx, e, c, names, do)
+}
+
+// forNamed calls do for each container and prints the results. A selector always yields a list, even of one.
+func forNamed(
+	ctx context.Context, e *command.Env, c *cli.Context, names []string, do func(name string) (api.Container, error),
+) error {
 	done, failed := forEach(ctx, e, names, do)
-	if len(done) == 0 {
+	switch {
+	case len(done) == 0:
 		return failed
+	case !command.HasSelector(c):
+		return e.ShowContainer(c, done[0])
 	}
 	return cmp.Or(e.Show(c, done, view.Containers(done)), failed)
 }

@@ -61,7 +61,7 @@ Example:
 			{
 				Name: "switch", Aliases: []string{"restore"}, Usage: "restore a container to a snapshot",
 				ArgsUsage: "CT NAME",
-				Flags: []cli.Flag{
+				Flags: append(command.SelectorFlags(),
 					&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
 					&cli.BoolFlag{
 						Name: "discard-memory", Usage: "restore only the files, even if the snapshot includes memory",
@@ -69,7 +69,7 @@ Example:
 					&cli.StringSliceFlag{
 						Name: "skip-volume", Usage: "do not restore the snapshot's volume `NAME` (repeatable)",
 					}, taskTimeoutFlag(),
-				},
+				),
 				Description: `The container's current state is lost. If the snapshot includes memory, its processes resume
 where they were. Otherwise the container boots if it was running. Its template, command,
 variables, hostname and disk size are restored too.
@@ -78,9 +78,10 @@ The volumes in the snapshot get their files and sizes back. The switch is refuse
 them is used by another container, is no longer mounted or was deleted, unless you name it
 with --skip-volume. Host directories are not restored.
 
-Example:
-  vzcluster snapshot switch -y web before-upgrade`,
-				Action: command.WithClient(2, 2, switchSnapshot),
+Examples:
+  vzcluster snapshot switch -y web before-upgrade
+  vzcluster snapshot switch -y -l class=a start`,
+				Action: command.WithClient(1, 2, switchSnapshot),
 			},
 			{
 				Name: "delete", Aliases: []string{"rm"}, Usage: "delete a snapshot", ArgsUsage: "CT NAME",
@@ -143,27 +144,32 @@ func switchSnapshot(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 	if err != nil {
 		return err
 	}
-	name := c.Args().First()
-	snapshot := c.Args().Get(1)
-	r := api.SwitchRequest{
-		TaskRequest: task, DiscardMemory: c.Bool("discard-memory"), SkipVolumes: c.StringSlice("skip-volume"),
+	if !command.HasSelector(c) && c.NArg() < 2 {
+		return command.CheckArgs(c, 2, 2)
 	}
-	if err := e.Confirm(c,
-		"restore %s to snapshot %s and discard its current state, also in the snapshot's volumes?", name,
-		snapshot); err != nil {
-		return err
-	}
-	ct, err := cl.SwitchSnapshot(ctx, name, snapshot, r)
+	args := c.Args().Slice()
+	snapshot := args[len(args)-1]
+	names, err := command.Select(ctx, c, cl, args[:len(args)-1])
 	if err != nil {
 		return err
 	}
-	var restored []string
-	if snap := ct.Snapshot(snapshot); snap != nil {
-		restored = slices.DeleteFunc(slices.Clone(snap.Volumes),
-			func(v string) bool { return slices.Contains(r.SkipVolumes, v) })
+	r := api.SwitchRequest{
+		TaskRequest: task, DiscardMemory: c.Bool("discard-memory"), SkipVolumes: c.StringSlice("skip-volume"),
 	}
-	warnAboutMounts(e, ct, restored, "was not restored")
-	return e.ShowContainer(c, ct)
+	if err := e.Confirm(c, "restore %s to snapshot %s and discard its current state, also in the snapshot's volumes?",
+		strings.Join(names, ", "), snapshot); err != nil {
+		return err
+	}
+	return forNamed(ctx, e, c, names, func(name string) (api.Container, error) {
+		ct, err := cl.SwitchSnapshot(ctx, name, snapshot, r)
+		var restored []string
+		if snap := ct.Snapshot(snapshot); snap != nil {
+			restored = slices.DeleteFunc(slices.Clone(snap.Volumes),
+				func(v string) bool { return slices.Contains(r.SkipVolumes, v) })
+		}
+		warnAboutMounts(e, ct, restored, "was not restored")
+		return ct, err
+	})
 }
 
 // warnAboutMounts names the volumes and host directories that the container can write to, except some volumes.

@@ -187,6 +187,7 @@ func (d document) changes(e *command.Env, old *api.Container, r api.ActionReques
 		return nil, err
 	}
 	verb := d.stateAction(old)
+	r.Keep = old.Remove
 	act := func() {
 		add(verb, func(ctx context.Context, cl *client.Client) (api.Container, error) {
 			return cl.Action(ctx, d.name, verb, r)

@@ -70,6 +70,7 @@ func fullContainer() api.Container {
 	ct.Rules.Window = cluster.Window{Days: []string{"sat"}, From: 60, To: 120}
 	ct.Hostname, ct.Text, ct.OnBoot, ct.BootOrder, ct.Disabled =
 		"www.example.org", "# it's: \"the\" site\nand more", cluster.OnBoot("no"), -3, true
+	ct.Remove, ct.Expires = true, "2100-01-31T17:00:00Z"
 	ct.Restart, ct.SleepAfter, ct.WakeEvery = cluster.RestartNo, 600_000, 3_600_000
 	ct.Storage = "fast"
 	ct.WakeOn = []string{"tcp/443", "udp/5000-5010"}

@@ -1,8 +1,10 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -28,16 +30,24 @@ Files copied into a container belong to root, and files copied out belong to you
 links are copied as links and never resolve to a path outside the container. POSIX ACLs
 (with numeric IDs) and holes in sparse files are preserved.
 
-Example:
-  vzcluster cp ./site web:/var/www`,
-		Flags: []cli.Flag{&cli.BoolFlag{
+With a selector, DEST is a path in each container. In the other direction, SOURCE is written
+as :PATH, and the copies go into one directory for each container, below DEST.
+
+Examples:
+  vzcluster cp ./site web:/var/www
+  vzcluster cp -l class=a ./exercise /home/student
+  vzcluster cp -l class=a :/home/student/answers ./results`,
+		Flags: append(command.SelectorFlags(), &cli.BoolFlag{
 			Name: "archive", Aliases: []string{"a"},
 			Usage: "preserve numeric owners (always on for an archive from standard input)",
-		}},
+		}),
 		Action: command.WithClient(2,
 			2, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 				from := c.Args().Get(0)
 				to := c.Args().Get(1)
+				if command.HasSelector(c) {
+					return copySelected(ctx, e, c, cl, from, to)
+				}
 				ct, path, out := splitContainerPath(from)
 				ct2, path2, in := splitContainerPath(to)
 				switch {
@@ -58,6 +68,45 @@ Example:
 					from, to)
 			}),
 	}
+}
+
+// copySelected copies to or from each selected container. It continues after a failure.
+func copySelected(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, from, to string) error {
+	source, out := strings.CutPrefix(from, ":")
+	inside := strings.TrimPrefix(to, ":")
+	if out {
+		inside = source
+	}
+	if from == "-" || to == "-" || !strings.HasPrefix(inside, "/") {
+		return command.Usagef(c, "with a selector, use SOURCE /PATH or :/PATH DIRECTORY")
+	}
+	if _, err := os.Lstat(from); err != nil && !out {
+		return command.Usagef(c, "cannot read the source: %v", err)
+	}
+	names, err := command.Select(ctx, c, cl, nil)
+	if err != nil {
+		return err
+	}
+	copyOne := func(name string) error {
+		if !out {
+			return copyIn(ctx, e, c, cl, from, name, inside)
+		}
+		dir := filepath.Join(to, name)
+		if err := os.MkdirAll(dir, 0o755); err != nil {
+			return err
+		}
+		return copyOut(e, c, func(read func(io.Reader) error) error { return cl.Files(ctx, name, inside, read) }, dir)
+	}
+	var failed error
+	for _, name := range names {
+		if err := copyOne(name); ctx.Err() != nil {
+			return ctx.Err()
+		} else if err != nil {
+			e.PrintError(fmt.Errorf("%s: %w", name, err))
+			failed = cmp.Or[error](failed, command.ExitCode(api.CodeOf(err).Exit()))
+		}
+	}
+	return failed
 }
 
 // splitContainerPath splits "web:/etc/hosts". A local path that contains a colon needs a slash before it, as in ./a:b.

@@ -75,6 +75,20 @@ Example:
 				Action: command.WithClient(2, 3, importTemplate),
 			},
 			{
+				Name: "create", Usage: "make a template of the files of a container", ArgsUsage: "NAME",
+				Description: `The container may run, and is frozen only for the final changes. The template has no machine ID
+and no SSH host keys. It has all other secrets, such as passwords and private keys. It lacks
+the container's volumes and settings.
+
+Example:
+  vzcluster template create lamp --from web`,
+				Flags: []cli.Flag{
+					&cli.StringFlag{Name: "from", Usage: "copy the files of the container `CT`"},
+					&cli.StringFlag{Name: "snapshot", Usage: "use its snapshot `NAME` instead of the current state"},
+				},
+				Action: command.WithClient(1, 1, createTemplate),
+			},
+			{
 				Name: "build", Usage: "build a template from distribution packages and upload it", ArgsUsage: "NAME",
 				Description: "NAME is one of " + strings.Join(template.Recipes(), ", ") + ".\n" +
 					"With --suite, NAME can be any name. The build runs on this machine.",
@@ -111,6 +125,21 @@ func removeTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 	}
 	return e.Show(c, map[string]string{"removed": name},
 		view.View{Names: []string{name}, Text: "removed " + name + "\n"})
+}
+
+func createTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	if c.String("from") == "" {
+		return command.Usagef(c, "name the container with --from CT")
+	}
+	t, err := cl.CreateTemplate(ctx, c.String("from"),
+		api.TemplateCreateRequest{Name: c.Args().First(), Snapshot: c.String("snapshot")})
+	if err != nil {
+		return err
+	}
+	for _, note := range t.Notes {
+		e.Progressf("warning: %s", note)
+	}
+	return e.Show(c, t, view.Templates([]api.Template{t}))
 }
 
 func buildTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {

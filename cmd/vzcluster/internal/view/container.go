@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -51,6 +52,18 @@ func networkFault(c api.Container) string {
 	}
 	return c.NetworkFault + "\na program in the container has changed its network; 'vzcluster restart " + c.Key() +
 		"' configures it again"
+}
+
+// lifetimeText says when a container goes to the trash by itself.
+func lifetimeText(c api.Container) string {
+	var parts []string
+	if at, err := time.Parse(time.RFC3339, string(c.Expires)); err == nil {
+		parts = append(parts, "at "+Time(at))
+	}
+	if c.Remove {
+		parts = append(parts, "when it ends or is stopped")
+	}
+	return strings.Join(parts, ", or ")
 }
 
 // sleepText describes the sleep settings of a container, and its current sleep.
@@ -161,7 +174,8 @@ func Container(c api.Container, wide bool) View {
 		"generation", strconv.FormatUint(c.Generation, 10), "template", templateName(&c), "template update",
 		templateUpdate(c), "digest", c.Digest, "hostname", c.Hostname, "description", c.Text, "on boot",
 		string(c.OnBoot), "disabled", map[bool]string{true: "yes"}[c.Disabled], "snapshots", snapshotNames(c),
-		"destroyed", trashedAt(c), "sleep", sleepText(c), "awake because", c.Awake, "last wake", lastWake(c.Sleep),
+		"destroyed", trashedAt(c), "goes to the trash", lifetimeText(c),
+		"sleep", sleepText(c), "awake because", c.Awake, "last wake", lastWake(c.Sleep),
 		"addresses", strings.Join(c.Addresses, ", "), "dhcp", dhcpLeases(c), "network fault", networkFault(c),
 		"mac", c.MAC, "network", c.Network,
 		"other interfaces", extraNICs(c), "published", publishedPorts(c), "name servers",

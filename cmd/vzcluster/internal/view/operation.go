@@ -89,7 +89,7 @@ func operationTarget(o api.Operation) string {
 	case cluster.OpMigrate, cluster.OpMoveStorage:
 		return fmt.Sprintf("%d %s -> %s", o.Container, o.From, Destination(o.From, o.To, o.Storage))
 	case cluster.OpClone:
-		return fmt.Sprintf("%d to %d", o.Container, o.Task.Clone)
+		return fmt.Sprintf("%d to %d", cmp.Or(o.Task.Source, o.Container), o.Task.Clone)
 	case cluster.OpSnapshot, cluster.OpSwitch, cluster.OpDropSnapshot, cluster.OpReinstall:
 		return strings.TrimSpace(fmt.Sprintf("%d %s", o.Container, o.Task.Snapshot))
 	case cluster.OpDrain:

@@ -151,7 +151,8 @@ func (p *Pool) cloneImage(ctx context.Context, from string, clones ...string) er
 	}
 	defer p.rbd(context.WithoutCancel(ctx), "snap", "rm", "--no-progress", snapshot) // otherwise Remove does that
 	for _, to := range clones {
-		err := p.rbd(ctx, "clone", "--rbd-default-clone-format", "2", "--image-feature", features, snapshot, p.image(to))
+		err := p.rbd(ctx, "clone", "--rbd-default-clone-format", "2", "--image-feature", features,
+			snapshot, p.image(to))
 		if err != nil {
 			return err
 		}

@@ -34,7 +34,7 @@ func (c client) measure(ctx context.Context) (space, error) {
 // measureInterval is the least time between two runs of 'ceph df', which takes half a second of CPU time.
 const measureInterval = time.Minute
 
-// gauge repeats a measurement in the background. On a busy host, one that a listing waits for would look like an outage.
+// gauge repeats a measurement in the background. On a busy host, a wait for it would look like an outage.
 type gauge struct {
 	mu     sync.Mutex
 	latest space

@@ -6,7 +6,8 @@ import (
 )
 
 func TestNFSRisk(t *testing.T) {
-	const mounts = "/dev/vda / ext4 rw 0 0\nnas:/a /mnt/a nfs4 rw,vers=4.2,hard 0 0\nnas:/b /mnt/ab nfs4 rw,softerr 0 0\n"
+	const mounts = "/dev/vda / ext4 rw 0 0\nnas:/a /mnt/a nfs4 rw,vers=4.2,hard 0 0\n" +
+		"nas:/b /mnt/ab nfs4 rw,softerr 0 0\n"
 	for _, c := range []struct {
 		dir      string
 		recovers bool

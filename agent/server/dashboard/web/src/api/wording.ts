@@ -60,13 +60,14 @@ const titles: Record<string, string> = {
   ssh_keys: "SSH keys",
   password: "Root password",
   keep: "Paths to keep",
+  rm: "Move to the trash when it ends",
 };
 
 /** The keys whose title is the key itself. Any other word with two dashes may be the flag of another program. */
 const plain = new Set(
   `template swap disk read_rate write_rate network name hostname labels description command user stop_signal
   sleep_after wake_every wake_on disabled group max_per_host max_per_zone priority stay host project size user_data
-  wait_for_capacity`.split(/\s+/),
+  wait_for_capacity expires`.split(/\s+/),
 );
 
 /** Returns the label of the field for a key of the API. */

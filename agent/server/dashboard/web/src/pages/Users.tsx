@@ -191,7 +191,7 @@ function UserDialog({ user }: { user?: User }) {
       />
       <SelectField
         label="Role"
-        options={["viewer", "operator", "admin"]}
+        options={["viewer", "user", "operator", "admin"]}
         hint={roles[role][project ? 1 : 0]}
         {...bind("role")}
       />

@@ -12,7 +12,7 @@ import { Settings } from "../settings/Settings";
 import { DestroyDialog, resize, restart, restoreFromTrash, sleepOrWake, start, StopDialog, suspend } from "./actions";
 import { ContainerEvents } from "./Activity";
 import { BootLog } from "./BootLog";
-import { CloneDialog, ReinstallDialog, RootAccessDialog } from "./copies";
+import { CloneDialog, ReinstallDialog, RootAccessDialog, TemplateDialog } from "./copies";
 import { MigrateDialog } from "./Migrate";
 import { RunningMigration } from "./Migration";
 import { Snapshots } from "./Snapshots";
@@ -169,6 +169,12 @@ function Actions({ container, enter }: { container: Container; enter: boolean })
                   icon: Copy,
                   disabled: !host,
                   onClick: () => openDialog(<CloneDialog container={container} />),
+                },
+                {
+                  title: "Make a template",
+                  icon: Copy,
+                  disabled: !host,
+                  onClick: () => openDialog(<TemplateDialog container={container} />),
                 },
                 {
                   title: "Reinstall",

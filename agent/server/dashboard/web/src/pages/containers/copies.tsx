@@ -15,10 +15,21 @@ const respondAsync = { Prefer: "respond-async" };
 
 export function CloneDialog({ container }: Props) {
   const { id, name, snapshots = [], volume = [], bind: directories = [] } = container;
-  const [{ bare, ...form }, bind] = useForm({ name: `${name}-copy`, snapshot: "", start: true, bare: false });
+  const [{ bare, count, ...form }, bind] = useForm({
+    name: `${name}-copy`,
+    count: "1",
+    snapshot: "",
+    start: true,
+    bare: false,
+  });
   const mounts = [...(volume ?? []), ...(directories ?? [])].map((mount) => mount.path);
   const clone = async () => {
     const request = { ...form, name: form.name.trim(), unbind: bare ? mounts : [] };
+    if (!/^[1-9]\d*$/.test(count.trim())) throw new Error("The number of clones must be a whole number above 0.");
+    if (Number(count) > 1) {
+      await api.post(path`/v1/containers/${id}/clones`, { clone: request, count: Number(count) });
+      return toast(`Made ${count} clones of ${name}.`);
+    }
     const { task } = await waitFor(await api.post(path`/v1/containers/${id}/clone`, request, respondAsync));
     toast(`Cloned ${name}.`);
     if (location.hash.startsWith(href("containers", id))) navigate(href("containers", task!.clone!));
@@ -27,6 +38,7 @@ export function CloneDialog({ container }: Props) {
     <FormDialog title={`Clone ${name}`} action="Clone" onSubmit={clone}>
       <p>The clone gets a copy of the files and of the volumes, and its own addresses.</p>
       <TextField label="Name" placeholder="automatic" {...bind("name")} />
+      <TextField label="Number of clones" {...bind("count")} />
       {!!snapshots?.length && (
         <SelectField
           label="Snapshot"
@@ -36,6 +48,30 @@ export function CloneDialog({ container }: Props) {
       )}
       {mounts.length > 0 && <Checkbox label="Leave out its volumes and host directories" {...bind("bare")} />}
       <Checkbox label="Start the clone" {...bind("start")} />
+    </FormDialog>
+  );
+}
+
+export function TemplateDialog({ container: { id, name, snapshots = [] } }: Props) {
+  const [form, bind] = useForm({ name, snapshot: "" });
+  const create = async () => {
+    await api.post(path`/v1/containers/${id}/template`, { ...form, name: form.name.trim() });
+    toast(`Made the template ${form.name}.`);
+  };
+  return (
+    <FormDialog title={`Make a template of ${name}`} action="Make template" onSubmit={create}>
+      <p>
+        The template has no machine ID and no SSH host keys, but all other secrets, such as passwords and private keys.
+        It lacks the volumes. It replaces a template of the same name.
+      </p>
+      <TextField label="Name" {...bind("name")} />
+      {!!snapshots?.length && (
+        <SelectField
+          label="Snapshot"
+          options={[{ value: "", label: "none: the current files" }, ...snapshots.map((s) => s.name)]}
+          {...bind("snapshot")}
+        />
+      )}
     </FormDialog>
   );
 }

@@ -39,7 +39,16 @@ export function StoragePanel() {
         columns={[
           { title: "Name", cell: ({ pool }) => pool.name },
           { title: "Host", cell: ({ host }) => <HostLink name={host} /> },
-          { title: "Source", hide: "tablet", cell: ({ pool }) => <><code>{pool.source ?? "the data directory"}</code>{pool.shared && " (shared)"}</> },
+          {
+            title: "Source",
+            hide: "tablet",
+            cell: ({ pool }) => (
+              <>
+                <code>{pool.source ?? "the data directory"}</code>
+                {pool.shared && " (shared)"}
+              </>
+            ),
+          },
           {
             title: "Reserved",
             cell: ({ reserved, capacity }) => (

@@ -1,0 +1,283 @@
+// Package clones makes clones of a container on the hosts that the scheduler chooses. They all begin with one snapshot.
+// If its layer is large, that becomes a template, so that the clones share its files.
+//
+// The one rule for callers: only the leader may call it.
+package clones
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/leader/containers"
+	"github.com/vzcluster/vzcluster/agent/leader/placement"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
+	"github.com/vzcluster/vzcluster/scheduler"
+)
+
+// Maker makes clones. All fields must be set.
+type Maker struct {
+	*containers.Controller
+	Placement *placement.Service
+}
+
+const (
+	// largeLayer is the size in bytes from which several clones get a template instead of a copy each.
+	largeLayer = 32 << 20
+	// maxCount bounds the operations of one request, whose results the state keeps only for a while.
+	maxCount = 100
+	// snapshotLife is the time after which the temporary snapshot of a request is deleted, if its leader has failed.
+	snapshotLife = 6 * time.Hour
+)
+
+// job is one request.
+type job struct {
+	*Maker
+	source *cluster.Container
+	req    api.ClonesRequest
+	begin  state.BeginClones
+}
+
+// Make creates the clones of a container, and waits until they are in their desired states. After an error, the clones
+// that have their disks stay, and the others are destroyed.
+func (m *Maker) Make(ctx context.Context, ct string, req api.ClonesRequest) ([]*cluster.Container, error) {
+	j, err := m.newJob(ctx, ct, req)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, req.Clone.Timeout())
+	defer cancel()
+	needsTemplate := j.needsTemplate(ctx)
+	if needsTemplate && slices.Contains(j.source.Features, cluster.FeatureNesting) {
+		return nil, api.Errorf(api.CodeRefused, "restore a backup of it into that project",
+			"a clone in another project would lose the nested containers of %s", j.source.Ref())
+	}
+	if err := j.place(j.dryRun(needsTemplate)); err != nil { // before anything is copied
+		return nil, err
+	}
+	if j.begin.Snapshot == "" {
+		j.begin.Snapshot = "clone-" + store.NewID()
+		defer j.dropSnapshot(ctx)
+		if err := j.takeSnapshot(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if needsTemplate {
+		if err := j.makeTemplate(ctx); err != nil {
+			return nil, err
+		}
+	}
+	var operations []*cluster.Operation
+	err = j.place(func() (err error) {
+		operations, err = store.CommitAs[[]*cluster.Operation](ctx, m.Store, j.begin)
+		return err
+	})
+	if err != nil {
+		if needsTemplate {
+			_, _ = m.Store.Commit(ctx, state.DropNameless{Digest: j.begin.Digest}) // otherwise package expiry does that
+		}
+		return nil, err
+	}
+	return j.await(ctx, operations)
+}
+
+func (m *Maker) newJob(ctx context.Context, ct string, req api.ClonesRequest) (*job, error) {
+	c, err := m.Store.Find(ctx, ct)
+	if err != nil {
+		return nil, err
+	}
+	if c.Waiting() {
+		return nil, rpc.ErrNotPlaced(c)
+	}
+	if m.Peers.Down(ctx, c.Host) {
+		return nil, rpc.ErrHostDown(c.Host)
+	}
+	req.Count = cmp.Or(req.Count, 1)
+	fixedAddress := !slices.Contains([]string{"", "auto", cluster.DHCP, "none"}, req.Clone.IP)
+	fixedIdentity := req.Clone.ID != 0 || req.Clone.Hostname != "" || fixedAddress
+	s := m.Store.State()
+	switch {
+	case req.Count < 1 || req.Count > maxCount:
+		return nil, api.Errorf(api.CodeUsage, "for more, make a template with 'vzcluster template create'",
+			"the number of clones must be between 1 and %d", maxCount)
+	case req.Count > 1 && fixedIdentity:
+		return nil, api.Errorf(api.CodeUsage, "", "%d clones cannot share a CTID, a hostname or an address", req.Count)
+	case req.Host != "" && s.Host(req.Host) == nil:
+		return nil, rpc.NotFound("host", req.Host, "vzcluster host ls")
+	}
+	as, err := containers.CloneOf(s, c, req.Clone)
+	if err != nil {
+		return nil, err
+	}
+	if req.Project != "" {
+		as.Project = cluster.StoredProject(req.Project)
+	}
+	if as.Project != c.Project {
+		if err := leaveProject(s, c, req, &as); err != nil {
+			return nil, err
+		}
+	}
+	begin := state.BeginClones{Source: c.ID, Snapshot: req.Clone.Snapshot, Clone: as, IP: req.Clone.IP, At: as.Created}
+	return &job{Maker: m, source: c, req: req, begin: begin}, nil
+}
+
+// leaveProject takes from a clone what belongs to the project of its original.
+func leaveProject(s *state.State, source *cluster.Container, req api.ClonesRequest, as *cluster.Container) error {
+	if s.Project(as.Project) == nil {
+		return cluster.ErrNoProject(as.Project)
+	}
+	for _, m := range req.Clone.Inherited(source) {
+		if copied := m.Managed() && !m.ReadOnly; !copied {
+			return api.Errorf(api.CodeConflict, "leave it out with --unbind "+m.Path,
+				"a clone in another project cannot share the mount at %s with %s", m.Path, source.Ref())
+		}
+	}
+	as.Network = ""
+	as.UserData = ""
+	return nil
+}
+
+// needsTemplate reports whether the clones get a template of the source's files instead of copies of its layer.
+func (j *job) needsTemplate(ctx context.Context) bool {
+	s := j.Store.State()
+	digest := j.source.Digest
+	if snap := j.source.Snapshot(j.req.Clone.Snapshot); snap != nil {
+		digest = snap.Digest
+	}
+	t := s.TemplateOf(&j.begin.Clone, digest)
+	if t == nil { // it belongs to another project
+		return true
+	}
+	// A template would lose the nested containers, and make cloud-init run again.
+	losesFiles := slices.Contains(j.source.Features, cluster.FeatureNesting) || t.CloudInit
+	if j.req.Count == 1 || losesFiles {
+		return false
+	}
+	layer, _ := j.Measure(ctx, j.source)
+	return layer >= largeLayer
+}
+
+// place gives the clones their names and hosts, and calls commit.
+func (j *job) place(commit func() error) error {
+	s := j.Store.State()
+	source := cmp.Or(s.Container(j.source.ID), j.source)
+	shape, pin := s.ShapeOfClone(source, j.begin.Snapshot, j.begin.Clone)
+	return j.Placement.PlaceSeveral(shape, cmp.Or(j.req.Host, pin), j.req.Count, func(all []scheduler.Decision) error {
+		j.begin.Items = nil
+		for i, d := range all {
+			item := state.NewClone{
+				Operation: store.NewID(), Name: j.req.Clone.Name, Host: d.Host,
+				Why: "a clone of " + j.source.Ref() + "; " + d.Why,
+			}
+			if j.req.Count > 1 && item.Name != "" {
+				item.Name = fmt.Sprint(item.Name, "-", i+1)
+			}
+			j.begin.Items = append(j.begin.Items, item)
+		}
+		return commit()
+	})
+}
+
+// dryRun returns a commit for place that changes nothing.
+func (j *job) dryRun(needsTemplate bool) func() error {
+	return func() error {
+		s := j.Store.State()
+		begin := j.begin
+		if needsTemplate { // any one that the project may use stands in
+			t := cluster.Template{
+				Name: j.templateName(), Project: begin.Clone.Project, Digest: j.source.Digest, Nameless: true,
+			}
+			next, _, err := s.Apply(state.PutTemplate{Template: t})
+			if err != nil {
+				return err
+			}
+			s = next
+			begin.Digest = t.Digest
+		}
+		_, _, err := s.Apply(begin)
+		return err
+	}
+}
+
+func (j *job) takeSnapshot(ctx context.Context) error {
+	task := cluster.Task{
+		Snapshot: j.begin.Snapshot, Text: "temporary, for clones", Bytes: j.SnapshotSize(ctx, j.source, false),
+		Expires: cluster.MomentOf(time.Now().Add(snapshotLife)),
+	}
+	return j.QueueTask(ctx, j.source.ID, cluster.OpSnapshot, task)
+}
+
+// dropSnapshot deletes the temporary snapshot when no clone needs it any more. It goes on in the background if the
+// request has ended.
+func (j *job) dropSnapshot(request context.Context) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(request), snapshotLife)
+		defer cancel()
+		err := j.QueueTask(ctx, j.source.ID, cluster.OpDropSnapshot, cluster.Task{Snapshot: j.begin.Snapshot})
+		if err != nil && !errors.Is(err, cluster.ErrNotFound) {
+			j.Log.Warn("failed to delete a temporary snapshot", "container", j.source.ID, "error", err)
+		}
+	}()
+	select {
+	case <-done:
+	case <-request.Done():
+	}
+}
+
+func (j *job) templateName() string {
+	const suffix = 7
+	name := j.source.Name[:min(len(j.source.Name), cluster.MaxName-suffix)]
+	return strings.TrimRight(name, "-") + "-" + store.NewID()[:suffix-1]
+}
+
+// makeTemplate makes the nameless template of the clones.
+func (j *job) makeTemplate(ctx context.Context) error {
+	name := cluster.ProjectName(j.begin.Clone.Project) + "/" + j.templateName()
+	request := api.TemplateCreateRequest{Name: name, Snapshot: j.begin.Snapshot, Nameless: true}
+	for {
+		host := cmp.Or(j.Store.State().Container(j.source.ID), j.source).Host
+		var t api.Template
+		err := j.Peers.Call(ctx, host, api.RoutePeerTemplateCreate.With(j.source.ID), request, &t)
+		if err == nil {
+			j.begin.Digest = t.Digest
+			return nil
+		}
+		// A project makes one template at a time.
+		if api.CodeOf(err) != api.CodeConflict || wait.Sleep(ctx, time.Second) != nil {
+			return fmt.Errorf("failed to make a template of %s for its clones: %w", j.source.Ref(), err)
+		}
+	}
+}
+
+func (j *job) await(ctx context.Context, operations []*cluster.Operation) (clones []*cluster.Container, err error) {
+	failures := 0
+	for _, op := range operations {
+		failed := j.WaitForTask(ctx, op)
+		var c *cluster.Container
+		if failed == nil {
+			c, failed = j.Wait(ctx, op.Container, containers.Reached(j.begin.Clone.Desired))
+		}
+		if failed != nil {
+			failures++
+			err = cmp.Or(err, failed)
+			continue
+		}
+		clones = append(clones, c)
+	}
+	if err != nil && len(operations) > 1 {
+		err = api.Errorf(api.CodeOf(err), "see 'vzcluster ls' for the others", "%d of %d clones are not ready: %s",
+			failures, len(operations), api.OneLine(strings.TrimSuffix(err.Error(), "; nothing was changed")))
+	}
+	return clones, err
+}

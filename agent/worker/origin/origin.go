@@ -1,0 +1,209 @@
+// Package origin makes the files of a container available for copies of it: as a template, and as the images of a
+// snapshot, which clones on any host begin with.
+//
+// The one rule for callers: never mount the image of a snapshot that a clone may be reading. A mount replays the
+// journal, so the clone would get parts of two states.
+package origin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/capture"
+	"github.com/vzcluster/vzcluster/agent/worker/lock"
+	"github.com/vzcluster/vzcluster/agent/worker/templates"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/template"
+)
+
+// Service serves the containers of one host. All fields must be set.
+type Service struct {
+	worker.Runtime
+	Host      string
+	Store     *store.Store
+	Peers     *peer.Client
+	Guard     *ownership.Guard
+	Locks     *lock.Table
+	Templates *templates.Cache
+	Spec      worker.SpecFunc
+	// WorkDir creates a temporary directory. The function that it returns unmounts and deletes everything in it.
+	WorkDir func() (string, func() error, error)
+}
+
+// Handlers returns the handlers of the routes that sv serves.
+func (sv *Service) Handlers() rpc.Handlers {
+	return rpc.Handlers{
+		api.RoutePeerTemplateCreate: rpc.WithBody(sv.handleTemplate),
+		api.RoutePeerSnapshotImage:  sv.handleImage,
+	}
+}
+
+// handleTemplate imports the root of a container or of its snapshot like an uploaded archive.
+func (sv *Service) handleTemplate(r *http.Request, req api.TemplateCreateRequest) (any, error) {
+	id, err := rpc.CTID(r)
+	if err != nil {
+		return nil, err
+	}
+	c, err := sv.Store.Owned(r.Context(), id)
+	if err != nil {
+		return nil, err
+	}
+	if req.Snapshot != "" && c.Snapshot(req.Snapshot) == nil { // the replica may be behind
+		if c, err = sv.Store.Read(r.Context(), id); err != nil {
+			return nil, err
+		}
+	}
+	if req.Snapshot != "" && c.Snapshot(req.Snapshot) == nil {
+		return nil, rpc.NotFound("snapshot", req.Snapshot, "vzcluster snapshot ls "+c.Key())
+	}
+	if err := c.CheckImported("make a template of"); err != nil {
+		return nil, err
+	}
+	if snap := c.Snapshot(req.Snapshot); snap != nil {
+		c = c.AtSnapshot(snap)
+	}
+
+	// The files are copied only when the import has admitted the name and begins to read.
+	archive, w := io.Pipe()
+	packed := make(chan error, 1)
+	body := &lazyReader{Reader: archive, start: func() {
+		go func() {
+			err := sv.pack(r.Context(), c, req.Snapshot, w)
+			w.CloseWithError(err)
+			packed <- err
+		}()
+	}}
+	upload := r.Clone(r.Context())
+	upload.SetPathValue("name", req.Name)
+	if !strings.Contains(req.Name, "/") { // every project could use it in the default one
+		upload.SetPathValue("name", cluster.ProjectName(c.Project)+"/"+req.Name)
+	}
+	upload.URL.RawQuery = url.Values{"init": {chosenInit(sv.Store.State().TemplateOf(c, c.Digest))}}.Encode()
+	upload.Body = io.NopCloser(body)
+	t, err := sv.Templates.Import(upload, req.Nameless)
+	archive.Close()
+	if body.start == nil {
+		if failed := <-packed; err != nil && failed != nil && !errors.Is(failed, io.ErrClosedPipe) {
+			return nil, rpc.Explain(sv.Host, failed)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	t.Notes = notes(c)
+	return *t, nil
+}
+
+// lazyReader calls start before its first read, and then sets it to nil.
+type lazyReader struct {
+	io.Reader
+	start func()
+}
+
+func (l *lazyReader) Read(p []byte) (int, error) {
+	if l.start != nil {
+		l.start()
+		l.start = nil
+	}
+	return l.Reader.Read(p)
+}
+
+// chosenInit returns the init command that a template got at its import, or "" if its files determine that.
+func chosenInit(t *cluster.Template) string {
+	if t == nil || len(t.Image.Args()) > 0 || slices.Contains([]string{"/sbin/init", "/bin/sh"}, t.Init[0]) {
+		return ""
+	}
+	return strings.Join(t.Init, " ")
+}
+
+func notes(c *cluster.Container) []string {
+	all := []string{"the template has no machine ID and no SSH host keys, but all other secrets of " + c.Name +
+		", such as passwords, authorized keys and private keys"}
+	for _, m := range c.Mounts {
+		all = append(all, "the template lacks the files of the mount at "+m.Path)
+	}
+	if slices.Contains(c.Features, cluster.FeatureNesting) {
+		all = append(all, "the template lacks the images and containers of Docker, containerd and podman")
+	}
+	return all
+}
+
+// pack writes the root of a container, or of its snapshot, as it is at one instant.
+func (sv *Service) pack(ctx context.Context, c *cluster.Container, snapshot string, w io.Writer) (err error) {
+	spec, err := sv.Spec(c)
+	if err == nil {
+		err = sv.Templates.Ensure(ctx, c.Digest)
+	}
+	if err != nil {
+		return err
+	}
+	dir, remove, err := sv.WorkDir()
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, remove()) }()
+	image := filepath.Join(dir, runtime.LayerImage)
+	if snapshot == "" {
+		image, err = sv.capture(ctx, c, spec, dir)
+	} else {
+		saved := filepath.Join(worker.SnapshotDir(sv.Snapshots, c.ID, snapshot), runtime.LayerImage)
+		err = sv.Layers.CopyImage(ctx, saved, image, runtime.LocalPool)
+	}
+	if err != nil {
+		return err
+	}
+	root, err := sv.openRoot(spec, image, "."+filepath.Base(dir))
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	return template.PackRoot(ctx, fmt.Sprint("/proc/self/fd/", root.Fd()), w)
+}
+
+// capture returns a copy of the layer of a container, which may run.
+func (sv *Service) capture(ctx context.Context, c *cluster.Container, spec runtime.Spec, dir string) (string, error) {
+	ctx, unlock, err := sv.Locks.Share(ctx, c, lock.Disks, "a copy for a template")
+	if err != nil {
+		return "", err
+	}
+	defer unlock()
+	if err := sv.Guard.Prepare(ctx, c, ownership.Layer); err != nil {
+		return "", err
+	}
+	capturer := &capture.Capturer{Disks: sv.Disks, Images: sv.Images, Freezer: sv.Checkpointer}
+	view, err := capturer.Take(ctx, capture.Request{Spec: spec, Dir: dir})
+	if err != nil {
+		return "", err
+	}
+	return view.LayerImage(), nil
+}
+
+// openRoot opens a layer on top of its template. The mount is detached, so it ends with the file or with the agent. It
+// thereby loses the data directories of nested containers, whose files no template can hold.
+func (sv *Service) openRoot(spec runtime.Spec, image, name string) (*os.File, error) {
+	at, err := sv.RootFS.MountOnHost(spec, name, image)
+	if err != nil {
+		return nil, err
+	}
+	root, err := os.Open(at)
+	if err = errors.Join(err, sv.Images.Unmount(at), sv.RootFS.UnmountOnHost(spec.ID, name)); err != nil {
+		root.Close()
+		return nil, err
+	}
+	return root, nil
+}

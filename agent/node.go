@@ -275,7 +275,7 @@ func (a *Agent) runNode(n *node, key string) {
 	a.spawn("flows", afterReplay(n.translator.Run))
 	a.spawn("anchors", afterReplay(n.anchors.Run))
 	a.spawn("takeovers", afterReplay(n.standby.Run))
-	collector := &shareddisks.Collector{Host: a.cfg.Name, Store: n.store, Shared: a.deps.Runtime.Shared}
+	collector := &shareddisks.Collector{Host: a.cfg.Name, Store: n.store, Guard: n.guard, Shared: a.deps.Runtime.Shared}
 	strays := orphans.Strays{Find: a.deps.Runtime.StrayDisks, Collect: collector.Collect, Guard: n.guard, Log: a.log}
 	a.spawn("strays", strays.Run)
 	a.spawn("pooled memory", afterReplay(n.pooled.Run))

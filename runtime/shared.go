@@ -19,8 +19,6 @@ type SharedDisks interface {
 	Seize(ctx context.Context, refs map[string]string) error
 	// DisksOf returns the disks that a removed host has left in a pool.
 	DisksOf(ctx context.Context, pool, host string) ([]string, error)
-	// Keep gives this host a clone of such a disk, as a StrayDisk.
-	Keep(ctx context.Context, ref string) error
 	// Delete deletes such a disk.
 	Delete(ctx context.Context, ref string) error
 	// SetRelease names the function that allows the deletion of a disk by returning nil. Until then none is deleted.

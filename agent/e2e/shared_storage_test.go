@@ -209,16 +209,12 @@ func TestSharedStorageWithoutAStandby(t *testing.T) {
 	}
 	k.vz("volume", "create", "spare", "--size", "32M", "--storage", lab.SharedPool)
 	k.run("brief", "busybox", "--host", "host4", "--disk", "64M", "--volume", "spare:/srv")
+	k.inside("brief", "echo kept >/srv/note")
 	k.vz("destroy", "--yes", "--now", "--force", "brief")
 	k.vz("stop", "stopped")
 	testenv.Must(t, k.lab.PowerOff(t.Context(), "host4"))
 
-	k.waitFor("the start on another host", recoveryTimeout, func() error {
-		if r := k.try("start", "stopped"); r.code != 0 {
-			return errors.New(r.String())
-		}
-		return nil
-	})
+	k.vz("start", "stopped")
 	if r := k.try("start", "running"); r.code == 0 || k.show("running").Host != "host4" {
 		t.Errorf("a container that may still run has left its host: %s", r)
 	}
@@ -232,13 +228,16 @@ func TestSharedStorageWithoutAStandby(t *testing.T) {
 	}
 
 	// Of the removed host's disks, only the unused volume is still wanted.
-	storageLab{haLab: &haLab{kit: k}, pool: lab.SharedPool}.waitForDisks(5)
+	storageLab{haLab: &haLab{kit: k}, pool: lab.SharedPool}.waitForDisks(6)
 	k.waitFor("the orphan", recoveryTimeout, func() error {
 		if found := vzJSON[[]api.Orphan](k, "orphan", "ls"); len(found) != 1 {
 			return fmt.Errorf("the orphans are %+v", found)
 		}
 		return nil
 	})
+	k.vz("orphan", "adopt", "spare")
+	k.run("heir", "busybox", "--disk", "64M", "--volume", "spare:/srv")
+	k.inside("heir", "grep kept /srv/note")
 }
 
 // startKeeper starts a process whose only state is in memory, and returns a function that reads that state.

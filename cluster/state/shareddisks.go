@@ -275,6 +275,19 @@ func (s *State) IsReplaced(ref string) bool {
 	})
 }
 
+// LostVolumeOn returns the volume that had a disk when its host was removed, or nil.
+func (s *State) LostVolumeOn(ref string) *cluster.Volume {
+	for _, r := range s.disks {
+		if r.Owner.Volume == "" || r.Refs.Layer != ref {
+			continue
+		}
+		if v := s.VolumeBySource(r.Owner.Volume); v != nil && v.LostWith != "" && r.Owner.Same(s.VolumeStamp(v)) {
+			return v
+		}
+	}
+	return nil
+}
+
 // noteRemoval lists a host that is being removed in its shared storage pools.
 func (s *State) noteRemoval(h *cluster.Host) {
 	for _, own := range h.Storage {

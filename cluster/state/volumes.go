@@ -260,7 +260,12 @@ func errNoVolume(name string) error {
 // LostVolume returns ErrConflict if a container mounts a volume whose data was lost with its host.
 func (s *State) LostVolume(ct *cluster.Container) error {
 	for _, m := range ct.Mounts {
-		if v := s.VolumeOf(ct, m); v != nil && v.LostWith != "" {
+		v := s.VolumeOf(ct, m)
+		if v != nil && v.LostWith != "" && s.IsShared(v.Storage) {
+			return cluster.Refuse(cluster.ErrConflict,
+				"the host %s of volume %s was removed; recover it with 'vzcluster orphan adopt %[2]s'", v.LostWith, v.Name)
+		}
+		if v != nil && v.LostWith != "" {
 			return cluster.Refuse(cluster.ErrConflict,
 				"the data of volume %s was lost with host %s; if that host joins again, "+
 					"'vzcluster orphan adopt %s' recovers it; "+

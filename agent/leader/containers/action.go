@@ -50,6 +50,26 @@ func actions() map[string]cluster.Desired {
 func (cc *Controller) Act(
 	request context.Context, ct, action string, req api.ActionRequest,
 ) (*cluster.Container, error) {
+	c, err := cc.act(request, ct, action, req)
+	if err == nil || request.Err() != nil {
+		return c, err
+	}
+	// The host may have been found to be down only during the request.
+	if c, unknown := cc.Store.Find(request, ct); unknown == nil && cc.mayReassign(request, c, action) {
+		return cc.act(request, ct, action, req)
+	}
+	return c, err
+}
+
+// mayReassign reports whether an action starts a container on another host, because its own is down.
+func (cc *Controller) mayReassign(ctx context.Context, c *cluster.Container, action string) bool {
+	starts := action == "start" || action == "resume"
+	return starts && !c.InTrash() && cc.Store.State().CheckReassign(c, false) == nil && cc.Peers.Down(ctx, c.Host)
+}
+
+func (cc *Controller) act(
+	request context.Context, ct, action string, req api.ActionRequest,
+) (*cluster.Container, error) {
 	want, known := actions()[action]
 	if !known {
 		return nil, api.Errorf(api.CodeUsage, "use start, stop, restart, suspend, resume, sleep or destroy",
@@ -72,9 +92,7 @@ func (cc *Controller) Act(
 	if action == "sleep" {
 		return sleep(ctx, cc, c)
 	}
-	starts := action == "start" || action == "resume"
-	mayReassign := starts && !c.InTrash() && cc.Store.State().CheckReassign(c, false) == nil
-	if mayReassign && cc.Peers.Down(ctx, c.Host) {
+	if cc.mayReassign(ctx, c, action) {
 		if c, err = cc.Reassign(ctx, c, false); err != nil {
 			return nil, err
 		}

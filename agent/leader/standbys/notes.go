@@ -34,7 +34,7 @@ func Notes(s *state.State, old, c *cluster.Container) (notes []string) {
 		}
 	}
 	if s.OnSharedStorage(c) {
-		return append(notes, "it needs no copy; a failover keeps its synced writes and snapshots, but no saved memory")
+		return append(notes, "it needs no copy; a failover keeps its synced writes, snapshots and saved memory")
 	}
 	if s.UsesSharedStorage(c) {
 		notes = append(notes, "some of its disks are not in a shared storage pool, so all are copied to the standby, "+

@@ -18,7 +18,7 @@ const strayInterval = 10 * time.Second
 // Strays makes orphans of the disks in storage pools that nothing in the data directory refers to.
 type Strays struct {
 	Find func(context.Context) ([]runtime.StrayDisk, error) // also finishes deletions; nil: there are no pools
-	// Collect turns the disks of removed hosts into stray ones. It may be nil.
+	// Collect works on the disks of removed hosts. It may be nil.
 	Collect func(context.Context) error
 	Guard   *ownership.Guard
 	Log     *slog.Logger

@@ -4,23 +4,25 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
+	"path/filepath"
 
+	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Collector clears the disks of removed hosts from the shared storage pools. It deletes those that a takeover has
-// replaced, and turns the others into stray disks of this host. All exported fields must be set.
+// Collector works on the disks of removed hosts in the shared storage pools. It deletes those that a takeover has
+// replaced, and makes orphans of clones of the lost volumes. It leaves the others for the day on which their host joins
+// again, because only that knows what they are. All exported fields must be set.
 type Collector struct {
 	Host   string
 	Store  *store.Store
+	Guard  *ownership.Guard
 	Shared runtime.SharedDisks // may be nil
 
 	cleared map[removal]bool
-	kept    sync.Map // the disks that have a clone, so that a failed deletion does not cause another one
 }
 
 type removal struct{ poolID, host string }
@@ -48,28 +50,44 @@ func (c *Collector) Collect(ctx context.Context) (err error) {
 	return err
 }
 
-// clear reports true if a host has nothing left in a storage pool.
-func (c *Collector) clear(ctx context.Context, pool, host string) (bool, error) {
+// clear reports true if nothing is left to do for the disks of a host in a storage pool.
+func (c *Collector) clear(ctx context.Context, pool, host string) (done bool, _ error) {
 	refs, err := c.Shared.DisksOf(ctx, pool, host)
 	if err != nil {
 		return false, err
 	}
+	done = true
 	for _, ref := range refs {
-		err := release(ctx, c.Store, state.ReleaseDisk{Ref: ref, Removed: host})
-		if errors.Is(err, cluster.ErrLocked) { // a takeover still needs it
-			continue
-		}
-		_, isKept := c.kept.Load(ref)
-		if err == nil && !isKept && !c.Store.State().IsReplaced(ref) {
-			err = c.Shared.Keep(ctx, ref)
-		}
-		if err == nil {
-			c.kept.Store(ref, true)
-			err = c.Shared.Delete(ctx, ref)
+		s := c.Store.State()
+		consent := state.ReleaseDisk{Ref: ref, Removed: host}
+		switch lost := s.LostVolumeOn(ref); {
+		case s.CheckRelease(ref) != nil: // a takeover still needs it
+			done = false
+		case lost != nil:
+			if err = c.rescue(ctx, s.VolumeRecord(lost), ref); err == nil {
+				err = release(ctx, c.Store, consent) // that ends the record, so there is no second orphan
+			}
+		case s.IsReplaced(ref):
+			if err = release(ctx, c.Store, consent); err == nil {
+				err = c.Shared.Delete(ctx, ref)
+			}
 		}
 		if err != nil {
 			return false, fmt.Errorf("failed to clear the disk %s of the removed host %s: %w", ref, host, err)
 		}
 	}
-	return len(refs) == 0, nil
+	return done, nil
+}
+
+// rescue makes an orphan of a clone of a volume's disk.
+func (c *Collector) rescue(ctx context.Context, r cluster.OwnerRecord, ref string) error {
+	image := filepath.Join(c.Guard.Store.Dir, ".rescued.img")
+	if err := c.Shared.Seize(ctx, map[string]string{image: ref}); err != nil {
+		return err
+	}
+	v := &r.Volumes[0]
+	reason := "its host " + v.LostWith + " was removed, and the shared storage pool had its data"
+	v.Host = c.Host
+	v.LostWith = ""
+	return c.Guard.OrphanImage(r, reason, image, runtime.VolumeImage)
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -184,15 +183,6 @@ func (s Shared) DisksOf(ctx context.Context, name, host string) (refs []string, 
 		refs = append(refs, pool.Ref{Pool: name, ID: id}.String())
 	}
 	return refs, err
-}
-
-// Keep implements runtime.SharedDisks.
-func (s Shared) Keep(ctx context.Context, ref string) error {
-	found := filepath.Join(s.Images.Catalog.dirs[0], foundDir)
-	if err := os.MkdirAll(found, 0o700); err != nil {
-		return err
-	}
-	return s.Seize(ctx, map[string]string{filepath.Join(found, filepath.Base(ref)): ref})
 }
 
 // Delete implements runtime.SharedDisks.

@@ -184,7 +184,8 @@ func lossView(host string, loss api.RemovedHost) view.View {
 		v,
 		{Prose: "Make sure that " + host +
 			" is powered off. Containers keep running without an agent, and their addresses will be reused.\n" +
-			"Their data stays on the host's disk. If the host joins again, 'vzcluster orphan adopt' recovers them.\n"},
+			"Their data stays on the host's disk. If the host joins again, 'vzcluster orphan adopt' recovers them.\n" +
+			"A volume in a shared storage pool can be adopted at once.\n"},
 	}}
 }
 

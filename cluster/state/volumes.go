@@ -263,7 +263,8 @@ func (s *State) LostVolume(ct *cluster.Container) error {
 		v := s.VolumeOf(ct, m)
 		if v != nil && v.LostWith != "" && s.IsShared(v.Storage) {
 			return cluster.Refuse(cluster.ErrConflict,
-				"the host %s of volume %s was removed; recover it with 'vzcluster orphan adopt %[2]s'", v.LostWith, v.Name)
+				"the host %s of volume %s was removed; recover it with 'vzcluster orphan adopt %[2]s'",
+				v.LostWith, v.Name)
 		}
 		if v != nil && v.LostWith != "" {
 			return cluster.Refuse(cluster.ErrConflict,

@@ -31,7 +31,7 @@ var switchClasses = map[string]string{
 		"Limits.PIDs " +
 		"Limits.IOWeight Limits.ReadRate Limits.WriteRate Limits.ReadIOPS Limits.WriteIOPS Limits.NetIn " +
 		"Limits.NetOut " +
-		"Limits.SoftOpenFiles Limits.SoftSockets SleepSettings Storage",
+		"Limits.SoftOpenFiles Limits.SoftSockets SleepSettings Storage Remove Expires",
 }
 
 // containerFields returns the fields of c by name, with those of its limits instead of the limits.

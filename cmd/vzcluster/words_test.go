@@ -72,7 +72,7 @@ func TestWordsOfOtherTools(t *testing.T) {
 		"describe web shop": "--description", "restore web": "trash restore", "run alpine sh": "vzcluster exec",
 		"init alpine web": "vzcluster create", "status web": "vzcluster show",
 		"config set web limits.memory=2G": "--ram",
-		"run -it alpine":                  "vzcluster enter", "run --rm web": "vzcluster destroy",
+		"run -it alpine":                  "vzcluster enter", "run --ephemeral web": "--rm",
 		"pull alpine": "template import", "file push a web/a": "vzcluster cp", "delete node host1": "host leave",
 		"trash rm web": "trash empty", "ps -f name=web": "-l KEY=VALUE", "stop --stateful web": "suspend",
 		"run -d=false web": "takes no value", "snapshot web s": "snapshot create CT", "delete node/h": "host leave",

@@ -41,7 +41,10 @@ func Suggest(word string, names []string) string {
 			nearest = append(nearest, name)
 		}
 	}
+	swaps := slices.DeleteFunc(slices.Clone(nearest), func(name string) bool { return !hasSameLetters(word, name) })
 	switch {
+	case len(swaps) == 1 && !isDisruptive(swaps[0]):
+		return swaps[0]
 	case len(nearest) == 1 && isSlip(word, nearest[0]):
 		return nearest[0]
 	case len(nearest) == 0 || slices.ContainsFunc(nearest, isDisruptive):
@@ -69,9 +72,12 @@ func isSlip(word, name string) bool {
 	if editDistance(word, name) != 1 {
 		return false
 	}
-	swapped := slices.Equal(slices.Sorted(slices.Values([]byte(word))), slices.Sorted(slices.Values([]byte(name))))
 	lacksLetter := len(name) > 3 && len(word) < len(name)
-	return swapped || len(name) >= 6 || lacksLetter
+	return hasSameLetters(word, name) || len(name) >= 6 || lacksLetter
+}
+
+func hasSameLetters(a, b string) bool {
+	return slices.Equal(slices.Sorted(slices.Values([]byte(a))), slices.Sorted(slices.Values([]byte(b))))
 }
 
 // editDistance returns how many letters must be inserted, removed, replaced or swapped to turn a into b.

@@ -280,7 +280,7 @@ func foreignFlags() []foreignFlag {
 			commands: create, typed: "i|t|it|ti|interactive|tty|console",
 			advice: "open a shell afterwards with 'vzcluster enter CT'",
 		},
-		{commands: create, typed: "rm|ephemeral", advice: "a container stays until you run 'vzcluster destroy'"},
+		{commands: create, typed: "ephemeral", advice: "use --rm"},
 		{
 			commands: create, typed: "f|file|filename",
 			advice: "create containers from a file with 'vzcluster apply -f FILE'",

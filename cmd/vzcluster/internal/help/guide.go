@@ -71,6 +71,12 @@ func FlagGroups(command string) []Selection {
 			selection("A container", "name host replace start network ip storage unbind no-scripts"),
 			selection("Single files", "path to"),
 		}
+	case "clone":
+		return []Selection{
+			selection("What to copy", "snapshot volume unbind"),
+			selection("Number and place", "count host to-project storage"),
+			selection("Settings", "name hostname ip label start rm expires"),
+		}
 	case "host set":
 		return []Selection{
 			selection("Placement", "label reserve-ram reserve-cpus reserve-disk max-containers watts"),

@@ -62,7 +62,13 @@ func (t *tap) create() error {
 	return netlink.LinkSetUp(t.link)
 }
 
-func (t *tap) close() { unix.Close(t.fd) }
+// close deletes the interface itself, because a child between fork and exec may have the descriptor too.
+func (t *tap) close() {
+	if t.link != nil {
+		_ = netlink.LinkDel(t.link) // otherwise it ends with the last descriptor
+	}
+	unix.Close(t.fd)
+}
 
 // stationMAC returns the address of an imagined machine behind an interface. It ends with the interface's index.
 func stationMAC(l netlink.Link) net.HardwareAddr {

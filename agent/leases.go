@@ -70,7 +70,7 @@ func paceTransfers(q *pace.Queue, all []rpc.Handlers) []rpc.Handlers {
 	for _, route := range []api.Route{
 		api.RouteTemplatePut, api.RoutePeerBlob, api.RoutePeerBackupExport, api.RoutePeerBackupImport,
 		api.RoutePeerRootPut, api.RoutePeerFiles, api.RoutePeerFilesPut, api.RoutePeerTemplateCreate,
-		api.RoutePeerSnapshotImage,
+		api.RoutePeerSnapshotImage, api.RoutePeerSnapshotMemory,
 	} {
 		for _, handlers := range all {
 			if h := handlers[route]; h != nil {

@@ -28,7 +28,7 @@ const ProcessesEnded = "its processes have ended, so it boots again"
 type Task struct {
 	Snapshot string `json:"snapshot,omitempty"`    // snapshot name; clone: copy it instead of the current layer
 	Text     string `json:"description,omitempty"` // snapshot: description
-	Memory   bool   `json:"memory,omitempty"`      // snapshot: include the memory
+	Memory   bool   `json:"memory,omitempty"`      // snapshot, clone: include the memory
 	// snapshot, backup: expected size; switch: growth of the disks; counts against the disk quota meanwhile
 	Bytes    int64    `json:"bytes,omitempty"`
 	Clone    int      `json:"clone,omitempty"`    // CTID of the new container
@@ -46,4 +46,6 @@ type Task struct {
 	// clone: the CTID of the original, if the operation locks only the clone. With Digest, the layer is not copied.
 	Source  int    `json:"source,omitempty" since:"3"`
 	Expires Moment `json:"expires,omitempty" since:"3"` // snapshot: when it is deleted
+	// clone with memory: the services to restart in it
+	Restart []string `json:"restart,omitempty" since:"3"`
 }

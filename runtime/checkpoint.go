@@ -85,6 +85,7 @@ type Checkpointer interface {
 	HoldConnections(init int) (ConnectionHold, error)
 	Stager
 	TmpfsCopier
+	CheckpointCloner
 	// Dump writes a checkpoint of the frozen process tree under pid to the images directory and leaves the processes
 	// unchanged. It calls ready once the images are complete, some time before it returns. The caller must check
 	// afterwards that the container is still frozen. ErrBroken means that the container cannot resume.
@@ -193,6 +194,8 @@ type Process struct {
 	StartTimeLibrary string
 	// SharedUDPPort is a port, other than that of DNS, whose clients SO_REUSEPORT spreads over several sockets, or 0.
 	SharedUDPPort uint16
+	// Generator names a library that it uses and that may repeat its random numbers after each restore, if any.
+	Generator string
 }
 
 // Label names the process for the container's user, as in "12 nginx".

@@ -109,6 +109,9 @@ func (r Routes) Overlay(vni int) Segment {
 	return Segment{VNI: vni, Encrypted: encrypted, MTU: mtu}
 }
 
+// WireGuardFeature is the name of WireGuard among the features of a kernel.
+const WireGuardFeature = "WireGuard"
+
 // WireGuardPeer is another host that carries encrypted overlays.
 type WireGuardPeer struct {
 	Key     string // its public key, in base64
@@ -290,6 +293,8 @@ type NetworkTransfer interface {
 	// RestoreState applies the state to a newly plugged namespace before the container runs. If the kernel refuses a
 	// part, that is an error with whole set, and is logged otherwise. A lost WireGuard interface is always an error.
 	RestoreState(id, pid int, nics []NIC, own NetworkState, whole bool) error
+	// AdaptState returns the state of an original for its clone id. It omits the connections and the neighbours.
+	AdaptState(id int, own NetworkState, r Renaming) (NetworkState, error)
 	// RestoreIsolated gives the namespace of process pid copies of the NICs of a running container, which lead nowhere,
 	// and applies the whole state. The NICs exist until the returned file is closed. It may be set after an error too.
 	RestoreIsolated(id, pid int, nics []NIC, own NetworkState) (*os.File, error)

@@ -21,6 +21,9 @@ type Roots interface {
 	// Personalize writes the boot ID and the files of package guest to a mounted root, and at the first start the
 	// machine-id and the ssh host keys. It never follows a link out of the root.
 	Personalize(spec Spec, root string) error
+	// PersonalizeClone is the part of Personalize for a clone whose processes continue: the names, and the machine-id
+	// and the ssh host keys if they are missing.
+	PersonalizeClone(spec Spec, root string) error
 	// Unmount unmounts the root and the layer, even if MountOnHost mounted them (idempotent).
 	Unmount(id int) error
 	// Mounted reports whether the root is mounted.

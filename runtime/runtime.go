@@ -108,6 +108,8 @@ type Spec struct {
 	WakeOn []PortRange `json:"-"`
 	// OnNextLayer mounts the next layer and its volumes (see Layers), so that a restore changes no current disk.
 	OnNextLayer bool `json:"-"`
+	// IsClone says that a restore continues the processes of another container.
+	IsClone bool `json:"-"`
 	// OnlyFiles says that no process will run on the mounted root, so its volumes may have any device numbers.
 	OnlyFiles bool `json:"-"`
 	// Mounted, if not nil, is called during a boot after the root is mounted and before anything runs. An error aborts

@@ -14,6 +14,7 @@ type classRule struct {
 	name      string
 	needs     cluster.KernelFeatures
 	suspended bool
+	cloned    bool
 	mayLeave  bool // other classes are a last resort, instead of forbidden
 }
 
@@ -104,6 +105,9 @@ func (r classRule) refusal(h hostClass) string {
 	target := otherClass
 	if r.name == h.cpu {
 		target = "the older kernel"
+	}
+	if r.cloned {
+		return "the processes of the original cannot continue on " + target
 	}
 	if r.suspended {
 		return "it is suspended, and must be resumed or stopped before it can go to " + target

@@ -20,6 +20,8 @@ type Request struct {
 	Pin     string // the only allowed host; empty: any
 	Exclude string // the host that the container must leave
 	HA      bool   // a new container also needs a host for its standby
+	// CPUClass is that of the saved processes with which a new container starts; empty: it has none.
+	CPUClass string
 
 	// CPU limit of an existing container; Need.Cores is lower if its host has fewer cores
 	cores     int64
@@ -94,6 +96,9 @@ func place(m *Model, views []HostView, req Request) Decision {
 		defer m.lendHeadroom()()
 	}
 	d := Decision{}
+	if req.CPUClass != "" {
+		req.class = classRule{name: req.CPUClass, cloned: true}
+	}
 	item := m.Add(Item{Need: req.Need, Rules: &req.Rules, ha: req.HA, class: req.class})
 	if standby := m.Find(req.standby); standby >= 0 && !req.isStandby {
 		m.items[item].standby = int32(standby + 1)

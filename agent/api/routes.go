@@ -382,6 +382,7 @@ const (
 	RoutePeerLogs           Route = "GET /v1/local/containers/{id}/logs"
 	RoutePeerTemplateCreate Route = "POST /v1/local/containers/{id}/template"
 	RoutePeerSnapshotImage  Route = "GET /v1/local/containers/{id}/snapshot-image"
+	RoutePeerSnapshotMemory Route = "GET /v1/local/containers/{id}/snapshot-memory"
 	RoutePeerFiles          Route = "GET /v1/local/containers/{id}/files"
 	RoutePeerFilesPut       Route = "PUT /v1/local/containers/{id}/files"
 	RoutePeerRootPut        Route = "PUT /v1/local/containers/{id}/root"
@@ -1005,6 +1006,7 @@ func Routes() []RouteInfo {
 		{RoutePeerLogs, "Get the boot log", ByMember, PeersOnly, nil, nil},
 		{RoutePeerTemplateCreate, "Make a template of a container's files", ByMember, PeersOnly, nil, nil},
 		{RoutePeerSnapshotImage, "Download an image of a snapshot (?image=PATH)", ByMember, PeersOnly, nil, nil},
+		{RoutePeerSnapshotMemory, "Download the memory of a snapshot (?snapshot=NAME)", ByMember, PeersOnly, nil, nil},
 		{RoutePeerFiles, "Download files", ByMember, PeersOnly, nil, nil},
 		{RoutePeerFilesPut, "Upload files", ByMember, PeersOnly, nil, nil},
 		{RoutePeerRootPut, "Upload a root file system", ByMember, PeersOnly, nil, nil},

@@ -79,6 +79,9 @@ type ClonesRequest struct {
 	Count   int          `json:"count,omitempty"`   // 0: one
 	Host    string       `json:"host,omitempty"`    // for all of them
 	Project string       `json:"project,omitempty"` // of the clones; empty: that of the original
+	// Memory continues the original's processes in the clones. Restart names services of systemd to restart there.
+	Memory  bool     `json:"memory,omitempty"`
+	Restart []string `json:"restart,omitempty"`
 }
 
 // Timeout returns how long the request waits.

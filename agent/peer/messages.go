@@ -40,6 +40,14 @@ type RestorableRequest struct {
 	Snapshot string `json:"snapshot,omitempty"`  // "": the memory of the suspended container
 	RAM      int64  `json:"ram"`                 // the limit in bytes; the owner's replica may lag behind
 	NewLimit bool   `json:"new_limit,omitempty"` // the request checks a lower limit, and no restore follows
+	// Clone asks for a restore as another container, which restarts the services in Restart.
+	Clone   bool     `json:"clone,omitempty"`
+	Restart []string `json:"restart,omitempty"`
+}
+
+// RestorableReply answers a RestorableRequest that was not refused.
+type RestorableReply struct {
+	Notes []string `json:"notes,omitempty"` // for the user, one sentence each
 }
 
 // HookRequest asks a host to run a maintenance hook exactly once.

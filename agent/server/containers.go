@@ -113,15 +113,25 @@ func (ca *containerAPI) handleClone(r *http.Request, req api.CloneRequest) (any,
 }
 
 func (ca *containerAPI) handleClones(r *http.Request, req api.ClonesRequest) (any, error) {
-	made, err := ca.Clones.Make(r.Context(), r.PathValue("ct"), req)
+	made, notes, err := ca.Clones.Make(r.Context(), r.PathValue("ct"), req)
 	if err != nil {
 		return nil, err
 	}
-	return api.ConvertAll(made, func(c *cluster.Container) api.Created { return newCreated(ca.Store.State(), c) }), nil
+	return api.ConvertAll(made, func(c *cluster.Container) api.Created {
+		created := newCreated(ca.Store.State(), c)
+		created.Notes = append(created.Notes, notes...)
+		return created
+	}), nil
 }
 
 func (ca *containerAPI) handleSwitch(r *http.Request, req api.SwitchRequest) (any, error) {
-	return ca.reply(ca.Containers.Switch(r.Context(), r.PathValue("ct"), r.PathValue("name"), req))
+	c, notes, err := ca.Containers.Switch(r.Context(), r.PathValue("ct"), r.PathValue("name"), req)
+	if err != nil {
+		return nil, err
+	}
+	reply := ca.views.container(ca.Store.State(), c)
+	reply.Notes = append(reply.Notes, notes...)
+	return reply, nil
 }
 
 func (ca *containerAPI) handleSnapshotDelete(r *http.Request) (any, error) {

@@ -25,6 +25,7 @@ type Runtime struct {
 	Inspector    Inspector
 	Updater      Updater
 	Suspender    Suspender
+	Cloner       Cloner
 	Sleeper      Sleeper
 	Checkpointer Checkpointer
 	RootFS       RootFS
@@ -126,6 +127,15 @@ type Suspender interface {
 	ReplaceMemory(ctx context.Context, id int, images string) error
 	// EndSessions kills the processes that entered from outside, except those of Exec, which can be checkpointed.
 	EndSessions(ctx context.Context, id int) error
+}
+
+// Cloner continues the saved processes of one container in another. After an error the caller must kill the clone.
+type Cloner interface {
+	// Restore edits a copy of a checkpoint for the clone, and is then like Suspender.RestoreHeld. It returns the root.
+	Restore(ctx context.Context, spec runtime.Spec, images string) (root string, err error)
+	// Continue gives the clone its names and a missing identity, and lets it run with its ports closed. It runs the
+	// clone's script, and restarts the named services and those that hold the identity.
+	Continue(ctx context.Context, spec runtime.Spec, images string, restart []string) error
 }
 
 // ErrBusy reports that a container cannot sleep or wake now, but may soon.

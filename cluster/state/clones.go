@@ -19,6 +19,9 @@ type BeginClones struct {
 	IP     string            `json:"ip,omitempty" since:"3"`
 	Items  []NewClone        `json:"items" since:"3"`
 	At     time.Time         `json:"at" since:"3"`
+	// Memory continues the processes of the snapshot in the clones, which restart the services in Restart.
+	Memory  bool     `json:"memory,omitempty" since:"3"`
+	Restart []string `json:"restart,omitempty" since:"3"`
 }
 
 // NewClone is one clone of a BeginClones.
@@ -40,9 +43,16 @@ func (c BeginClones) apply(s *State) (any, error) {
 	if err := checkHasFiles(from, cluster.OpClone); err != nil {
 		return nil, err
 	}
+	if c.Memory {
+		if err := c.checkMemory(from); err != nil {
+			return nil, err
+		}
+	}
 	var all []*cluster.Operation
 	for _, item := range c.Items {
-		task := &cluster.Task{Snapshot: c.Snapshot, Source: from.ID, Digest: c.Digest}
+		task := &cluster.Task{
+			Snapshot: c.Snapshot, Source: from.ID, Digest: c.Digest, Memory: c.Memory, Restart: c.Restart,
+		}
 		op := &cluster.Operation{ID: item.Operation, Kind: cluster.OpClone, From: item.Host, Task: task, Started: c.At}
 		if err := s.checkNewOperation(op, cluster.OpClone); err != nil {
 			return nil, err
@@ -63,6 +73,21 @@ func (c BeginClones) apply(s *State) (any, error) {
 		all = append(all, op)
 	}
 	return all, nil
+}
+
+func (c BeginClones) checkMemory(from *cluster.Container) error {
+	snap := from.Snapshot(c.Snapshot)
+	switch {
+	case c.Clone.Project != from.Project:
+		return cluster.Refuse(cluster.ErrInvalid,
+			"memory is never cloned into another project, because it holds secrets; omit --memory")
+	case c.Digest != "" || c.Clone.Desired != cluster.WantRunning:
+		return cluster.Refuse(cluster.ErrInvalid, "a clone with memory runs, and has the template of its original")
+	case snap != nil && !snap.Memory:
+		return cluster.Refuse(cluster.ErrInvalid, "snapshot %q of %s has no memory; take one with --memory",
+			snap.Name, from.Ref())
+	}
+	return nil
 }
 
 // IsBeingCloned reports whether a clone still fetches the disks of a snapshot.

@@ -30,6 +30,14 @@ var KernelNeeds = File[[]string]{
 	Encoding: JSON[[]string](),
 }
 
+// Origin describes the container whose memory was saved. The checkpoint of a live migration has none.
+var Origin = File[runtime.Origin]{
+	Name:     "origin.json",
+	Limit:    16 << 20,
+	Required: true,
+	Encoding: JSON[runtime.Origin](),
+}
+
 // DroppedDatagrams holds how many datagrams were queued in the container and are not part of the checkpoint.
 var DroppedDatagrams = File[int64]{
 	Name:     "vz-dropped.img",

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -93,6 +95,9 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 		return err
 	}
 	if err := c.writeOpenFiles(s, root, images); err != nil {
+		return err
+	}
+	if err := c.saveOrigin(ctx, s, images, found); err != nil {
 		return err
 	}
 	defer stall.Exempt(ctx)() // CRIU has its own watchdog
@@ -335,6 +340,32 @@ func (c *Checkpointer) saveKernelNeeds(id int, images string) error {
 		return err
 	}
 	return checkpoint.KernelNeeds.Write(images, needs)
+}
+
+// saveOrigin prepares the memory for being restored several times, and records what its clones must know. Any saved
+// memory can become that of a snapshot. Databases is the result of a recheck.
+func (c *Checkpointer) saveOrigin(
+	ctx context.Context, s runtime.Spec, images string, databases []runtime.Process,
+) error {
+	pids, err := c.cgroups.PIDs(s.ID)
+	if err != nil {
+		return err
+	}
+	all, err := c.criu.Reseed(ctx, pids)
+	if err != nil {
+		return err
+	}
+	open, err := openFilesImage.Read(images)
+	if err != nil {
+		return err
+	}
+	needs, err := checkpoint.KernelNeeds.Read(images)
+	if err != nil {
+		return err
+	}
+	origin := runtime.NewOrigin(s, append(all, databases...), slices.Sorted(maps.Keys(open)))
+	origin.WireGuard = slices.Contains(needs, runtime.WireGuardFeature)
+	return checkpoint.Origin.Write(images, origin)
 }
 
 // saveEnvironment adds to a checkpoint what the engine checks or sets up for a restore, outside of CRIU.

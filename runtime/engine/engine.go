@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	goruntime "runtime"
 	"sync"
 
 	"github.com/vzcluster/vzcluster/runtime"
@@ -99,6 +100,7 @@ type Engine struct {
 	Snapshots    *Snapshots
 	Checkpointer *Checkpointer
 	Suspender    *Suspender
+	Cloner       *Cloner
 	Sleeper      *Sleeper
 	Preflight    *Preflight
 	Migration    *Migration
@@ -152,6 +154,11 @@ func New(c Config) (e Engine) {
 	e.Suspender = &Suspender{
 		dir: dir, disks: c.Disks, criu: c.Checkpoints, snapshots: e.Snapshots, rootFS: e.RootFS,
 		resources: resources, checkpointer: e.Checkpointer, restorer: restorer, sessions: sessions,
+	}
+	e.Cloner = &Cloner{
+		cgroups: c.Cgroups, network: c.Network, criu: c.Checkpoints, roots: c.Roots, rootFS: e.RootFS,
+		identities: identities, scanner: scanner, suspender: e.Suspender, sessions: sessions,
+		restores: make(chan struct{}, goruntime.NumCPU()+1),
 	}
 	e.Lifecycle = &Lifecycle{
 		oci: c.OCI, cgroups: c.Cgroups, network: c.Network, roots: c.Roots, disks: c.Disks, rootFS: e.RootFS,

@@ -53,6 +53,9 @@ func (r *restorer) restore(
 	}
 	ct := r.resources.describe(s, root)
 	ct.Lazy = opts.lazy
+	if s.IsClone {
+		ct.Devices = ownNumbers{ct.Devices}
+	}
 	ct.CPUs = func() ([]int, error) {
 		// Pinned threads need the final cpuset now: before Linux 6.2, a later change of the cpuset resets their
 		// affinity.

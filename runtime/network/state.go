@@ -116,6 +116,23 @@ func decodeState(id int, own runtime.NetworkState) (*savedState, error) {
 	return &saved, nil
 }
 
+// AdaptState implements runtime.Network. The hash stays that of the original, so a restore also configures the NICs.
+func (*transfer) AdaptState(id int, own runtime.NetworkState, r runtime.Renaming) (runtime.NetworkState, error) {
+	saved, err := decodeState(id, own)
+	if err != nil {
+		return own, err
+	}
+	saved.settings.Adapt(r)
+	if err := saved.Adapt(r); err != nil {
+		return own, fmt.Errorf("failed to decode the network state of container %d: %w", id, err)
+	}
+	if own.Settings, err = json.Marshal(saved.settings); err != nil {
+		return own, err
+	}
+	own.Layout, err = json.Marshal(layout{ConfigHash: saved.ConfigHash, Layout: saved.Layout})
+	return own, err
+}
+
 // RestoreState implements runtime.Network.
 func (t *transfer) RestoreState(id, pid int, nics []runtime.NIC, own runtime.NetworkState, whole bool) error {
 	l, err := decodeState(id, own)
@@ -204,7 +221,7 @@ func (*transfer) KernelNeeds(pid int) (needs []string, err error) {
 	err = InNamespace(pid, func() error {
 		uses, err := keepnet.UsesWireGuard()
 		if uses {
-			needs = append(needs, wireGuardFeature)
+			needs = append(needs, runtime.WireGuardFeature)
 		}
 		return err
 	})
@@ -214,12 +231,10 @@ func (*transfer) KernelNeeds(pid int) (needs []string, err error) {
 	return needs, nil
 }
 
-const wireGuardFeature = "WireGuard"
-
 // KernelLacks returns the features that KernelNeeds can name and this kernel does not have.
 func KernelLacks() []string {
 	if errors.Is(wireguard.Supported(), wireguard.ErrMissing) {
-		return []string{wireGuardFeature}
+		return []string{runtime.WireGuardFeature}
 	}
 	return nil
 }

@@ -36,14 +36,9 @@ const maxRead = 1 << 20
 // Personalize implements runtime.Roots. It creates the machine-id and the ssh host keys only if they are missing:
 // templates have none, and a migrated container keeps its own.
 func (r *Roots) Personalize(spec runtime.Spec, root string) error {
-	if strings.ContainsFunc(spec.Hostname+strings.Join(spec.Search, "")+strings.Join(spec.DNS, ""),
-		func(c rune) bool { return c <= ' ' || c == 0x7f }) {
-		return fmt.Errorf("container %d: "+
-			"the hostname, a name server or a search domain contains a space or a control character", spec.ID)
-	}
-	dir, err := os.OpenRoot(root)
+	dir, err := openToPersonalize(spec, root)
 	if err != nil {
-		return fmt.Errorf("failed to personalize container %d: %w", spec.ID, err)
+		return err
 	}
 	defer dir.Close()
 	host := probeNestingHost()
@@ -74,6 +69,33 @@ func (r *Roots) Personalize(spec runtime.Spec, root string) error {
 		r.log.Warn("failed to configure podman in a container", "container", spec.ID, "error", err)
 	}
 	return nil
+}
+
+// PersonalizeClone implements runtime.Roots.
+func (*Roots) PersonalizeClone(spec runtime.Spec, root string) error {
+	dir, err := openToPersonalize(spec, root)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	p := personalizer{dir, spec}
+	if err := cmp.Or(p.network(), p.machineID(), p.hostKeys()); err != nil {
+		return fmt.Errorf("failed to personalize container %d: %w", spec.ID, err)
+	}
+	return nil
+}
+
+func openToPersonalize(spec runtime.Spec, root string) (*os.Root, error) {
+	if strings.ContainsFunc(spec.Hostname+strings.Join(spec.Search, "")+strings.Join(spec.DNS, ""),
+		func(c rune) bool { return c <= ' ' || c == 0x7f }) {
+		return nil, fmt.Errorf("container %d: "+
+			"the hostname, a name server or a search domain contains a space or a control character", spec.ID)
+	}
+	dir, err := os.OpenRoot(root)
+	if err != nil {
+		return nil, fmt.Errorf("failed to personalize container %d: %w", spec.ID, err)
+	}
+	return dir, nil
 }
 
 type personalizer struct {

@@ -45,18 +45,29 @@ type job struct {
 	source *cluster.Container
 	req    api.ClonesRequest
 	begin  state.BeginClones
+	notes  []string // for the user
 }
 
 // Make creates the clones of a container, and waits until they are in their desired states. After an error, the clones
 // that have their disks stay, and the others are destroyed.
-func (m *Maker) Make(ctx context.Context, ct string, req api.ClonesRequest) ([]*cluster.Container, error) {
+func (m *Maker) Make(
+	ctx context.Context, ct string, req api.ClonesRequest,
+) (_ []*cluster.Container, notes []string, _ error) {
 	j, err := m.newJob(ctx, ct, req)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, req.Clone.Timeout())
 	defer cancel()
-	needsTemplate := j.needsTemplate(ctx)
+	made, err := j.run(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	return made, j.notes, nil
+}
+
+func (j *job) run(ctx context.Context) ([]*cluster.Container, error) {
+	needsTemplate := !j.req.Memory && j.needsTemplate(ctx)
 	if needsTemplate && slices.Contains(j.source.Features, cluster.FeatureNesting) {
 		return nil, api.Errorf(api.CodeRefused, "restore a backup of it into that project",
 			"a clone in another project would lose the nested containers of %s", j.source.Ref())
@@ -65,11 +76,17 @@ func (m *Maker) Make(ctx context.Context, ct string, req api.ClonesRequest) ([]*
 		return nil, err
 	}
 	if j.begin.Snapshot == "" {
+		if err := j.checkProcesses(ctx); err != nil {
+			return nil, err
+		}
 		j.begin.Snapshot = "clone-" + store.NewID()
 		defer j.dropSnapshot(ctx)
 		if err := j.takeSnapshot(ctx); err != nil {
 			return nil, err
 		}
+	}
+	if err := j.checkSavedMemory(ctx); err != nil {
+		return nil, err
 	}
 	if needsTemplate {
 		if err := j.makeTemplate(ctx); err != nil {
@@ -77,13 +94,13 @@ func (m *Maker) Make(ctx context.Context, ct string, req api.ClonesRequest) ([]*
 		}
 	}
 	var operations []*cluster.Operation
-	err = j.place(func() (err error) {
-		operations, err = store.CommitAs[[]*cluster.Operation](ctx, m.Store, j.begin)
+	err := j.place(func() (err error) {
+		operations, err = store.CommitAs[[]*cluster.Operation](ctx, j.Store, j.begin)
 		return err
 	})
 	if err != nil {
 		if needsTemplate {
-			_, _ = m.Store.Commit(ctx, state.DropNameless{Digest: j.begin.Digest}) // otherwise package expiry does that
+			_, _ = j.Store.Commit(ctx, state.DropNameless{Digest: j.begin.Digest}) // otherwise package expiry does that
 		}
 		return nil, err
 	}
@@ -114,6 +131,10 @@ func (m *Maker) newJob(ctx context.Context, ct string, req api.ClonesRequest) (*
 	case req.Host != "" && s.Host(req.Host) == nil:
 		return nil, rpc.NotFound("host", req.Host, "vzcluster host ls")
 	}
+	if err := checkMemoryRequest(req); err != nil {
+		return nil, err
+	}
+	req.Clone.Start = req.Clone.Start || req.Memory
 	as, err := containers.CloneOf(s, c, req.Clone)
 	if err != nil {
 		return nil, err
@@ -126,7 +147,10 @@ func (m *Maker) newJob(ctx context.Context, ct string, req api.ClonesRequest) (*
 			return nil, err
 		}
 	}
-	begin := state.BeginClones{Source: c.ID, Snapshot: req.Clone.Snapshot, Clone: as, IP: req.Clone.IP, At: as.Created}
+	begin := state.BeginClones{
+		Source: c.ID, Snapshot: req.Clone.Snapshot, Clone: as, IP: req.Clone.IP, At: as.Created, Memory: req.Memory,
+		Restart: req.Restart,
+	}
 	return &job{Maker: m, source: c, req: req, begin: begin}, nil
 }
 
@@ -171,6 +195,7 @@ func (j *job) place(commit func() error) error {
 	s := j.Store.State()
 	source := cmp.Or(s.Container(j.source.ID), j.source)
 	shape, pin := s.ShapeOfClone(source, j.begin.Snapshot, j.begin.Clone)
+	shape.SavedCPUClass = j.cpuClass(source)
 	return j.Placement.PlaceSeveral(shape, cmp.Or(j.req.Host, pin), j.req.Count, func(all []scheduler.Decision) error {
 		j.begin.Items = nil
 		for i, d := range all {
@@ -210,8 +235,8 @@ func (j *job) dryRun(needsTemplate bool) func() error {
 
 func (j *job) takeSnapshot(ctx context.Context) error {
 	task := cluster.Task{
-		Snapshot: j.begin.Snapshot, Text: "temporary, for clones", Bytes: j.SnapshotSize(ctx, j.source, false),
-		Expires: cluster.MomentOf(time.Now().Add(snapshotLife)),
+		Snapshot: j.begin.Snapshot, Text: "temporary, for clones", Memory: j.req.Memory,
+		Bytes: j.SnapshotSize(ctx, j.source, j.req.Memory), Expires: cluster.MomentOf(time.Now().Add(snapshotLife)),
 	}
 	return j.QueueTask(ctx, j.source.ID, cluster.OpSnapshot, task)
 }

@@ -155,16 +155,17 @@ func (cc *Controller) checkAction(
 			fmt.Sprintf("resume it with 'vzcluster start %s', or discard its memory with 'vzcluster stop --force %s'",
 				c.Key(), c.Key()), "%s is suspended", c.Ref())
 	case c.State == cluster.Suspended && resumes:
-		return cc.checkRestore(ctx, c, "")
+		_, err := cc.checkRestore(ctx, c, "")
+		return err
 	case action != "suspend" || c.Desired != cluster.WantRunning || c.State != cluster.Running:
 		return nil
 	}
-	return cc.checkCheckpoint(ctx, c, "suspended", req.Force)
+	return cc.CheckCheckpoint(ctx, c, "suspended", req.Force)
 }
 
-// checkCheckpoint returns an error if the preflight check finds that c cannot be checkpointed. With force,
+// CheckCheckpoint returns an error if the preflight check finds that c cannot be checkpointed. With force,
 // processes that were started from outside are killed instead. how completes "cannot be ..." in errors.
-func (cc *Controller) checkCheckpoint(ctx context.Context, c *cluster.Container, how string, force bool) error {
+func (cc *Controller) CheckCheckpoint(ctx context.Context, c *cluster.Container, how string, force bool) error {
 	if cc.Peers.Down(ctx, c.Host) {
 		return rpc.ErrHostDown(c.Host)
 	}
@@ -184,17 +185,18 @@ func (cc *Controller) checkCheckpoint(ctx context.Context, c *cluster.Container,
 }
 
 // checkRestore refuses a resume or a snapshot switch whose memory would exceed the container's limit, and a resume
-// whose open files have changed.
-func (cc *Controller) checkRestore(ctx context.Context, c *cluster.Container, snapshot string) error {
+// whose open files have changed. It returns the notes for the user.
+func (cc *Controller) checkRestore(ctx context.Context, c *cluster.Container, snapshot string) ([]string, error) {
 	if cc.Peers.Down(ctx, c.Host) {
-		return nil // the owner checks again before it restores
+		return nil, nil // the owner checks again before it restores
 	}
+	var reply peer.RestorableReply
 	err := cc.Peers.Call(ctx, c.Host, api.RoutePeerRestorable.With(c.ID),
-		peer.RestorableRequest{Snapshot: snapshot, RAM: int64(c.Limits.RAM)}, nil)
+		peer.RestorableRequest{Snapshot: snapshot, RAM: int64(c.Limits.RAM)}, &reply)
 	if api.CodeOf(err) != api.CodeRefused { // the owner may have just restarted; it checks again
-		return nil
+		return reply.Notes, nil
 	}
-	return err
+	return nil, err
 }
 
 // waitForDesired waits until the container's host has brought it to the state want.

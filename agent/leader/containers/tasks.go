@@ -29,7 +29,7 @@ func (cc *Controller) Snapshot(ctx context.Context, ct string, req api.SnapshotR
 		req.Name = time.Now().UTC().Format(cluster.SnapshotTime)
 	}
 	if req.Memory && c.State == cluster.Running {
-		if err := cc.checkCheckpoint(ctx, c, "snapshotted with its memory", false); err != nil {
+		if err := cc.CheckCheckpoint(ctx, c, "snapshotted with its memory", false); err != nil {
 			return nil, err
 		}
 	}
@@ -43,19 +43,23 @@ func (cc *Controller) Snapshot(ctx context.Context, ct string, req api.SnapshotR
 	return now, err
 }
 
-// Switch restores a container to a snapshot. If the snapshot includes memory, the container resumes from it.
-func (cc *Controller) Switch(ctx context.Context, ct, name string, req api.SwitchRequest) (*cluster.Container, error) {
+// Switch restores a container to a snapshot. If the snapshot includes memory, the container resumes from it. The
+// notes are for the user.
+func (cc *Controller) Switch(
+	ctx context.Context, ct, name string, req api.SwitchRequest,
+) (_ *cluster.Container, notes []string, _ error) {
 	c, err := cc.Store.Find(ctx, ct)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if snap := c.Snapshot(name); snap != nil && snap.Memory && !req.DiscardMemory {
-		if err := cc.checkRestore(ctx, c, snap.Name); err != nil {
-			return nil, err
+		if notes, err = cc.checkRestore(ctx, c, snap.Name); err != nil {
+			return nil, nil, err
 		}
 	}
 	task := cluster.Task{Snapshot: name, DiscardMemory: req.DiscardMemory, SkipVolumes: req.SkipVolumes}
-	return cc.runTask(ctx, c, cluster.OpSwitch, task, state.BeginTask{}, req.Wait)
+	c, err = cc.runTask(ctx, c, cluster.OpSwitch, task, state.BeginTask{}, req.Wait)
+	return c, notes, err
 }
 
 // DeleteSnapshot deletes a snapshot.

@@ -19,7 +19,9 @@ func (ps *Service) PlaceSeveral(
 	placer := scheduler.NewPlacer(ps.snapshotOf(s, ""))
 	var all []scheduler.Decision
 	for i := range n {
-		d := placer.Place(requestFor(s, c, pin))
+		request := requestFor(s, c, pin)
+		request.CPUClass = c.SavedCPUClass
+		d := placer.Place(request)
 		if d.Host == "" {
 			why := d.Why
 			if n > 1 {

@@ -73,7 +73,7 @@ func requestFields() map[reflect.Type]fields {
 			operators: map[string]string{"ID": ctid},
 		},
 		reflect.TypeFor[api.ClonesRequest](): {
-			anyone:    "Clone Count",
+			anyone:    "Clone Count Memory Restart",
 			operators: map[string]string{"Host": "choose a host", "Project": "clone into another project"},
 		},
 		reflect.TypeFor[api.TemplateCreateRequest](): {

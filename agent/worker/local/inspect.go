@@ -203,6 +203,10 @@ func (ca *ContainerAPI) handleRestorable(r *http.Request, req peer.RestorableReq
 		action = "switch"
 		discard = "use --discard-memory to boot from the snapshot's disk"
 	}
+	if req.Clone {
+		action = "clone"
+		discard = "clone it without --memory"
+	}
 	if err := ca.Checkpointer.CheckRestore(images); errors.Is(err, formatversion.ErrNewer) {
 		return nil, api.Errorf(api.CodeRefused, "or "+discard, "cannot %s container %d on %s: %v", action, id, ca.Host,
 			err)
@@ -217,7 +221,37 @@ func (ca *ContainerAPI) handleRestorable(r *http.Request, req peer.RestorableReq
 	if err == nil && req.Snapshot == "" {
 		err = ca.checkOpenFiles(r.Context(), id, images)
 	}
-	return struct{}{}, err
+	if err != nil || req.Snapshot == "" {
+		return peer.RestorableReply{}, err
+	}
+	return checkReuse(id, images, req)
+}
+
+// checkReuse refuses the memory of a snapshot for clones if its processes cannot continue there. It warns about those
+// that may repeat their random numbers.
+func checkReuse(id int, images string, req peer.RestorableRequest) (reply peer.RestorableReply, _ error) {
+	origin, err := checkpoint.Origin.Read(images)
+	if errors.Is(err, fs.ErrNotExist) && !req.Clone {
+		reply.Notes = []string{"an earlier build has saved this memory, so programs may make the same keys and " +
+			"tokens after each switch; take a new snapshot"}
+		return reply, nil
+	}
+	if err != nil {
+		return reply, api.Errorf(api.CodeRefused, "take a new snapshot", "cannot use the memory of container %d: %v",
+			id, err)
+	}
+	var restarted []string
+	remedy := "; restart them"
+	if req.Clone {
+		remedy = "; restart them, for example with --restart SERVICE"
+		if restarted, err = origin.Restarts(req.Restart); err != nil {
+			return reply, api.Errorf(api.CodeRefused, "", "cannot clone container %d with its memory: %v", id, err)
+		}
+	}
+	if warning := origin.Warning(restarted); warning != "" {
+		reply.Notes = []string{warning + remedy}
+	}
+	return reply, nil
 }
 
 // checkOpenFiles refuses to resume processes whose open files have changed while they were suspended.

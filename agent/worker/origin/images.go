@@ -83,21 +83,34 @@ func (sv *Service) handleImage(w http.ResponseWriter, r *http.Request) {
 	_, _ = sender.Send(r.Context(), w, true)
 }
 
-func (sv *Service) open(r *http.Request) (*blockcopy.Sender, error) {
+// snapshot returns a snapshot of the container of a request, if this host has it.
+func (sv *Service) snapshot(r *http.Request, name string) (*cluster.Container, *cluster.Snapshot, error) {
 	id, err := rpc.CTID(r)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	c, err := sv.Store.Read(r.Context(), id)
 	if err != nil {
+		return nil, nil, err
+	}
+	snap := c.Snapshot(name)
+	if c.Host != sv.Host || snap == nil {
+		return nil, nil, api.Errorf(api.CodeConflict, "try again", "%s no longer has this snapshot of %s", sv.Host,
+			c.Ref())
+	}
+	return c, snap, nil
+}
+
+func (sv *Service) open(r *http.Request) (*blockcopy.Sender, error) {
+	image := r.URL.Query().Get("image")
+	c, snap, err := sv.snapshot(r, path.Dir(image))
+	if err != nil {
 		return nil, err
 	}
-	image := r.URL.Query().Get("image")
-	snap := c.Snapshot(path.Dir(image))
-	if c.Host != sv.Host || snap == nil || !slices.Contains(snap.Images(), image) {
-		return nil, api.Errorf(api.CodeConflict, "try again", "%s no longer has this snapshot of %s", sv.Host, c.Ref())
+	if !slices.Contains(snap.Images(), image) {
+		return nil, api.Errorf(api.CodeUsage, "", "snapshot %s of %s has no image %q", snap.Name, c.Ref(), image)
 	}
-	disk, err := sv.Images.ReadIdle(worker.SnapshotDir(sv.Snapshots, id, image))
+	disk, err := sv.Images.ReadIdle(worker.SnapshotDir(sv.Snapshots, c.ID, image))
 	if err != nil {
 		return nil, err
 	}

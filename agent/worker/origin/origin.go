@@ -16,6 +16,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/ownership"
@@ -31,7 +32,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
-// Service serves the containers of one host. All fields must be set.
+// Service serves the containers of one host. All exported fields must be set.
 type Service struct {
 	worker.Runtime
 	Host      string
@@ -43,6 +44,8 @@ type Service struct {
 	Spec      worker.SpecFunc
 	// WorkDir creates a temporary directory. The function that it returns unmounts and deletes everything in it.
 	WorkDir func() (string, func() error, error)
+
+	memoryTurn sync.Mutex
 }
 
 // Handlers returns the handlers of the routes that sv serves.
@@ -50,6 +53,7 @@ func (sv *Service) Handlers() rpc.Handlers {
 	return rpc.Handlers{
 		api.RoutePeerTemplateCreate: rpc.WithBody(sv.handleTemplate),
 		api.RoutePeerSnapshotImage:  sv.handleImage,
+		api.RoutePeerSnapshotMemory: sv.handleMemory,
 	}
 }
 

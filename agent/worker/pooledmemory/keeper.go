@@ -165,7 +165,8 @@ func (k *Keeper) update(ctx context.Context, id int) error {
 	}
 	err := k.updateOffer(ctx, s, c)
 	for _, snap := range c.Snapshots {
-		if err == nil && snap.Memory && s.MemoryTerm(c) != "" {
+		isLasting := snap.Expires == ""
+		if err == nil && snap.Memory && isLasting && s.MemoryTerm(c) != "" {
 			err = k.moveSnapshot(ctx, c, snap)
 		}
 	}
@@ -296,6 +297,9 @@ func (k *Keeper) moveSnapshot(ctx context.Context, c *cluster.Container, snap cl
 	now := k.Store.State().Container(c.ID)
 	isIdle := now != nil && now.Host == k.Host && now.Operation == "" && !k.Locks.Held(c.ID, lock.Migration)
 	if !isIdle || now.Snapshot(snap.Name) == nil || !now.Snapshot(snap.Name).Created.Equal(snap.Created) {
+		return errBusy
+	}
+	if k.Store.State().IsBeingCloned(now, snap.Name) { // a clone may be reading the checkpoint
 		return errBusy
 	}
 	if unfinished != "" {

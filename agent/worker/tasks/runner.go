@@ -139,6 +139,9 @@ func (tr *Runner) run(ctx context.Context, op *cluster.Operation, c *cluster.Con
 		if err != nil {
 			return 0, err
 		}
+		if op.Task.Memory { // its sockets get their addresses now
+			clone = tr.Store.WaitDHCP(ctx, clone)
+		}
 		to, err := tr.Spec(clone)
 		if err = errors.Join(err, tr.Templates.Ensure(ctx, clone.Digest)); err != nil {
 			return 0, err

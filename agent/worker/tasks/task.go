@@ -266,7 +266,25 @@ func (t *task) freezeFor(ctx context.Context, do func() error) error {
 
 // clone copies the layer and volumes, as they are or as they were at a snapshot, to the new container. That container
 // gets a machine-id and host keys of its own when it starts.
-func (t *task) clone(ctx context.Context, to runtime.Spec) (err error) {
+func (t *task) clone(ctx context.Context, to runtime.Spec) error {
+	if t.params.Memory {
+		return memoryClone{t, to}.run(ctx)
+	}
+	if err := t.cloneDisks(ctx, to); err != nil {
+		return err
+	}
+	// The files are removed through the overlay, which keeps its index consistent.
+	root, err := t.runner.RootFS.MountOnHost(to, "", "")
+	if err == nil {
+		err = removeMachineIdentity(root)
+	}
+	if err == nil {
+		err = atomicfile.SyncFS(root)
+	}
+	return errors.Join(err, t.runner.RootFS.Unmount(to.ID))
+}
+
+func (t *task) cloneDisks(ctx context.Context, to runtime.Spec) (err error) {
 	if t.params.Snapshot != "" {
 		err = t.cloneSnapshot(ctx, to)
 	} else {
@@ -289,15 +307,7 @@ func (t *task) clone(ctx context.Context, to runtime.Spec) (err error) {
 	if err != nil {
 		return errors.Join(err, t.runner.Layers.DropNextLayer(to.ID))
 	}
-	// The files are removed through the overlay, which keeps its index consistent.
-	root, err := t.runner.RootFS.MountOnHost(to, "", "")
-	if err == nil {
-		err = removeMachineIdentity(root)
-	}
-	if err == nil {
-		err = atomicfile.SyncFS(root)
-	}
-	return errors.Join(err, t.runner.RootFS.Unmount(to.ID))
+	return nil
 }
 
 // cloneSnapshot makes the next layer and volumes of a clone from a snapshot, which another host may have.

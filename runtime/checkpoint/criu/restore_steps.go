@@ -47,6 +47,7 @@ func restoreSteps() []step[*restore] {
 		{"apply namespaces", postRestore, restoreEnd, (*restore).applyNamespaces},
 		{"apply firewall", postRestore, postRestoreReply, (*restore).applyFirewall},
 		{"apply processes", postRestore, postRestore, (*restore).applyProcesses},
+		{"reset connections", postRestore, postRestore, (*restore).resetConnections},
 		{"apply connections", postRestore, postRestore, (*restore).applyConnections},
 		{"apply descriptors", postRestoreReply, restoreEnd, (*restore).applyDescriptors},
 		{"freeze", preResume, preResume, (*restore).freeze}, // first in its phase: no failure may skip it
@@ -173,6 +174,8 @@ func (r *restore) applyFirewall() error {
 func (r *restore) applyProcesses() error {
 	return r.processes.Apply(process.Container{PIDs: r.pids, UIDBase: r.ct.UID, CPUs: r.ct.CPUs})
 }
+
+func (r *restore) resetConnections() error { return r.connections.Reset(r.pids) }
 
 // applyConnections recreates the connections before the firewall exists, and lets them send once it does.
 func (r *restore) applyConnections() error {

@@ -49,6 +49,17 @@ func (m Message) Varint(field Field) (v uint64) {
 	return v
 }
 
+// Varints returns the values of a repeated integer field that is not packed.
+func (m Message) Varints(field Field) (values []uint64) {
+	m.each(func(number Field, kind protowire.Type, _, value []byte) {
+		if number == field && kind == protowire.VarintType {
+			v, _ := protowire.ConsumeVarint(value)
+			values = append(values, v)
+		}
+	})
+	return values
+}
+
 // Bytes returns a length-delimited field, or nil. It is a part of m.
 func (m Message) Bytes(field Field) (v Message) {
 	if all := m.All(field); len(all) > 0 {

@@ -129,6 +129,9 @@ func (Scanner) ExecProcesses(init int, pids []int) []runtime.Process {
 	return out
 }
 
+// Identify returns the fields that name a process: PID, GuestPID, Name and Unit.
+func Identify(pid int) runtime.Process { return identify(pid, proc.Status(pid)) }
+
 // identify returns the fields that name a process. They keep no part of the status, which can be large.
 func identify(pid int, status proc.Fields) runtime.Process {
 	name := strings.Clone(status.Text("Name"))

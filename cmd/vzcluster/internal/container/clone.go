@@ -2,6 +2,7 @@ package container
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -40,6 +41,10 @@ func cloneCommand() *cli.Command {
 				Usage: "keep the clone and its new volumes in the storage pool `NAME` (default: like the original)",
 			},
 			&cli.IntFlag{Name: "count", Usage: "make `N` clones, named NAME-1 to NAME-N, on the hosts that fit best"},
+			&cli.BoolFlag{Name: "memory", Usage: "continue the original's processes in the clones, instead of a boot"},
+			&cli.StringSliceFlag{
+				Name: "restart", Usage: "with --memory, restart `SERVICE` in each clone before its ports open (repeatable)",
+			},
 			&cli.StringFlag{Name: "host", Usage: "create the clones on `HOST`"},
 			&cli.StringFlag{Name: "to-project", Usage: "create the clones in the project `NAME`"},
 			&cli.BoolFlag{Name: "rm", Usage: setting.Find("rm").Help},
@@ -53,9 +58,13 @@ it fits there. Several clones share their files, on disk and in memory.
 The clone gets a copy of each managed volume that the original writes to, named CLONE-VOLUME.
 It shares the original's other mounts. --volume replaces a mount, and --unbind omits it.
 
+With --memory, the clones run at once, with the caches and the loaded data of the original. Their
+connections with the outside are reset, and /etc/vzcluster/after-clone runs before their ports open.
+
 Examples:
   vzcluster clone web web2 --start
   vzcluster clone web student --count 20 --label class=a --expires 5d --start
+  vzcluster clone db test --memory --count 10 --expires 1h
   vzcluster clone db db2 --volume empty:/var/lib/postgresql
   vzcluster clone db db2 --unbind /var/lib/postgresql`,
 		Action: command.WithClient(1,
@@ -64,7 +73,7 @@ Examples:
 				if err != nil {
 					return err
 				}
-				if c.IsSet("count") || c.IsSet("host") || c.IsSet("to-project") {
+				if slices.ContainsFunc([]string{"count", "host", "to-project", "memory", "restart"}, c.IsSet) {
 					return cloneSeveral(ctx, e, c, cl, r)
 				}
 				ct, err := cl.Clone(ctx, c.Args().First(), r)
@@ -92,10 +101,15 @@ func cloneSeveral(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 	if c.IsSet("count") && c.Int("count") < 1 {
 		return command.Usagef(c, "--count must be at least 1")
 	}
-	made, err := cl.Clones(ctx, c.Args().First(),
-		api.ClonesRequest{Clone: r, Count: c.Int("count"), Host: c.String("host"), Project: c.String("to-project")})
+	made, err := cl.Clones(ctx, c.Args().First(), api.ClonesRequest{
+		Clone: r, Count: c.Int("count"), Host: c.String("host"), Project: c.String("to-project"),
+		Memory: c.Bool("memory"), Restart: c.StringSlice("restart"),
+	})
 	if err != nil {
 		return err
+	}
+	for _, note := range made[0].Notes { // the clones have the same ones
+		e.Progressf("%s", note)
 	}
 	return e.Show(c, made, createdView(made))
 }

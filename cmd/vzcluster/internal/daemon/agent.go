@@ -320,7 +320,7 @@ func hostDeps(
 		DiskHealth: &storage.Health{Images: disks}, StrayDisks: disks.Strays, Pools: pools,
 		Shared:   storage.Shared{Images: disks},
 		SetSpare: disks.Spare.Set, Images: thin, TemplateRoot: images.Path, Volatile: oci.Volatile(),
-		DHCP: nics.DHCP(), Sleeper: e.Sleeper, Memory: cgroups, Pressure: cgroups, Guests: cgroups,
+		DHCP: nics.DHCP(), Sleeper: e.Sleeper, Memory: cgroups, Pressure: cgroups, Guests: cgroups, Cloner: e.Cloner,
 	}
 	deps.Migrator = func(h *migrator.Host) (migrator.Runner, migrator.Preflight) {
 		return migrator.New(h, migrator.Engine{

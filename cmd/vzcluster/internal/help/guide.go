@@ -73,7 +73,7 @@ func FlagGroups(command string) []Selection {
 		}
 	case "clone":
 		return []Selection{
-			selection("What to copy", "snapshot volume unbind"),
+			selection("What to copy", "snapshot memory restart volume unbind"),
 			selection("Number and place", "count host to-project storage"),
 			selection("Settings", "name hostname ip label start rm expires"),
 		}

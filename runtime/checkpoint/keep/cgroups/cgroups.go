@@ -228,6 +228,21 @@ func Restore(ct runtime.Checkpoint, images string) (limitsMemory bool, limit fun
 	return limitsMemory, func() error { return each("", limitSubCgroup) }, nil
 }
 
+// Adapt gives the cgroups that Save has saved the owners that they have in a clone.
+func Adapt(images string, r runtime.Renaming) error {
+	cgroups, err := subCgroupsImage.Read(images)
+	if err != nil || len(cgroups) == 0 {
+		return err
+	}
+	for i, c := range cgroups {
+		cgroups[i].Access.Owner = owner{r.ID(c.Access.Owner.UID), r.ID(c.Access.Owner.GID)}
+		for name, o := range c.Access.Owners {
+			c.Access.Owners[name] = owner{r.ID(o.UID), r.ID(o.GID)}
+		}
+	}
+	return subCgroupsImage.Write(images, cgroups)
+}
+
 // LimitsMemory reports whether a cgroup that Save has saved limits memory.
 func LimitsMemory(images string) (bool, error) {
 	cgroups, err := subCgroupsImage.Read(images)

@@ -50,6 +50,19 @@ type deletedFile struct {
 
 func (f deletedFile) kind() uint32 { return f.Mode & unix.S_IFMT }
 
+// AdaptDeleted gives the deleted files of a checkpoint the owners that they have in a clone.
+func AdaptDeleted(images string, r runtime.Renaming) error {
+	all, err := deletedImage.Read(images)
+	if err != nil || len(all) == 0 {
+		return err
+	}
+	for i, f := range all {
+		all[i].UID = r.ID(f.UID)
+		all[i].GID = r.ID(f.GID)
+	}
+	return deletedImage.Write(images, all)
+}
+
 // rawPath is a path that survives JSON even if it is not valid UTF-8.
 type rawPath string
 

@@ -131,7 +131,8 @@ type Failure string
 const (
 	refused Failure = "ECONNREFUSED"
 	reset   Failure = "ECONNRESET"
-	broken  Failure = "EPIPE" // a reset after the peer's FIN
+	broken  Failure = "EPIPE"   // a reset after the peer's FIN
+	cutOff  Failure = "cut off" // a reset that also discards the unread data
 )
 
 // failureOf returns the nearest error that a segment from the peer can cause.
@@ -164,20 +165,28 @@ func (f Failure) Apply(pid, fd int) error {
 	return nil
 }
 
-// apply connects the socket again and resets it.
-func (f Failure) apply(fd int) error {
-	local, err := unix.Getsockname(fd)
-	if err != nil {
-		return err
+// addressesOf returns the ends of an IP socket that has or had a peer. Size is the bytes of remote that are used.
+func addressesOf(fd int) (local unix.Sockaddr, remote *unix.RawSockaddrInet6, size uint32, err error) {
+	if local, err = unix.Getsockname(fd); err != nil {
+		return nil, nil, 0, err
 	}
-	var remote unix.RawSockaddrInet6 // getpeername fails once a connection has ended
-	size := uint32(unix.SizeofSockaddrInet6)
+	remote = new(unix.RawSockaddrInet6) // getpeername fails once a connection has ended
+	size = unix.SizeofSockaddrInet6
 	if _, is4 := local.(*unix.SockaddrInet4); is4 {
 		size = unix.SizeofSockaddrInet4
 	}
 	if _, _, errno := unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(fd), unix.SOL_SOCKET, unix.SO_PEERNAME,
-		uintptr(unsafe.Pointer(&remote)), uintptr(unsafe.Pointer(&size)), 0); errno != 0 {
-		return errno
+		uintptr(unsafe.Pointer(remote)), uintptr(unsafe.Pointer(&size)), 0); errno != 0 {
+		return nil, nil, 0, errno
+	}
+	return local, remote, size, nil
+}
+
+// apply connects the socket again and resets it.
+func (f Failure) apply(fd int) error {
+	local, remote, size, err := addressesOf(fd)
+	if err != nil {
+		return err
 	}
 	connect := func(to *unix.RawSockaddrInet6) error {
 		_, _, errno := unix.Syscall(unix.SYS_CONNECT, uintptr(fd), uintptr(unsafe.Pointer(to)), uintptr(size))
@@ -186,12 +195,15 @@ func (f Failure) apply(fd int) error {
 		}
 		return errno
 	}
-	e := endpointsOf(local, &remote)
+	e := endpointsOf(local, remote)
 	e.Device, _ = unix.GetsockoptString(fd, unix.SOL_SOCKET, unix.SO_BINDTODEVICE)
 	flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFL, 0)
 	length, failed := unix.IoctlGetUint32(fd, unix.SIOCINQ)
 	if err := cmp.Or(err, failed, unix.SetNonblock(fd, true)); err != nil {
 		return err
+	}
+	if f == cutOff {
+		length = 0 // the disconnect empties the queue
 	}
 	const first = 1000 // sequence number in both directions
 	r := &repair{fd: fd}
@@ -208,7 +220,7 @@ func (f Failure) apply(fd int) error {
 		r.set(unix.SOL_TCP, unix.TCP_REPAIR, unix.TCP_REPAIR_OFF)
 		last.Ack++
 	}
-	r.do("connect", func() error { return connect(&remote) })
+	r.do("connect", func() error { return connect(remote) })
 	if f != refused {
 		r.set(unix.SOL_TCP, unix.TCP_REPAIR_QUEUE, receiveQueue)
 		r.write(unread)

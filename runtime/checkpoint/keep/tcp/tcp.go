@@ -61,6 +61,7 @@ type state struct {
 	// Busy says that a socket with a descriptor has something to send or is opening or closing.
 	Busy        bool         `json:"busy,omitempty"`
 	Connections []connection `json:"connections,omitempty"` // unaccepted ones in the order of their queues
+	Reset       []Ends       `json:"reset,omitempty"`       // see Adapt
 
 	file *os.File // holds the data of the connections
 }

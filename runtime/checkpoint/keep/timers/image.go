@@ -46,6 +46,15 @@ func FixImage(images string) error {
 	})
 }
 
+// UndoFix puts back the image of open files that CRIU has written, so that an edit of it lasts.
+func UndoFix(images string) error {
+	err := os.Rename(filepath.Join(images, originalFilesImage), filepath.Join(images, imagefile.FilesName))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
 // editImage passes the entries of an image through edit, which always gets those that CRIU has written. It returns nil
 // for an invalid one. Original is the name under which they are kept.
 func editImage(kind imagefile.Magic, file, original string, edit func(imagefile.Message) imagefile.Message) error {

@@ -1,0 +1,67 @@
+package clones
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// costlyLayer is the size in bytes from which the user is told that each clone with memory copies the layer.
+const costlyLayer = 100 << 20
+
+// checkMemoryRequest refuses what cannot be combined with the memory of the original, or only with it.
+func checkMemoryRequest(req api.ClonesRequest) error {
+	changesMounts := len(req.Clone.Mounts())+len(req.Clone.MountDel) > 0
+	switch {
+	case !req.Memory && len(req.Restart) > 0:
+		return api.Errorf(api.CodeUsage, "add --memory", "only a clone with memory has services to restart")
+	case req.Memory && changesMounts:
+		return api.Errorf(api.CodeUsage, "omit --volume and --unbind, or --memory",
+			"a clone with memory needs the mounts of its original")
+	}
+	return nil
+}
+
+// checkProcesses refuses processes that cannot be saved, before they are frozen.
+func (j *job) checkProcesses(ctx context.Context) error {
+	if !j.req.Memory || j.source.State != cluster.Running {
+		return nil
+	}
+	return j.CheckCheckpoint(ctx, j.source, "cloned with its memory", false)
+}
+
+// checkSavedMemory asks the original's host whether the processes of the snapshot can continue in clones. It also
+// collects the notes for the user.
+func (j *job) checkSavedMemory(ctx context.Context) error {
+	if !j.req.Memory {
+		return nil
+	}
+	source := cmp.Or(j.Store.State().Container(j.source.ID), j.source)
+	request := peer.RestorableRequest{
+		Snapshot: j.begin.Snapshot, RAM: j.begin.Clone.Limits.RAM, Clone: true, Restart: j.req.Restart,
+	}
+	var reply peer.RestorableReply
+	if err := j.Peers.Call(ctx, source.Host, api.RoutePeerRestorable.With(source.ID), request, &reply); err != nil {
+		return err
+	}
+	j.notes = reply.Notes
+	if layer, _ := j.Measure(ctx, source); layer >= costlyLayer {
+		j.notes = append(j.notes, fmt.Sprintf("the private layer of %s has %s, and each clone gets a copy; to share "+
+			"those files, run 'vzcluster template create', and clone a container of that template", source.Name,
+			cluster.Bytes(layer&^(1<<20-1))))
+	}
+	return nil
+}
+
+// cpuClass returns the class of the hosts on which the clones can start, or "" for all.
+func (j *job) cpuClass(source *cluster.Container) string {
+	host := j.Store.State().Host(source.Host)
+	if !j.req.Memory || host == nil {
+		return ""
+	}
+	return host.CPUClass // checkSavedMemory refuses memory of another class
+}

@@ -1,0 +1,62 @@
+package network
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Adapt gives the interfaces, addresses, routes and rules of an original the addresses and user IDs of its clone.
+func (l *Layout) Adapt(r runtime.Renaming) error {
+	for at, i := range l.Interfaces {
+		if own, known := r.MACs[i.MAC.String()]; known {
+			l.Interfaces[at].MAC = own
+		}
+	}
+	for _, kind := range listings() {
+		for at, entry := range l.Listed[kind.name] {
+			a, err := parse(entry, kind.head)
+			if err != nil {
+				return err
+			}
+			kind.translate(a, r)
+			l.Listed[kind.name][at] = slices.Concat(entry[:kind.head], a.encode(noneOf()))
+		}
+	}
+	return nil
+}
+
+// translate changes the attributes of an entry in place.
+func (l listing) translate(a attributes, r runtime.Renaming) {
+	var addresses []uint16
+	switch l.get {
+	case unix.RTM_GETADDR:
+		addresses = []uint16{unix.IFA_ADDRESS, unix.IFA_LOCAL}
+	case unix.RTM_GETROUTE:
+		addresses = []uint16{unix.RTA_DST, unix.RTA_SRC, unix.RTA_PREFSRC, unix.RTA_GATEWAY}
+	case unix.RTM_GETRULE:
+		addresses = []uint16{unix.FRA_DST, unix.FRA_SRC}
+		for id := range slices.Chunk(a.get(unix.FRA_UID_RANGE), 4) {
+			copy(id, nl.Uint32Attr(r.ID(native(id))))
+		}
+	}
+	for _, kind := range addresses {
+		if address, valid := netip.AddrFromSlice(a.get(kind)); valid {
+			copy(a.get(kind), r.Address(address).AsSlice())
+		}
+	}
+}
+
+// Adapt gives the sysctls of an original the group IDs of its clone.
+func (s Sysctls) Adapt(r runtime.Renaming) {
+	const name = "ipv4/ping_group_range"
+	var first, last uint32
+	if _, err := fmt.Sscan(s[name], &first, &last); err == nil {
+		s[name] = fmt.Sprintf("%d\t%d\n", r.ID(first), r.ID(last))
+	}
+}

@@ -1,0 +1,237 @@
+package engine
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
+	"github.com/vzcluster/vzcluster/runtime/engine/session"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
+)
+
+// Cloner continues the saved processes of one container in another, which has a copy of its disks.
+type Cloner struct {
+	cgroups    runtime.Cgroups
+	network    runtime.NetworkTransfer
+	criu       runtime.CheckpointCloner
+	roots      runtime.Roots
+	rootFS     *RootFS
+	identities *identities
+	scanner    *scanner
+	suspender  *Suspender
+	sessions   *session.Manager
+
+	restores chan struct{} // a semaphore, so that many clones do not starve each other's CRIU
+}
+
+// Restore adapts a copy of a checkpoint to the clone s, restores it, and returns the clone's root. The processes stay
+// frozen, with their ports closed. After an error the caller must kill the clone.
+func (c *Cloner) Restore(ctx context.Context, s runtime.Spec, images string) (root string, err error) {
+	defer stall.Exempt(ctx)() // CRIU has its own watchdog
+	select {
+	case c.restores <- struct{}{}:
+		defer func() { <-c.restores }()
+	case <-ctx.Done():
+		return "", context.Cause(ctx)
+	}
+	if err := c.suspender.checkpointer.CheckRestore(images); err != nil {
+		return "", err
+	}
+	if root, err = c.rootFS.mount(ctx, s); err != nil {
+		return "", err
+	}
+	if err := c.adapt(s, images); err != nil {
+		return "", err
+	}
+	s.IsClone = true
+	return root, c.suspender.RestoreHeld(ctx, s, images)
+}
+
+func (c *Cloner) adapt(s runtime.Spec, images string) error {
+	origin, err := checkpoint.Origin.Read(images)
+	if err != nil {
+		return err
+	}
+	if err := c.replaceIdentity(s, images); err != nil {
+		return err
+	}
+	renaming := origin.RenamingTo(s)
+	if err := c.criu.Adapt(images, renaming); err != nil {
+		return err
+	}
+	own, err := readNetworkState(images)
+	if err != nil {
+		return err
+	}
+	if own, err = c.network.AdaptState(s.ID, own, renaming); err != nil {
+		return err
+	}
+	return errors.Join(settingsImage.Write(images, own.Settings), layoutImage.Write(images, own.Layout))
+}
+
+// replaceIdentity gives a checkpoint the device numbers of the clone's mounted root.
+func (c *Cloner) replaceIdentity(s runtime.Spec, images string) error {
+	old, err := readIdentity(images)
+	if err != nil {
+		return err
+	}
+	own, err := c.identities.read(s)
+	if err != nil {
+		return err
+	}
+	if own.Template != old.Template {
+		return runtime.UnsupportedError(
+			"its processes rely on the inode numbers of its template, which differ on this host",
+		)
+	}
+	return identityImage.Write(images, own)
+}
+
+// ownNumbers gives each tmpfs of a clone a device number of its own, as a boot does, instead of the original's.
+type ownNumbers struct{ runtime.TmpfsDevices }
+
+func (d ownNumbers) Claim(_ uint32, create func() error) (bool, error) {
+	defer d.Lend()()
+	return false, create()
+}
+
+// Continue follows Restore. It writes the clone's names, and a machine ID and SSH host keys if it has none. It then lets
+// the processes run with their ports closed, runs runtime.CloneScript, and restarts the services that
+// runtime.Origin.Restarts returns for named. After an error the caller must kill the clone.
+func (c *Cloner) Continue(ctx context.Context, s runtime.Spec, images string, named []string) error {
+	defer stall.Exempt(ctx)() // each command has its own limit
+	origin, err := checkpoint.Origin.Read(images)
+	if err != nil {
+		return err
+	}
+	services, err := origin.Restarts(named)
+	if err != nil {
+		return err
+	}
+	root, err := c.rootFS.mount(ctx, s)
+	if err != nil {
+		return err
+	}
+	if err := c.roots.PersonalizeClone(s, root); err != nil {
+		return err
+	}
+	if len(origin.Databases) > 0 {
+		if err := c.killDatabaseUsers(s.ID); err != nil {
+			return err
+		}
+	}
+	if err := c.reloadSSH(s.ID); err != nil {
+		return err
+	}
+	if err := errors.Join(c.cgroups.Thaw(ctx, s.ID), c.cgroups.Update(s.ID, s.Limits)); err != nil {
+		return err
+	}
+
+	if c.hasScript(s, root) {
+		if err := c.run(ctx, s.ID, runtime.CloneScript); err != nil {
+			return err
+		}
+	}
+	if len(services) == 0 {
+		return nil
+	}
+	return c.run(ctx, s.ID, append([]string{"systemctl", "restart", "--"}, services...)...)
+}
+
+// killDatabaseUsers ends the frozen processes that have an SQLite database open. Even a shutdown could damage it, while
+// a crash cannot.
+func (c *Cloner) killDatabaseUsers(id int) error {
+	scan, err := c.scanner.recheck(id, bounded)
+	for _, p := range scan.Processes {
+		if len(p.Databases) > 0 {
+			err = errors.Join(err, unix.Kill(p.PID, unix.SIGKILL))
+		}
+	}
+	return err
+}
+
+// reloadSSH makes each frozen sshd that systemd does not restart execute itself again, which loads the new host keys.
+func (c *Cloner) reloadSSH(id int) error {
+	const name = "sshd"
+	pids, err := c.cgroups.PIDs(id)
+	for _, pid := range pids {
+		isListener := proc.Name(pid) == name && proc.Name(proc.Status(pid).Int("PPid")) != name
+		if !isListener {
+			continue
+		}
+		cgroups := proc.Read(pid, "cgroup")
+		contains := func(service string) bool { return strings.Contains(cgroups, "/system.slice/"+service+"\n") }
+		if !slices.ContainsFunc(runtime.SSHServices(), contains) {
+			err = errors.Join(err, unix.Kill(pid, unix.SIGHUP))
+		}
+	}
+	return err
+}
+
+func (c *Cloner) hasScript(s runtime.Spec, path string) bool {
+	root, err := c.rootFS.openRoot(path, s.UIDBase)
+	if err != nil {
+		return true // the attempt to run it reports the cause
+	}
+	defer root.Close()
+	return root.Find(runtime.CloneScript) == nil
+}
+
+// commandTimeout bounds each command in a new clone.
+const commandTimeout = 2 * time.Minute
+
+// run runs a command as root. Its error has the end of the output.
+func (c *Cloner) run(ctx context.Context, id int, args ...string) error {
+	limited, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	var out tail
+	code, err := c.sessions.Exec(limited, id, runtime.ExecOptions{Args: args, User: "0", Stdout: &out, Stderr: &out})
+	command := strings.Join(args, " ")
+	switch {
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case limited.Err() != nil:
+		return fmt.Errorf("%q did not end within %v in the clone, which has no network yet", command, commandTimeout)
+	case err != nil:
+		return fmt.Errorf("failed to run %q in the clone: %w", command, err)
+	case code != 0:
+		return fmt.Errorf("%q exited with status %d in the clone, which has no network yet%s", command, code, &out)
+	}
+	return nil
+}
+
+// tail keeps the end of an output.
+type tail struct {
+	mu   sync.Mutex
+	last []byte
+}
+
+func (t *tail) Write(p []byte) (int, error) {
+	const kept = 300 // bytes
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.last = append(t.last, p...)
+	t.last = bytes.Clone(t.last[max(0, len(t.last)-kept):])
+	return len(p), nil
+}
+
+// String returns the output in one line behind a colon, or "".
+func (t *tail) String() string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	words := strings.Fields(string(t.last))
+	if len(words) == 0 {
+		return ""
+	}
+	return ": " + printable(strings.Join(words, " "))
+}

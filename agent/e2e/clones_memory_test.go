@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -31,7 +32,7 @@ func (k *kit) startFamily(template string) *family {
 	client := k.run(f.client, template, "--ram", "256M", "--cpus", "2", "--wait")
 	k.inside(f.client, "echo LoginGraceTime 0 >/etc/ssh/sshd_config.d/wait.conf; systemctl restart ssh")
 	k.vz("volume", "create", "warm", "--size", "32M")
-	k.t.Cleanup(func() { k.try("volume", "rm", "-y", "warm") })
+	k.removeVolumeAfter("warm")
 	f.original = k.run("warm", template, "--ram", "256M", "--cpus", "1", "--host", "host1", "--volume", "warm:/srv",
 		"--wait")
 	script, err := os.ReadFile("testdata/cloned.py")
@@ -41,9 +42,13 @@ func (k *kit) startFamily(template string) *family {
 	return f
 }
 
+func (k *kit) removeVolumeAfter(name string) {
+	k.t.Cleanup(func() { _ = k.command(context.Background(), "host1", "volume", "rm", "-y", name).Run() })
+}
+
 func (f *family) clone(name string, flags ...string) api.Container {
 	f.t.Helper()
-	f.t.Cleanup(func() { f.try("volume", "rm", "-y", name+"-warm") })
+	f.removeVolumeAfter(name + "-warm")
 	f.destroyAfter(name)
 	f.vz(append([]string{"clone", "warm", name, "--memory"}, flags...)...)
 	return f.show(name)
@@ -136,7 +141,7 @@ func TestClonesWithMemoryAreRefusedOrRestarted(t *testing.T) {
 	f.ask(f.original)
 
 	k.startScript("warm", "ledger", `
-import os, shutil, sqlite3, time, mmap
+import sqlite3, time
 db = sqlite3.connect("/srv/ledger.db", isolation_level=None)
 db.executescript("pragma journal_mode=wal; create table if not exists starts(x); insert into starts values(1)")
 open("/run/ledger.ready", "w").close()
@@ -182,4 +187,21 @@ time.sleep(999)`)
 	}
 	k.vz("restart", "copy-1")
 	k.inside("copy-1", `test "$(hostname)" = copy-1`)
+}
+
+func TestGuideOfTestsAgainstADatabase(t *testing.T) {
+	testenv.NeedLong(t)
+	k := ownLab(t, "jobs", 2)
+	const count = `runuser -u postgres -- psql -At -c 'select count(*) from pgbench_history'`
+	k.runGuide("testing.md", "--count 10", "--count 3", "vzcluster destroy",
+		`for i in 1 2 3; do test "$(vzcluster exec job-$i -- `+count+`)" = 100 || exit; done; vzcluster destroy`)
+	if got := k.inside("db", "cd /; "+count); got != "0" {
+		t.Errorf("the original has %s transactions", got)
+	}
+	k.waitFor("the end of the copies", recoveryTimeout, func() error {
+		if all := vzJSON[[]api.Container](k, "ls"); len(all) != 1 {
+			return fmt.Errorf("there are %d containers", len(all))
+		}
+		return nil
+	})
 }

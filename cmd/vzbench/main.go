@@ -63,6 +63,7 @@ func benchmarks() []benchmark {
 		{name: "shared", set: "shared", runs: 3, run: sharedStorage},
 		{name: "ceph", set: "ceph", runs: 3, run: cephStorage},
 		{name: "backup", set: "backup", runs: 5, run: backup},
+		{name: "clones", set: "clones", runs: 3, run: clones},
 		{name: "wake", set: "sleep", runs: 50, run: wake},
 		{name: "sleep-and-wake", set: "sleep", runs: 20, run: sleepAndWake},
 		{name: "wake-random", set: "sleep", runs: 1000, run: wakeAtRandom},
@@ -107,7 +108,7 @@ func main() {
 		"directory with the openb and dlrm traces, as CSV files for vzcluster simulate")
 	flag.StringVar(&o.binary, "binary", filepath.Join("bin", "vzcluster"), "vzcluster binary to measure")
 	flag.StringVar(&o.baseline, "baseline", "",
-		"vzcluster binary that the sets downtime, servers, storage and scale compare with (default: none)")
+		"vzcluster binary that the sets clones, downtime, servers, storage and scale compare with (default: none)")
 	flag.StringVar(&o.baselineCRIU, "baseline-criu", "",
 		"CRIU that the -baseline binary runs with (default: the installed one)")
 	flag.IntVar(&o.shrink, "shrink", 1,

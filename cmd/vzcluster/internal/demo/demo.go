@@ -52,8 +52,8 @@ func demoCommand() *cli.Command {
 	return &cli.Command{
 		Name: "demo", Usage: "demonstrate placement, live migration, consolidation and failover on this machine",
 		Description: `The demo creates a lab of three hosts and runs nine Debian containers in it. It migrates one
-container while a client is connected, kills agents, frees a host, powers a host off to show a
-failover, and removes the lab. Every step is verified and measured. The demo needs root.`,
+container while a client is connected, clones it with its memory, kills agents, frees a host, powers
+a host off to show a failover, and removes the lab. Every step is verified and measured. The demo needs root.`,
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "fresh", Usage: "rebuild the template even if it is cached"},
 			&cli.BoolFlag{Name: "keep", Usage: "keep the lab running afterwards"},
@@ -99,6 +99,7 @@ func (d *demo) steps() []step {
 		{"Kill the agent on the container's new host with SIGKILL", d.killAgent},
 		{"Migrate the container again", d.secondMigration},
 		{"Verify that no request was lost or repeated", d.verifySessions},
+		{"Clone the running container with its memory, so that one system becomes five", d.cloneRunning},
 		{"Kill the leader and keep it down", d.killLeader},
 		{"Destroy half of the containers", d.destroyHalf},
 		{"Consolidate the remaining containers to free a host", d.consolidate},

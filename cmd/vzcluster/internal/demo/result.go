@@ -21,6 +21,7 @@ type result struct {
 	Count        countReport       `json:"count"`
 	SSHLines     int               `json:"ssh_lines"`
 	SSHGapMS     float64           `json:"ssh_longest_gap_ms"`
+	Clone        cloneResult       `json:"clone"`
 	Agent        faultResult       `json:"agent_killed"`
 	Leader       faultResult       `json:"leader_killed"`
 	Destroyed    int               `json:"destroyed"`
@@ -105,6 +106,8 @@ func (r result) view() view.View {
 	add("increments, one connection", "%d sent, %d acknowledged, %d in redis: %d lost, %d duplicated",
 		r.Count.Sent, r.Count.Acked, r.Count.Counter, r.Count.Lost, r.Count.Duplicated)
 	add("ssh session", "%d lines, complete and in order, longest gap %s", r.SSHLines, view.Millis(r.SSHGapMS))
+	add("running system cloned with its memory", "%s running after %.1f s", view.Count(r.Clone.Clones, "clone"),
+		r.Clone.Seconds)
 	add("agent of "+r.Agent.Host+" killed", "restarted in %.1f s, %s kept running", r.Agent.Seconds,
 		view.Count(r.Agent.Containers, "container"))
 	add("leader "+r.Leader.Host+" killed", "%s took over, container created after %.1f s, %s kept running",

@@ -1,0 +1,87 @@
+package random
+
+import (
+	"encoding/binary"
+	"math"
+	"os"
+	"reflect"
+	"slices"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
+)
+
+// The end-to-end tests of clones with memory use the real libraries.
+
+// putOpenSSL writes the members around an anchor, with a fork ID at a distance from it.
+func putOpenSSL(memory []byte, anchor, distance int, forkID uint32) {
+	binary.NativeEndian.PutUint32(memory[anchor-distance:], forkID)
+	for i, word := range []uint64{256, openSSLAnchor, 32, math.MaxInt32, 16, math.MaxInt32, math.MaxInt32, math.MaxInt32} {
+		binary.NativeEndian.PutUint64(memory[anchor+(i-1)*wordSize:], word)
+	}
+}
+
+func TestRecognizeOpenSSL(t *testing.T) {
+	const pid = 77
+	for name, c := range map[string]struct {
+		distance int
+		forkID   uint32
+		want     generator
+	}{
+		"version 3":         {16, pid, generator{records: []int64{-16}}},
+		"version 1.1.1":     {32, pid, generator{records: []int64{-32}}},
+		"of the parent":     {16, pid - 1, generator{}},
+		"reseeded already":  {16, noProcess, generator{}},
+		"an unknown layout": {24, pid, generator{unsafe: openSSL}},
+	} {
+		var w window
+		putOpenSSL(w[:], before, c.distance, c.forkID)
+		if got := recognize(&w, pid); !slices.Equal(got.records, c.want.records) || got.unsafe != c.want.unsafe {
+			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
+		}
+	}
+}
+
+func TestReseedFindsGeneratorsAtTheEdgesOfItsReads(t *testing.T) {
+	const size = 1 << 30 // nearly all of it stays unused
+	memory, err := unix.Mmap(-1, 0, size, unix.PROT_READ|unix.PROT_WRITE,
+		unix.MAP_PRIVATE|unix.MAP_ANONYMOUS|unix.MAP_NORESERVE)
+	testenv.Must(t, err)
+	defer unix.Munmap(memory)
+	for i := range 3 * chunkSize {
+		memory[i] = 1
+	}
+	anchors := []int{chunkSize - wordSize, 2 * chunkSize, size / 2, size - 64}
+	for _, at := range anchors {
+		putOpenSSL(memory, at, 16, uint32(os.Getpid()))
+	}
+
+	file, err := os.OpenFile("/proc/self/mem", os.O_RDWR, 0)
+	testenv.Must(t, err)
+	defer file.Close()
+	pagemap, err := os.Open("/proc/self/pagemap")
+	testenv.Must(t, err)
+	defer pagemap.Close()
+	s := search{memory: file, pages: proc.PageWindow{File: pagemap}, pid: uint32(os.Getpid())}
+	start := uint64(reflect.ValueOf(memory).Pointer())
+	testenv.Must(t, s.inMapping(t.Context(), proc.Mapping{Start: start, End: start + size}))
+	for _, at := range anchors {
+		if got := binary.NativeEndian.Uint32(memory[at-16:]); got != noProcess {
+			t.Errorf("the generator at %d has the fork ID %d", at, got)
+		}
+	}
+}
+
+func TestUnsafeLibraries(t *testing.T) {
+	for file, want := range map[string]string{
+		"/usr/lib/libcrypto.so.3 (deleted)": "", "/usr/lib64/libcrypto.so.1.0.2k": openSSL, "/usr/bin/node": "Node.js",
+		"/usr/lib/libgnutls.so.30.34.3": "", "/opt/jdk/lib/server/libjvm.so": "Java", "[heap]": "",
+	} {
+		if got := unsafeLibrary(file); got != want {
+			t.Errorf("%s: got %q, want %q", file, got, want)
+		}
+	}
+}

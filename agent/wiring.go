@@ -34,6 +34,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	backupdata "github.com/vzcluster/vzcluster/agent/worker/backup"
 	"github.com/vzcluster/vzcluster/agent/worker/cache"
+	"github.com/vzcluster/vzcluster/agent/worker/changes"
 	"github.com/vzcluster/vzcluster/agent/worker/dhcp"
 	"github.com/vzcluster/vzcluster/agent/worker/local"
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
@@ -56,6 +57,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/survey"
 	"github.com/vzcluster/vzcluster/agent/worker/tasks"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
+	"github.com/vzcluster/vzcluster/agent/worker/traffic"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/lease"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -260,6 +262,7 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 	return paceTransfers(n.pacer.Transfers, []rpc.Handlers{
 		n.templates.Handlers(), n.reconciler.Handlers(), n.orphans.Handlers(), n.migrator.Handlers(),
 		n.backups.Handlers(), n.pools.Handlers(), surveyor.Handlers(), n.origin.Handlers(),
+		(&changes.Service{Origin: n.origin}).Handlers(), (&traffic.Service{Store: st, Sniff: rt.Sniff}).Handlers(),
 		replica.Handlers(n.syncer, n.keeper),
 		n.renewer.Handlers(), n.standby.Handlers(), n.floating.Handlers(), n.translator.Handlers(),
 		n.anchors.Handlers(),

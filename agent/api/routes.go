@@ -189,6 +189,8 @@ const (
 	RouteMount        Route = "POST /v1/containers/{ct}/mount"
 	RouteUnmount      Route = "POST /v1/containers/{ct}/umount"
 	RouteProcesses    Route = "GET /v1/containers/{ct}/processes"
+	RouteChanges      Route = "GET /v1/containers/{ct}/changes"
+	RouteCapture      Route = "GET /v1/containers/{ct}/capture"
 	RouteProcessOwner Route = "GET /v1/pids/{pid}"
 )
 
@@ -387,6 +389,8 @@ const (
 	RoutePeerRootPut        Route = "PUT /v1/local/containers/{id}/root"
 	RoutePeerCustomize      Route = "POST /v1/local/containers/{id}/inside"
 	RoutePeerProcesses      Route = "GET /v1/local/containers/{id}/processes"
+	RoutePeerChanges        Route = "GET /v1/local/containers/{id}/changes"
+	RoutePeerCapture        Route = "GET /v1/local/containers/{id}/capture"
 	RoutePeerMount          Route = "POST /v1/local/containers/{id}/mount"
 	RoutePeerUnmount        Route = "POST /v1/local/containers/{id}/umount"
 	RoutePeerFirewall       Route = "GET /v1/local/containers/{id}/firewall/drops"
@@ -684,6 +688,16 @@ func Routes() []RouteInfo {
 			MountReply{},
 		},
 		{RouteUnmount, "Unmount the root file system or a snapshot", ByMember, ClusterAdmin, MountRequest{}, nil},
+		{
+			RouteChanges, "List the changed files of a container (?path=PATH, ?since=SNAPSHOT, ?snapshot=SNAPSHOT)",
+			ByMember, ProjectUser, nil,
+			Changes{},
+		},
+		{
+			RouteCapture,
+			"Capture the traffic of a container; a line has at, length and data (base64), or lost (?interface=NAME)",
+			ByMember, ProjectUser, nil, MediaJSONLines,
+		},
 		{RouteProcesses, "List the processes of a container", ByMember, ProjectViewer, nil, []Process{}},
 		{
 			RouteProcessOwner, "Find the container of a process on this host", ByMember, ClusterViewer, nil,
@@ -1009,6 +1023,8 @@ func Routes() []RouteInfo {
 		{RoutePeerFilesPut, "Upload files", ByMember, PeersOnly, nil, nil},
 		{RoutePeerRootPut, "Upload a root file system", ByMember, PeersOnly, nil, nil},
 		{RoutePeerCustomize, "Set passwords, SSH keys or the time zone", ByMember, PeersOnly, nil, nil},
+		{RoutePeerChanges, "List changed files", ByMember, PeersOnly, nil, nil},
+		{RoutePeerCapture, "Capture the traffic", ByMember, PeersOnly, nil, nil},
 		{RoutePeerProcesses, "List processes", ByMember, PeersOnly, nil, nil},
 		{RoutePeerMount, "Mount the root file system or a snapshot", ByMember, PeersOnly, nil, nil},
 		{RoutePeerUnmount, "Unmount the root file system or a snapshot", ByMember, PeersOnly, nil, nil},

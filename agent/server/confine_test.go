@@ -116,7 +116,7 @@ func TestUsersCannotReachTheHost(t *testing.T) {
 		u.Want(http.StatusForbidden, api.RouteSet.With(bound.ID), `{"unbind":["/mnt"]}`)
 		for _, route := range []api.Route{
 			api.RouteExec, api.RouteFiles, api.RouteFilesPut, api.RouteCustomize, api.RouteClone, api.RouteReinstall,
-			api.RouteSnapshotSwitch,
+			api.RouteSnapshotSwitch, api.RouteChanges, api.RouteCapture,
 		} {
 			u.Want(http.StatusForbidden,
 				api.Route(placeholder.ReplaceAllString(string(route.With(bound.ID)), "x")), "{}")

@@ -2,11 +2,31 @@ package server_test
 
 import (
 	"net/http"
+	"strings"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 )
+
+func TestRightsToCaptureAndListChanges(t *testing.T) {
+	t.Parallel()
+	hc := newHostingCase(t)
+	web := createIn(hc.customer, "acme", "web", "")
+	other := createIn(hc.admin, "rival", "secret", "")
+	user := hc.leader.As(hc.leader.NewUser("uma", cluster.RoleUser, "acme"))
+	viewer := hc.leader.As(hc.leader.NewUser("vera", cluster.RoleViewer, "acme"))
+	queries := map[api.Route]api.Route{api.RouteCapture: "?interface=absent", api.RouteChanges: "?since=absent"}
+	for route, query := range queries {
+		viewer.Want(http.StatusForbidden, route.With(web.ID)+query, "")
+		if text := user.Want(http.StatusNotFound, route.With(web.ID)+query, ""); !strings.Contains(text, "absent") {
+			t.Errorf("%s has not reached its handler: %s", route, text)
+		}
+		if text := user.Want(http.StatusNotFound, route.With(other.ID)+query, ""); strings.Contains(text, "absent") {
+			t.Errorf("%s has reached the container of another project: %s", route, text)
+		}
+	}
+}
 
 func TestRightsToUseAndCopyAContainer(t *testing.T) {
 	t.Parallel()

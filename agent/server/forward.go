@@ -79,6 +79,8 @@ func (fw *forwarder) ownerHandlers(local rpc.Handlers) rpc.Handlers {
 		api.RouteMount:          api.RoutePeerMount,
 		api.RouteUnmount:        api.RoutePeerUnmount,
 		api.RouteProcesses:      api.RoutePeerProcesses,
+		api.RouteChanges:        api.RoutePeerChanges,
+		api.RouteCapture:        api.RoutePeerCapture,
 		api.RouteBeancounters:   api.RoutePeerBeancounters,
 		api.RouteFirewallDrops:  api.RoutePeerFirewall,
 		api.RouteUsageHistory:   api.RoutePeerUsageHistory,

@@ -64,7 +64,8 @@ func kindOf(route api.RouteInfo) cluster.EventType {
 	least, _ := route.Access.LeastRoles()
 	switch {
 	case route.Route == api.RouteExec, route.Route == api.RouteFiles, route.Route == api.RouteFilesPut,
-		route.Route == api.RouteBackupFiles, route.Route == api.RouteBackupExport:
+		route.Route == api.RouteBackupFiles, route.Route == api.RouteBackupExport, route.Route == api.RouteChanges,
+		route.Route == api.RouteCapture:
 		return cluster.TypeRequestAccess
 	case slices.Contains([]api.Route{ // a viewer may call them, but they are no reads
 		api.RouteLoginLinkCreate, api.RouteAccountPassword, api.RouteAccountTOTP, api.RouteAccountTokenCreate,

@@ -199,7 +199,8 @@ func isEmpty(value any) bool {
 }
 
 // plainKeys are the parameters, other than settings, whose texts and fields cannot hold a secret.
-var plainKeys = strings.Fields(`host to mode state role project path target snapshot grace ttl ports
+var plainKeys = strings.Fields(`since interface
+	host to mode state role project path target snapshot grace ttl ports
 	kind pools prefix first last gateway addresses containers hosts at source revoke_networks placement project_links
 	delta reserve defaults maxima keep policy automation`)
 

@@ -55,6 +55,8 @@ type Runtime struct {
 	SetSpare func(runtime.SpareSpace)
 	// TemplateRoot returns the read-only root directory of a template that this host has.
 	TemplateRoot func(digest string) (string, error)
+	// Sniff starts to queue the frames of the NIC with an index. The container need not run.
+	Sniff func(id, index int) (Sniffer, error)
 	// Volatile lists the directories of a container's root that a boot empties.
 	Volatile []runtime.Dir
 }
@@ -268,6 +270,18 @@ type Fencer interface {
 	// Unpause ends a pause, but not the freeze of another operation, and announces the container's addresses. Call it
 	// whenever an expired lease was renewed, also if the container was not paused.
 	Unpause(ctx context.Context, spec runtime.Spec) error
+}
+
+// Sniffer has the frames that a NIC sends, including those that a filter then drops, and those that reach it.
+type Sniffer interface {
+	// Attach finds the NIC again after a start of its container. It must be called periodically.
+	Attach() error
+	// Read copies the start of the next frame, and returns its whole length in bytes. It returns
+	// os.ErrDeadlineExceeded after the deadline.
+	Read(frame []byte, deadline time.Time) (length int, at time.Time, err error)
+	// Lost counts the frames since its last call that came before Attach, or while the queue was full.
+	Lost() (frames int, err error)
+	Close() error
 }
 
 // Stats measures running containers.

@@ -120,6 +120,10 @@ func largeCluster() map[api.Route]any {
 				{At: at, Proto: "tcp", Source: "192.168.100.100:40000", Destination: "192.168.100.101:25"},
 			},
 		},
+		api.RouteChanges: api.Changes{Files: []api.FileChange{{
+			Path: "/" + longName, Change: "changed", Differs: []string{"content", "attributes", "time"},
+			Mode: "-rwsr-xr-x", UID: 65535, GID: 65535, Size: size,
+		}}},
 		api.RouteProcesses: []api.Process{{PID: 1234567, Command: longText}},
 		api.RouteBeancounters: []api.Beancounter{
 			{Name: "privvmpages", Held: size, MaxHeld: size, Barrier: size, Limit: size, Last: at},
@@ -154,7 +158,7 @@ func TestEveryTableFits(t *testing.T) {
 		"script show web", "oidc show", "account token list",
 		"trash list", "template list", "template show t", "template gc --dry-run", "volume list",
 		"volume show " + volume, "network list",
-		"network show " + volume, "firewall list web", "firewall log web",
+		"network show " + volume, "firewall list web", "firewall log web", "changes web",
 		"orphan list", "stats", "stats --net", "stats --history web",
 		"top --once", "usage", "usage --totals",
 		"top --once web", "df", "events", "ubc web", "place --why --template t", "whatif host-dies h", "top nodes",

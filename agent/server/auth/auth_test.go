@@ -57,7 +57,7 @@ func TestRouteTableKeepsTheRoles(t *testing.T) {
 		r := info.Route
 		ofCluster, ofProject := info.Access.LeastRoles()
 		writes := r.Method() != http.MethodGet && r != api.RoutePlace && r != api.RouteCapacity || r == api.RouteExec ||
-			r == api.RouteFiles || r == api.RouteBackupFiles
+			r == api.RouteFiles || r == api.RouteBackupFiles || r == api.RouteChanges || r == api.RouteCapture
 		switch {
 		case info.Access == 0:
 			t.Errorf("%s admits nobody", r)

@@ -66,7 +66,8 @@ func (p *policy) container() (*cluster.Container, error) {
 func (p *policy) checkRoute(route api.Route, r *http.Request) error {
 	switch route {
 	case api.RoutePeerExec, api.RoutePeerFiles, api.RoutePeerFilesPut, api.RoutePeerRootPut, api.RoutePeerCustomize,
-		api.RouteReinstall, api.RouteSnapshotSwitch, api.RoutePeerTemplateCreate:
+		api.RouteReinstall, api.RouteSnapshotSwitch, api.RoutePeerTemplateCreate, api.RoutePeerChanges,
+		api.RoutePeerCapture:
 		c, err := p.container()
 		if err != nil {
 			return err

@@ -82,7 +82,7 @@ func TestEveryResponseIsReviewed(t *testing.T) {
 		"RootReply": 1, "FilesReply": 1, "UsageHistory": 3, "Disk": 14, "EventPage": 4, "Beancounter": 7,
 		"Template": 12, "Project": 21, "Volume": 14, "StoragePool": 9, "Network": 11,
 		"Certificate": 5, "LoginLink": 3, "Backup": 11, "BackupTarget": 8, "BackupSchedule": 14,
-		"FirewallDrops": 2, "Schedule": 12, "SettingText": 3,
+		"FirewallDrops": 2, "Schedule": 12, "SettingText": 3, "Changes": 3,
 		"Account": 10, "PasswordChanged": 1, "TOTPSeed": 3, "APIToken": 6,
 	}
 	for _, info := range api.Routes() {

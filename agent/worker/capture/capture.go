@@ -56,6 +56,8 @@ type Request struct {
 	Volumes []string
 	Dir     string // is created; it must not be used by another view
 	Known   Files  // of the previous backup; nil: none
+	// KeepTimes leaves all ctimes as they are. No file is examined, so none can fail the view. Known must be nil.
+	KeepTimes bool
 }
 
 // View is a mounted copy of a container's disks. Its files have their original inode numbers. They also have their
@@ -165,7 +167,7 @@ func (c *Capturer) open(r Request, needed map[fileID]bool) (disks []*disk, _ blo
 		d := &disk{
 			mountPoint: LayerDir, top: upperDir, image: filepath.Join(r.Dir, imagesDir, fmt.Sprint(i, ".img")),
 			openLive: func() (*os.File, error) { return c.Images.Open(live) }, known: r.Known, needed: needed,
-			images: c.Images,
+			images: c.Images, keepTimes: r.KeepTimes,
 		}
 		if i > 0 {
 			d.mountPoint = path.Join(VolumesDir, r.Volumes[i-1])

@@ -33,6 +33,7 @@ type disk struct {
 	images     runtime.Storage
 	known      Files
 	needed     map[fileID]bool // never left out
+	keepTimes  bool
 
 	started bool
 	omitted runtime.Extents // sorted and disjoint
@@ -124,6 +125,9 @@ func (d *disk) changedSince(t time.Time) (fstree.IDSet, error) {
 // finish examines the copy that is mounted on dir. It returns errIncomplete if a file that is not known lacks contents.
 // It gives a new ctime to the files that changed after at.settled, and adds those that may lack contents to absent.
 func (d *disk) finish(ctx context.Context, dir string, at instant, absent map[inode]bool) (err error) {
+	if d.keepTimes {
+		return nil
+	}
 	var changed fstree.IDSet
 	if !at.flushed { // fdatasync writes the contents of a file without its ctime, so the copy may have an old one
 		if changed, err = d.changedSince(at.settled); err != nil {

@@ -8,12 +8,9 @@ package origin
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
 	"net/url"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -23,11 +20,9 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
-	"github.com/vzcluster/vzcluster/agent/worker/capture"
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
@@ -53,29 +48,39 @@ func (sv *Service) Handlers() rpc.Handlers {
 	}
 }
 
+// Find returns a container of this host that has files. With the name of a snapshot, it has the settings of that one.
+// The action completes "cannot ..." in an error.
+func (sv *Service) Find(ctx context.Context, id int, snapshot, action string) (*cluster.Container, error) {
+	c, err := sv.Store.Owned(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	if snapshot != "" && c.Snapshot(snapshot) == nil { // the replica may be behind
+		if c, err = sv.Store.Read(ctx, id); err != nil {
+			return nil, err
+		}
+	}
+	if snapshot != "" && c.Snapshot(snapshot) == nil {
+		return nil, rpc.NotFound("snapshot", snapshot, "vzcluster snapshot ls "+c.Key())
+	}
+	if err := c.CheckImported(action); err != nil {
+		return nil, err
+	}
+	if snap := c.Snapshot(snapshot); snap != nil {
+		c = c.AtSnapshot(snap)
+	}
+	return c, nil
+}
+
 // handleTemplate imports the root of a container or of its snapshot like an uploaded archive.
 func (sv *Service) handleTemplate(r *http.Request, req api.TemplateCreateRequest) (any, error) {
 	id, err := rpc.CTID(r)
 	if err != nil {
 		return nil, err
 	}
-	c, err := sv.Store.Owned(r.Context(), id)
+	c, err := sv.Find(r.Context(), id, req.Snapshot, "make a template of")
 	if err != nil {
 		return nil, err
-	}
-	if req.Snapshot != "" && c.Snapshot(req.Snapshot) == nil { // the replica may be behind
-		if c, err = sv.Store.Read(r.Context(), id); err != nil {
-			return nil, err
-		}
-	}
-	if req.Snapshot != "" && c.Snapshot(req.Snapshot) == nil {
-		return nil, rpc.NotFound("snapshot", req.Snapshot, "vzcluster snapshot ls "+c.Key())
-	}
-	if err := c.CheckImported("make a template of"); err != nil {
-		return nil, err
-	}
-	if snap := c.Snapshot(req.Snapshot); snap != nil {
-		c = c.AtSnapshot(snap)
 	}
 
 	// The files are copied only when the import has admitted the name and begins to read.
@@ -144,66 +149,10 @@ func notes(c *cluster.Container) []string {
 }
 
 // pack writes the root of a container, or of its snapshot, as it is at one instant.
-func (sv *Service) pack(ctx context.Context, c *cluster.Container, snapshot string, w io.Writer) (err error) {
-	spec, err := sv.Spec(c)
-	if err == nil {
-		err = sv.Templates.Ensure(ctx, c.Digest)
-	}
+func (sv *Service) pack(ctx context.Context, c *cluster.Container, snapshot string, w io.Writer) error {
+	root, err := sv.OpenRoot(ctx, c, snapshot)
 	if err != nil {
 		return err
 	}
-	dir, remove, err := sv.WorkDir()
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, remove()) }()
-	image := filepath.Join(dir, runtime.LayerImage)
-	if snapshot == "" {
-		image, err = sv.capture(ctx, c, spec, dir)
-	} else {
-		saved := filepath.Join(worker.SnapshotDir(sv.Snapshots, c.ID, snapshot), runtime.LayerImage)
-		err = sv.Layers.CopyImage(ctx, saved, image, runtime.LocalPool)
-	}
-	if err != nil {
-		return err
-	}
-	root, err := sv.openRoot(spec, image, "."+filepath.Base(dir))
-	if err != nil {
-		return err
-	}
-	defer root.Close()
-	return template.PackRoot(ctx, fmt.Sprint("/proc/self/fd/", root.Fd()), w)
-}
-
-// capture returns a copy of the layer of a container, which may run.
-func (sv *Service) capture(ctx context.Context, c *cluster.Container, spec runtime.Spec, dir string) (string, error) {
-	ctx, unlock, err := sv.Locks.Share(ctx, c, lock.Disks, "a copy for a template")
-	if err != nil {
-		return "", err
-	}
-	defer unlock()
-	if err := sv.Guard.Prepare(ctx, c, ownership.Layer); err != nil {
-		return "", err
-	}
-	capturer := &capture.Capturer{Disks: sv.Disks, Images: sv.Images, Freezer: sv.Checkpointer}
-	view, err := capturer.Take(ctx, capture.Request{Spec: spec, Dir: dir})
-	if err != nil {
-		return "", err
-	}
-	return view.LayerImage(), nil
-}
-
-// openRoot opens a layer on top of its template. The mount is detached, so it ends with the file or with the agent. It
-// thereby loses the data directories of nested containers, whose files no template can hold.
-func (sv *Service) openRoot(spec runtime.Spec, image, name string) (*os.File, error) {
-	at, err := sv.RootFS.MountOnHost(spec, name, image)
-	if err != nil {
-		return nil, err
-	}
-	root, err := os.Open(at)
-	if err = errors.Join(err, sv.Images.Unmount(at), sv.RootFS.UnmountOnHost(spec.ID, name)); err != nil {
-		root.Close()
-		return nil, err
-	}
-	return root, nil
+	return errors.Join(template.PackRoot(ctx, root.Path, w), root.Close())
 }

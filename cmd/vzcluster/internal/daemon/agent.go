@@ -46,6 +46,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/network"
 	"github.com/vzcluster/vzcluster/runtime/network/kernel/wireguard"
 	"github.com/vzcluster/vzcluster/runtime/network/nameserver"
+	"github.com/vzcluster/vzcluster/runtime/network/sniffer"
 	"github.com/vzcluster/vzcluster/runtime/rootfs"
 	"github.com/vzcluster/vzcluster/runtime/rootfs/access"
 	"github.com/vzcluster/vzcluster/runtime/runc"
@@ -321,6 +322,7 @@ func hostDeps(
 		Shared:   storage.Shared{Images: disks},
 		SetSpare: disks.Spare.Set, Images: thin, TemplateRoot: images.Path, Volatile: oci.Volatile(),
 		DHCP: nics.DHCP(), Sleeper: e.Sleeper, Memory: cgroups, Pressure: cgroups, Guests: cgroups,
+		Sniff: func(id, index int) (worker.Sniffer, error) { return sniffer.Open(id, index) },
 	}
 	deps.Migrator = func(h *migrator.Host) (migrator.Runner, migrator.Preflight) {
 		return migrator.New(h, migrator.Engine{

@@ -1,5 +1,5 @@
 // Package session implements the commands that connect local streams and files to a container: exec, enter,
-// runscript, console, logs and cp.
+// runscript, console, logs, cp and changes.
 //
 // The one rule for callers: these commands change the cluster only through the API client.
 package session
@@ -10,5 +10,6 @@ import "github.com/urfave/cli/v2"
 func Commands() []*cli.Command {
 	return []*cli.Command{
 		execCommand(), enterCommand(), runScriptCommand(), consoleCommand(), logsCommand(), cpCommand(),
+		changesCommand(),
 	}
 }

@@ -10,7 +10,8 @@ import (
 // host's service on that port.
 type HostPorts string
 
-func (r HostPorts) bounds() (first, last int, ok bool) {
+// Bounds returns the first and the last port. ok is false if the range is empty or invalid.
+func (r HostPorts) Bounds() (first, last int, ok bool) {
 	from, to, isRange := strings.Cut(string(r), "-")
 	if !isRange {
 		to = from
@@ -23,12 +24,12 @@ func (r HostPorts) bounds() (first, last int, ok bool) {
 
 // Contains reports whether port is in the range.
 func (r HostPorts) Contains(port int) bool {
-	first, last, ok := r.bounds()
+	first, last, ok := r.Bounds()
 	return ok && first <= port && port <= last
 }
 
 func (r HostPorts) Check() error {
-	if _, _, ok := r.bounds(); !ok && r != "" {
+	if _, _, ok := r.Bounds(); !ok && r != "" {
 		return Refuse(ErrInvalid, "%q is not a range of ports; use a port or a range such as 20000-20099", string(r))
 	}
 	return nil

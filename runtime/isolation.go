@@ -23,11 +23,13 @@ type Isolation struct {
 	Closed       []int // VNIs of the overlays without NAT, in which the host serves only DNS
 }
 
-// Group is a set of NICs that are isolated from all others, except from its peers.
+// Group is a set of NICs that are isolated from all others, except from its peers and along one-way links.
 type Group struct {
 	Name    string
 	Members []Member
 	Peers   []string // names of other groups
+	// Reaches names the groups that get the members' TCP connections and pings, and may only answer them.
+	Reaches []string
 }
 
 // Member is a NIC in a Group.

@@ -21,6 +21,10 @@ type Container struct {
 	Snapshots      []Snapshot `json:"snapshots,omitempty"` // oldest first
 	HA             HA         `json:"ha,omitzero"`         // zero unless the container is highly available
 
+	// PublishedAt is the address to connect to for its published ports: the floating address of its network, or else
+	// that of its host. The other hosts forward the ports too.
+	PublishedAt string `json:"published_at,omitempty"`
+
 	// it is in the trash because a restored container has taken its name
 	Replaced bool `json:"replaced,omitempty"`
 
@@ -104,13 +108,14 @@ type ContainerSummary struct {
 
 	NetworkFault     string `json:"network_fault,omitempty"`     // as in Container, or why DHCP has failed
 	TemplateOutdated bool   `json:"template_outdated,omitempty"` // as in Container
+	PublishedAt      string `json:"published_at,omitempty"`      // as in Container
 }
 
 // Summary returns the fields that a container list shows.
 func (c Container) Summary() ContainerSummary {
 	return ContainerSummary{
 		c.ID, c.Name, c.Project, c.Host, c.State, c.Addresses, c.Limits.RAM, c.Limits.MilliCPU, c.Template,
-		c.Ports, c.Progress, cmp.Or(c.NetworkFault, c.DHCPFault()), c.TemplateOutdated,
+		c.Ports, c.Progress, cmp.Or(c.NetworkFault, c.DHCPFault()), c.TemplateOutdated, c.PublishedAt,
 	}
 }
 
@@ -123,7 +128,7 @@ func (c ContainerSummary) Container() Container {
 		}, Project: c.Project, Status: cluster.Status{
 			Host: c.Host, State: c.State,
 			NetworkFault: c.NetworkFault,
-		}, Progress: c.Progress, TemplateOutdated: c.TemplateOutdated,
+		}, Progress: c.Progress, TemplateOutdated: c.TemplateOutdated, PublishedAt: c.PublishedAt,
 	}
 }
 

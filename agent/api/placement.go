@@ -23,6 +23,9 @@ type Created struct {
 	Addresses []string               `json:"addresses"`
 	Why       string                 `json:"why"`
 	Notes     []string               `json:"notes,omitempty"` // messages for the user, one sentence each
+
+	Ports       []cluster.PublishedPort `json:"publish,omitempty"`
+	PublishedAt string                  `json:"published_at,omitempty"` // as in Container
 }
 
 // PlaceReply explains a placement.

@@ -71,6 +71,8 @@ type CloneRequest struct {
 	Storage string         `json:"storage,omitzero"`
 	Remove  bool           `json:"rm,omitempty"`
 	Expires cluster.Moment `json:"expires,omitempty"`
+
+	Ports []cluster.PublishedPort `json:"publish,omitempty"` // those of the original are not cloned
 }
 
 // ClonesRequest makes several clones at once, on the hosts that the scheduler chooses.

@@ -66,7 +66,7 @@ resource "vzcluster_container" "web" {
   ip       = "auto"
   nic      = ["eth1,network=${vzcluster_network.inner.name}"]
   volume   = ["${vzcluster_volume.data.name}:/srv/"]
-  publish  = ["20080:80/tcp", "20053:53/udp"]
+  publish  = ["auto:7000-7001", "20080:80/tcp", "20053:53/udp"]
   firewall = ["allow tcp/80", "deny else"]
   labels   = { tier = "front", old = "yes" }
   ha       = true
@@ -86,6 +86,7 @@ resource "vzcluster_container" "idle" {
 }
 
 output "addresses" { value = vzcluster_container.web.addresses }
+output "published" { value = vzcluster_container.web.published }
 `
 
 // workspace is a directory in which OpenTofu runs with the provider of this checkout.
@@ -202,7 +203,7 @@ func TestTerraform(t *testing.T) {
 	w.apply("create container.idle", "create container.web", "create network.inner", "create project.acme",
 		"create volume.data")
 	first := w.show(web)
-	w.checkText(w.tofu(0, "output"), address(first), "10.9.0.")
+	w.checkText(w.tofu(0, "output"), address(first), "10.9.0.", "20000-20001:7000-7001")
 	w.checkText(w.inside(web, "echo kept >/srv/file; sync; cat /root/.ssh/authorized_keys /etc/passwd"),
 		terraformKey+" first", "root:$6$")
 
@@ -235,7 +236,7 @@ func TestTerraform(t *testing.T) {
 		"update volume.data")
 	changed := w.show(web)
 	if changed.ID != first.ID || changed.Limits.RAM != 192<<20 || changed.Limits.NetOut != 5e6 ||
-		len(changed.Ports) != 1 || changed.HighlyAvailable() ||
+		len(changed.Ports) != 2 || changed.HighlyAvailable() ||
 		!maps.Equal(changed.Labels, map[string]string{"tier": "back"}) {
 		t.Errorf("after the change: %+v", changed)
 	}

@@ -312,6 +312,7 @@ func newCreated(s *state.State, c *cluster.Container) api.Created {
 	v := api.Created{
 		ID: c.ID, Name: c.Name, Project: cluster.ProjectName(c.Project), Host: c.Host, State: c.State,
 		Addresses: c.Addresses, Why: cmp.Or(c.Placement, c.Detail),
+		Ports: c.Ports, PublishedAt: containers.PublishedAt(s, c),
 	}
 	v.Notes = containers.Notes(s, nil, c)
 	return v
@@ -368,7 +369,7 @@ func (ca *containerAPI) handleRestore(r *http.Request, req api.RestoreRequest) (
 				now.Key()))
 	}
 	for _, p := range containers.Difference(c.Ports, now.Ports) {
-		v.Notes = append(v.Notes, fmt.Sprintf("port %d/%s is now forwarded to another container", p.Host, p.Proto))
+		v.Notes = append(v.Notes, fmt.Sprintf("port %s is now forwarded to another container", p.Ref()))
 	}
 	return v, nil
 }

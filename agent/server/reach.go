@@ -58,7 +58,11 @@ func (ra reachAPI) handleReach(r *http.Request) (any, error) {
 }
 
 func publishes(s *state.State, port string) bool {
-	matches := func(p cluster.PublishedPort) bool { return p.Proto == "tcp" && strconv.Itoa(int(p.Host)) == port }
+	number, err := strconv.ParseUint(port, 10, 16)
+	if err != nil {
+		return false
+	}
+	matches := cluster.PublishedPort{Host: uint16(number), Proto: "tcp"}.Overlaps
 	for c := range s.With(state.PublishesPorts) {
 		if !c.InTrash() && slices.ContainsFunc(c.Ports, matches) {
 			return true

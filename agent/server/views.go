@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/leader/containers"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/server/confine"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -139,6 +140,7 @@ func (vw *views) container(s *state.State, c *cluster.Container) api.Container {
 	v := api.NewContainer(c)
 	v.LastMove = s.LastMove(c.ID)
 	v.CountedDemand = cmp.Or(c.Demand, vw.Placement.Usage.Demand(c)).Within(&c.Spec)
+	v.PublishedAt = containers.PublishedAt(s, c)
 	v.TemplateOutdated = s.NewerTemplate(c) != nil
 	if leader, _ := vw.Store.Leader(); leader == "" && c.Host == vw.Host {
 		v.State, v.Detail = vw.Observe(c)

@@ -1,6 +1,7 @@
 package spec
 
 import (
+	"net"
 	"net/netip"
 	"slices"
 
@@ -94,4 +95,34 @@ func hiddenClients(s *state.State, c *cluster.Container) string {
 		return effect + "because its network is no overlay with NAT" + advice
 	}
 	return ""
+}
+
+// PublishedAt returns the address that clients should use for the published ports of c: the floating address of one of
+// its networks, or else the address of its host. It returns "" if there is none that leads to c.
+func PublishedAt(s *state.State, c *cluster.Container) string {
+	if len(c.Ports) == 0 || c.InTrash() {
+		return ""
+	}
+	for _, f := range s.FloatingAddresses() {
+		for _, n := range c.AllNICs() {
+			i := slices.IndexFunc(f.Addresses, func(a netip.Addr) bool { return hasVersionOf(addrs(n.Addresses), a) })
+			if i >= 0 && s.Network(n.Network) == s.Network(f.Network) {
+				return f.Addresses[i].String()
+			}
+		}
+	}
+	h := s.Host(c.Host)
+	if h == nil {
+		return ""
+	}
+	host, _, _ := net.SplitHostPort(h.Address) // the state has validated it
+	if a, err := netip.ParseAddr(host); err == nil && !hasVersionOf(forwardTargets(s, c), a) {
+		return ""
+	}
+	return host
+}
+
+// hasVersionOf reports whether one of the addresses has the IP version of a.
+func hasVersionOf(all []netip.Addr, a netip.Addr) bool {
+	return slices.ContainsFunc(all, func(b netip.Addr) bool { return a.Is4() == b.Is4() })
 }

@@ -64,14 +64,20 @@ func overlayResolvers(s *state.State, c *cluster.Container) (servers []string) {
 	return slices.Compact(servers)
 }
 
-// Zone returns what the DNS server shows to a client: the containers of its project. Only the default project also sees
-// the hosts. It returns nil if the client is not a container.
+// Zone returns what the DNS server shows to a client: the containers of its project, and those behind its one-way links
+// as NAME.PROJECT. Only the default project also sees the hosts. It returns nil if the client is not a container.
 func Zone(s *state.State, client netip.Addr) *runtime.Zone {
 	asker := s.ContainerAt(client)
 	if asker == nil {
 		return nil
 	}
 	visible := func(c *cluster.Container) bool { return c != nil && c.Project == asker.Project && !c.InTrash() }
+	linked := func(c *cluster.Container) bool {
+		if c == nil || c.InTrash() {
+			return false
+		}
+		return s.Policy().ProjectLinks.Leads(cluster.ProjectName(asker.Project), cluster.ProjectName(c.Project))
+	}
 	return &runtime.Zone{
 		Client: asker.ID,
 		Lookup: func(name string) []netip.Addr {
@@ -81,11 +87,18 @@ func Zone(s *state.State, client netip.Addr) *runtime.Zone {
 			if a, ok := hostAddress(s, name); ok && asker.Project == "" {
 				return []netip.Addr{a}
 			}
+			if c := findQualified(s, name); visible(c) || linked(c) {
+				return addrs(c.Addresses)
+			}
 			return nil
 		},
 		Reverse: func(a netip.Addr) string {
-			if c := s.ContainerAt(a); visible(c) {
+			c := s.ContainerAt(a)
+			if visible(c) {
 				return c.Name
+			}
+			if linked(c) {
+				return c.Name + "." + cluster.ProjectName(c.Project)
 			}
 			return ""
 		},
@@ -122,6 +135,15 @@ func findName(s *state.State, project, name string) *cluster.Container {
 		}
 	}
 	return nil
+}
+
+// findQualified returns the container that NAME.PROJECT names, or nil. Only NAME can contain dots.
+func findQualified(s *state.State, name string) *cluster.Container {
+	dot := strings.LastIndex(name, ".")
+	if dot < 0 {
+		return nil
+	}
+	return findName(s, cluster.StoredProject(name[dot+1:]), name[:dot])
 }
 
 // leadsOut reports whether a network may have a way to the outside. Forwarded queries would be one for the others.

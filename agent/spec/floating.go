@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -51,7 +52,7 @@ func forwardsInto(s *state.State, pool netip.Prefix) (all []runtime.Forward) {
 			continue
 		}
 		way, _ := onlyWayOut(s, c, own[i])
-		for _, p := range c.Ports {
+		for _, p := range cluster.SinglePorts(c.Ports...) {
 			f := runtime.Forward{Proto: hostPort(p).Proto, Port: p.Host, To: netip.AddrPortFrom(own[i], p.Container)}
 			if way != nil {
 				f.Link = pool

@@ -98,8 +98,12 @@ func groups(members map[string][]runtime.Member, links cluster.ProjectLinks) (al
 	for _, name := range names {
 		g := runtime.Group{Name: name, Members: members[name]}
 		for _, other := range names {
-			if links != "" && other != name && links.Connect(name, other) {
+			switch {
+			case links == "" || other == name:
+			case links.Connect(name, other):
 				g.Peers = append(g.Peers, other)
+			case links.Leads(name, other):
+				g.Reaches = append(g.Reaches, other)
 			}
 		}
 		all = append(all, g)
@@ -201,7 +205,7 @@ func portFilters(
 		return nil
 	}
 	firewall, _ := firewallOf(s, c) // the state has validated it
-	for _, p := range c.Ports {
+	for _, p := range cluster.SinglePorts(c.Ports...) {
 		f := runtime.PortFilter{Port: hostPort(p), Clients: clientRules(firewall, p)}
 		if f.Clients == nil {
 			continue
@@ -244,11 +248,18 @@ func clientRules(f *runtime.Firewall, p cluster.PublishedPort) (rules []runtime.
 // admitHosts lets the hosts reach each published port whose clients they filter themselves.
 func admitHosts(f *runtime.Firewall, ports []cluster.PublishedPort) {
 	var first []runtime.FirewallRule
-	for _, p := range ports {
-		if clientRules(f, p) != nil {
-			first = append(first, runtime.FirewallRule{
-				Hosts: true, Proto: hostPort(p).Proto, First: p.Container, Last: p.Container,
-			})
+	for _, entry := range ports {
+		extends := false // adjacent ports of a range share a rule
+		for _, p := range cluster.SinglePorts(entry) {
+			filtered := clientRules(f, p) != nil
+			if filtered && extends {
+				first[len(first)-1].Last = p.Container
+			} else if filtered {
+				first = append(first, runtime.FirewallRule{
+					Hosts: true, Proto: hostPort(p).Proto, First: p.Container, Last: p.Container,
+				})
+			}
+			extends = filtered
 		}
 	}
 	if first != nil {

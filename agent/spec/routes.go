@@ -117,7 +117,7 @@ func forwardsTo(s *state.State, c *cluster.Container, host string) (all []runtim
 	}
 	for _, to := range forwardTargets(s, c) {
 		link := linkBehind(s, c, host, to)
-		for _, p := range c.Ports {
+		for _, p := range cluster.SinglePorts(c.Ports...) {
 			all = append(all, runtime.Forward{
 				Proto: hostPort(p).Proto, Port: p.Host, To: netip.AddrPortFrom(to, p.Container), Link: link,
 			})
@@ -144,7 +144,7 @@ func forwardTargets(s *state.State, c *cluster.Container) []netip.Addr {
 
 func firstOfEachVersion(all []netip.Addr) (first []netip.Addr) {
 	for _, a := range all {
-		if !slices.ContainsFunc(first, func(b netip.Addr) bool { return a.Is4() == b.Is4() }) {
+		if !hasVersionOf(first, a) {
 			first = append(first, a)
 		}
 	}

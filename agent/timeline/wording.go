@@ -149,7 +149,7 @@ func (q *request) describe(parameters map[string]any) string {
 		value, known := formatValue(key, given)
 		known = known && (!q.secret() || given == true)
 		if key == "unpublish" { // only the port of the host counts
-			value = regexp.MustCompile(`:\d+`).ReplaceAllString(value, "")
+			value = regexp.MustCompile(`(\d):[\d-]+`).ReplaceAllString(value, "$1")
 		}
 		switch edit := edits[key]; {
 		case !change && given == true:

@@ -212,7 +212,8 @@ var table = sync.OnceValue(func() []*Setting {
 		},
 		{
 			Key: "publish", Kind: ports, Group: Common, Access: project,
-			Help: "forward a port of every host to the container, as `HOSTPORT:CTPORT[/udp]` (repeatable)",
+			Help: "forward a port of every host to the container, as `HOSTPORT:CTPORT[/udp]`; both may be " +
+				"ranges such as 6000-6009, and auto:CTPORT chooses a free port (repeatable)",
 			add: adds(func(s *cluster.Spec, more []cluster.PublishedPort) {
 				s.Ports = slices.Concat(s.Ports, more)
 			}),
@@ -220,7 +221,7 @@ var table = sync.OnceValue(func() []*Setting {
 		},
 		{
 			Key: "unpublish", Kind: ports, Group: Network, Access: project, Edit: true,
-			Help: "stop publishing `HOSTPORT[/udp]` (repeatable)",
+			Help: "stop publishing `HOSTPORT[/udp]`, which may be a range (repeatable)",
 		},
 		{
 			Key: "firewall", Kind: list("firewall", ParseFirewall, FormatFirewall), Group: Filters, Access: project,

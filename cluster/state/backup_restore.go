@@ -522,7 +522,7 @@ func (c *BeginRestore) compare(r restorer, ct *cluster.Container, ports []cluste
 func (r restorer) publish(ct *cluster.Container, ports []cluster.PublishedPort) {
 	for _, p := range ports {
 		if err := (SetContainer{Publish: []cluster.PublishedPort{p}}).setPorts(r.s, ct); err != nil {
-			r.note("port %d/%s is not published: %v", p.Host, p.Proto, err)
+			r.note("port %s is not published: %v", p.Ref(), err)
 		}
 	}
 }

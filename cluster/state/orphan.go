@@ -258,7 +258,7 @@ func (a *adopter) finish(old *cluster.Container, ct cluster.Container) error {
 	}
 	for _, p := range old.Ports {
 		if err := (SetContainer{Publish: []cluster.PublishedPort{p}}).setPorts(s, &ct); err != nil {
-			a.addNote("port %d/%s is not published: %v", p.Host, p.Proto, err)
+			a.addNote("port %s is not published: %v", p.Ref(), err)
 		}
 	}
 	if err := a.memory(old, &ct); err != nil {

@@ -8,11 +8,65 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// checkPort checks that a host port is used neither by the hosts nor by another container.
-func (s *State) checkPort(ct *cluster.Container, p cluster.PublishedPort) error {
+// setPorts applies the command's changes to the published ports.
+func (c SetContainer) setPorts(s *State, ct *cluster.Container) error {
+	ct.Ports = slices.Clone(ct.Ports)
+	for _, p := range c.Unpublish {
+		if err := unpublish(ct, p); err != nil {
+			return err
+		}
+	}
+	for _, auto := range []bool{false, true} { // an automatic port must not take one that the command names
+		for _, p := range c.Publish {
+			if p.Auto != auto {
+				continue
+			}
+			if err := s.publish(ct, p); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func unpublish(ct *cluster.Container, p cluster.PublishedPort) error {
+	removed := func(o cluster.PublishedPort) bool { return o.RemovedBy(p) }
+	if slices.ContainsFunc(ct.Ports, removed) {
+		ct.Ports = slices.DeleteFunc(ct.Ports, removed)
+		return nil
+	}
+	if i := slices.IndexFunc(ct.Ports, p.Overlaps); i >= 0 && !p.Auto {
+		return cluster.Refuse(cluster.ErrInvalid, "%s has %s published, not %s; unpublish exactly those ports",
+			ct.Ref(), ct.Ports[i].Ref(), p.Ref())
+	}
+	return cluster.Refuse(cluster.ErrInvalid, "port %s is not published for %s", p.Ref(), ct.Ref())
+}
+
+// publish adds a port to a container, unless it has one that satisfies the request.
+func (s *State) publish(ct *cluster.Container, p cluster.PublishedPort) (err error) {
 	if err := p.Check(); err != nil {
 		return err
 	}
+	if slices.ContainsFunc(ct.Ports, func(o cluster.PublishedPort) bool { return o.Satisfies(p) }) {
+		return nil
+	}
+	if p.Count == 1 { // equal ports must compare equal
+		p.Count = 0
+	}
+	if p.Auto {
+		if p, err = s.choosePort(ct, p); err != nil {
+			return err
+		}
+	}
+	if err := s.checkPort(ct, p); err != nil {
+		return err
+	}
+	ct.Ports = append(ct.Ports, p)
+	return nil
+}
+
+// checkPort checks that the ports of the hosts are used neither by the hosts nor by another container.
+func (s *State) checkPort(ct *cluster.Container, p cluster.PublishedPort) error {
 	reachable := func(n cluster.NIC) bool {
 		return len(n.AddressRequest()) > 0 && s.Network(n.Network).AllowsPublishedPorts()
 	}
@@ -21,8 +75,26 @@ func (s *State) checkPort(ct *cluster.Container, p cluster.PublishedPort) error 
 			"%s has no address to forward a port to; "+
 				"give it one in the default network, a routed network, or an overlay with NAT", ct.Ref())
 	}
+	own := s.portsOfHosts(p.Proto)
+	for _, one := range cluster.SinglePorts(p) {
+		if why := own[one.Host]; why != "" {
+			return cluster.Refuse(cluster.ErrConflict, "the hosts use port %d for %s; publish another port", one.Host,
+				why)
+		}
+	}
+	if o := s.portOwner(p, ct); o != nil {
+		taken := o.Ports[slices.IndexFunc(o.Ports, p.Overlaps)]
+		return cluster.Refuse(cluster.ErrConflict,
+			"port %d/%s is already published for %s; choose another port, as auto:%s does, or unpublish it first",
+			max(p.Host, taken.Host), p.Proto, o.Ref(), p.ContainerSide())
+	}
+	return nil
+}
+
+// portsOfHosts maps the ports that cannot be published with a protocol to their purpose.
+func (s *State) portsOfHosts(proto string) map[uint16]string {
 	own := map[uint16]string{22: "SSH", 53: "DNS"}
-	if p.Proto == "udp" {
+	if proto == "udp" {
 		own[cluster.OverlayPort] = "overlay networks"
 		if s.Encrypts() {
 			own[cluster.WireGuardPort] = "encrypted networks"
@@ -36,27 +108,18 @@ func (s *State) checkPort(ct *cluster.Container, p cluster.PublishedPort) error 
 			}
 		}
 	}
-	if why := own[p.Host]; why != "" {
-		return cluster.Refuse(cluster.ErrConflict, "the hosts use port %d for %s; publish another port", p.Host, why)
-	}
-	if o := s.portOwner(p, ct); o != nil {
-		return cluster.Refuse(cluster.ErrConflict,
-			"port %d/%s is already published for %s; choose another port, or unpublish it first", p.Host, p.Proto,
-			o.Ref())
-	}
-	return nil
+	return own
 }
 
-// portOwner returns the container that a host port forwards to, or nil. ct overrides its stored version. Containers in
-// the trash own no ports.
+// portOwner returns a container that one of the hosts' ports forwards to, or nil. ct overrides its stored version.
+// Containers in the trash own no ports.
 func (s *State) portOwner(p cluster.PublishedPort, ct *cluster.Container) *cluster.Container {
 	for _, o := range append(slices.Collect(s.With(PublishesPorts)), ct) {
 		overridden := o.ID == ct.ID && o != ct
 		if overridden || o.InTrash() {
 			continue
 		}
-		if slices.ContainsFunc(o.Ports,
-			func(taken cluster.PublishedPort) bool { return taken.Host == p.Host && taken.Proto == p.Proto }) {
+		if slices.ContainsFunc(o.Ports, p.Overlaps) {
 			return o
 		}
 	}

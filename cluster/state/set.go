@@ -353,29 +353,6 @@ func (c SetContainer) setNICs(s *State, ct *cluster.Container) error {
 	return nil
 }
 
-// setPorts applies the command's changes to the published ports.
-func (c SetContainer) setPorts(s *State, ct *cluster.Container) error {
-	ct.Ports = slices.Clone(ct.Ports)
-	for _, p := range c.Unpublish {
-		i := slices.IndexFunc(ct.Ports,
-			func(o cluster.PublishedPort) bool { return o.Host == p.Host && o.Proto == p.Proto })
-		if i < 0 {
-			return cluster.Refuse(cluster.ErrInvalid, "port %d/%s is not published for %s", p.Host, p.Proto, ct.Ref())
-		}
-		ct.Ports = slices.Delete(ct.Ports, i, i+1)
-	}
-	for _, p := range c.Publish {
-		if slices.Contains(ct.Ports, p) {
-			continue
-		}
-		if err := s.checkPort(ct, p); err != nil {
-			return err
-		}
-		ct.Ports = append(ct.Ports, p)
-	}
-	return nil
-}
-
 // setHA is the last step of SetContainer, because high availability depends on the other settings.
 func (c SetContainer) setHA(s *State, old, ct *cluster.Container) error {
 	if err := s.CheckHA(ct); err != nil {

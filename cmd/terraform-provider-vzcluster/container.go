@@ -28,6 +28,9 @@ func containerKind() kind {
 	addresses := define("addresses", asList, output, "the addresses of all interfaces, without prefix lengths")
 	addresses.follows = []string{"ip", "nic", "mac", "state"}
 
+	published := define("published", asList, output, "the published ports, with the chosen ones in place of auto")
+	published.follows = []string{"publish"}
+
 	userData := fixed("user_data", asText, chosen,
 		"text for cloud-init, also from base64gzip; after an import, the state has its digest")
 	userData.sensitive = true
@@ -40,7 +43,7 @@ func containerKind() kind {
 
 	return kind{
 		name: "container", holdsFiles: true,
-		attributes: append(settingAttributes(), addresses, userData, keys, password, projectAttribute(),
+		attributes: append(settingAttributes(), addresses, published, userData, keys, password, projectAttribute(),
 			define("id", asText, output, "the CTID"),
 			define("created", asText, output, "when the container was created"),
 			define("host", asText, output, "the container's host at the last refresh"),
@@ -188,6 +191,7 @@ func containerObject(ct api.Container) object {
 		o[s.Key] = s.Words(&ct.Spec)
 	}
 	o["storage"] = []string{cluster.StorageName(ct.Storage)}
+	o["published"] = o["publish"]
 	return o
 }
 

@@ -17,7 +17,7 @@ import (
 // published does the work for published ports that is no kernel object.
 type published struct {
 	mu       sync.Mutex
-	forwards []runtime.Forward
+	forwards map[runtime.Forward]bool
 	relays   relays // the forwards on the loopback addresses
 }
 
@@ -26,25 +26,26 @@ func (p *published) set(all []runtime.Forward, log *slog.Logger) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.relays.set(all, log)
-	all = slices.Clone(all)
-	for i := range all {
-		all[i].Link = netip.Prefix{} // connections survive a change of it
+	gone := p.forwards
+	p.forwards = map[runtime.Forward]bool{}
+	for _, f := range all {
+		f.Link = netip.Prefix{} // connections survive a change of it
+		p.forwards[f] = true
+		delete(gone, f)
 	}
-	gone := slices.DeleteFunc(p.forwards, func(f runtime.Forward) bool { return slices.Contains(all, f) })
-	p.forwards = all
 	return endFlows(gone)
 }
 
 // endFlows resets the connections of removed forwards and deletes their conntrack entries, so that further packets
 // match the new rules.
-func endFlows(gone []runtime.Forward) error {
+func endFlows(gone map[runtime.Forward]bool) error {
 	if len(gone) == 0 {
 		return nil
 	}
 	all, err := flows.List()
 	all = slices.DeleteFunc(all, func(f runtime.Flow) bool {
-		return !f.Translated() || !slices.Contains(gone,
-			runtime.Forward{Proto: f.Ends[0].Proto, Port: f.Ends[0].To.Port(), To: f.Ends[1].From})
+		return !f.Translated() ||
+			!gone[runtime.Forward{Proto: f.Ends[0].Proto, Port: f.Ends[0].To.Port(), To: f.Ends[1].From}]
 	})
 	open := slices.DeleteFunc(slices.Clone(all), func(f runtime.Flow) bool { return !f.Open })
 	// The answers of a destroyed container never come, and the other routes must not wait for them.

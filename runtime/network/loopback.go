@@ -2,6 +2,7 @@ package network
 
 import (
 	"context"
+	"errors"
 	"io"
 	"log/slog"
 	"net"
@@ -78,7 +79,10 @@ func relay(proto byte, at, to netip.AddrPort) (stop func(), err error) {
 		var l *net.UDPConn
 		if l, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(at)); err == nil {
 			listener = l
-			go relayUDP(ctx, l, to)
+			go func() {
+				awaitDatagram(l) // the unused ports of a range then hold no buffer
+				relayUDP(ctx, l, to)
+			}()
 		}
 	}
 	if err != nil {
@@ -130,6 +134,18 @@ func relayConnection(ctx context.Context, client *net.TCPConn, to netip.AddrPort
 	both.Go(func() { pass(server, client) })
 	pass(client, server)
 	both.Wait()
+}
+
+// awaitDatagram returns when a socket has a datagram, which stays in its queue, or has been closed.
+func awaitDatagram(l *net.UDPConn) {
+	raw, err := l.SyscallConn()
+	if err != nil {
+		return
+	}
+	_ = raw.Read(func(fd uintptr) bool {
+		_, _, err := unix.Recvfrom(int(fd), nil, unix.MSG_PEEK)
+		return !errors.Is(err, unix.EAGAIN)
+	})
 }
 
 func relayUDP(ctx context.Context, l *net.UDPConn, to netip.AddrPort) {

@@ -111,6 +111,9 @@ func (m *Maker) newJob(ctx context.Context, ct string, req api.ClonesRequest) (*
 			"the number of clones must be between 1 and %d", maxCount)
 	case req.Count > 1 && fixedIdentity:
 		return nil, api.Errorf(api.CodeUsage, "", "%d clones cannot share a CTID, a hostname or an address", req.Count)
+	case req.Count > 1 && slices.ContainsFunc(req.Clone.Ports, func(p cluster.PublishedPort) bool { return !p.Auto }):
+		return nil, api.Errorf(api.CodeUsage, "give each a free one, as in --publish auto:22",
+			"%d clones cannot share a port of the hosts", req.Count)
 	case req.Host != "" && s.Host(req.Host) == nil:
 		return nil, rpc.NotFound("host", req.Host, "vzcluster host ls")
 	}

@@ -301,3 +301,6 @@ func Difference[T comparable](all, exclude []T) []T {
 func Notes(s *state.State, old, now *cluster.Container) []string {
 	return append(standbys.Notes(s, old, now), spec.ClientNotes(s, old, now)...)
 }
+
+// PublishedAt returns the address that clients should use for the published ports of c, or "".
+func PublishedAt(s *state.State, c *cluster.Container) string { return spec.PublishedAt(s, c) }

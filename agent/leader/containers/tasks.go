@@ -147,7 +147,7 @@ func CloneOf(s *state.State, c *cluster.Container, req api.CloneRequest) (cluste
 			Features: c.Features, Network: c.Network, NameServers: c.NameServers, SearchDomains: c.SearchDomains,
 			Labels: map[string]string{}, Text: c.Text,
 			Application: c.Application, SleepSettings: c.SleepSettings, Firewall: c.Firewall, Storage: req.Storage,
-			Remove: req.Remove, Expires: req.Expires,
+			Remove: req.Remove, Expires: req.Expires, Ports: req.Ports,
 		}, Status: cluster.Status{
 			Desired: cluster.WantStopped, Created: time.Now().UTC(),
 			Placement: "a clone of " + c.Ref() + ", on the same host",

@@ -54,7 +54,7 @@ func (p *policy) checkRestore(begin *state.BeginRestore) error {
 	}
 	err = cmp.Or(err, p.checkRestoredFiles(begin, original),
 		p.checkEnter(base), p.checkFeatures(base.Features, c.Features), p.checkPorts(ports),
-		p.checkSharedVolumes(begin), p.checkRecord(&cluster.Container{}, c.Text, c.Labels, len(ports)),
+		p.checkSharedVolumes(begin), p.checkRecord(&cluster.Container{}, c.Text, c.Labels, ports),
 		p.checkSpec(base.WithoutMACs(), settings.WithoutMACs()), // the state decides about MAC addresses
 		p.checkSize("template's description",
 			len(fmt.Sprint(begin.Manifest.Template.Init, begin.Manifest.Template.Prepared,

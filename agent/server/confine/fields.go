@@ -47,7 +47,7 @@ func requestFields() map[reflect.Type]fields {
 		reflect.TypeFor[cluster.Mount](): {anyone: "Volume Path ReadOnly Source Shared Size Device Storage"},
 		// checkSpec checks MAC.
 		reflect.TypeFor[cluster.NIC]():           {anyone: "Name Network Addresses Index MAC DHCP"},
-		reflect.TypeFor[cluster.PublishedPort](): {anyone: "Host Container Proto"},
+		reflect.TypeFor[cluster.PublishedPort](): {anyone: "Host Container Proto Count Auto"},
 		reflect.TypeFor[cluster.Firewall]():      {anyone: "In Out Rules"},
 		reflect.TypeFor[cluster.FirewallRule]():  {anyone: "Action Out Proto First Last Peer"},
 
@@ -69,7 +69,8 @@ func requestFields() map[reflect.Type]fields {
 		reflect.TypeFor[api.CustomizeRequest](): {anyone: "Passwords Keys TimeZone Check RootAccess"},
 		reflect.TypeFor[api.RootAccess]():       {anyone: "SSHKeys Password"},
 		reflect.TypeFor[api.CloneRequest](): {
-			anyone:    "TaskRequest Name Hostname IP Labels Snapshot Start MountFields MountDel Storage Remove Expires",
+			anyone: "TaskRequest Name Hostname IP Labels Snapshot Start MountFields MountDel Storage Remove Expires " +
+				"Ports",
 			operators: map[string]string{"ID": ctid},
 		},
 		reflect.TypeFor[api.ClonesRequest](): {

@@ -121,7 +121,7 @@ func (p *policy) checkCreate(req api.CreateRequest) error {
 	return cmp.Or(
 		p.checkMounts(project, spec.Mounts), p.checkFeatures(nil, spec.Features), p.checkPorts(spec.Ports),
 		p.checkOwnTemplate(spec.Template),
-		p.checkRecord(&cluster.Container{}, spec.Text, spec.Labels, len(spec.Ports)),
+		p.checkRecord(&cluster.Container{}, spec.Text, spec.Labels, spec.Ports),
 		p.checkFields(req, api.CreateRequest{}), p.checkSpec(setting.Defaults(), spec),
 	)
 }
@@ -160,7 +160,12 @@ func (p *policy) checkSet(patch setting.Patch) error {
 	}
 	added := slices.DeleteFunc(slices.Clone(next.Ports),
 		func(port cluster.PublishedPort) bool { return slices.Contains(c.Ports, port) })
-	ports := len(c.Ports) + len(added) - len(setting.Get[[]cluster.PublishedPort](patch, "unpublish"))
+	kept := slices.DeleteFunc(slices.Clone(c.Ports), func(port cluster.PublishedPort) bool {
+		return slices.ContainsFunc(setting.Get[[]cluster.PublishedPort](patch, "unpublish"), port.RemovedBy)
+	})
+	more := slices.DeleteFunc(slices.Clone(setting.Get[[]cluster.PublishedPort](patch, "publish")),
+		func(port cluster.PublishedPort) bool { return slices.Contains(kept, port) })
+	ports := slices.Concat(kept, more)
 	return cmp.Or(
 		p.checkFeatures(c.Features, next.Features), p.checkPorts(added),
 		p.checkRecord(c, next.Text, setting.Get[map[string]string](patch, "labels"), ports), p.checkSpec(c.Spec, next),
@@ -174,7 +179,8 @@ func (p *policy) checkClone(req api.CloneRequest) error {
 		return err
 	}
 	if err := cmp.Or(p.checkEnter(c), p.checkMounts(c.Project, req.Mounts()),
-		p.checkRecord(c, c.Text, req.Labels, 0)); err != nil {
+		p.checkRecord(c, c.Text, req.Labels, nil), p.checkPorts(req.Ports),
+		p.checkPortCount(nil, req.Ports)); err != nil {
 		return err
 	}
 	for _, m := range req.Inherited(c) {
@@ -244,16 +250,24 @@ func (p *policy) checkFeatures(old, now cluster.Features) error {
 	return nil
 }
 
+// checkPorts admits only the ports that were granted to the project. The state chooses automatic ones among those.
 func (p *policy) checkPorts(ports []cluster.PublishedPort) error {
+	if !p.caller.Confined {
+		return nil
+	}
+	var granted cluster.HostPorts
+	if project := p.state().Project(p.caller.Project); project != nil {
+		granted = project.Ports
+	}
 	for _, port := range ports {
-		if !p.caller.Confined {
-			break
+		if port.Auto && granted == "" {
+			return p.deny("publish a port of the hosts, because the project has none ('vzcluster project show')")
 		}
-		if project := p.state().Project(p.caller.Project); project == nil || !project.Ports.Contains(int(port.Host)) {
-			return p.deny(
-				fmt.Sprintf("publish port %d of the hosts, which is not among the project's ports ('vzcluster "+
-					"project show')", port.Host),
-			)
+		inside := granted.Contains(int(port.Host)) && granted.Contains(port.LastHost())
+		if !port.Auto && !inside {
+			return p.deny(fmt.Sprintf(
+				"publish port %s of the hosts, which is not among the project's ports ('vzcluster project show')",
+				port.HostSide()))
 		}
 	}
 	return nil

@@ -14,7 +14,7 @@ import (
 // apply to the users of a project.
 const (
 	maxText      = 4096 // bytes of a description, or of all labels of a container
-	maxPorts     = 32   // of a container
+	maxPorts     = 32   // of a container; a range counts as one
 	maxTemplates = 100  // of a project
 )
 
@@ -31,15 +31,36 @@ func (p *policy) checkSize(what string, now, old, bound int) error {
 }
 
 // checkRecord checks the description, the changed labels and the number of published ports that old is to get.
-func (p *policy) checkRecord(old *cluster.Container, text string, labels map[string]string, ports int) error {
-	if p.caller.Confined && ports > max(len(old.Ports), maxPorts) {
-		return p.deny(fmt.Sprintf("publish more than %d ports of a container", maxPorts))
+func (p *policy) checkRecord(
+	old *cluster.Container, text string, labels map[string]string, ports []cluster.PublishedPort,
+) error {
+	if err := p.checkPortCount(old.Ports, ports); err != nil {
+		return err
 	}
 	merged := map[string]string{}
 	maps.Copy(merged, old.Labels)
 	maps.Copy(merged, labels)
 	return cmp.Or(p.checkSize("description", len(text), len(old.Text), maxText),
 		p.checkSize("labels", labelBytes(merged), labelBytes(old.Labels), maxText))
+}
+
+// checkPortCount refuses the published ports of a container if they grow beyond a bound.
+func (p *policy) checkPortCount(old, now []cluster.PublishedPort) error {
+	switch {
+	case !p.caller.Confined:
+	case len(now) > max(len(old), maxPorts):
+		return p.deny(fmt.Sprintf("publish more than %d ports of a container; a range counts as one", maxPorts))
+	case portsIn(now) > max(portsIn(old), cluster.MaxPortRange):
+		return p.deny(fmt.Sprintf("publish more than %d ports in all ranges of a container", cluster.MaxPortRange))
+	}
+	return nil
+}
+
+func portsIn(ranges []cluster.PublishedPort) (n int) {
+	for _, p := range ranges {
+		n += p.Size()
+	}
+	return n
 }
 
 func labelBytes(labels map[string]string) (n int) {

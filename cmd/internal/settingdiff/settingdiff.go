@@ -49,6 +49,13 @@ func (parse Parser) Diff(
 			meant = append(meant, m)
 		}
 	}
+	for i := len(meant) - 1; i >= 0; i-- { // the cluster adds no automatic port beside another one for the same target
+		others := slices.Concat(meant[:i], meant[i+1:])
+		if slices.ContainsFunc(others, func(o setting.Patch) bool { return portMatches(o, meant[i]) }) {
+			missing = slices.Delete(missing, i, i+1)
+			meant = others
+		}
+	}
 	for _, word := range has {
 		m, err := parse.One(s, []string{word})
 		if i := slices.IndexFunc(meant, func(o setting.Patch) bool { return err == nil && satisfies(m, o) }); i >= 0 {
@@ -101,7 +108,14 @@ func satisfies(has, wanted setting.Patch) bool {
 	if len(hasNICs) == 1 && len(wantedNICs) == 1 {
 		return nicMatches(hasNICs[0], wantedNICs[0])
 	}
-	return reflect.DeepEqual(has, wanted)
+	return portMatches(has, wanted) || reflect.DeepEqual(has, wanted)
+}
+
+// portMatches reports whether both patches publish one port, and the first meets the request of the second.
+func portMatches(has, wanted setting.Patch) bool {
+	hasPorts := setting.Get[[]cluster.PublishedPort](has, "publish")
+	wantedPorts := setting.Get[[]cluster.PublishedPort](wanted, "publish")
+	return len(hasPorts) == 1 && len(wantedPorts) == 1 && hasPorts[0].Satisfies(wantedPorts[0])
 }
 
 // nicMatches reports whether the current NIC meets the request.

@@ -189,13 +189,20 @@ func unknownBroadcasts(i runtime.Isolation) [][]expr.Any {
 // addresses cover broadcasts and link-local addresses, and IP addresses cover what a router has forwarded.
 //
 // Both ports check both directions, so it suffices that one of the two hosts knows both containers. The host of the
-// container that was connected later does.
+// container that was connected later does. That also holds for a one-way link.
 func (t *table) addGroups(groups []runtime.Group) error {
 	members := map[string][]runtime.Member{}
+	callers := map[string][]runtime.Member{} // those that reach a group through a one-way link
 	var all []runtime.Member
 	for _, g := range groups {
 		members[g.Name] = g.Members
 		all = append(all, g.Members...)
+		for _, other := range g.Reaches {
+			callers[other] = append(callers[other], g.Members...)
+		}
+	}
+	if len(callers) > 0 {
+		t.addChain(answersChain, answerRules())
 	}
 	err := t.addMembers(containerSet, all)
 	for _, name := range []string{"sent", "received"} {
@@ -203,7 +210,11 @@ func (t *table) addGroups(groups []runtime.Group) error {
 	}
 	for _, g := range groups {
 		name := "group-" + g.Name + "-"
-		allowed := slices.Clone(g.Members)
+		var called []runtime.Member
+		for _, other := range g.Reaches {
+			called = append(called, members[other]...)
+		}
+		allowed := slices.Concat(g.Members, called, callers[g.Name])
 		for _, peer := range g.Peers {
 			allowed = append(allowed, members[peer]...)
 		}
@@ -221,6 +232,8 @@ func (t *table) addGroups(groups []runtime.Group) error {
 			sent.rules = append(sent.rules, dropOthers(join(ether(v.etherType), v.load(v.destination)), v.suffix))
 			received.rules = append(received.rules, dropOthers(join(ether(v.etherType), v.load(v.source)), v.suffix))
 		}
+		err = errors.Join(err, t.limitToAnswers(&sent, callers[g.Name], true))
+		err = errors.Join(err, t.limitToAnswers(&received, called, false))
 		t.chains = append(t.chains, sent, received)
 		for _, m := range g.Members {
 			port := naming.Port(m.ID, m.Index)

@@ -122,7 +122,7 @@ Examples:
 					&cli.StringFlag{
 						Name: "project-links",
 						Usage: "let the containers of these `PAIRS` of projects reach each other, such as " +
-							"\"shop:db,default:*\" (none: no pairs)",
+							"\"shop:db,default:*\"; \"proxy>*\" works in one direction (none: no pairs)",
 					},
 					&cli.BoolFlag{
 						Name: "container-api-access", Usage: "let containers reach the API port of the hosts",

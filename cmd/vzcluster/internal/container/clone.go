@@ -29,6 +29,10 @@ func cloneCommand() *cli.Command {
 			&cli.StringSliceFlag{
 				Name: "label", Usage: "add the label `KEY=VALUE` to the original's labels (repeatable)",
 			},
+			&cli.StringSliceFlag{
+				Name:  "publish",
+				Usage: "publish a port, as `HOSTPORT:CTPORT[/udp]`; auto:22 gives each clone its own (repeatable)",
+			},
 			&cli.StringFlag{Name: "snapshot", Usage: "clone the snapshot `NAME` instead of the current state"},
 			&cli.StringSliceFlag{
 				Name:  "volume",
@@ -116,6 +120,13 @@ func cloneRequest(c *cli.Context) (r api.CloneRequest, err error) {
 	}
 	if r.Labels, err = setting.ParseLabels(c.StringSlice("label")); err != nil {
 		return r, command.Usagef(c, "--label: %v", err)
+	}
+	for _, word := range c.StringSlice("publish") {
+		port, err := cluster.ParsePublishedPort(word)
+		if err != nil {
+			return r, command.Usagef(c, "--publish: %v", err)
+		}
+		r.Ports = append(r.Ports, port)
 	}
 	r.Remove = c.Bool("rm")
 	if r.Expires, err = cluster.ParseMoment(c.String("expires"), time.Now()); err != nil {

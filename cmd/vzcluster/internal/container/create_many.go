@@ -2,6 +2,7 @@ package container
 
 import (
 	"context"
+	"slices"
 	"strconv"
 
 	"github.com/urfave/cli/v2"
@@ -90,6 +91,13 @@ func createdView(made []api.Created) view.View {
 		v.Names = append(v.Names, cluster.Qualify(m.Project, m.Name))
 		v.Rows = append(v.Rows,
 			[]string{strconv.Itoa(m.ID), m.Name, view.Dash(m.Host), string(m.State), view.Dash(address), m.Why})
+	}
+	if slices.ContainsFunc(made, func(m api.Created) bool { return len(m.Ports) > 0 }) {
+		last := len(v.Header) - 1
+		v.Header = slices.Insert(v.Header, last, "PORTS")
+		for i, m := range made {
+			v.Rows[i] = slices.Insert(v.Rows[i], last, view.Ports(m.PublishedAt, m.Ports))
+		}
 	}
 	return v.WithProjects()
 }

@@ -75,7 +75,7 @@ func FlagGroups(command string) []Selection {
 		return []Selection{
 			selection("What to copy", "snapshot volume unbind"),
 			selection("Number and place", "count host to-project storage"),
-			selection("Settings", "name hostname ip label start rm expires"),
+			selection("Settings", "name hostname ip publish label start rm expires"),
 		}
 	case "host set":
 		return []Selection{

@@ -240,14 +240,6 @@ func extraNICs(c api.Container) string {
 	return strings.Join(parts, ", ")
 }
 
-func publishedPorts(c api.Container) string {
-	var parts []string
-	for _, p := range c.Ports {
-		parts = append(parts, p.String())
-	}
-	return strings.Join(parts, ", ")
-}
-
 func labels(m map[string]string) string {
 	var parts []string
 	for _, k := range slices.Sorted(maps.Keys(m)) {

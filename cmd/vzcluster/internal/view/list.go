@@ -42,7 +42,7 @@ func containerColumns() []containerColumn {
 		numberColumn("disk", Size, func(c ct) int64 { return c.Limits.Disk }),
 		{"storage", func(c ct) string { return cluster.StorageName(c.Storage) }, nil},
 		{"template", templateName, nil},
-		{"ports", func(c ct) string { return strings.Join(Strings(c.Ports, cluster.PublishedPort.String), ",") }, nil},
+		{"ports", func(c ct) string { return Ports(c.PublishedAt, c.Ports) }, nil},
 		numberColumn("generation", plain, func(c ct) int64 { return int64(c.Generation) }),
 		{"mac", func(c ct) string { return c.MAC }, by(func(c ct) string { return c.MAC })},
 		numberColumn("uidbase", plain, func(c ct) int64 { return int64(c.UIDBase) }),

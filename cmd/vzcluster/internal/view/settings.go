@@ -69,7 +69,7 @@ func ContainerChanges(subject string, before, after api.Container, done ...strin
 			}
 		}
 	}
-	done = append(envChanges(before.Application, after.Application), done...)
+	done = slices.Concat(envChanges(before.Application, after.Application), newEndpoints(before, after), done)
 	was := settings(before)
 	is := settings(after)
 	text := ""

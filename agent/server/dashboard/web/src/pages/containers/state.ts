@@ -26,5 +26,11 @@ export function rightsOn({ disabled, bind, volume, feature }: Container, access:
 /** Returns the addresses without their prefix lengths. */
 export const addressesOf = (container: Container) => (container.addresses ?? []).map((cidr) => cidr.split("/")[0]);
 
-export const portsOf = ({ publish }: Container) =>
-  (publish ?? []).map(({ host, container, proto }) => `${host}→${container}${proto === "udp" ? "/udp" : ""}`);
+/** Returns the published ports with the address to connect to, such as 192.0.2.10:30000→22. */
+export function portsOf({ publish, published_at: at }: Container) {
+  const prefix = !at ? "" : at.includes(":") ? `[${at}]:` : `${at}:`;
+  return (publish ?? []).map(({ host, container, proto, count = 1 }) => {
+    const span = (first = 0) => (count > 1 ? `${first}-${first + count - 1}` : first);
+    return `${prefix}${span(host)}→${span(container)}${proto === "udp" ? "/udp" : ""}`;
+  });
+}

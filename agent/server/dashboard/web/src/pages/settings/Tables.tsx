@@ -77,7 +77,7 @@ export function PortTable({ granted, ...bound }: Bound & { granted?: string }) {
         cluster || !granted ? "Every host forwards its port to the container." : `You can use the ports ${granted}.`
       }
       columns={[
-        { key: "host", title: "Host port", required: true },
+        { key: "host", title: "Host port", placeholder: "8080, 6000-6009 or auto", required: true },
         { key: "container", title: "Container port", placeholder: "the same" },
         { key: "protocol", title: "Protocol", options: [{ value: "", label: "tcp" }, "udp"] },
       ]}

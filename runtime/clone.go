@@ -12,8 +12,9 @@ import (
 // CheckpointCloner prepares checkpoints that are restored more than once, or as another container.
 type CheckpointCloner interface {
 	// Reseed makes the random number generators of frozen processes take a new seed at their next use. It returns all
-	// processes, with only PID, Name, Unit and Generator set.
-	Reseed(ctx context.Context, pids []int) ([]Process, error)
+	// processes, with only PID, Name, Generator and their outermost Unit set. It reads at most limit bytes of memory,
+	// and gives the processes beyond that a Generator.
+	Reseed(ctx context.Context, pids []int, limit int64) ([]Process, error)
 	// Adapt edits a copy of a checkpoint for a clone. It leaves the network state to NetworkTransfer.AdaptState.
 	Adapt(images string, r Renaming) error
 }
@@ -31,7 +32,7 @@ type Origin struct {
 	Databases []Finding `json:"databases,omitempty"`
 	// Generators of random numbers that may give the same numbers after each restore.
 	Generators []Finding `json:"generators,omitempty"`
-	// SharedFile is one of the open files in writable mounts that a clone shares with its original, or "".
+	// SharedFile is a file for which IsSharedWithClones holds, and which only one container can use at a time, or "".
 	SharedFile string `json:"shared_file,omitempty"`
 	WireGuard  bool   `json:"wireguard,omitempty"`
 }
@@ -53,9 +54,9 @@ type Finding struct {
 // maxFindings bounds each list of an Origin.
 const maxFindings = 512
 
-// NewOrigin describes a container. Processes are the results of Reseed and of Recheck, and open holds the paths of the
-// open files in its mounts.
-func NewOrigin(s Spec, processes []Process, open []string) Origin {
+// NewOrigin describes a container without its SharedFile and WireGuard. Processes are the results of Reseed, with their
+// Databases.
+func NewOrigin(s Spec, processes []Process) Origin {
 	o := Origin{UIDBase: s.UIDBase}
 	for _, nic := range s.NICs {
 		o.NICs = append(o.NICs, OriginNIC{nic.Index, nic.MAC, nic.Addresses})
@@ -73,11 +74,6 @@ func NewOrigin(s Spec, processes []Process, open []string) Origin {
 			o.Generators = addOnce(o.Generators, Finding{p.Name, service, p.Generator})
 		}
 	}
-	for _, path := range open {
-		if m := innermostMount(s.Mounts, path); !m.IsLocalVolume() && !m.ReadOnly {
-			o.SharedFile = path
-		}
-	}
 	return o
 }
 
@@ -90,13 +86,15 @@ func addOnce[T comparable](list []T, item T) []T {
 	return append(list, item)
 }
 
-func innermostMount(mounts []DirMount, path string) (inner DirMount) {
-	for _, m := range mounts {
+// IsSharedWithClones reports whether a path lies in a writable mount of which a clone gets no copy.
+func (s Spec) IsSharedWithClones(path string) bool {
+	var inner DirMount
+	for _, m := range s.Mounts {
 		if strings.HasPrefix(path, m.Path+"/") && len(m.Path) > len(inner.Path) {
 			inner = m
 		}
 	}
-	return inner
+	return !inner.IsLocalVolume() && !inner.ReadOnly
 }
 
 // SSHServices are the names that distributions give to the service of OpenSSH.
@@ -142,8 +140,8 @@ func (o Origin) checkClone(restarted []string) error {
 	case len(o.Databases) == maxFindings:
 		return UnsupportedError("too many of its programs have an SQLite database open; stop some")
 	case o.SharedFile != "":
-		return UnsupportedError("a process has " + o.SharedFile + " open, and each clone would write to that same " +
-			"file; stop the process, or keep the file in a managed volume")
+		return UnsupportedError("a process uses " + o.SharedFile + " in a directory of the host, and each clone " +
+			"would change that same file; stop the process, or keep the file in a managed volume")
 	case o.WireGuard:
 		return UnsupportedError("it has a WireGuard interface, and each clone would take over its peers; " +
 			"remove the interface")
@@ -152,8 +150,8 @@ func (o Origin) checkClone(restarted []string) error {
 }
 
 // Warning names the programs that may repeat their random numbers, unless their services are restarted. It returns ""
-// if there are none.
-func (o Origin) Warning(restarted []string) string {
+// if there are none. It also returns one of their services, if there is any.
+func (o Origin) Warning(restarted []string) (text, service string) {
 	var names []string
 	for _, g := range o.Generators {
 		switch {
@@ -161,12 +159,13 @@ func (o Origin) Warning(restarted []string) string {
 			names = addOnce(names, g.Program+" ("+g.What+")")
 		case !slices.Contains(restarted, g.Service):
 			names = addOnce(names, g.Service+" ("+g.What+")")
+			service = g.Service
 		}
 	}
 	if len(names) == 0 {
-		return ""
+		return "", ""
 	}
-	return "these may make the same keys and tokens after each restore of this memory: " + listSome(names)
+	return "these may make the same keys and tokens after each restore of this memory: " + listSome(names), service
 }
 
 func listSome(items []string) string {

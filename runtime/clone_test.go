@@ -8,17 +8,12 @@ import (
 )
 
 func TestWhatACloneRestartsAndRefuses(t *testing.T) {
-	spec := Spec{Systemd: true, Mounts: []DirMount{
-		{Source: "/host", Path: "/srv"},
-		{Source: "data.1", Path: "/srv/own"},
-		{Source: "/host", Path: "/usr/share", ReadOnly: true},
-	}}
 	sshd := Process{Name: "sshd", Unit: "ssh.service"}
 	shop := Process{Name: "php", Unit: "shop.service", Databases: []Database{{Path: "/var/shop.db"}}}
 	shell := Process{Name: "sqlite3", Unit: "session-1.scope", Databases: []Database{{Path: "/root/my.db"}}}
 	for name, c := range map[string]struct {
 		processes     []Process
-		open, named   []string
+		named         []string
 		want, refusal string
 	}{
 		"sshd always":          {processes: []Process{sshd, sshd}, want: "ssh.service"},
@@ -26,10 +21,8 @@ func TestWhatACloneRestartsAndRefuses(t *testing.T) {
 		"all remedies":         {processes: []Process{shop, shell}, refusal: "add --restart shop.service, stop sqlite3"},
 		"a restarted database": {processes: []Process{shop}, named: []string{"shop"}, want: "shop.service"},
 		"an unknown service":   {processes: []Process{sshd}, named: []string{"--now"}, refusal: `no service "--now"`},
-		"a shared file":        {open: []string{"/srv/db"}, refusal: "/srv/db open"},
-		"own and read-only":    {open: []string{"/srv/own/db", "/usr/share/words"}},
 	} {
-		got, err := NewOrigin(spec, c.processes, c.open).Restarts(c.named)
+		got, err := NewOrigin(Spec{Systemd: true}, c.processes).Restarts(c.named)
 		switch {
 		case c.refusal != "" && (err == nil || !strings.Contains(err.Error(), c.refusal)):
 			t.Errorf("%s: got the error %v, want %q", name, err, c.refusal)
@@ -42,13 +35,28 @@ func TestWhatACloneRestartsAndRefuses(t *testing.T) {
 	}
 }
 
+func TestIsSharedWithClones(t *testing.T) {
+	spec := Spec{Mounts: []DirMount{
+		{Source: "/host", Path: "/srv"},
+		{Source: "data.1", Path: "/srv/own"},
+		{Source: "/host", Path: "/usr/share", ReadOnly: true},
+	}}
+	for path, want := range map[string]bool{
+		"/srv/db": true, "/srv/own/db": false, "/usr/share/words": false, "/srv2/db": false,
+	} {
+		if spec.IsSharedWithClones(path) != want {
+			t.Errorf("%s is shared: want %t", path, want)
+		}
+	}
+}
+
 func TestWarningOmitsRestartedServices(t *testing.T) {
 	o := NewOrigin(Spec{Systemd: true}, []Process{
 		{Name: "java", Unit: "a.service", Generator: "Java"},
 		{Name: "java", Unit: "b.service", Generator: "Java"},
 		{Name: "node", Generator: "Node.js"},
-	}, nil)
-	if got := o.Warning([]string{"a.service"}); !strings.HasSuffix(got, ": b.service (Java), node (Node.js)") {
+	})
+	if got, _ := o.Warning([]string{"a.service"}); !strings.HasSuffix(got, ": b.service (Java), node (Node.js)") {
 		t.Errorf("got %q", got)
 	}
 }
@@ -67,7 +75,7 @@ func TestRenaming(t *testing.T) {
 	clone := Spec{UIDBase: 2 << 20, NICs: []NIC{
 		nic(2, "02:00:00:00:02:02", "10.2.0.2/24"), nic(0, "02:00:00:00:00:02", "fd00::2/64 10.0.0.2/24"),
 	}}
-	r := NewOrigin(original, nil, nil).RenamingTo(clone)
+	r := NewOrigin(original, nil).RenamingTo(clone)
 	for old, want := range map[string]string{
 		"10.0.0.1": "10.0.0.2", "::ffff:10.2.0.1": "::ffff:10.2.0.2", "fd00::1": "fd00::2", "10.0.0.9": "10.0.0.9",
 		"fe80::ff:fe00:1%eth0": "fe80::ff:fe00:2%eth0", "0.0.0.0": "0.0.0.0",

@@ -18,6 +18,12 @@ type classRule struct {
 	mayLeave  bool // other classes are a last resort, instead of forbidden
 }
 
+// Processes says what saved processes require of a host. The zero value stands for none.
+type Processes struct {
+	CPUClass    string
+	KernelNeeds cluster.KernelFeatures
+}
+
 // classRuleOf returns the rule of a container whose host has the given class.
 func (s Snapshot) classRuleOf(c *cluster.Container, cpu string) classRule {
 	switch c.State {

@@ -16,12 +16,11 @@ const templateBonus = 0.02
 type Request struct {
 	Need    cluster.Resources
 	Rules   cluster.Rules
-	ID      int    // CTID of an existing container, so that it is not counted in its own group
-	Pin     string // the only allowed host; empty: any
-	Exclude string // the host that the container must leave
-	HA      bool   // a new container also needs a host for its standby
-	// CPUClass is that of the saved processes with which a new container starts; empty: it has none.
-	CPUClass string
+	ID      int       // CTID of an existing container, so that it is not counted in its own group
+	Pin     string    // the only allowed host; empty: any
+	Exclude string    // the host that the container must leave
+	HA      bool      // a new container also needs a host for its standby
+	Saved   Processes // with which a new container starts
 
 	// CPU limit of an existing container; Need.Cores is lower if its host has fewer cores
 	cores     int64
@@ -96,8 +95,8 @@ func place(m *Model, views []HostView, req Request) Decision {
 		defer m.lendHeadroom()()
 	}
 	d := Decision{}
-	if req.CPUClass != "" {
-		req.class = classRule{name: req.CPUClass, cloned: true}
+	if req.Saved.CPUClass != "" {
+		req.class = classRule{name: req.Saved.CPUClass, needs: req.Saved.KernelNeeds, cloned: true}
 	}
 	item := m.Add(Item{Need: req.Need, Rules: &req.Rules, ha: req.HA, class: req.class})
 	if standby := m.Find(req.standby); standby >= 0 && !req.isStandby {

@@ -3,6 +3,7 @@ package e2e
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -204,4 +205,30 @@ func TestGuideOfTestsAgainstADatabase(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+func TestClonesWithMemoryOfSmallSystems(t *testing.T) {
+	testenv.NeedLong(t)
+	k := ownLab(t, "shares", 1)
+	dir, err := os.MkdirTemp("/var/tmp", "common-") // the machines of a lab share that directory
+	testenv.Must(t, errors.Join(err, os.Chmod(dir, 0o777)))
+	defer os.RemoveAll(dir)
+	k.run("one", "busybox", "--host", "host1", "--bind", dir+":/common")
+	k.inside("one", "echo text >/common/read; mkfifo /common/fifo")
+	hold := func(script string) {
+		k.inside("one", "setsid sh -c '"+script+"; touch /run/held; exec sleep 999' </dev/null >/dev/null 2>&1 &\n"+
+			"until rm /run/held 2>/dev/null; do sleep 0.1; done")
+	}
+	for name, script := range map[string]string{
+		"written": "exec 3>/common/written", "fifo": "exec 3<>/common/fifo",
+		"gone": "touch /common/gone; exec 3</common/gone; rm /common/gone",
+	} {
+		hold(script)
+		k.mustFail(7, []string{"/common/" + name}, "clone", "one", "two", "--memory")
+		k.vz("restart", "one")
+	}
+
+	hold("exec 3</common/read 4>>/common/log")
+	k.vz("clone", "one", "two", "--memory", "--ip", "none")
+	k.inside("two", `test "$(hostname)" = two && pidof sleep`)
 }

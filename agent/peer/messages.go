@@ -48,6 +48,8 @@ type RestorableRequest struct {
 // RestorableReply answers a RestorableRequest that was not refused.
 type RestorableReply struct {
 	Notes []string `json:"notes,omitempty"` // for the user, one sentence each
+	// KernelNeeds are the features of newer kernels that the processes of a snapshot use.
+	KernelNeeds []string `json:"kernel_needs,omitempty"`
 }
 
 // HookRequest asks a host to run a maintenance hook exactly once.

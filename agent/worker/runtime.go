@@ -133,8 +133,9 @@ type Suspender interface {
 
 // Cloner continues the saved processes of one container in another. After an error the caller must kill the clone.
 type Cloner interface {
-	// Restore edits a copy of a checkpoint for the clone, and is then like Suspender.RestoreHeld. It returns the root.
-	Restore(ctx context.Context, spec runtime.Spec, images string) (root string, err error)
+	// Restore waits for its turn, and lets fetch copy a checkpoint to images. It edits that for the clone, and is then
+	// like Suspender.RestoreHeld. It returns the root.
+	Restore(ctx context.Context, spec runtime.Spec, images string, fetch func() error) (root string, err error)
 	// Continue gives the clone its names and a missing identity, and lets it run with its ports closed. It runs the
 	// clone's script, and restarts the named services and those that hold the identity.
 	Continue(ctx context.Context, spec runtime.Spec, images string, restart []string) error

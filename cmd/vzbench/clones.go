@@ -103,8 +103,8 @@ func newCloning(ctx context.Context, v *build) (*cloning, error) {
 			return nil, err
 		}
 	}
-	err = v.runAll(ctx, []string{"exec", c.source, "--", "ldconfig"}, []string{"restart", c.source, "--wait"},
-		[]string{"exec", c.source, "--", "sh", "-c", setUpWordPress})
+	err = v.runAll(ctx, []string{"exec", c.source, "--", "ldconfig"}, []string{"stop", c.source},
+		[]string{"start", c.source, "--wait"}, []string{"exec", c.source, "--", "sh", "-c", setUpWordPress})
 	if err != nil {
 		return nil, err
 	}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/openfiles"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
@@ -97,7 +97,7 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 	if err := c.writeOpenFiles(s, root, images); err != nil {
 		return err
 	}
-	if err := c.saveOrigin(ctx, s, images, found); err != nil {
+	if err := c.saveOrigin(ctx, s, root, images, scan); err != nil {
 		return err
 	}
 	defer stall.Exempt(ctx)() // CRIU has its own watchdog
@@ -343,28 +343,36 @@ func (c *Checkpointer) saveKernelNeeds(id int, images string) error {
 }
 
 // saveOrigin prepares the memory for being restored several times, and records what its clones must know. Any saved
-// memory can become that of a snapshot. Databases is the result of a recheck.
-func (c *Checkpointer) saveOrigin(
-	ctx context.Context, s runtime.Spec, images string, databases []runtime.Process,
-) error {
+// memory can become that of a snapshot. Scan is the result of a recheck.
+func (c *Checkpointer) saveOrigin(ctx context.Context, s runtime.Spec, root, images string, scan runtime.Scan) error {
 	pids, err := c.cgroups.PIDs(s.ID)
 	if err != nil {
 		return err
 	}
-	all, err := c.criu.Reseed(ctx, pids)
+	const margin = 64 << 20
+	all, err := c.criu.Reseed(ctx, pids, 2*scan.Memory.Restored(true)+min(s.Limits.Swap, 1<<40)+margin)
 	if err != nil {
 		return err
 	}
-	open, err := openFilesImage.Read(images)
-	if err != nil {
-		return err
+	databases := map[int][]runtime.Database{}
+	for _, p := range scan.Processes {
+		databases[p.PID] = p.Databases
 	}
+	for i, p := range all {
+		all[i].Databases = databases[p.PID]
+	}
+	origin := runtime.NewOrigin(s, all)
+
 	needs, err := checkpoint.KernelNeeds.Read(images)
 	if err != nil {
 		return err
 	}
-	origin := runtime.NewOrigin(s, append(all, databases...), slices.Sorted(maps.Keys(open)))
 	origin.WireGuard = slices.Contains(needs, runtime.WireGuardFeature)
+	if len(s.Mounts) > 0 {
+		if origin.SharedFile, err = openfiles.FirstExclusive(pids, mountsOf(s, root), s.IsSharedWithClones); err != nil {
+			return err
+		}
+	}
 	return checkpoint.Origin.Write(images, origin)
 }
 

@@ -5,6 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -31,19 +34,25 @@ type Cloner struct {
 	suspender  *Suspender
 	sessions   *session.Manager
 
-	restores chan struct{} // a semaphore, so that many clones do not starve each other's CRIU
+	// restores is a semaphore. It bounds the space of the copied checkpoints, which no quota counts, and keeps many
+	// clones from starving each other's CRIU.
+	restores chan struct{}
 }
 
-// Restore adapts a copy of a checkpoint to the clone s, restores it, and returns the clone's root. The processes stay
-// frozen, with their ports closed. After an error the caller must kill the clone.
-func (c *Cloner) Restore(ctx context.Context, s runtime.Spec, images string) (root string, err error) {
-	defer stall.Exempt(ctx)() // CRIU has its own watchdog
-	select {
-	case c.restores <- struct{}{}:
-		defer func() { <-c.restores }()
-	case <-ctx.Done():
-		return "", context.Cause(ctx)
+// Restore calls fetch, which must put a copy of a checkpoint into the directory images. It adapts that to the clone s,
+// restores it, and returns the clone's root. The processes stay frozen, with their ports closed. After an error the
+// caller must kill the clone.
+func (c *Cloner) Restore(
+	ctx context.Context, s runtime.Spec, images string, fetch func() error,
+) (root string, err error) {
+	if err := c.awaitTurn(ctx); err != nil {
+		return "", err
 	}
+	defer func() { <-c.restores }()
+	if err := fetch(); err != nil {
+		return "", err
+	}
+	defer stall.Exempt(ctx)() // CRIU has its own watchdog
 	if err := c.suspender.checkpointer.CheckRestore(images); err != nil {
 		return "", err
 	}
@@ -54,7 +63,31 @@ func (c *Cloner) Restore(ctx context.Context, s runtime.Spec, images string) (ro
 		return "", err
 	}
 	s.IsClone = true
-	return root, c.suspender.RestoreHeld(ctx, s, images)
+	if err := c.suspender.RestoreHeld(ctx, s, images); err != nil {
+		return "", err
+	}
+	return root, keepOnlyOrigin(images)
+}
+
+func (c *Cloner) awaitTurn(ctx context.Context) error {
+	defer stall.Exempt(ctx)()
+	select {
+	case c.restores <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// keepOnlyOrigin frees the space of a checkpoint that is never restored again.
+func keepOnlyOrigin(images string) error {
+	entries, err := os.ReadDir(images)
+	for _, e := range entries {
+		if e.Name() != checkpoint.Origin.Name {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(images, e.Name())))
+		}
+	}
+	return err
 }
 
 func (c *Cloner) adapt(s runtime.Spec, images string) error {
@@ -130,17 +163,24 @@ func (c *Cloner) Continue(ctx context.Context, s runtime.Spec, images string, na
 			return err
 		}
 	}
-	if err := c.reloadSSH(s.ID); err != nil {
+	listeners, err := c.openOwnSSH(s.ID)
+	defer func() {
+		for _, l := range listeners {
+			_ = l.Release()
+		}
+	}()
+	if err != nil {
 		return err
 	}
 	if err := errors.Join(c.cgroups.Thaw(ctx, s.ID), c.cgroups.Update(s.ID, s.Limits)); err != nil {
 		return err
 	}
 
-	if c.hasScript(s, root) {
-		if err := c.run(ctx, s.ID, runtime.CloneScript); err != nil {
-			return err
-		}
+	if err := c.runScript(ctx, s); err != nil {
+		return err
+	}
+	for _, l := range listeners {
+		_ = l.Signal(unix.SIGHUP) // sshd executes itself again; the script may have ended it
 	}
 	if len(services) == 0 {
 		return nil
@@ -160,31 +200,31 @@ func (c *Cloner) killDatabaseUsers(id int) error {
 	return err
 }
 
-// reloadSSH makes each frozen sshd that systemd does not restart execute itself again, which loads the new host keys.
-func (c *Cloner) reloadSSH(id int) error {
-	const name = "sshd"
+// openOwnSSH returns each frozen sshd that listens outside of the usual service, which systemd restarts.
+func (c *Cloner) openOwnSSH(id int) (listeners []*os.Process, _ error) {
+	const name, most = "sshd", 64
 	pids, err := c.cgroups.PIDs(id)
 	for _, pid := range pids {
 		isListener := proc.Name(pid) == name && proc.Name(proc.Status(pid).Int("PPid")) != name
-		if !isListener {
+		if !isListener || len(listeners) == most {
 			continue
 		}
 		cgroups := proc.Read(pid, "cgroup")
 		contains := func(service string) bool { return strings.Contains(cgroups, "/system.slice/"+service+"\n") }
 		if !slices.ContainsFunc(runtime.SSHServices(), contains) {
-			err = errors.Join(err, unix.Kill(pid, unix.SIGHUP))
+			process, _ := os.FindProcess(pid) // it never fails, and holds a pidfd
+			listeners = append(listeners, process)
 		}
 	}
-	return err
+	return listeners, err
 }
 
-func (c *Cloner) hasScript(s runtime.Spec, path string) bool {
-	root, err := c.rootFS.openRoot(path, s.UIDBase)
-	if err != nil {
-		return true // the attempt to run it reports the cause
+func (c *Cloner) runScript(ctx context.Context, s runtime.Spec) error {
+	err := c.rootFS.WithRootFS(ctx, s, func(root runtime.Inside) error { return root.Find(runtime.CloneScript) })
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
 	}
-	defer root.Close()
-	return root.Find(runtime.CloneScript) == nil
+	return c.run(ctx, s.ID, runtime.CloneScript) // it reports another error again
 }
 
 // commandTimeout bounds each command in a new clone.

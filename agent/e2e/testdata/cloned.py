@@ -32,6 +32,8 @@ waiting = socket.create_connection((own, 7001))  # nobody accepts it
 external = socket.create_connection((outside, 22))
 external.recv(1, socket.MSG_PEEK)  # the greeting stays unread
 idle = socket.create_connection((outside, 22))  # its error stays unread
+multicast = socket.socket(type=socket.SOCK_DGRAM)
+multicast.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_IF, socket.inet_aton(own))
 
 deleted = open("/srv/deleted", "w")
 os.fchown(deleted.fileno(), 33, 34)

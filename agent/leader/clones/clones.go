@@ -46,6 +46,7 @@ type job struct {
 	req    api.ClonesRequest
 	begin  state.BeginClones
 	notes  []string // for the user
+	saved  scheduler.Processes
 }
 
 // Make creates the clones of a container, and waits until they are in their desired states. After an error, the clones
@@ -198,8 +199,8 @@ func (j *job) place(commit func() error) error {
 	s := j.Store.State()
 	source := cmp.Or(s.Container(j.source.ID), j.source)
 	shape, pin := s.ShapeOfClone(source, j.begin.Snapshot, j.begin.Clone)
-	shape.SavedCPUClass = j.cpuClass(source)
-	return j.Placement.PlaceSeveral(shape, cmp.Or(j.req.Host, pin), j.req.Count, func(all []scheduler.Decision) error {
+	pin = cmp.Or(j.req.Host, pin)
+	return j.Placement.PlaceSeveral(shape, j.saved, pin, j.req.Count, func(all []scheduler.Decision) error {
 		j.begin.Items = nil
 		for i, d := range all {
 			item := state.NewClone{

@@ -35,7 +35,7 @@ func (j *job) checkProcesses(ctx context.Context) error {
 }
 
 // checkSavedMemory asks the original's host whether the processes of the snapshot can continue in clones. It also
-// collects the notes for the user.
+// collects what they require of a host, and the notes for the user.
 func (j *job) checkSavedMemory(ctx context.Context) error {
 	if !j.req.Memory {
 		return nil
@@ -48,6 +48,10 @@ func (j *job) checkSavedMemory(ctx context.Context) error {
 	if err := j.Peers.Call(ctx, source.Host, api.RoutePeerRestorable.With(source.ID), request, &reply); err != nil {
 		return err
 	}
+	if host := j.Store.State().Host(source.Host); host != nil { // it has refused memory of another class
+		j.saved.CPUClass = host.CPUClass
+	}
+	j.saved.KernelNeeds = cluster.NewKernelFeatures(reply.KernelNeeds)
 	j.notes = reply.Notes
 	if layer, _ := j.Measure(ctx, source); layer >= costlyLayer {
 		j.notes = append(j.notes, fmt.Sprintf("the private layer of %s has %s, and each clone gets a copy; to share "+
@@ -55,13 +59,4 @@ func (j *job) checkSavedMemory(ctx context.Context) error {
 			cluster.Bytes(layer&^(1<<20-1))))
 	}
 	return nil
-}
-
-// cpuClass returns the class of the hosts on which the clones can start, or "" for all.
-func (j *job) cpuClass(source *cluster.Container) string {
-	host := j.Store.State().Host(source.Host)
-	if !j.req.Memory || host == nil {
-		return ""
-	}
-	return host.CPUClass // checkSavedMemory refuses memory of another class
 }

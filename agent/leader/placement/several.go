@@ -11,7 +11,7 @@ import (
 // PlaceSeveral chooses the hosts of n containers like c, and passes them to commit. No other placement takes their
 // capacity meanwhile. It fails with api.CodeNoFit unless all fit. A pin other than "" is the only candidate.
 func (ps *Service) PlaceSeveral(
-	c *cluster.Container, pin string, n int, commit func([]scheduler.Decision) error,
+	c *cluster.Container, saved scheduler.Processes, pin string, n int, commit func([]scheduler.Decision) error,
 ) error {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -20,7 +20,7 @@ func (ps *Service) PlaceSeveral(
 	var all []scheduler.Decision
 	for i := range n {
 		request := requestFor(s, c, pin)
-		request.CPUClass = c.SavedCPUClass
+		request.Saved = saved
 		d := placer.Place(request)
 		if d.Host == "" {
 			why := d.Why

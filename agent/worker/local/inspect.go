@@ -241,17 +241,19 @@ func checkReuse(id int, images string, req peer.RestorableRequest) (reply peer.R
 			id, err)
 	}
 	var restarted []string
-	remedy := "; restart them"
 	if req.Clone {
-		remedy = "; restart them, for example with --restart SERVICE"
 		if restarted, err = origin.Restarts(req.Restart); err != nil {
 			return reply, api.Errorf(api.CodeRefused, "", "cannot clone container %d with its memory: %v", id, err)
 		}
 	}
-	if warning := origin.Warning(restarted); warning != "" {
-		reply.Notes = []string{warning + remedy}
+	switch warning, service := origin.Warning(restarted); {
+	case req.Clone && service != "":
+		reply.Notes = []string{warning + "; restart them, for example with --restart " + service}
+	case warning != "":
+		reply.Notes = []string{warning + "; restart them"}
 	}
-	return reply, nil
+	reply.KernelNeeds, err = checkpoint.KernelNeeds.Read(images)
+	return reply, err
 }
 
 // checkOpenFiles refuses to resume processes whose open files have changed while they were suspended.

@@ -37,18 +37,42 @@ func (sv *Service) FetchMemory(ctx context.Context, source *cluster.Container, s
 	return nil
 }
 
-// withMemory calls use with the checkpoint of a snapshot. Its callers take turns, because that may be on a disk.
+// withMemory calls use with the checkpoint of a snapshot.
 func (sv *Service) withMemory(ctx context.Context, id int, snapshot string, use func(dir string) error) error {
-	waited := stall.Exempt(ctx)
-	sv.memoryTurn.Lock()
-	defer sv.memoryTurn.Unlock()
-	waited()
-	dir, done, err := pooledmemory.OpenSnapshot(sv.Images, worker.SnapshotDir(sv.Snapshots, id, snapshot))
+	saved := worker.SnapshotDir(sv.Snapshots, id, snapshot)
+	if _, err := os.Lstat(filepath.Join(saved, cluster.MemoryImage)); err == nil {
+		done, err := sv.awaitDisk(ctx, id)
+		if err != nil {
+			return err
+		}
+		defer done()
+	}
+	dir, done, err := pooledmemory.OpenSnapshot(sv.Images, saved)
 	if err != nil {
 		return err
 	}
 	defer done()
 	return use(dir)
+}
+
+// awaitDisk lets the readers of a container's memory disks take turns, because each one mounts the disk.
+func (sv *Service) awaitDisk(ctx context.Context, id int) (done func(), _ error) {
+	defer stall.Exempt(ctx)()
+	own := make(chan struct{})
+	for {
+		other, busy := sv.diskReaders.LoadOrStore(id, own)
+		if !busy {
+			return func() {
+				sv.diskReaders.Delete(id)
+				close(own)
+			}, nil
+		}
+		select {
+		case <-other.(chan struct{}):
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
 }
 
 // shareFiles links the files of pages of a checkpoint if it can, and copies the others.

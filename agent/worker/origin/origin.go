@@ -40,7 +40,7 @@ type Service struct {
 	// WorkDir creates a temporary directory. The function that it returns unmounts and deletes everything in it.
 	WorkDir func() (string, func() error, error)
 
-	memoryTurn sync.Mutex
+	diskReaders sync.Map // CTID -> a channel that the reader of its memory disk closes
 }
 
 // Handlers returns the handlers of the routes that sv serves.

@@ -31,6 +31,13 @@ func (rc *Reconciler) runTask(ctx context.Context, c *cluster.Container) error {
 		if op.Kind == cluster.OpRestore { // the container has no processes yet, and the target sets the pace
 			defer stall.Exempt(ctx)()
 		}
+		if op.Kind == cluster.OpClone && op.Task.Memory { // the task starts it
+			admitted, err := rc.Admit(now)
+			defer admitted()
+			if err != nil {
+				return err
+			}
+		}
 		if op.Backup != nil {
 			end.Notes, err = rc.Tasks.Backups.RunTask(ctx, op, now)
 		} else if op.Kind == cluster.OpMoveStorage {

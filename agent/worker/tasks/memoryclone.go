@@ -48,10 +48,7 @@ func (m memoryClone) make(ctx context.Context) error {
 	if err := m.task.cloneDisks(ctx, m.spec); err != nil {
 		return err
 	}
-	if err := m.fetchMemory(ctx); err != nil {
-		return err
-	}
-	root, err := tr.Cloner.Restore(ctx, m.spec, m.images())
+	root, err := tr.Cloner.Restore(ctx, m.spec, m.images(), func() error { return m.fetchMemory(ctx) })
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/store"
@@ -140,7 +141,9 @@ func (tr *Runner) run(ctx context.Context, op *cluster.Operation, c *cluster.Con
 			return 0, err
 		}
 		if op.Task.Memory { // its sockets get their addresses now
-			clone = tr.Store.WaitDHCP(ctx, clone)
+			if clone = tr.Store.WaitDHCP(ctx, clone); clone.AwaitsDHCP(time.Now()) {
+				return 0, errors.New("the DHCP server has not given the clone an address")
+			}
 		}
 		to, err := tr.Spec(clone)
 		if err = errors.Join(err, tr.Templates.Ensure(ctx, clone.Digest)); err != nil {

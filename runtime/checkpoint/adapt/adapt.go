@@ -15,12 +15,13 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/cgroups"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/files"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 )
 
 // Checkpoint applies a renaming to the checkpoint in a directory. After an error it is unusable.
 func Checkpoint(images string, r runtime.Renaming) error {
 	for _, step := range []func(string, runtime.Renaming) error{
-		hostnames, cgroupOwners, cgroups.Adapt, files.AdaptDeleted, sockets, releaseDevices,
+		hostnames, cgroupOwners, cgroups.Adapt, files.AdaptDeleted, process.Adapt, sockets, releaseDevices,
 	} {
 		if err := step(images, r); err != nil {
 			return fmt.Errorf("failed to adapt the saved memory to the clone: %w", err)

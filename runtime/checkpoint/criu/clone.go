@@ -10,10 +10,10 @@ import (
 )
 
 // Reseed implements runtime.CheckpointCloner.
-func (*Criu) Reseed(ctx context.Context, pids []int) (all []runtime.Process, err error) {
+func (*Criu) Reseed(ctx context.Context, pids []int, limit int64) (all []runtime.Process, err error) {
 	for _, pid := range pids {
 		p := scan.Identify(pid)
-		if p.Generator, err = random.Reseed(ctx, pid); err != nil {
+		if p.Generator, err = random.Reseed(ctx, pid, &limit); err != nil {
 			return nil, err
 		}
 		all = append(all, p)

@@ -129,8 +129,14 @@ func (Scanner) ExecProcesses(init int, pids []int) []runtime.Process {
 	return out
 }
 
-// Identify returns the fields that name a process: PID, GuestPID, Name and Unit.
-func Identify(pid int) runtime.Process { return identify(pid, proc.Status(pid)) }
+// Identify returns the PID, the Name and the outermost Unit of a process. That unit belongs to the system's manager.
+func Identify(pid int) runtime.Process {
+	p := runtime.Process{PID: pid, Name: proc.Name(pid)}
+	if all := units(pid); len(all) > 0 {
+		p.Unit = strings.Clone(all[0])
+	}
+	return p
+}
 
 // identify returns the fields that name a process. They keep no part of the status, which can be large.
 func identify(pid int, status proc.Fields) runtime.Process {
@@ -288,6 +294,14 @@ func (s *reader) hasTransient() bool {
 
 // unit returns the systemd unit of a process: the last service or scope in its cgroup path.
 func unit(pid int) string {
+	if all := units(pid); len(all) > 0 {
+		return strings.Clone(all[len(all)-1])
+	}
+	return ""
+}
+
+// units returns the units that contain a process, the outermost first. They are parts of a long text.
+func units(pid int) (all []string) {
 	for line := range strings.Lines(proc.Read(pid, "cgroup")) {
 		f := strings.SplitN(strings.TrimSpace(line), ":", 3)
 		if len(f) != 3 {
@@ -296,11 +310,14 @@ func unit(pid int) string {
 		if hierarchy := f[1]; hierarchy != "" && hierarchy != "name=systemd" {
 			continue
 		}
-		for _, part := range slices.Backward(strings.Split(f[2], "/")) {
+		for part := range strings.SplitSeq(f[2], "/") {
 			if strings.HasSuffix(part, ".service") || strings.HasSuffix(part, ".scope") {
-				return strings.Clone(part[max(0, len(part)-unix.NAME_MAX):])
+				all = append(all, part[max(0, len(part)-unix.NAME_MAX):])
 			}
 		}
+		if len(all) > 0 {
+			break
+		}
 	}
-	return ""
+	return all
 }

@@ -7,8 +7,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"sync"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -192,7 +190,7 @@ const (
 	pageFile      = 1 << 61
 	pageGuard     = 1 << 58
 	pageExclusive = 1 << 56
-	pageFrame     = pageSwapped | (1<<55 - 1) // a place in RAM or in swap
+	pageFrame     = proc.FrameMask
 )
 
 // add counts the pages of a process. Parent is nil if the process inherits nothing.
@@ -205,7 +203,7 @@ func (c *pageCount) add(s, parent *addressSpace) {
 		defer parents.File.Close()
 	}
 	size := uint64(os.Getpagesize())
-	zero := zeroFrame()
+	zero := proc.ZeroFrame()
 	for _, m := range s.mappings {
 		inherited := uint64(0)
 		if parent != nil {
@@ -238,17 +236,3 @@ func openPagemap(pid int) *proc.PageWindow {
 	f, _ := os.Open(proc.Path(pid, "pagemap"))
 	return &proc.PageWindow{File: f}
 }
-
-// zeroFrame returns the frame of the kernel's zero page, which stands for memory that was only read. CRIU skips it.
-var zeroFrame = sync.OnceValue(func() uint64 {
-	size := os.Getpagesize()
-	page, err := unix.Mmap(-1, 0, size, unix.PROT_READ, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS|unix.MAP_POPULATE)
-	if err != nil {
-		return 0
-	}
-	defer func() { _ = unix.Munmap(page) }()
-	p := openPagemap(os.Getpid())
-	defer p.File.Close()
-	entry, _ := p.Entry(uint64(uintptr(unsafe.Pointer(&page[0]))) / uint64(size))
-	return entry & pageFrame
-})

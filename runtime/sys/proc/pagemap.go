@@ -87,3 +87,24 @@ func FindPage(pagemap *os.File, page, end, categories uint64) (uint64, error) {
 	}
 	return arg.region[0] / size, nil
 }
+
+// FrameMask selects the place of a page, in RAM or in swap, from its entry.
+const FrameMask = 1<<62 | (1<<55 - 1)
+
+// ZeroFrame returns the frame of the kernel's zero page, which stands for memory that was only read. CRIU skips it. It
+// returns 0 if the frame is unknown.
+var ZeroFrame = sync.OnceValue(func() uint64 {
+	size := os.Getpagesize()
+	page, err := unix.Mmap(-1, 0, size, unix.PROT_READ, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS|unix.MAP_POPULATE)
+	if err != nil {
+		return 0
+	}
+	defer func() { _ = unix.Munmap(page) }()
+	pagemap, err := os.Open("/proc/self/pagemap")
+	if err != nil {
+		return 0
+	}
+	defer pagemap.Close()
+	entry, _ := (&PageWindow{File: pagemap}).Entry(uint64(uintptr(unsafe.Pointer(&page[0]))) / uint64(size))
+	return entry & FrameMask
+})

@@ -17,6 +17,12 @@ func (l *Layout) Adapt(r runtime.Renaming) error {
 		if own, known := r.MACs[i.MAC.String()]; known {
 			l.Interfaces[at].MAC = own
 		}
+		if i.Kind == "tun" {
+			reported, _ := parse(i.Data, 0) // the restore reports an error
+			translateIDs(reported.get(unix.IFLA_TUN_OWNER), r)
+			translateIDs(reported.get(unix.IFLA_TUN_GROUP), r)
+			l.Interfaces[at].Data = reported.encode(noneOf())
+		}
 	}
 	for _, kind := range listings() {
 		for at, entry := range l.Listed[kind.name] {
@@ -41,14 +47,18 @@ func (l listing) translate(a attributes, r runtime.Renaming) {
 		addresses = []uint16{unix.RTA_DST, unix.RTA_SRC, unix.RTA_PREFSRC, unix.RTA_GATEWAY}
 	case unix.RTM_GETRULE:
 		addresses = []uint16{unix.FRA_DST, unix.FRA_SRC}
-		for id := range slices.Chunk(a.get(unix.FRA_UID_RANGE), 4) {
-			copy(id, nl.Uint32Attr(r.ID(native(id))))
-		}
+		translateIDs(a.get(unix.FRA_UID_RANGE), r)
 	}
 	for _, kind := range addresses {
 		if address, valid := netip.AddrFromSlice(a.get(kind)); valid {
 			copy(a.get(kind), r.Address(address).AsSlice())
 		}
+	}
+}
+
+func translateIDs(ids []byte, r runtime.Renaming) {
+	for id := range slices.Chunk(ids, 4) {
+		copy(id, nl.Uint32Attr(r.ID(native(id))))
 	}
 }
 

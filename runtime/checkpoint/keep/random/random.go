@@ -11,7 +11,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"iter"
 	"os"
@@ -29,8 +28,9 @@ const (
 )
 
 // Reseed makes the generators of a process take a new seed at their next use. It returns the name of a library whose
-// generator it cannot reseed, or "" if it knows of none. It reads all private anonymous memory that is in use.
-func Reseed(ctx context.Context, pid int) (unsafe string, _ error) {
+// generator it cannot reseed, or "" if it knows of none. It reads all private anonymous memory that is in use, and
+// subtracts its bytes from left. It gives up when none are left, and says so in place of a library.
+func Reseed(ctx context.Context, pid int, left *int64) (unsafe string, _ error) {
 	memory, err := os.OpenFile(proc.Path(pid, "mem"), os.O_RDWR, 0) // unlike process_vm_readv, it copies no shared page
 	if err != nil {
 		return "", unlessExited(pid, err)
@@ -42,7 +42,8 @@ func Reseed(ctx context.Context, pid int) (unsafe string, _ error) {
 	}
 	defer pagemap.Close()
 
-	s := search{memory: memory, pages: proc.PageWindow{File: pagemap}, pid: uint32(proc.Status(pid).InnerPID())}
+	s := search{memory: memory, pages: proc.PageWindow{File: pagemap}, left: left}
+	s.pid = uint32(proc.Status(pid).InnerPID())
 	for m := range proc.Mappings(pid) {
 		s.unsafe = cmp.Or(s.unsafe, unsafeLibrary(m.Name))
 		mayBeHeap := m.Inode == "0" && m.Writable() && !m.Shared()
@@ -95,6 +96,7 @@ type search struct {
 	memory *os.File
 	pages  proc.PageWindow
 	pid    uint32 // in its namespace
+	left   *int64
 	buffer []byte
 
 	generators int
@@ -106,10 +108,14 @@ type span struct{ start, end uint64 }
 
 func (s *search) inMapping(ctx context.Context, m proc.Mapping) error {
 	for used, err := range s.usedSpans(ctx, m) {
-		if err == nil {
-			err = s.inSpan(used)
-		}
 		if err != nil {
+			return err
+		}
+		if *s.left -= int64(used.end - used.start); *s.left < 0 {
+			s.unsafe = cmp.Or(s.unsafe, "too much memory to search")
+			return nil
+		}
+		if err := s.inSpan(used); err != nil {
 			return err
 		}
 		stall.Advance(ctx)
@@ -119,21 +125,20 @@ func (s *search) inMapping(ctx context.Context, m proc.Mapping) error {
 
 // usedSpans yields the parts of a mapping that are in RAM or in swap, in pieces of at most chunkSize.
 func (s *search) usedSpans(ctx context.Context, m proc.Mapping) iter.Seq2[span, error] {
-	const present, swapped, checkEvery = 1 << 63, 1 << 62, 1 << 12
+	const present, swapped = 1 << 63, 1 << 62
+	zero := proc.ZeroFrame()
 	size := uint64(os.Getpagesize())
 	return func(yield func(span, error) bool) {
 		var run span
 		end := m.End / size
 		for page := m.Start / size; page < end; page = proc.SkipUnused(s.pages.File, page+1, end) {
 			entry, err := s.pages.Entry(page)
-			if page%checkEvery == 0 {
-				err = errors.Join(err, context.Cause(ctx))
-			}
-			if err != nil {
+			if err = cmp.Or(err, ctx.Err()); err != nil {
 				yield(span{}, err)
 				return
 			}
-			if entry&(present|swapped) == 0 {
+			wasOnlyRead := zero != 0 && entry&proc.FrameMask == zero
+			if entry&(present|swapped) == 0 || wasOnlyRead {
 				continue
 			}
 			if continues := run.end == page*size && run.end-run.start < chunkSize; !continues {

@@ -66,6 +66,7 @@ func TestReseedFindsGeneratorsAtTheEdgesOfItsReads(t *testing.T) {
 	testenv.Must(t, err)
 	defer pagemap.Close()
 	s := search{memory: file, pages: proc.PageWindow{File: pagemap}, pid: uint32(os.Getpid())}
+	s.left = new(int64(16 << 20))
 	start := uint64(reflect.ValueOf(memory).Pointer())
 	testenv.Must(t, s.inMapping(t.Context(), proc.Mapping{Start: start, End: start + size}))
 	for _, at := range anchors {

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/netip"
 	"os"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -95,8 +96,24 @@ func resetIfListed(pid, number int, listed map[Ends]bool) error {
 		return nil
 	}
 	delete(listed, Ends{e.Local, e.Remote})
-	if err := cutOff.apply(fd); err != nil {
+	end := cutOff.apply
+	if e.lostAddress() { // no segment can reach it
+		end = disconnect
+	}
+	if err := end(fd); err != nil {
 		return fmt.Errorf("failed to reset the connection %s: %w", e, err)
 	}
 	return nil
+}
+
+// disconnect ends a connection without a pending error, which the next checkpoint could not keep without a peer.
+func disconnect(fd int) error {
+	none := unix.RawSockaddr{Family: unix.AF_UNSPEC}
+	_, _, errno := unix.Syscall(unix.SYS_CONNECT, uintptr(fd), uintptr(unsafe.Pointer(&none)), unsafe.Sizeof(none))
+	if errno != 0 {
+		return errno
+	}
+	_ = unix.Shutdown(fd, unix.SHUT_RDWR) // it fails, but lets each read return the end of the stream
+	_, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_ERROR)
+	return err
 }

@@ -213,7 +213,7 @@ func TestClonesWithMemoryOfSmallSystems(t *testing.T) {
 	dir, err := os.MkdirTemp("/var/tmp", "common-") // the machines of a lab share that directory
 	testenv.Must(t, errors.Join(err, os.Chmod(dir, 0o777)))
 	defer os.RemoveAll(dir)
-	k.run("one", "busybox", "--host", "host1", "--bind", dir+":/common")
+	k.run("one", "busybox", "--bind", dir+":/common:shared")
 	k.inside("one", "echo text >/common/read; mkfifo /common/fifo")
 	hold := func(script string) {
 		k.inside("one", "setsid sh -c '"+script+"; touch /run/held; exec sleep 999' </dev/null >/dev/null 2>&1 &\n"+

@@ -4,6 +4,7 @@ package template
 
 import (
 	"errors"
+	"io/fs"
 	"os"
 )
 
@@ -29,6 +30,10 @@ func needsMark(tree string, init []string) bool {
 		return false // prepare reports this and the following errors
 	}
 	defer root.Close()
+	// The template of imported containers has only a placeholder for the init, and its digest must not change.
+	if top, err := fs.ReadDir(root.FS(), "."); err == nil && len(top) == 1 && top[0].Name() == "sbin" {
+		return false
+	}
 	bootsSystemd := func(init []string) bool {
 		p := preparer{Root: root, info: &Info{}}
 		return p.config() == nil && p.init(init) == nil && p.info.Systemd

@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // describeTree returns a digest of the names, inode numbers, modes and contents in a tree.
@@ -31,6 +33,16 @@ func TestArchiveWithoutMarkIsRefused(t *testing.T) {
 	_, err := open(t).Fetch(t.Context(), digestOfBytes(debianLike()), bytes.NewReader(debianLike()))
 	if !errors.Is(err, errUnmarked) {
 		t.Error(err)
+	}
+}
+
+func TestTemplatesOfImportedContainersNeedNoMark(t *testing.T) {
+	needRoot(t)
+	for _, name := range []string{cluster.ImportedSystemd, cluster.ImportedSysV, cluster.ImportedOther} {
+		digest := cluster.ImportedTemplate(name).Digest
+		if _, err := open(t).Fetch(t.Context(), digest, bytes.NewReader(cluster.ImportedArchive(digest))); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
 	}
 }
 

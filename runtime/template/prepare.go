@@ -105,13 +105,18 @@ func (p preparer) oldInit() bool {
 	return err == nil && file.Mode().IsRegular() && p.info.Init[0] == "/sbin/init"
 }
 
+// gettyEntry matches a line of /etc/inittab that runs a getty.
+func gettyEntry() *regexp.Regexp {
+	return regexp.MustCompile(`(?m)^[^#:\n]*:[^:\n]*:respawn:.*getty\b.*$`)
+}
+
 // gettys disables the gettys in /etc/inittab.
 func (p preparer) gettys() error {
 	old, err := p.readText("etc/inittab")
 	if err != nil {
 		return nil // missing, or not a small regular file
 	}
-	content := regexp.MustCompile(`(?m)^[^#:\n]*:[^:\n]*:respawn:.*getty\b.*$`).ReplaceAll(old, []byte("#$0"))
+	content := gettyEntry().ReplaceAll(old, []byte("#$0"))
 	if bytes.Equal(content, old) {
 		return nil
 	}
@@ -230,11 +235,7 @@ func (p preparer) identity() error {
 		}
 		p.record("/var/lib/dbus/machine-id became a link to /etc/machine-id.")
 	}
-	for _, name := range []string{
-		"var/lib/systemd/random-seed", "var/lib/systemd/credential.secret",
-		// With user data.
-		"var/lib/cloud/data", "var/lib/cloud/instance", "var/lib/cloud/instances", "var/lib/cloud/seed",
-	} {
+	for _, name := range append([]string{"var/lib/systemd/random-seed"}, machineState()...) {
 		if !p.exists(name) {
 			continue
 		}

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -20,19 +21,18 @@ import (
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
-	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
 
-// Maker makes clones. All fields must be set.
+// Maker makes clones. All exported fields must be set.
 type Maker struct {
 	*containers.Controller
 	Placement *placement.Service
+
+	late atomic.Int32 // the jobs that have outlasted their requests
 }
 
 const (
-	// largeLayer is the size in bytes from which several clones get a template instead of a copy each.
-	largeLayer = 32 << 20
 	// maxCount bounds the operations of one request, whose results the state keeps only for a while.
 	maxCount = 100
 	// snapshotLife is the time after which the temporary snapshot of a request is deleted, if its leader has failed.
@@ -45,17 +45,20 @@ type job struct {
 	source *cluster.Container
 	req    api.ClonesRequest
 	begin  state.BeginClones
+	copied string // why they get no template after all, as the end of a sentence
 }
 
 // Make creates the clones of a container, and waits until they are in their desired states. After an error, the clones
-// that have their disks stay, and the others are destroyed.
+// that have their disks stay, and the others are destroyed. The work continues after a timeout.
 func (m *Maker) Make(ctx context.Context, ct string, req api.ClonesRequest) ([]*cluster.Container, error) {
 	j, err := m.newJob(ctx, ct, req)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, req.Clone.Timeout())
-	defer cancel()
+	return j.outlast(ctx, j.run)
+}
+
+func (j *job) run(ctx context.Context) ([]*cluster.Container, error) {
 	needsTemplate := j.needsTemplate(ctx)
 	if needsTemplate && slices.Contains(j.source.Features, cluster.FeatureNesting) {
 		return nil, api.Errorf(api.CodeRefused, "restore a backup of it into that project",
@@ -77,14 +80,12 @@ func (m *Maker) Make(ctx context.Context, ct string, req api.ClonesRequest) ([]*
 		}
 	}
 	var operations []*cluster.Operation
-	err = j.place(func() (err error) {
-		operations, err = store.CommitAs[[]*cluster.Operation](ctx, m.Store, j.begin)
+	err := j.place(func() (err error) {
+		operations, err = store.CommitAs[[]*cluster.Operation](ctx, j.Store, j.begin)
 		return err
 	})
 	if err != nil {
-		if needsTemplate {
-			_, _ = m.Store.Commit(ctx, state.DropNameless{Digest: j.begin.Digest}) // otherwise package expiry does that
-		}
+		j.dropTemplate(ctx)
 		return nil, err
 	}
 	return j.await(ctx, operations)
@@ -146,26 +147,6 @@ func leaveProject(s *state.State, source *cluster.Container, req api.ClonesReque
 	return nil
 }
 
-// needsTemplate reports whether the clones get a template of the source's files instead of copies of its layer.
-func (j *job) needsTemplate(ctx context.Context) bool {
-	s := j.Store.State()
-	digest := j.source.Digest
-	if snap := j.source.Snapshot(j.req.Clone.Snapshot); snap != nil {
-		digest = snap.Digest
-	}
-	t := s.TemplateOf(&j.begin.Clone, digest)
-	if t == nil { // it belongs to another project
-		return true
-	}
-	// A template would lose the nested containers, and make cloud-init run again.
-	losesFiles := slices.Contains(j.source.Features, cluster.FeatureNesting) || t.CloudInit
-	if j.req.Count == 1 || losesFiles {
-		return false
-	}
-	layer, _ := j.Measure(ctx, j.source)
-	return layer >= largeLayer
-}
-
 // place gives the clones their names and hosts, and calls commit.
 func (j *job) place(commit func() error) error {
 	s := j.Store.State()
@@ -176,7 +157,7 @@ func (j *job) place(commit func() error) error {
 		for i, d := range all {
 			item := state.NewClone{
 				Operation: store.NewID(), Name: j.req.Clone.Name, Host: d.Host,
-				Why: "a clone of " + j.source.Ref() + "; " + d.Why,
+				Why: "a clone of " + j.source.Ref() + j.copied + "; " + d.Why,
 			}
 			if j.req.Count > 1 && item.Name != "" {
 				item.Name = fmt.Sprint(item.Name, "-", i+1)
@@ -232,31 +213,6 @@ func (j *job) dropSnapshot(request context.Context) {
 	select {
 	case <-done:
 	case <-request.Done():
-	}
-}
-
-func (j *job) templateName() string {
-	const suffix = 7
-	name := j.source.Name[:min(len(j.source.Name), cluster.MaxName-suffix)]
-	return strings.TrimRight(name, "-") + "-" + store.NewID()[:suffix-1]
-}
-
-// makeTemplate makes the nameless template of the clones.
-func (j *job) makeTemplate(ctx context.Context) error {
-	name := cluster.ProjectName(j.begin.Clone.Project) + "/" + j.templateName()
-	request := api.TemplateCreateRequest{Name: name, Snapshot: j.begin.Snapshot, Nameless: true}
-	for {
-		host := cmp.Or(j.Store.State().Container(j.source.ID), j.source).Host
-		var t api.Template
-		err := j.Peers.Call(ctx, host, api.RoutePeerTemplateCreate.With(j.source.ID), request, &t)
-		if err == nil {
-			j.begin.Digest = t.Digest
-			return nil
-		}
-		// A project makes one template at a time.
-		if api.CodeOf(err) != api.CodeConflict || wait.Sleep(ctx, time.Second) != nil {
-			return fmt.Errorf("failed to make a template of %s for its clones: %w", j.source.Ref(), err)
-		}
 	}
 }
 

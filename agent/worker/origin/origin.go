@@ -15,7 +15,10 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/ownership"
@@ -53,7 +56,9 @@ func (sv *Service) Handlers() rpc.Handlers {
 	}
 }
 
-// handleTemplate imports the root of a container or of its snapshot like an uploaded archive.
+// handleTemplate imports the root of a container or of its snapshot like an uploaded archive. It fails
+// if a nameless template would not have all files as they are, or if the layer has fewer bytes than the query
+// parameter min-layer.
 func (sv *Service) handleTemplate(r *http.Request, req api.TemplateCreateRequest) (any, error) {
 	id, err := rpc.CTID(r)
 	if err != nil {
@@ -78,12 +83,20 @@ func (sv *Service) handleTemplate(r *http.Request, req api.TemplateCreateRequest
 		c = c.AtSnapshot(snap)
 	}
 
+	write := template.PackRoot
+	if req.Nameless {
+		minLayer, _ := strconv.ParseInt(r.URL.Query().Get("min-layer"), 10, 64) // otherwise none
+		write = packForClones(minLayer)
+	}
+
 	// The files are copied only when the import has admitted the name and begins to read.
 	archive, w := io.Pipe()
 	packed := make(chan error, 1)
 	body := &lazyReader{Reader: archive, start: func() {
 		go func() {
-			err := sv.pack(r.Context(), c, req.Snapshot, w)
+			err := sv.withRoot(r.Context(), c, req.Snapshot, func(root string) error {
+				return write(r.Context(), root, w)
+			})
 			w.CloseWithError(err)
 			packed <- err
 		}()
@@ -105,8 +118,24 @@ func (sv *Service) handleTemplate(r *http.Request, req api.TemplateCreateRequest
 	if err != nil {
 		return nil, err
 	}
-	t.Notes = notes(c)
+	if !req.Nameless {
+		t.Notes = notes(c)
+	}
 	return *t, nil
+}
+
+// packForClones returns a replacement for template.PackRoot that refuses a layer of fewer than minLayer bytes.
+func packForClones(minLayer int64) func(context.Context, string, io.Writer) error {
+	return func(ctx context.Context, root string, w io.Writer) error {
+		var layer unix.Statfs_t // an overlay reports its upper layer
+		if err := unix.Statfs(root, &layer); err != nil {
+			return os.NewSyscallError("statfs", err)
+		}
+		if used := int64(layer.Blocks-layer.Bfree) * layer.Bsize; used < minLayer {
+			return errors.New("its layer is small")
+		}
+		return template.PackForClones(ctx, root, w, template.DefaultMaxBytes)
+	}
 }
 
 // lazyReader calls start before its first read, and then sets it to nil.
@@ -143,8 +172,10 @@ func notes(c *cluster.Container) []string {
 	return all
 }
 
-// pack writes the root of a container, or of its snapshot, as it is at one instant.
-func (sv *Service) pack(ctx context.Context, c *cluster.Container, snapshot string, w io.Writer) (err error) {
+// withRoot calls use with the root of a container, or of its snapshot, as it is at one instant.
+func (sv *Service) withRoot(
+	ctx context.Context, c *cluster.Container, snapshot string, use func(root string) error,
+) (err error) {
 	spec, err := sv.Spec(c)
 	if err == nil {
 		err = sv.Templates.Ensure(ctx, c.Digest)
@@ -172,7 +203,7 @@ func (sv *Service) pack(ctx context.Context, c *cluster.Container, snapshot stri
 		return err
 	}
 	defer root.Close()
-	return template.PackRoot(ctx, fmt.Sprint("/proc/self/fd/", root.Fd()), w)
+	return use(fmt.Sprint("/proc/self/fd/", root.Fd()))
 }
 
 // capture returns a copy of the layer of a container, which may run.

@@ -560,6 +560,21 @@ for (const role of roles) {
   });
 }
 
+browserTest("the role user is offered only what the API accepts", async (page) => {
+  await vz("user", "create", "acme-user", "--role", "user", "--project", "acme");
+  const { id } = await vz("show", "acme/shop");
+  await logIn(page, "--user", "acme-user");
+  await visit(page, `#/containers/${id}/snapshots`);
+  await button(page, "Create snapshot").waitFor();
+  await button(page, "Restart").waitFor();
+  await tab(page, "Terminal").waitFor();
+  const refused = page.getByRole("button", { name: /^(Create container|Destroy|Resize|Migrate|Edit)/ });
+  assert.deepEqual(await refused.allInnerTexts(), []);
+  await choose(page, "Containers");
+  await button(page, "Stop shop").waitFor();
+  assert.deepEqual(await refused.allInnerTexts(), []);
+});
+
 browserTest("a customer is offered no change of a disabled container", async (page) => {
   const { id } = await vz("create", "acme/abused", "--template", "busybox", "--ram", "64M");
   await vz("set", "acme/abused", "--disabled");

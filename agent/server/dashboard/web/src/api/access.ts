@@ -6,6 +6,8 @@ import type { Identity } from "./schema";
 export interface Access extends Identity {
   /** The user is not confined to a project, and sees hosts. */
   cluster: boolean;
+  /** The user may start, stop, enter and reset containers. Every role but viewer may. */
+  use: boolean;
   /** The user is an operator or an admin. */
   operate: boolean;
   /** The user is an admin of the whole cluster. */
@@ -14,7 +16,9 @@ export interface Access extends Identity {
 
 export function accessOf(identity: Identity): Access {
   const cluster = !identity.project;
-  return { ...identity, cluster, operate: identity.role !== "viewer", admin: cluster && identity.role === "admin" };
+  const use = identity.role !== "viewer";
+  const operate = use && identity.role !== "user";
+  return { ...identity, cluster, use, operate, admin: cluster && identity.role === "admin" };
 }
 
 export const AccessContext = createContext<Access>(null!);

@@ -35,7 +35,9 @@ export function Detail({ id, tab }: { id: string; tab: string }) {
   const access = useAccess();
   const query = useQuery<Container>(path`/v1/containers/${id}`, { every: 5000 });
   const container = query.data;
-  const { operate, enter } = container ? rightsOn(container, access) : { operate: false, enter: false };
+  const { use, operate, enter } = container
+    ? rightsOn(container, access)
+    : { use: false, operate: false, enter: false };
   const offered: Record<string, boolean> = { terminal: enter, backups: useHasBackups() };
   const allowed = tabs.filter(({ id }) => offered[id] ?? true);
   const current = allowed.find(({ id }) => id === tab) ?? tabs[0];
@@ -50,7 +52,7 @@ export function Detail({ id, tab }: { id: string; tab: string }) {
       parent={{ title: "Containers", href: href("containers") }}
       badge={container && <State state={container.state} />}
       description={container?.description}
-      actions={container && operate && <Actions container={container} enter={enter} />}
+      actions={container && use && <Actions container={container} operate={operate} enter={enter} />}
     >
       <Loaded query={query}>
         {(container) => (
@@ -106,7 +108,7 @@ function CurrentMigration({ container }: { container: Container }) {
   );
 }
 
-function Actions({ container, enter }: { container: Container; enter: boolean }) {
+function Actions({ container, operate, enter }: { container: Container; operate: boolean; enter: boolean }) {
   const { cluster } = useAccess();
   const { state, host } = container;
   const up = state === "running" || state === "sleeping";
@@ -138,10 +140,12 @@ function Actions({ container, enter }: { container: Container; enter: boolean })
       <Button icon={RotateCw} disabled={!up} onClick={() => restart(container)}>
         Restart
       </Button>
-      <Button icon={SlidersHorizontal} task={`Resize ${container.name}`} onClick={() => resize(container)}>
-        Resize
-      </Button>
-      {cluster && (
+      {operate && (
+        <Button icon={SlidersHorizontal} task={`Resize ${container.name}`} onClick={() => resize(container)}>
+          Resize
+        </Button>
+      )}
+      {operate && cluster && (
         <Button
           icon={ArrowLeftRight}
           disabled={!host || state === "migrating"}
@@ -150,9 +154,11 @@ function Actions({ container, enter }: { container: Container; enter: boolean })
           Migrate
         </Button>
       )}
-      <Button icon={Trash2} onClick={() => openDialog(<DestroyDialog container={container} />)}>
-        Destroy
-      </Button>
+      {operate && (
+        <Button icon={Trash2} onClick={() => openDialog(<DestroyDialog container={container} />)}>
+          Destroy
+        </Button>
+      )}
       <Menu
         title="More"
         items={[
@@ -164,6 +170,10 @@ function Actions({ container, enter }: { container: Container; enter: boolean })
                   disabled: !host,
                   onClick: () => openDialog(<RootAccessDialog container={container} />),
                 },
+              ]
+            : []),
+          ...(enter && operate
+            ? [
                 {
                   title: "Clone",
                   icon: Copy,

@@ -138,8 +138,8 @@ function RowActions({ container }: { container: Container }) {
   const { id, name } = container;
   const style = { kind: "quiet", small: true } as const;
   const stop = () => openDialog(<StopDialog container={container} />);
-  const { operate, enter } = rightsOn(container, useAccess());
-  if (!operate) return null;
+  const { use, enter } = rightsOn(container, useAccess());
+  if (!use) return null;
   return (
     <div class="row">
       {enter && isUp(container) && (
@@ -209,7 +209,7 @@ export function ContainerTable({
   brief?: boolean;
   selection?: Selection;
 }) {
-  const { cluster, operate } = useAccess();
+  const { cluster, use: mayUse, operate } = useAccess();
   const address = (c: Container) => addressesOf(c)[0] ?? none;
   const useOf = useCurrentUse();
   const use = (
@@ -262,7 +262,7 @@ export function ContainerTable({
     use("Disk", "disk", (c) => c.disk, bytes),
     !brief && { title: "Template", width: "9%", hide: "laptop", cell: (c) => c.template, sort: (c) => c.template },
     !brief && { title: "Labels", width: "10%", hide: "tablet", cell: (c) => <Labels labels={c.labels} /> },
-    operate && { title: "Actions", width: "80px", actions: true, cell: (c) => <RowActions container={c} /> },
+    mayUse && { title: "Actions", width: "80px", actions: true, cell: (c) => <RowActions container={c} /> },
   ];
   return <Table label="Containers" virtual rows={rows} rowKey={(c) => c.id} sortBy="Name" columns={columns} />;
 }

@@ -99,8 +99,8 @@ function remove(container: Container, { name }: Snapshot) {
 }
 
 export function Snapshots({ container }: { container: Container }) {
-  const { operate, enter } = rightsOn(container, useAccess());
-  const create = operate && (
+  const { use, operate, enter } = rightsOn(container, useAccess());
+  const create = use && (
     <Button small icon={Camera} onClick={() => openDialog(<SnapshotDialog container={container} />)}>
       Create snapshot
     </Button>
@@ -122,7 +122,7 @@ export function Snapshots({ container }: { container: Container }) {
           { title: "Contents", hide: "phone", cell: (s) => (s.memory ? "files and memory" : "files") },
           { title: "Size", hide: "phone", align: "right", cell: (s) => bytes(s.bytes), sort: (s) => s.bytes },
           { title: "Description", hide: "phone", wrap: true, cell: (s) => s.description },
-          operate && {
+          use && {
             title: "Actions",
             actions: true,
             cell: (s) => (
@@ -132,9 +132,11 @@ export function Snapshots({ container }: { container: Container }) {
                     Restore
                   </Button>
                 )}
-                <Button small label={`Delete ${s.name}`} onClick={() => remove(container, s)}>
-                  Delete
-                </Button>
+                {operate && (
+                  <Button small label={`Delete ${s.name}`} onClick={() => remove(container, s)}>
+                    Delete
+                  </Button>
+                )}
               </>
             ),
           },

@@ -13,14 +13,14 @@ export const canStart = ({ state }: Container) => ["stopped", "failed", "suspend
 export const canStop = ({ state, desired }: Container) => desired === "running" && state !== "migrating";
 
 /**
- * Returns whether the user may change a container, and whether they may reach or copy its files. The users of a project
- * cannot change a disabled one. Only an administrator can enter one with a directory or a device of its host.
+ * Returns whether the user may use a container, change it, and reach its files. The users of a project can do none of
+ * that with a disabled one. Only an administrator can enter one with a directory or a device of its host.
  */
 export function rightsOn({ disabled, bind, volume, feature }: Container, access: Access) {
-  const operate = access.operate && (access.cluster || !disabled);
+  const use = access.use && (access.cluster || !disabled);
   const names = [...(volume ?? []).map((mount) => mount.source), ...(feature ?? [])];
   const reachesHost = !!bind?.length || names.some((name) => name?.startsWith("/"));
-  return { operate, enter: operate && (access.admin || !reachesHost) };
+  return { use, operate: use && access.operate, enter: use && (access.admin || !reachesHost) };
 }
 
 /** Returns the addresses without their prefix lengths. */

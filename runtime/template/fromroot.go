@@ -17,9 +17,9 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
 )
 
-// identityFiles matches what belongs to one boot, and what a machine makes anew if it is missing. An import removes most
-// of it too, but only from the image. The archive is kept as it is, and is part of every backup of a container that
-// uses the template.
+// identityFiles matches what belongs to one boot, and what a machine makes anew if it is missing. An import removes
+// most of it too, but only from the image. The archive is kept as it is, and is part of every backup of a container
+// that uses the template.
 func identityFiles() []string {
 	return []string{
 		"dev/*", "proc/*", "run/*", "sys/*",

@@ -11,6 +11,9 @@ import (
 	"math"
 	"os"
 	"path"
+	"syscall"
+
+	"github.com/vzcluster/vzcluster/runtime/rootfs/guest"
 )
 
 // originalsDir is where an imported container keeps the files that were replaced.
@@ -63,7 +66,28 @@ func prepareRoot(tree string, info *Info) error {
 	if err := p.run(nil); err != nil {
 		return err
 	}
+	if err := p.adaptServer(); err != nil {
+		return err
+	}
 	p.record("The originals of all replaced files are in /%s.", originalsDir)
+	return nil
+}
+
+// adaptServer turns off what only a physical or virtual machine can do.
+func (p preparer) adaptServer() error {
+	files, changes := guest.ServerFiles(p.FS())
+	for _, f := range files {
+		old, err := p.Stat(f.Name)
+		keepsOwner := f.Mode == 0 && err == nil // the file may hold a password
+		if err = p.put(f.Name, f.Content); err == nil && keepsOwner {
+			st := old.Sys().(*syscall.Stat_t)
+			err = errors.Join(p.Chown(f.Name, int(st.Uid), int(st.Gid)), p.Chmod(f.Name, old.Mode().Perm()))
+		}
+		if err != nil {
+			return fmt.Errorf("failed to adapt /%s: %w", f.Name, err)
+		}
+	}
+	p.info.Prepared = append(p.info.Prepared, changes...)
 	return nil
 }
 

@@ -361,7 +361,9 @@ func rules() []rule {
 		{cliDir + "/backup", append(commands, "runtime/sys/atomicfile"), "an export replaces a local file"},
 		{cliDir + "/simplestreams", nil, "it only reads an image server"},
 		{
-			cliDir + "/importer", append(commands, "runtime/template", "runtime/files/tarfile", "cmd/vzcluster/vzctl"),
+			cliDir + "/importer",
+			append(commands, "runtime/template", "runtime/files/tarfile", "runtime/rootfs/guest",
+				"cmd/vzcluster/vzctl"),
 			"dumps are read locally",
 		},
 		{cliDir + "/storage", append(commands, "runtime/template"), "templates are built and verified locally"},

@@ -28,11 +28,12 @@ func Commands() []*cli.Command {
 		return !slices.Contains([]string{"hostname", "host", "feature", "label", "storage"}, f.Names()[0])
 	})
 	return []*cli.Command{{
-		Name: "import", Usage: "create a container from an Incus, LXD, Proxmox or OpenVZ archive",
+		Name: "import", Usage: "create a container from an archive of Incus, LXD, Proxmox, OpenVZ or a server",
 		ArgsUsage: "FILE|- [CTID|NAME]",
 		Description: `FILE is the output of 'incus export', 'lxc export' or vzdump. The container gets its files,
 name, limits and addresses; flags override them. The command lists every setting and all
-data that it could not import.
+data that it could not import. FILE can also be a tar archive or a directory with the files
+of a physical or virtual server.
 
 Examples:
   vzcluster import web.tar.gz --start

@@ -13,6 +13,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/guest"
 	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
@@ -26,6 +27,7 @@ type dump struct {
 
 	incus           *incusIndex
 	proxmox, openVZ []byte // configuration files
+	server          server
 
 	template string // one of the cluster's templates for imported containers
 	bytes    int64  // of disk space that the files need
@@ -49,7 +51,8 @@ func survey(ctx context.Context, source string, aclIDs map[string]string) (*dump
 	d := &dump{
 		source: source, root: root, links: map[string]string{}, inits: map[string]bool{},
 		lost: map[string][]string{}, counts: map[string]int{}, omitted: map[string]bool{},
-		acls: aclNames{given: aclIDs, named: map[string]string{}, accounts: map[string]string{}},
+		acls:   aclNames{given: aclIDs, named: map[string]string{}, accounts: map[string]string{}},
+		server: server{texts: map[string]string{}, filled: map[string]bool{}},
 	}
 	if err := template.Walk(ctx, source, d.visit); err != nil {
 		return nil, err
@@ -113,12 +116,19 @@ func (d *dump) visit(entry string, h *tar.Header, in *tarfile.Reader) (err error
 			return err
 		}
 		d.acls.accounts[accountFiles()[name]] = string(text)
+	case h.Typeflag == tar.TypeReg && (name == guest.Fstab || name == hostnameFile) && h.Size <= template.MaxConfig:
+		text, err := in.Bytes(template.MaxConfig)
+		if err != nil {
+			return err
+		}
+		d.server.texts[name] = string(text)
 	case h.Typeflag == tar.TypeSymlink:
 		d.links[name] = h.Linkname
 	case path.Base(name) == "init" && h.Typeflag != tar.TypeDir:
 		d.inits[name] = true
 	}
 	d.checkACLs(name, h)
+	d.server.filled[path.Dir(name)] = true
 	size, err := in.CountData()
 	d.entries++
 	if h.Typeflag == tar.TypeDir {

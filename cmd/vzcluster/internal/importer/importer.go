@@ -1,6 +1,6 @@
-// Package importer implements 'vzcluster import', which creates a container from an export of Incus or LXD, or from a
-// vzdump archive of Proxmox or OpenVZ. It reads the archive twice: first to check it and find the settings, and then to
-// upload the files.
+// Package importer implements 'vzcluster import', which creates a container from an export of Incus or LXD, from a
+// vzdump archive of Proxmox or OpenVZ, or from the files of a server. It reads the archive twice: first to check it and
+// find the settings, and then to upload the files.
 //
 // The one rule for callers: show the notes of the result, which list all settings and data that were not imported.
 package importer
@@ -116,6 +116,8 @@ func (p *plan) readSettings() (*settings, error) {
 		return readProxmox(string(d.proxmox)), nil
 	case d.openVZ != nil:
 		return readOpenVZ(string(d.openVZ), p.Source, false)
+	case d.server.hasRootDisk():
+		return readServer(d), nil
 	}
 	s := newSettings()
 	s.nics = []nic{{}}

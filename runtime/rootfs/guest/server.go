@@ -1,0 +1,135 @@
+package guest
+
+import (
+	"io/fs"
+	"maps"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// Fstab is the table of file systems, relative to the root.
+const Fstab = "etc/fstab"
+
+// FstabEntry is one line of Fstab.
+type FstabEntry struct {
+	Source, Path, Type string
+	Options            []string
+}
+
+// ParseFstabLine returns false for a comment and for an incomplete line.
+func ParseFstabLine(line string) (FstabEntry, bool) {
+	f := strings.Fields(line)
+	if len(f) < 3 || strings.HasPrefix(f[0], "#") {
+		return FstabEntry{}, false
+	}
+	e := FstabEntry{Source: f[0], Path: path.Clean(strings.ReplaceAll(f[1], `\040`, " ")), Type: f[2]}
+	if len(f) > 3 {
+		e.Options = strings.Split(f[3], ",")
+	}
+	return e, true
+}
+
+// NeedsHost reports whether only a host can mount the entry: it is swap, on a disk, or in the network.
+func (e FstabEntry) NeedsHost() bool {
+	inContainer := []string{"none", "bind", "tmpfs", "ramfs", "proc", "sysfs", "devpts", "mqueue", "overlay", "fuse"}
+	kind, _, _ := strings.Cut(e.Type, ".") // as in fuse.sshfs
+	isBind := slices.Contains(e.Options, "bind") || slices.Contains(e.Options, "rbind")
+	return !isBind && !slices.Contains(inContainer, kind)
+}
+
+// hardwareUnits maps the units that fail in a container, because they need hardware or the kernel, to a file of their
+// package. The units of most such packages, such as smartd and chrony, have a condition of their own.
+func hardwareUnits() map[string]string {
+	const units = "lib/systemd/system/"
+	return map[string]string{
+		"audit-rules.service":  units + "audit-rules.service",
+		"auditd.service":       units + "auditd.service",
+		"openipmi.service":     "etc/init.d/openipmi",
+		"ras-mc-ctl.service":   units + "ras-mc-ctl.service",
+		"rngd.service":         units + "rngd.service",
+		"run-rpc_pipefs.mount": "lib/systemd/system-generators/rpc-pipefs-generator",
+		"zramswap.service":     units + "zramswap.service",
+	}
+}
+
+// ServerFiles returns the changes with which the root of a physical or virtual machine boots in a container, and
+// describes them in sentences. They are made once, by the import, so that the owner can undo them.
+func ServerFiles(root fs.FS) (files []File, changes []string) {
+	if text, changed := disableMounts(root); changed {
+		files = append(files, File{Name: Fstab, Content: text})
+		changes = append(changes, "The disks, swap and network file systems in /etc/fstab were commented out.")
+	}
+	if names := uplinks(root); len(names) > 0 {
+		if edited := ifupdown(root, names); len(edited) > 0 {
+			files = append(files, edited...)
+			changes = append(changes, "Bonds, bridges and VLANs of the old interfaces no longer start; "+
+				"see /etc/network/interfaces.")
+		}
+	}
+
+	const dropIn = "vzcluster-import.conf"
+	const condition = "# Written by 'vzcluster import'. This unit fails in a container.\n" +
+		"[Unit]\nConditionVirtualization=!container\n"
+	var skipped []string
+	units := hardwareUnits()
+	for _, unit := range slices.Sorted(maps.Keys(units)) {
+		if exists(root, units[unit]) || exists(root, "usr/"+units[unit]) {
+			files = append(files, File{"etc/systemd/system/" + unit + ".d/" + dropIn, condition, 0o644})
+			skipped = append(skipped, unit)
+		}
+	}
+	if len(skipped) > 0 {
+		changes = append(changes, "These units need hardware or the kernel, so /etc/systemd/system/UNIT.d/"+dropIn+
+			" skips them: "+strings.Join(skipped, ", ")+".")
+	}
+	return files, changes
+}
+
+// disableMounts returns Fstab without the entries that only a host can mount.
+func disableMounts(root fs.FS) (text string, changed bool) {
+	old, _ := read(root, Fstab)
+	var out strings.Builder
+	for line := range strings.Lines(old) {
+		if e, ok := ParseFstabLine(line); ok && e.NeedsHost() {
+			out.WriteString(disabled)
+			changed = true
+		}
+		out.WriteString(line)
+	}
+	return out.String(), changed
+}
+
+// bond matches the usual names of a bond and of its VLANs. A bond need not name its ports.
+var bond = regexp.MustCompile(`^bond\d+(\.\d+)?$`)
+
+// uplinks returns at most maxFiles bonds, bridges and VLANs of ifupdown that are built on the interfaces of a machine.
+func uplinks(root fs.FS) (found interfaces) {
+	const main = "etc/network/interfaces"
+	options := []string{"bond-slaves", "slaves", "bridge-ports", "vlan-raw-device"}
+	isHardware := func(name string) bool { return name == "all" || bond.MatchString(name) || found.covers(name) }
+	size := 0
+	for _, name := range append([]string{main}, glob(root, main+".d/*")...) {
+		text, _ := read(root, name)
+		if size += len(text); size > maxBytes {
+			break
+		}
+		stanza := ""
+		for line := range strings.Lines(text) {
+			words := strings.Fields(line)
+			if len(words) < 2 || len(found) == maxFiles {
+				continue
+			}
+			if words[0] == "iface" {
+				stanza = words[1]
+			}
+			namesPorts := slices.Contains(options, strings.ReplaceAll(words[0], "_", "-"))
+			onHardware := namesPorts && slices.ContainsFunc(words[1:], isHardware)
+			if (onHardware || bond.MatchString(stanza)) && !slices.Contains(found, stanza) {
+				found = append(found, stanza)
+			}
+		}
+	}
+	return found
+}

@@ -68,6 +68,12 @@ type SuspendRequest struct {
 	Reason string `json:"reason,omitempty"` // shown to the project's users
 }
 
+// ChangeProjectRequest moves a stopped container, with its snapshots and volumes, to another project.
+type ChangeProjectRequest struct {
+	Project string `json:"project"`
+	Network string `json:"network,omitempty"` // of eth0, which then gets new addresses; empty: its current one
+}
+
 // ProjectUsage is what counts against the quotas of a project.
 type ProjectUsage struct {
 	Amounts

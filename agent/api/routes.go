@@ -163,6 +163,7 @@ const (
 	RouteMigrate           Route = "POST /v1/containers/{ct}/migrate"
 	RouteClones            Route = "POST /v1/containers/{ct}/clones"
 	RouteTemplateCreate    Route = "POST /v1/containers/{ct}/template"
+	RouteTemplateOf        Route = "GET /v1/containers/{ct}/template"
 	RouteClone             Route = "POST /v1/containers/{ct}/clone"
 	RouteFailover          Route = "POST /v1/containers/{ct}/failover"
 	RouteReinstall         Route = "POST /v1/containers/{ct}/reinstall"
@@ -247,6 +248,8 @@ const (
 
 	RouteProjectSuspend Route = "POST /v1/projects/{name}/suspend"
 	RouteProjectResume  Route = "POST /v1/projects/{name}/resume"
+
+	RouteChangeProject Route = "POST /v1/containers/{ct}/project"
 )
 
 // Volumes, networks and orphans.
@@ -621,6 +624,7 @@ func Routes() []RouteInfo {
 			Container{},
 		},
 		{RouteClones, "Make several clones of a container", ByLeader, ProjectOperator, ClonesRequest{}, []Created{}},
+		{RouteTemplateOf, "Get a container's template, also without a name", ByLeader, ProjectViewer, nil, Template{}},
 		{
 			RouteTemplateCreate, "Make a template of a container's files", ByMember, ProjectOperator,
 			TemplateCreateRequest{},
@@ -783,6 +787,11 @@ func Routes() []RouteInfo {
 			Project{},
 		},
 		{RouteProjectResume, "Undo the suspension of a project", ByLeader, ClusterAdmin, nil, Project{}},
+		{
+			RouteChangeProject, "Move a stopped container to another project", ByLeader, ClusterAdmin,
+			ChangeProjectRequest{},
+			Container{},
+		},
 		{
 			RouteProjectDelete, "Delete a project; it must have no objects and no users", ByLeader, ClusterAdmin,
 			nil, nil,

@@ -397,6 +397,11 @@ func (c *Client) Clones(ctx context.Context, ct string, r api.ClonesRequest) ([]
 	return call[[]api.Created](ctx, c, api.RouteClones.With(ct), r)
 }
 
+// TemplateOf returns the template of a container, also if its name now means another one or none.
+func (c *Client) TemplateOf(ctx context.Context, ct string) (api.Template, error) {
+	return call[api.Template](ctx, c, api.RouteTemplateOf.With(ct), nil)
+}
+
 // CreateTemplate makes a template of the files of a container.
 func (c *Client) CreateTemplate(ctx context.Context, ct string, r api.TemplateCreateRequest) (api.Template, error) {
 	return call[api.Template](ctx, c, api.RouteTemplateCreate.With(ct), r)

@@ -88,6 +88,11 @@ func (c *Client) SetProject(ctx context.Context, name string, r api.QuotaRequest
 	return call[api.Project](ctx, c, api.RouteProjectSet.With(name), r)
 }
 
+// ChangeProject moves a stopped container to another project.
+func (c *Client) ChangeProject(ctx context.Context, ct string, r api.ChangeProjectRequest) (api.Container, error) {
+	return call[api.Container](ctx, c, api.RouteChangeProject.With(ct), r)
+}
+
 // SuspendProject locks the users of a project out, and waits until its containers have stopped. The project is also
 // suspended after an error with api.CodeTimeout.
 func (c *Client) SuspendProject(ctx context.Context, name, reason string) (api.Project, error) {

@@ -63,7 +63,8 @@ func TestClonesHaveTheSameFilesEitherWay(t *testing.T) {
 	backup := filepath.Join(t.TempDir(), "large.vzbackup")
 	k.vz("backup", "export", "large-1", backup)
 	k.vz("destroy", "-y", "-f", "--now", "-l", "set=large")
-	k.vz("backup", "import", backup, "--name", "back", "--start")
+	k.vz("backup", "import", backup, "--name", "back")
+	k.vz("start", "back", "--wait")
 	check("back", changed, true)
 	if all := vzJSON[[]api.Template](k, "template", "ls"); len(all) != 1 {
 		t.Errorf("the restore has given the template a name: %+v", all)

@@ -41,6 +41,7 @@ func (ca *containerAPI) handlers() rpc.Handlers {
 		api.RouteScript:            rpc.WithBody(ca.handleScript),
 		api.RouteClone:             rpc.WithBody(ca.handleClone),
 		api.RouteClones:            rpc.WithBody(ca.handleClones),
+		api.RouteChangeProject:     change(ca, ca.Containers.ChangeProject),
 		api.RouteFailover:          change(ca, ca.Failovers.Force),
 		api.RouteReinstall:         change(ca, ca.Containers.Reinstall),
 		api.RouteSnapshotCreate:    change(ca, ca.Containers.Snapshot),

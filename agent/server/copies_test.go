@@ -27,6 +27,8 @@ func TestRightsToUseAndCopyAContainer(t *testing.T) {
 	for _, body := range []string{`{"project":"rival"}`, `{"host":"host1"}`, `{"clone":{"id":500}}`} {
 		hc.customer.Want(http.StatusForbidden, api.RouteClones.With(web.ID), body)
 	}
+	hc.operator.Want(http.StatusForbidden, api.RouteChangeProject.With(web.ID), `{"project":"rival"}`)
+	hc.customer.Want(http.StatusForbidden, api.RouteChangeProject.With(web.ID), `{"project":"rival"}`)
 	create := api.RouteTemplateCreate.With(web.ID)
 	hc.customer.Want(http.StatusForbidden, create, `{"name":"t","nameless":true}`)
 	hc.customer.Want(http.StatusNotFound, create, `{"name":"default/t"}`)

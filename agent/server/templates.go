@@ -25,6 +25,7 @@ func (ra *resourceAPI) handlers() rpc.Handlers {
 	return rpc.Handlers{
 		api.RouteTemplates:      rpc.JSON(ra.handleTemplates),
 		api.RouteTemplate:       rpc.JSON(ra.handleTemplate),
+		api.RouteTemplateOf:     rpc.JSON(ra.handleTemplateOf),
 		api.RouteTemplateDelete: rpc.JSON(ra.handleTemplateDelete),
 		api.RouteTemplateGC:     rpc.WithBody(ra.handleTemplateGC),
 		api.RouteVolumes:        rpc.JSON(ra.handleVolumes),
@@ -54,6 +55,18 @@ func (ra *resourceAPI) handleTemplate(r *http.Request) (any, error) {
 	t := ra.Store.State().TemplateFor(project, name)
 	if t == nil || !caller.Uses(project) {
 		return nil, rpc.NotFound("template", r.PathValue("name"), "vzcluster template ls")
+	}
+	return api.NewTemplate(t), nil
+}
+
+func (ra *resourceAPI) handleTemplateOf(r *http.Request) (any, error) {
+	c, err := ra.Store.Find(r.Context(), r.PathValue("ct"))
+	if err != nil {
+		return nil, err
+	}
+	t := ra.Store.State().TemplateOf(c, c.Digest)
+	if t == nil {
+		return nil, cluster.ErrNoTemplate(c.Template)
 	}
 	return api.NewTemplate(t), nil
 }

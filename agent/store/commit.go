@@ -239,7 +239,7 @@ func awaitedByFollowers(c state.Command) bool {
 		state.RemoveHost, state.BeginRotation, state.AdvanceRotation, state.InstallCertificate,
 		state.AssignStandby, state.ReportCopy, state.BeginFailover, state.AbortFailover, state.CommitFailover,
 		state.ReportPowerOff, state.ReportDHCP, state.PutNotificationTarget, state.DropNotificationTarget,
-		state.SetQuota, state.SuspendProject, state.ReportRestart,
+		state.SetQuota, state.SuspendProject, state.ChangeProject, state.ReportRestart,
 		state.ReportDiskFault, state.BlockFailover, state.AddStoragePool, state.DropStoragePool:
 		return true
 	}

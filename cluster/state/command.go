@@ -203,6 +203,8 @@ var commandTypes = map[Kind]reflect.Type{
 	217: reflect.TypeFor[WithdrawMemory](),
 	218: reflect.TypeFor[BeginClones](),
 	219: reflect.TypeFor[DropNameless](),
+
+	222: reflect.TypeFor[ChangeProject](),
 }
 
 // kindOf returns a command's kind, or 0 if it is missing from commandTypes.

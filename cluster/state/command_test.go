@@ -219,6 +219,7 @@ func everyCommand() []Command {
 		OfferMemory{101, "h1", 1, "a-0", "fast/m"},
 		WithdrawMemory{101, "h1", 1},
 		DropNameless{digest("a")},
+		ChangeProject{101, "acme", "inner"},
 		BeginClones{Source: 101, Snapshot: "s", Items: []NewClone{{"o", "copy", "h2", "why"}}, At: at(1)},
 		Reassign{101, "h1", 1, "h2", true, at(1)},
 	}

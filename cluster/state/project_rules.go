@@ -29,6 +29,9 @@ func (s *State) checkRules(before *State, replaced *cluster.Container) error {
 		if former != nil && former.InTrash() && !c.InTrash() {
 			former = nil // a container that has replaced it may have kept the same exceptions
 		}
+		if former != nil && former.Project != c.Project {
+			former = nil
+		}
 		if err := cmp.Or(s.admitNICs(before, p, former, c), p.AdmitLimits(former, c)); err != nil {
 			return err
 		}

@@ -101,6 +101,7 @@ func containerEvents(old, c *cluster.Container) (events []cluster.TimelineEvent)
 	when(c.InTrash() && !old.InTrash(), cluster.TypeContainerTrashed, "was destroyed and moved to the trash", "")
 	when(old.InTrash() && !c.InTrash(), cluster.TypeContainerRestored, "was restored from the trash", "")
 	when(c.Name != old.Name, cluster.TypeContainerRenamed, "was renamed from "+old.Name, "")
+	when(c.Project != old.Project, cluster.TypeContainerRenamed, "was moved here from another project", "")
 	failedOver := c.HA.TakenOver != old.HA.TakenOver
 	when(c.HA.Attempts != old.HA.Attempts, cluster.TypeFailoverStarted, "began to fail over",
 		fmt.Sprintf("from %s to %s", c.Host, c.HA.Standby))

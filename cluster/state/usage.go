@@ -145,6 +145,9 @@ func (b *books) account(ct *cluster.Container) *billing.Account {
 func (s *State) bookChange(was, is *cluster.Container, now int64) {
 	b := &s.books
 	same := was != nil && is != nil && billing.KeyOf(was) == billing.KeyOf(is)
+	if a := b.account(was); a != nil && same && was.Project != is.Project {
+		b.setAside(b.settled(a, was, now), was)
+	}
 	sameRate := same && billing.RateOf(was) == billing.RateOf(is)
 	if a := b.account(was); a != nil && !sameRate {
 		a = b.settled(a, was, now)
@@ -162,6 +165,18 @@ func (s *State) bookChange(was, is *cluster.Container, now int64) {
 		}
 		b.accounts.put(accountKey(opened.Key), opened)
 	}
+}
+
+// setAside closes the account of a container that leaves its project, and stores it under an unused key. The
+// container needs its key for the account in the next project.
+func (b *books) setAside(a *billing.Account, ct *cluster.Container) {
+	b.accounts.drop(accountKey(a.Key))
+	a.Destroyed = true
+	a.Origin = ct.Lineage() // for trafficKey
+	for taken := true; taken; _, taken = b.accounts.get(accountKey(a.Key)) {
+		a.Created--
+	}
+	b.accounts.put(accountKey(a.Key), a)
 }
 
 func (s *State) bookUses(uses []billing.Use, now int64) {

@@ -41,6 +41,9 @@ func (w Waiter) Booted(ctx context.Context, name string, wait time.Duration) err
 		return err
 	}
 	t, err := cl.Template(ctx, cl.NameOf(ct.Project, ct.Template))
+	if err != nil && api.CodeOf(err) == api.CodeNotFound { // as for a clone, or a container from another cluster
+		t, err = cl.TemplateOf(ctx, name)
+	}
 	if err != nil {
 		return err
 	}

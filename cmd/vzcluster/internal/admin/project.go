@@ -55,6 +55,19 @@ Examples:
 				Action: command.WithClient(1, 1, setProject),
 			},
 			{
+				Name: "move", Usage: "move a stopped container to another project", ArgsUsage: "CT PROJECT",
+				Flags: []cli.Flag{&cli.StringFlag{
+					Name: "network", Usage: "connect eth0 to the network `NAME`, with new addresses",
+				}},
+				Description: `The container keeps its CTID, settings, addresses, ports and snapshots. The volumes that it
+mounts move with it. No data is copied. Its earlier backups stay in the former project.
+
+Examples:
+  vzcluster project move web acme
+  vzcluster project move acme/db default --network default`,
+				Action: command.WithClient(2, 2, moveToProject),
+			},
+			{
 				Name: "suspend", Usage: "stop a project's containers and lock its users out", ArgsUsage: "NAME",
 				Flags: []cli.Flag{&cli.StringFlag{Name: "reason", Usage: "show `TEXT` to the project's users"}},
 				Description: `No data is deleted. Nobody can start the containers until the project is resumed.
@@ -73,6 +86,15 @@ Example:
 			},
 		},
 	}
+}
+
+func moveToProject(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	request := api.ChangeProjectRequest{Project: c.Args().Get(1), Network: c.String("network")}
+	ct, err := cl.ChangeProject(ctx, c.Args().First(), request)
+	if err != nil {
+		return err
+	}
+	return e.ShowContainer(c, ct)
 }
 
 func quotaFlags() []cli.Flag {

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -36,6 +37,11 @@ Example:
 func export(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 	ct := c.Args().First()
 	name := c.Args().Get(1)
+	if exported, err := cl.Container(ctx, ct); err == nil { // otherwise the export reports the error
+		for _, what := range notExported(exported) {
+			e.Progressf("%s: the file lacks %s", ct, what)
+		}
+	}
 	meter := operation.NewMeter(e, c, ct+": exporting", 0)
 	write := func(w io.Writer) error {
 		defer meter.Close()
@@ -64,6 +70,20 @@ func export(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clie
 	size := meter.Bytes()
 	return e.Show(c, map[string]any{"file": name, "bytes": size},
 		view.View{Names: []string{name}, Prose: fmt.Sprintf("exported %s to %s, %s\n", ct, name, cluster.Bytes(size))})
+}
+
+// notExported describes the data of a container that no backup holds.
+func notExported(ct api.Container) (all []string) {
+	if len(ct.Snapshots) > 0 {
+		names := view.Strings(ct.Snapshots, func(s api.Snapshot) string { return s.Name })
+		all = append(all, "the snapshots "+strings.Join(names, ", ")+"; to keep one, clone it and export the clone")
+	}
+	for _, m := range ct.Mounts {
+		if !m.Managed() {
+			all = append(all, "the files in "+m.Path+", which is a directory of a host")
+		}
+	}
+	return all
 }
 
 // cancelingWriter ends a download when a write fails. The client would otherwise read the rest first.

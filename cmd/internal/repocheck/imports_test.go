@@ -362,8 +362,7 @@ func rules() []rule {
 		{cliDir + "/simplestreams", nil, "it only reads an image server"},
 		{
 			cliDir + "/importer",
-			append(commands, "runtime/template", "runtime/files/tarfile", "runtime/rootfs/guest",
-				"cmd/vzcluster/vzctl"),
+			append(commands, "runtime/template", "runtime/files/tarfile", "runtime/sys/fstab", "cmd/vzcluster/vzctl"),
 			"dumps are read locally",
 		},
 		{cliDir + "/storage", append(commands, "runtime/template"), "templates are built and verified locally"},

@@ -3,41 +3,12 @@ package guest
 import (
 	"io/fs"
 	"maps"
-	"path"
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/fstab"
 )
-
-// Fstab is the table of file systems, relative to the root.
-const Fstab = "etc/fstab"
-
-// FstabEntry is one line of Fstab.
-type FstabEntry struct {
-	Source, Path, Type string
-	Options            []string
-}
-
-// ParseFstabLine returns false for a comment and for an incomplete line.
-func ParseFstabLine(line string) (FstabEntry, bool) {
-	f := strings.Fields(line)
-	if len(f) < 3 || strings.HasPrefix(f[0], "#") {
-		return FstabEntry{}, false
-	}
-	e := FstabEntry{Source: f[0], Path: path.Clean(strings.ReplaceAll(f[1], `\040`, " ")), Type: f[2]}
-	if len(f) > 3 {
-		e.Options = strings.Split(f[3], ",")
-	}
-	return e, true
-}
-
-// NeedsHost reports whether only a host can mount the entry: it is swap, on a disk, or in the network.
-func (e FstabEntry) NeedsHost() bool {
-	inContainer := []string{"none", "bind", "tmpfs", "ramfs", "proc", "sysfs", "devpts", "mqueue", "overlay", "fuse"}
-	kind, _, _ := strings.Cut(e.Type, ".") // as in fuse.sshfs
-	isBind := slices.Contains(e.Options, "bind") || slices.Contains(e.Options, "rbind")
-	return !isBind && !slices.Contains(inContainer, kind)
-}
 
 // hardwareUnits maps the units that fail in a container, because they need hardware or the kernel, to a file of their
 // package. The units of most such packages, such as smartd and chrony, have a condition of their own.
@@ -58,7 +29,7 @@ func hardwareUnits() map[string]string {
 // describes them in sentences. They are made once, by the import, so that the owner can undo them.
 func ServerFiles(root fs.FS) (files []File, changes []string) {
 	if text, changed := disableMounts(root); changed {
-		files = append(files, File{Name: Fstab, Content: text})
+		files = append(files, File{Name: fstab.File, Content: text})
 		changes = append(changes, "The disks, swap and network file systems in /etc/fstab were commented out.")
 	}
 	if names := uplinks(root); len(names) > 0 {
@@ -87,12 +58,12 @@ func ServerFiles(root fs.FS) (files []File, changes []string) {
 	return files, changes
 }
 
-// disableMounts returns Fstab without the entries that only a host can mount.
+// disableMounts returns fstab.File without the entries that only a host can mount.
 func disableMounts(root fs.FS) (text string, changed bool) {
-	old, _ := read(root, Fstab)
+	old, _ := read(root, fstab.File)
 	var out strings.Builder
 	for line := range strings.Lines(old) {
-		if e, ok := ParseFstabLine(line); ok && e.NeedsHost() {
+		if e, ok := fstab.ParseLine(line); ok && e.NeedsHost() {
 			out.WriteString(disabled)
 			changed = true
 		}

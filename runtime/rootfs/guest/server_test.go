@@ -4,6 +4,8 @@ import (
 	"maps"
 	"strings"
 	"testing"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/fstab"
 )
 
 func TestServerFiles(t *testing.T) {
@@ -12,7 +14,7 @@ func TestServerFiles(t *testing.T) {
 		"iface br0 inet dhcp\n bridge_ports vlan7\niface br1 inet dhcp\n bridge-ports eno1\n" +
 		"iface inner inet static\n bridge_ports none\n"
 	files, changes := ServerFiles(tree(map[string]string{
-		Fstab:                    kept + "UUID=1 / ext4 defaults 0 1\n/swapfile none swap sw\nnas:/a /mnt nfs4 ro",
+		fstab.File:               kept + "UUID=1 / ext4 defaults 0 1\n/swapfile none swap sw\nnas:/a /mnt nfs4 ro",
 		"etc/network/interfaces": "auto lo bond0 vlan7 br0 br1 inner\n" + stanzas,
 
 		"usr/lib/systemd/system/auditd.service": "",
@@ -20,7 +22,7 @@ func TestServerFiles(t *testing.T) {
 	got := contents(files)
 	const dropIn = "etc/systemd/system/auditd.service.d/vzcluster-import.conf"
 	want := map[string]string{
-		Fstab: kept + disabled + "UUID=1 / ext4 defaults 0 1\n" + disabled + "/swapfile none swap sw\n" +
+		fstab.File: kept + disabled + "UUID=1 / ext4 defaults 0 1\n" + disabled + "/swapfile none swap sw\n" +
 			disabled + "nas:/a /mnt nfs4 ro",
 		"etc/network/interfaces": disabled + "auto lo bond0 vlan7 br0 br1 inner\nauto lo inner\n" + stanzas,
 		dropIn:                   got[dropIn],
@@ -32,7 +34,8 @@ func TestServerFiles(t *testing.T) {
 
 func TestServerFilesLeaveAContainerAlone(t *testing.T) {
 	files, changes := ServerFiles(tree(map[string]string{
-		Fstab: "# UNCONFIGURED FSTAB FOR BASE SYSTEM\n", "etc/network/interfaces": "auto eth0\niface eth0 inet dhcp\n",
+		fstab.File:               "# UNCONFIGURED FSTAB FOR BASE SYSTEM\n",
+		"etc/network/interfaces": "auto eth0\niface eth0 inet dhcp\n",
 	}))
 	if len(files)+len(changes) > 0 {
 		t.Error(files, changes)

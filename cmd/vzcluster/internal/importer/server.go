@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/vzcluster/vzcluster/runtime/rootfs/guest"
+	"github.com/vzcluster/vzcluster/runtime/sys/fstab"
 	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
@@ -12,14 +12,14 @@ const hostnameFile = "etc/hostname"
 
 // server holds what the files of a physical or virtual machine say about it.
 type server struct {
-	texts  map[string]string // of hostnameFile and guest.Fstab
+	texts  map[string]string // of hostnameFile and fstab.File
 	filled map[string]bool   // the directories that have entries
 }
 
 // mounts returns the entries of its fstab that a container cannot mount.
-func (sv *server) mounts() (all []guest.FstabEntry) {
-	for line := range strings.Lines(sv.texts[guest.Fstab]) {
-		if e, ok := guest.ParseFstabLine(line); ok && e.NeedsHost() {
+func (sv *server) mounts() (all []fstab.Entry) {
+	for line := range strings.Lines(sv.texts[fstab.File]) {
+		if e, ok := fstab.ParseLine(line); ok && e.NeedsHost() {
 			all = append(all, e)
 		}
 	}
@@ -28,7 +28,7 @@ func (sv *server) mounts() (all []guest.FstabEntry) {
 
 // hasRootDisk reports whether the files are those of a machine, and not of a container.
 func (sv *server) hasRootDisk() bool {
-	return slices.ContainsFunc(sv.mounts(), func(e guest.FstabEntry) bool { return e.Path == "/" })
+	return slices.ContainsFunc(sv.mounts(), func(e fstab.Entry) bool { return e.Path == "/" })
 }
 
 // readServer returns the settings of a machine, with notes about the file systems that its archive lacks.

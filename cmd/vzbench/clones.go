@@ -93,7 +93,9 @@ func newCloning(ctx context.Context, v *build) (*cloning, error) {
 	}
 	// The lab has no network, so the files come from a template that has the packages.
 	full, err := template.Build(ctx, "debian-13", template.BuildOptions{
-		Log: os.Stderr, Include: []string{"apache2", "curl", "libapache2-mod-php", "mariadb-server", "wordpress"},
+		Log: os.Stderr, Include: []string{
+			"apache2", "libapache2-mod-php", "mariadb-server", "wordpress", "wordpress-theme-twentytwentyfive",
+		},
 	})
 	if err != nil {
 		return nil, err

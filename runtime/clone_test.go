@@ -16,11 +16,11 @@ func TestWhatACloneRestartsAndRefuses(t *testing.T) {
 		named         []string
 		want, refusal string
 	}{
-		"sshd always":          {processes: []Process{sshd, sshd}, want: "ssh.service"},
-		"a database":           {processes: []Process{shop}, refusal: "/var/shop.db open"},
-		"all remedies":         {processes: []Process{shop, shell}, refusal: "add --restart shop.service, stop sqlite3"},
-		"a restarted database": {processes: []Process{shop}, named: []string{"shop"}, want: "shop.service"},
-		"an unknown service":   {processes: []Process{sshd}, named: []string{"--now"}, refusal: `no service "--now"`},
+		"sshd always":        {processes: []Process{sshd, sshd}, want: "ssh.service"},
+		"a database":         {processes: []Process{shop}, refusal: "/var/shop.db open"},
+		"all remedies":       {processes: []Process{shop, shell}, refusal: "add --restart shop.service, stop sqlite3"},
+		"restarted database": {processes: []Process{shop}, named: []string{"shop"}, want: "shop.service"},
+		"an unknown service": {processes: []Process{sshd}, named: []string{"--now"}, refusal: `no service "--now"`},
 	} {
 		got, err := NewOrigin(Spec{Systemd: true}, c.processes).Restarts(c.named)
 		switch {

@@ -369,7 +369,8 @@ func (c *Checkpointer) saveOrigin(ctx context.Context, s runtime.Spec, root, ima
 	}
 	origin.WireGuard = slices.Contains(needs, runtime.WireGuardFeature)
 	if len(s.Mounts) > 0 {
-		if origin.SharedFile, err = openfiles.FirstExclusive(pids, mountsOf(s, root), s.IsSharedWithClones); err != nil {
+		origin.SharedFile, err = openfiles.FirstExclusive(pids, mountsOf(s, root), s.IsSharedWithClones)
+		if err != nil {
 			return err
 		}
 	}

@@ -138,8 +138,8 @@ func (d ownNumbers) Claim(_ uint32, create func() error) (bool, error) {
 	return false, create()
 }
 
-// Continue follows Restore. It writes the clone's names, and a machine ID and SSH host keys if it has none. It then lets
-// the processes run with their ports closed, runs runtime.CloneScript, and restarts the services that
+// Continue follows Restore. It writes the clone's names, and a machine ID and SSH host keys if it has none. It then
+// lets the processes run with their ports closed, runs runtime.CloneScript, and restarts the services that
 // runtime.Origin.Restarts returns for named. After an error the caller must kill the clone.
 func (c *Cloner) Continue(ctx context.Context, s runtime.Spec, images string, named []string) error {
 	defer stall.Exempt(ctx)() // each command has its own limit

@@ -29,6 +29,7 @@ func pureNames() map[string]string {
 		"io/fs":           "FileInfo|FileMode|PathError|Err.*",
 		"iter":            all,
 		"maps":            all,
+		"net":             "HardwareAddr|ParseMAC",
 		"net/netip":       all,
 		"os":              "File|FileMode|Signal",
 		"path/filepath":   "Base|Clean|Dir|IsAbs|Join",

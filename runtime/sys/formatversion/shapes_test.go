@@ -48,7 +48,7 @@ var storedTypes = map[string]string{
 	"cmd/internal/contexts/store.go":                     "File",
 	"migrate/journal.go":                                 "journal",
 	"runtime/files/restic/tree/repair.go":                "detail",
-	"runtime/checkpoint/summary.go":                      "runtime.CPUClass; runtime.Footprint",
+	"runtime/checkpoint/summary.go":                      "runtime.CPUClass; runtime.Footprint; runtime.Origin",
 	"runtime/checkpoint/keep/tmpfs/tmpfs.go":             "summary",
 	"runtime/checkpoint/keep/tcp/tcp.go":                 "state",
 	"runtime/checkpoint/keep/process/state.go":           "state",

@@ -47,7 +47,8 @@ func cloneCommand() *cli.Command {
 			&cli.IntFlag{Name: "count", Usage: "make `N` clones, named NAME-1 to NAME-N, on the hosts that fit best"},
 			&cli.BoolFlag{Name: "memory", Usage: "continue the original's processes in the clones, instead of a boot"},
 			&cli.StringSliceFlag{
-				Name: "restart", Usage: "with --memory, restart `SERVICE` in each clone before its ports open (repeatable)",
+				Name:  "restart",
+				Usage: "with --memory, restart `SERVICE` in each clone before its ports open (repeatable)",
 			},
 			&cli.StringFlag{Name: "host", Usage: "create the clones on `HOST`"},
 			&cli.StringFlag{Name: "to-project", Usage: "create the clones in the project `NAME`"},

@@ -19,7 +19,8 @@ import (
 // putOpenSSL writes the members around an anchor, with a fork ID at a distance from it.
 func putOpenSSL(memory []byte, anchor, distance int, forkID uint32) {
 	binary.NativeEndian.PutUint32(memory[anchor-distance:], forkID)
-	for i, word := range []uint64{256, openSSLAnchor, 32, math.MaxInt32, 16, math.MaxInt32, math.MaxInt32, math.MaxInt32} {
+	const most = math.MaxInt32
+	for i, word := range []uint64{256, openSSLAnchor, 32, most, 16, most, most, most} {
 		binary.NativeEndian.PutUint64(memory[anchor+(i-1)*wordSize:], word)
 	}
 }

@@ -1,6 +1,7 @@
 package rootfs
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -11,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/files/rootdir"
 	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
 )
 
@@ -74,7 +76,28 @@ func (r *Roots) mountLayerOnHost(spec runtime.Spec, template, to string) error {
 	return nested.Attach(filepath.Join(layer, nested.Top), to, unix.MOUNT_ATTR_NOSUID|unix.MOUNT_ATTR_NODEV)
 }
 
+// errNeedsIndex means that a layer shows the right files only as the upper layer of an overlay.
+var errNeedsIndex = errors.New("the layer needs its index")
+
+// mountSnapshotOnHost mounts a copy of the image if it needs its index, because an overlay writes to its upper layer.
 func (r *Roots) mountSnapshotOnHost(id int, template, image, to string) error {
+	err := r.mountImageOnHost(id, template, image, to, false)
+	if !errors.Is(err, errNeedsIndex) {
+		return err
+	}
+	copied := r.shownImage(id, filepath.Base(to))
+	if err := NewLayers(r, nil).CopyImage(context.Background(), image, copied, runtime.LocalPool); err != nil {
+		return err
+	}
+	return r.mountImageOnHost(id, template, copied, to, true)
+}
+
+// shownImage returns the path of the copy that a mount point may have. It is deleted with the mount point.
+func (r *Roots) shownImage(id int, name string) string {
+	return r.path(id, hostMountsDir+"-"+name+".img")
+}
+
+func (r *Roots) mountImageOnHost(id int, template, image, to string, isCopy bool) error {
 	name := "image-" + filepath.Base(to) // the overlay keeps the image mounted without this mount point
 	at := r.path(id, hostMountsDir, name)
 	if err := r.storage.Unmount(at); err != nil {
@@ -84,16 +107,61 @@ func (r *Roots) mountSnapshotOnHost(id int, template, image, to string) error {
 		return err
 	}
 	err := r.storage.Mount(image, at, 0, runtime.Space{})
+	if err == nil && !isCopy {
+		err = checkNeedsNoIndex(at)
+	}
 	if err == nil {
-		options := fmt.Sprintf("lowerdir=%s:%s,redirect_dir=follow,metacopy=off",
-			escape(filepath.Join(at, upperDir)), escape(template))
-		err = unix.Mount("overlay", to, "overlay", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_RDONLY, options)
+		err = mountReadOnly(template, at, to, isCopy)
 	}
 	if err == nil {
 		err = nested.Attach(filepath.Join(at, nested.Top), to,
 			unix.MOUNT_ATTR_NOSUID|unix.MOUNT_ATTR_NODEV|unix.MOUNT_ATTR_RDONLY)
 	}
 	return errors.Join(err, r.storage.Unmount(at), r.removeHostMountPoint(id, name))
+}
+
+// mountReadOnly mounts the overlay of a template and a layer. Only withIndex writes to the layer.
+func mountReadOnly(template, layer, to string, withIndex bool) error {
+	const flags = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_RDONLY
+	upper := escape(filepath.Join(layer, upperDir))
+	if withIndex {
+		options := fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s,"+overlayOptions,
+			escape(template), upper, escape(filepath.Join(layer, workDir)))
+		// After ESTALE, the next boot drops the index too.
+		if err := unix.Mount("overlay", to, "overlay", flags, options); !errors.Is(err, unix.ESTALE) {
+			return err
+		}
+	}
+	options := fmt.Sprintf("lowerdir=%s:%s,redirect_dir=follow,metacopy=off", upper, escape(template))
+	return unix.Mount("overlay", to, "overlay", flags, options)
+}
+
+// checkNeedsNoIndex returns errNeedsIndex if the container has changed a file of the template that has further names.
+// The upper directory lacks those names, and only the overlay's index connects them with the new contents.
+func checkNeedsNoIndex(layer string) error {
+	const index = workDir + "/index"
+	root, err := os.OpenRoot(layer)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	for e, err := range rootdir.Entries(root, index) {
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		if isWhiteout := e.Type()&fs.ModeCharDevice != 0; isWhiteout || e.IsDir() {
+			continue
+		}
+		// "U-1" says that the container sees all links of the file, except the one in the index.
+		var links [16]byte
+		n, err := unix.Lgetxattr(filepath.Join(layer, index, e.Name()), "trusted.overlay.nlink", links[:])
+		if err != nil || string(links[:n]) != "U-1" {
+			return errNeedsIndex
+		}
+	}
+	return nil
 }
 
 // UnmountOnHost implements runtime.Roots.
@@ -131,8 +199,13 @@ func (r *Roots) detachHostMounts(id int, snapshots bool) error {
 	return err
 }
 
-// removeHostMountPoint removes a mount point, and its parent if that is empty.
+// removeHostMountPoint removes a mount point, its copy of an image, and its parent if that is empty.
 func (r *Roots) removeHostMountPoint(id int, name string) error {
+	if name != rootMountName {
+		if err := r.storage.Remove(r.shownImage(id, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
 	for _, d := range []string{r.path(id, hostMountsDir, name), r.path(id, hostMountsDir)} {
 		err := unix.Rmdir(d)
 		if err != nil && !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.ENOTEMPTY) {

@@ -92,6 +92,25 @@ func TestRestoredContainerGetsTheBackupOfItsPredecessor(t *testing.T) {
 	}
 }
 
+func TestMovedContainerReturnsToItsNewProject(t *testing.T) {
+	before := cluster.Backup{
+		ID: "old", Kind: cluster.BackupOfContainer, Cluster: "c", Project: "a", Name: "web", Container: 101,
+		Time: time.Unix(1, 0),
+	}
+	moved := before
+	moved.Project = "b"
+	saved := cluster.Backup{Kind: cluster.BackupOfCluster, Cluster: "c", Time: time.Unix(5, 0)}
+	m := &cluster.Manifest{Backup: saved, Cluster: &cluster.ClusterManifest{Containers: []cluster.Backup{moved}}}
+	items, notes := chooseBackups(m, []cluster.Backup{before, saved})
+	own := &cluster.Manifest{
+		Backup: before, Container: &cluster.Container{ID: 101, Project: "a"}, Template: &cluster.Template{Project: "a"},
+	}
+	adaptToItem(own, items[0])
+	if own.Container.Key() != "b/web" || own.Backup.Project != "b" || !own.Template.Nameless || len(notes) != 1 {
+		t.Errorf("it returns as %s with the template %+v and the notes %q", own.Container.Key(), own.Template, notes)
+	}
+}
+
 func TestFilesNeedTrustToReachTheHosts(t *testing.T) {
 	for name, m := range map[string]cluster.Manifest{
 		"script": {Container: &cluster.Container{Scripts: cluster.Scripts{cluster.ScriptMount: {Text: "true"}}}},

@@ -366,11 +366,7 @@ func (d *Duty) startRestore(ctx context.Context, parent *cluster.Operation, inde
 		cluster.BackupOfContainer); err != nil {
 		skip.Error = err.Error()
 	} else {
-		_, m.Container.Name = cluster.SplitName(item.Name, "") // it may have been renamed since its backup
-		if item.Container != 0 {                               // the backup is of its predecessor
-			m.Container.ID = item.Container
-			m.Container.Origin = m.Backup.Lineage()
-		}
+		adaptToItem(m, item)
 		for {
 			changed := d.Store.Changed()
 			op := newOperation(cluster.OpRestore,
@@ -394,6 +390,25 @@ func (d *Duty) startRestore(ctx context.Context, parent *cluster.Operation, inde
 	skip.At = time.Now().UTC()
 	_, err := d.Store.Commit(ctx, skip)
 	return err
+}
+
+// adaptToItem gives the container of a backup the identity that it had in the cluster that is restored.
+func adaptToItem(m *cluster.Manifest, item cluster.BackupItem) {
+	project, name := cluster.SplitName(item.Name, "")
+	m.Container.Name = name // it may have been renamed since its backup
+	if item.Container == 0 {
+		return
+	}
+	m.Container.ID = item.Container
+	m.Container.Origin = m.Backup.Lineage()
+	if m.Container.Project == project {
+		return
+	}
+	m.Container.Project = project
+	m.Backup.Project = project
+	if t := m.Template; t != nil && t.Project != "" { // as after state.ChangeProject
+		t.Nameless = true
+	}
 }
 
 // run does the work of an operation that needs no container's host, and ends it.

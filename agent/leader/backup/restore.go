@@ -261,7 +261,7 @@ func newestState(target string, all []cluster.Backup) (string, error) {
 // chooseBackups returns an item for each container of a cluster's manifest, and for each that was backed up after it.
 // An item gets the newest backup from before the next one of the cluster's state. All is sorted by time. The
 // notes name the containers that are left out because a later one has their name, and those that get the backup of a
-// predecessor.
+// predecessor or of a former project.
 func chooseBackups(m *cluster.Manifest, all []cluster.Backup) (items []cluster.BackupItem, notes []string) {
 	type identity struct {
 		id      int
@@ -329,6 +329,12 @@ func chooseBackups(m *cluster.Manifest, all []cluster.Backup) (items []cluster.B
 	}
 	for i := range items {
 		if items[i].Backup != "" {
+			project, _ := cluster.SplitName(items[i].Name, "")
+			if b := holder[i]; b.Project != project && !b.Time.After(m.Backup.Time) {
+				items[i].Container = b.Container
+				notes = append(notes, fmt.Sprintf("%s has no backup since it left project %s, so it gets backup %s",
+					items[i].Name, cluster.ProjectName(b.Project), b.ID))
+			}
 			continue
 		}
 		if b := predecessorBackup(holder[i], all, m.Backup.Time); b != nil {

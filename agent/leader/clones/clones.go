@@ -171,10 +171,22 @@ func leaveProject(s *state.State, source *cluster.Container, req api.ClonesReque
 	return nil
 }
 
+// checkSameSource returns an error unless now is the container that a request was admitted to. A job can wait for
+// hours. Meanwhile the container may move to another project, and a container of any project may get its CTID.
+func checkSameSource(admitted, now *cluster.Container) error {
+	if now == nil || !now.Created.Equal(admitted.Created) || now.Project != admitted.Project {
+		return api.Errorf(api.CodeConflict, "", "%s was destroyed or moved to another project", admitted.Ref())
+	}
+	return nil
+}
+
 // place gives the clones their names and hosts, and calls commit.
 func (j *job) place(commit func() error) error {
 	s := j.Store.State()
-	source := cmp.Or(s.Container(j.source.ID), j.source)
+	source := s.Container(j.source.ID)
+	if err := checkSameSource(j.source, source); err != nil {
+		return err
+	}
 	shape, pin := s.ShapeOfClone(source, j.begin.Snapshot, j.begin.Clone)
 	pin = cmp.Or(j.req.Host, pin)
 	return j.Placement.PlaceSeveral(shape, j.saved, pin, j.req.Count, func(all []scheduler.Decision) error {

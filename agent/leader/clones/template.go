@@ -1,7 +1,6 @@
 package clones
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"net/url"
@@ -82,8 +81,11 @@ func (j *job) requestTemplate(ctx context.Context, route api.Route) (made api.Te
 	name := cluster.ProjectName(j.begin.Clone.Project) + "/" + j.templateName()
 	request := api.TemplateCreateRequest{Name: name, Snapshot: j.begin.Snapshot, Nameless: true}
 	for {
-		host := cmp.Or(j.Store.State().Container(j.source.ID), j.source).Host
-		err := j.Peers.Call(ctx, host, route, request, &made)
+		source := j.Store.State().Container(j.source.ID)
+		if err := checkSameSource(j.source, source); err != nil {
+			return made, err
+		}
+		err = j.Peers.Call(ctx, source.Host, route, request, &made)
 		busy := err != nil && api.CodeOf(err) == api.CodeConflict // a project makes one template at a time
 		if !busy || wait.Sleep(ctx, time.Second) != nil {
 			return made, err

@@ -1,0 +1,24 @@
+package clones
+
+import (
+	"testing"
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+func TestJobKeepsToItsSource(t *testing.T) {
+	admitted := &cluster.Container{ID: 101, Project: "a", Status: cluster.Status{Created: time.Unix(1, 0)}}
+	migrated, moved, successor := *admitted, *admitted, *admitted
+	migrated.Host = "h2"
+	moved.Project = "b"
+	successor.Created = time.Unix(2, 0)
+	if err := checkSameSource(admitted, &migrated); err != nil {
+		t.Error(err)
+	}
+	for _, now := range []*cluster.Container{nil, &moved, &successor} {
+		if checkSameSource(admitted, now) == nil {
+			t.Errorf("it would clone %+v", now)
+		}
+	}
+}

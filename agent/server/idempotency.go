@@ -112,6 +112,10 @@ func (rt *retries) replay(r *http.Request, receipt *cluster.Receipt) (any, error
 			return nil, api.Errorf(api.CodeConflict, "use a new key to create it again",
 				"the request with this idempotency key succeeded, but container %d has been destroyed since", id)
 		}
+		if !rpc.CallerOf(r.Context()).Sees(c.Project) {
+			return nil, api.Errorf(api.CodeConflict, "use a new key to create it again",
+				"the request with this idempotency key succeeded, but container %d has left the project since", id)
+		}
 		if !batch {
 			return rt.views.container(s, c), nil
 		}

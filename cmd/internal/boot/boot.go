@@ -43,6 +43,10 @@ func (w Waiter) Booted(ctx context.Context, name string, wait time.Duration) err
 	t, err := cl.Template(ctx, cl.NameOf(ct.Project, ct.Template))
 	if err != nil && api.CodeOf(err) == api.CodeNotFound { // as for a clone, or a container from another cluster
 		t, err = cl.TemplateOf(ctx, name)
+	} else if err == nil && t.Digest != ct.Digest { // the name means another template, as after a move
+		if own, err := cl.TemplateOf(ctx, name); err == nil { // an older agent lacks the route
+			t = own
+		}
 	}
 	if err != nil {
 		return err

@@ -4,8 +4,9 @@ package template
 
 import (
 	"errors"
-	"io/fs"
 	"os"
+
+	"github.com/vzcluster/vzcluster/runtime/files/rootdir"
 )
 
 // versionMark returns the blocks that Import appends to an archive, after the end that tar reads. They name the
@@ -31,7 +32,7 @@ func needsMark(tree string, init []string) bool {
 	}
 	defer root.Close()
 	// The template of imported containers has only a placeholder for the init, and its digest must not change.
-	if top, err := fs.ReadDir(root.FS(), "."); err == nil && len(top) == 1 && top[0].Name() == "sbin" {
+	if hasOnly(root, "sbin") {
 		return false
 	}
 	bootsSystemd := func(init []string) bool {
@@ -39,4 +40,14 @@ func needsMark(tree string, init []string) bool {
 		return p.config() == nil && p.init(init) == nil && p.info.Systemd
 	}
 	return bootsSystemd(init) || bootsSystemd(nil) // Fetch does not know the chosen init
+}
+
+// hasOnly reports whether root has no other entry than name. An archive may have millions, so it stops at the first.
+func hasOnly(root *os.Root, name string) bool {
+	for e, err := range rootdir.Entries(root, ".") {
+		if err != nil || e.Name() != name {
+			return false
+		}
+	}
+	return true
 }

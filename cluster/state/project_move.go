@@ -123,8 +123,8 @@ func (s *State) reconnect(old, ct *cluster.Container, n *cluster.Network) error 
 		return err
 	}
 	ct.PutNIC(nic)
-	for _, p := range ct.Ports {
-		if err := s.checkPort(ct, p); err != nil {
+	if len(ct.Ports) > 0 {
+		if err := s.checkForwardable(ct); err != nil {
 			return err
 		}
 	}

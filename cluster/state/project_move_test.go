@@ -98,3 +98,16 @@ func TestEachProjectPaysForItsOwnTime(t *testing.T) {
 		}
 	}
 }
+
+func TestChangeProjectKeepsPortsInAnotherNetwork(t *testing.T) {
+	withNAT := overlayIn("b", "outer", "10.2.0")
+	withNAT.Network.NAT = true
+	withNAT.Network.Pools[0].Gateway = "10.2.0.1"
+	ports := []cluster.PublishedPort{{Host: 7000, Container: 6000, Count: 4, Proto: "tcp"}}
+	s := movable(t, withNAT, overlayIn("b", "inner", "10.3.0"), SetContainer{ID: 101, Publish: ports})
+	refuses(t, s, ChangeProject{ID: 101, Project: "b", Network: "inner"}, cluster.ErrInvalid)
+	_, now := apply[*cluster.Container](t, s, ChangeProject{ID: 101, Project: "b", Network: "outer"})
+	if !slices.Equal(now.Ports, ports) {
+		t.Errorf("it publishes %v", now.Ports)
+	}
+}

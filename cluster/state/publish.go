@@ -65,8 +65,8 @@ func (s *State) publish(ct *cluster.Container, p cluster.PublishedPort) (err err
 	return nil
 }
 
-// checkPort checks that the ports of the hosts are used neither by the hosts nor by another container.
-func (s *State) checkPort(ct *cluster.Container, p cluster.PublishedPort) error {
+// checkForwardable checks that a container has an address to which the hosts can forward ports.
+func (s *State) checkForwardable(ct *cluster.Container) error {
 	reachable := func(n cluster.NIC) bool {
 		return len(n.AddressRequest()) > 0 && s.Network(n.Network).AllowsPublishedPorts()
 	}
@@ -74,6 +74,14 @@ func (s *State) checkPort(ct *cluster.Container, p cluster.PublishedPort) error 
 		return cluster.Refuse(cluster.ErrInvalid,
 			"%s has no address to forward a port to; "+
 				"give it one in the default network, a routed network, or an overlay with NAT", ct.Ref())
+	}
+	return nil
+}
+
+// checkPort checks a port that ct does not have yet: neither the hosts nor a container may use its ports of the hosts.
+func (s *State) checkPort(ct *cluster.Container, p cluster.PublishedPort) error {
+	if err := s.checkForwardable(ct); err != nil {
+		return err
 	}
 	own := s.portsOfHosts(p.Proto)
 	for _, one := range cluster.SinglePorts(p) {

@@ -66,6 +66,8 @@ func TestRangesOfPorts(t *testing.T) {
 	}
 	if all := Isolation(s, h1).Filters; len(all) != 2 || all[0].Number != 7001 {
 		t.Errorf("the filters are %v", all)
+	} else if &all[0].Clients[0] != &all[1].Clients[0] {
+		t.Error("each port of the range has its own copy of the rules")
 	}
 	nics, err := NICs(s, s.Container(102))
 	if err != nil {

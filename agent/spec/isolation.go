@@ -210,6 +210,9 @@ func portFilters(
 		if f.Clients == nil {
 			continue
 		}
+		if last := len(all) - 1; last >= 0 && slices.Equal(all[last].Clients, f.Clients) {
+			f.Clients = all[last].Clients // a copy for each port of a range would take megabytes
+		}
 		if slices.Contains(reserved, f.Port) {
 			f.Number = 0 // it is not forwarded, but the container's firewall still admits the hosts
 		}

@@ -418,7 +418,11 @@ func (v ipVersion) filteredTargets(filters []runtime.PortFilter, chains []string
 // addClientChains adds a chain for each distinct list of clients, and returns the name of each filter's chain.
 func (t *table) addClientChains(filters []runtime.PortFilter) (names []string) {
 	byClients := map[string]string{}
-	for _, f := range filters {
+	for i, f := range filters {
+		if i > 0 && slices.Equal(f.Clients, filters[i-1].Clients) { // a key for each port of a range takes too long
+			names = append(names, names[i-1])
+			continue
+		}
 		key := fmt.Sprint(f.Clients)
 		if byClients[key] == "" {
 			name := "clients-" + strconv.Itoa(len(byClients))

@@ -33,12 +33,48 @@ const (
 type Service struct {
 	Origin *origin.Service
 
-	busy sync.Map // the CTIDs that have a comparison; each one takes disk space for its copies
+	busy sync.Map // the turns that have a comparison
+}
+
+// turn is the right to one comparison at a time. Its copies take disk space that no quota counts, and its list takes
+// memory until the client has read it.
+type turn struct {
+	project  string
+	confined bool // the users of a project must not be able to keep an operator from examining it
 }
 
 // Handlers returns the handlers of the routes that sv serves.
 func (sv *Service) Handlers() rpc.Handlers {
-	return rpc.Handlers{api.RoutePeerChanges: rpc.JSON(sv.handleChanges)}
+	return rpc.Handlers{api.RoutePeerChanges: sv.inTurn(sv.Origin.Store.Owned, rpc.JSON(sv.handleChanges))}
+}
+
+// inTurn refuses a request while another one has its turn, which lasts until the response has been sent.
+func (sv *Service) inTurn(
+	find func(context.Context, int) (*cluster.Container, error), next http.HandlerFunc,
+) http.HandlerFunc {
+	serve := func(w http.ResponseWriter, r *http.Request) error {
+		id, err := rpc.CTID(r)
+		if err != nil {
+			return err
+		}
+		c, err := find(r.Context(), id)
+		if err != nil {
+			return err
+		}
+		own := turn{c.Project, rpc.CallerOf(r.Context()).Confined}
+		if _, busy := sv.busy.LoadOrStore(own, true); busy {
+			return api.Errorf(api.CodeConflict, "try again when that has finished",
+				"the host of %s is already listing changes in its project", c.Ref())
+		}
+		defer sv.busy.Delete(own)
+		next(w, r)
+		return nil
+	}
+	return func(w http.ResponseWriter, r *http.Request) {
+		if err := serve(w, r); err != nil {
+			rpc.Respond(w, nil, rpc.FilterError(r.Context(), err))
+		}
+	}
 }
 
 func (sv *Service) handleChanges(r *http.Request) (any, error) {
@@ -55,11 +91,6 @@ func (sv *Service) handleChanges(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, busy := sv.busy.LoadOrStore(id, true); busy {
-		return nil, api.Errorf(api.CodeConflict, "try again when that has finished",
-			"the changes of %s are already being listed", after.Ref())
-	}
-	defer sv.busy.Delete(id)
 	list, err := sv.compare(r.Context(), request{
 		before: before, after: after, since: query.Get("since"), snapshot: query.Get("snapshot"),
 		top: cmp.Or(path.Clean("/" + query.Get("path"))[1:], "."),

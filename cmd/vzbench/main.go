@@ -64,7 +64,6 @@ func benchmarks() []benchmark {
 		{name: "ceph", set: "ceph", runs: 3, run: cephStorage},
 		{name: "backup", set: "backup", runs: 5, run: backup},
 		{name: "wake", set: "sleep", runs: 50, run: wake},
-		{name: "sleep-and-wake", set: "sleep", runs: 20, run: sleepAndWake},
 		{name: "wake-random", set: "sleep", runs: 1000, run: wakeAtRandom},
 		{name: "density", set: "sleep", runs: 1, run: density},
 		{name: "drain-limited", set: "downtime", runs: 10, run: drainCase{"drain-limited", "2G", 0}.compare},
@@ -73,6 +72,7 @@ func benchmarks() []benchmark {
 		{name: "drain-criu", set: "downtime", runs: 5, run: drainRaw},
 	}, slices.Concat(
 		runcCases(), workloadCases(), storageCases(), nativeCases(), throughputCases(), largeDiskCases(),
+		sleeperCases(),
 	)...)
 }
 

@@ -302,8 +302,36 @@ func usedMemory() (kib float64) {
 	return kib
 }
 
-// sleepAndWake compares the builds by the time in which an idle Debian falls asleep, and by its first byte after that.
-func sleepAndWake(ctx context.Context, b *bench, pairs int) ([]result, error) {
+// sleeper is a case in which the builds put an idle Debian with nginx to sleep, and wake it.
+type sleeper struct {
+	suffix string // of the names of the case and its results
+	source string // a command whose output a further process keeps in its memory; may be empty
+	mib    int    // of that output
+}
+
+// sleeperCases returns a small container, and three with further memory: one that cannot be compressed, one with nearly
+// as much as a sleep compresses, and one with more.
+func sleeperCases() (cases []benchmark) {
+	const text = "while tar -c /usr/share/perl5 /usr/share/doc /usr/lib/systemd /var/lib/dpkg; do :; done"
+	for _, s := range []sleeper{
+		{},
+		{"-random", "cat /dev/urandom", 256},
+		{"-files", text, 96},
+		{"-large", text, 512},
+	} {
+		cases = append(cases, benchmark{name: "sleep-and-wake" + s.suffix, set: "sleep", runs: 20, run: s.compare})
+	}
+	return cases
+}
+
+// holdOutput starts a service that reads $1 MiB from the command $0, and waits until it has them.
+const holdOutput = `systemd-run -q perl -e 'open F, "-|", $ARGV[0]; read F, $kept, $ARGV[1] << 20;
+	open R, ">/run/held"; close F; sleep' "$0" "$1"
+	until [ -e /run/held ]; do sleep 0.1; done`
+
+// compare compares the builds by the time in which the container falls asleep, by its saved memory on disk, and by its
+// first byte after that.
+func (s sleeper) compare(ctx context.Context, b *bench, pairs int) ([]result, error) {
 	builds, err := b.builds(ctx, 1)
 	if err != nil {
 		return nil, err
@@ -312,12 +340,20 @@ func sleepAndWake(ctx context.Context, b *bench, pairs int) ([]result, error) {
 		if err := v.importTemplate(ctx, "nginx"); err != nil {
 			return nil, err
 		}
-		if err := v.do(ctx, "run", "site", "--template", "nginx", "--wait"); err != nil {
+		if err := v.do(ctx, "run", "site", "--template", "nginx", "--ram", "2G", "--wait"); err != nil {
+			return nil, err
+		}
+		if s.source == "" {
+			continue
+		}
+		mib := strconv.Itoa(b.sized(s.mib))
+		if err := v.do(ctx, "exec", "site", "--", "sh", "-ec", holdOutput, s.source, mib); err != nil {
 			return nil, err
 		}
 	}
 
 	sleeps := samples{}
+	sizes := samples{}
 	wakes := samples{}
 	err = alternate(builds, pairs, func(v *build) error {
 		l, err := lab.Open(v.labName())
@@ -333,6 +369,13 @@ func sleepAndWake(ctx context.Context, b *bench, pairs int) ([]result, error) {
 			return err
 		}
 		sleeps.add(v, took)
+		var disks []api.Disk
+		if err := v.decode(ctx, &disks, "df", "site"); err != nil {
+			return err
+		}
+		for _, d := range disks {
+			sizes.add(v, float64(d.Memory)/(1<<20))
+		}
 		if err := wait.Sleep(ctx, time.Second); err != nil { // the kernel frees the namespaces in the background
 			return err
 		}
@@ -340,5 +383,9 @@ func sleepAndWake(ctx context.Context, b *bench, pairs int) ([]result, error) {
 		wakes.add(v, first.ms)
 		return errors.Join(err, wait.Sleep(ctx, time.Second)) // for the end of the connection and of the wake
 	})
-	return []result{sleeps.compare("falling-asleep"), wakes.compare("first-byte")}, err
+	return []result{
+		sleeps.compare("falling-asleep" + s.suffix),
+		sizes.compare("saved-memory" + s.suffix).withUnit("MiB"),
+		wakes.compare("first-byte" + s.suffix),
+	}, err
 }

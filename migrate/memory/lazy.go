@@ -210,7 +210,7 @@ func (l *Lazy) handleFault(p *lazyProcess, page uint64) {
 		}
 		return
 	}
-	switch err := p.zero(page * PageSize); {
+	switch _, err := p.zero(page*PageSize, PageSize); {
 	case errors.Is(err, unix.EEXIST):
 		_ = p.wake(page * PageSize)
 	case errors.Is(err, errBusy): // the mappings are changing; retry after that event

@@ -179,9 +179,9 @@ func (p *lazyProcess) install(r record, data []byte) error {
 
 // put installs a prefix of consecutive pages, which may span several mappings, and returns its length.
 func (p *lazyProcess) put(page uint64, data []byte) (n int, err error) {
-	n, err = p.copy(page*PageSize, data)
+	n, err = p.fill(page*PageSize, data)
 	if errors.Is(err, unix.ENOENT) && len(data) > PageSize {
-		n, err = p.copy(page*PageSize, data[:PageSize])
+		n, err = p.fill(page*PageSize, data[:PageSize])
 	}
 	if errors.Is(err, unix.EEXIST) {
 		return 1, p.wake(page * PageSize)

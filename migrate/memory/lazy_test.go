@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
@@ -17,6 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -196,7 +198,27 @@ func (l *helper) memory() []byte {
 	for i := range b {
 		b[i] = byte(1 + i/PageSize)
 	}
+	clear(b[firstZero*PageSize:][:zeroPages*PageSize])
 	return b
+}
+
+// The zero pages of a helper. They span two requests.
+const firstZero, zeroPages = 45, 30
+
+func TestPostCopyAllocatesNoZeroPages(t *testing.T) {
+	p, l, _ := startPostCopy(t, true, time.Minute)
+	p.tell(handOver)
+	must(t, l.FetchAll(t.Context()))
+	p.hasAll()
+
+	pagemap, err := openPagemap(p.cmd.Process.Pid)
+	must(t, err)
+	defer pagemap.Close()
+	got, err := ownPages(&proc.PageWindow{File: pagemap}, extent{p.first, p.first + missingPages})
+	want := extents{{p.first, p.first + firstZero}, {p.first + firstZero + zeroPages, p.first + missingPages}}
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("the pages %v are allocated, want %v: %v", got, want, err)
+	}
 }
 
 func (l *helper) hasAll() {

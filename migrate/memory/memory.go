@@ -9,6 +9,7 @@
 package memory
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 )
@@ -59,6 +60,21 @@ func (s Space) image() string {
 		return fmt.Sprintf("pagemap-shmem-%d.img", s.id())
 	}
 	return fmt.Sprintf("pagemap-%d.img", s.id())
+}
+
+var zeroPage [PageSize]byte
+
+// startsWithZeroPage reports whether the first page of data holds only zeros.
+func startsWithZeroPage(data []byte) bool { return bytes.Equal(data[:PageSize], zeroPage[:]) }
+
+// countZeros returns how many pages of data hold only zeros.
+func countZeros(data []byte) (n int) {
+	for ; len(data) > 0; data = data[PageSize:] {
+		if startsWithZeroPage(data) {
+			n++
+		}
+	}
+	return n
 }
 
 // maxRun is how many pages one record may carry.

@@ -142,7 +142,7 @@ func load(t *testing.T, dir string, space Space) map[uint64][]byte {
 	for len(b) > 0 {
 		m := message()
 		first := m[1] / PageSize
-		if m[1]%PageSize != 0 || first < end || m[4]&^peSlot != pePresent {
+		if m[1]%PageSize != 0 || first < end || m[4]&^(peSlot|peLazy) != pePresent {
 			t.Fatalf("the list has %#x after %#x to %#x, with flags %#x", m[1], last, end, m[4])
 		}
 		last, end = first, first+m[5]

@@ -18,6 +18,7 @@ type omitted struct {
 
 	granted      Space // the current space, if CRIU may omit its pages
 	pagemap, mem *os.File
+	anonymous    extents // its private anonymous memory; nil until it is needed
 
 	comparisons map[Space]*comparison // nil until CRIU opens the first space
 	waiting     []omittedSegment      // they are sent when their comparison is done, so that the dump need not wait
@@ -98,10 +99,10 @@ func (o *omitted) pages(e extent) error {
 		case failed != nil:
 		case changed:
 			failed = readFrozen(o.mem, e, o.buf, func(first uint64, data []byte) error {
-				return o.send.Pages(space, first, data, pePresent)
+				return o.sendChanged(p, first, data)
 			})
-		default:
-			failed = o.send.Same(space, e.first, e.end-e.first)
+		default: // only anonymous memory is tracked
+			failed = o.send.Same(space, e.first, e.end-e.first, pePresent|peLazy)
 		}
 	})
 	if err == nil { // a scan finds no pages and no error in a process that has been killed
@@ -111,6 +112,39 @@ func (o *omitted) pages(e extent) error {
 		return fmt.Errorf("failed to find the changed pages of process %s: %w", proc.Guest(p.pid), err)
 	}
 	return failed
+}
+
+// minZeros is how many zero pages of one read are worth a look at the mappings during the downtime.
+const minZeros = 16
+
+// sendChanged sends changed pages of the current process. The target may leave out zero pages only if it is told that
+// they are anonymous: in a mapping of a file, a missing page has the content of the file.
+func (o *omitted) sendChanged(p *running, first uint64, data []byte) (err error) {
+	if o.anonymous == nil && countZeros(data) >= minZeros {
+		o.anonymous = anonymousMemory(p.pid)
+	}
+	o.anonymous.cut(extent{first, first + uint64(len(data)/PageSize)}, func(e extent, isAnonymous bool) {
+		flags := byte(pePresent)
+		if isAnonymous {
+			flags |= peLazy
+		}
+		if err == nil {
+			err = o.send.Pages(p.space, e.first, data[(e.first-first)*PageSize:(e.end-first)*PageSize], flags)
+		}
+	})
+	return err
+}
+
+// anonymousMemory returns the private anonymous memory of a frozen process. The result is not nil.
+func anonymousMemory(pid int) extents {
+	found := extents{}
+	regions, _ := readMaps(pid) // without them, the zero pages are kept
+	for _, r := range regions {
+		if !r.file {
+			found.add(r.pages())
+		}
+	}
+	return found
 }
 
 // sendSegments sends the omitted segments that are compared, or all of them. Call it only between spaces.
@@ -138,6 +172,7 @@ func (o *omitted) closeProcess() {
 	o.granted = 0
 	o.pagemap = nil
 	o.mem = nil
+	o.anonymous = nil
 }
 
 // close waits for the comparisons, so that the segments can be unmapped.

@@ -32,7 +32,7 @@ const (
 // Flags of pages in CRIU's images.
 const (
 	peParent  = 1 << 0
-	peLazy    = 1 << 1
+	peLazy    = 1 << 1 // private anonymous memory, whose zero pages the images may lack
 	pePresent = 1 << 2
 )
 

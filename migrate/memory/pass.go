@@ -212,7 +212,17 @@ func (p *pass) close() error {
 // store writes as many pages of r after the first done as fit in one write, and returns their number.
 func (p *pass) store(r record, done uint32, data []byte) (n uint32, err error) {
 	page := r.page + uint64(done)
-	at, n := p.file.locate(page, r.n-done)
+	isZero := r.kind == recZero
+	n = r.n - done
+	if r.kind == recHave {
+		isZero, n = p.file.zeroRun(page, n)
+	}
+	isAnonymous := r.flags&peLazy != 0 && !r.space.Shared()
+	if p.last && isZero && isAnonymous {
+		return n, nil // a page that is not listed reads as zeros, whatever its slot or the stage still holds
+	}
+
+	at, n := p.file.locate(page, n)
 	isNew := at == 0
 	if !isNew {
 		at--
@@ -220,6 +230,9 @@ func (p *pass) store(r record, done uint32, data []byte) (n uint32, err error) {
 		return 0, fmt.Errorf("%w: page %#x of space %#x was never sent", ErrProtocol, page, uint64(r.space))
 	} else if at, err = p.allocate(page, n); err != nil {
 		return 0, err
+	}
+	if !r.space.Shared() {
+		p.file.markZeros(page, n, isZero)
 	}
 	if p.last {
 		p.list = appendSlotRun(p.list, slotRun{page, at, n, r.flags | pePresent})

@@ -173,13 +173,13 @@ func (s *Sender) runs(
 	return flush(n)
 }
 
-// Same tells the target in the last pass that consecutive pages are unchanged.
-func (s *Sender) Same(space Space, first, n uint64) error {
+// Same tells the target in the last pass that consecutive pages are unchanged. Flags are as for Pages.
+func (s *Sender) Same(space Space, first, n uint64, flags byte) error {
 	s.enter(space)
 	s.stats.Pages += int(n)
 	s.now.listed.add(extent{first, first + n})
 	for n > 0 {
-		run := record{kind: recHave, n: uint32(min(n, maxRun)), space: space, page: first}
+		run := record{kind: recHave, flags: flags, n: uint32(min(n, maxRun)), space: space, page: first}
 		if err := s.write(run, nil); err != nil {
 			return err
 		}

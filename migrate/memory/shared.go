@@ -220,7 +220,7 @@ func (c *comparison) send(to *Sender, space Space, e extent, buf []byte) error {
 			switch data := buf[:(e.end-e.first)*PageSize]; {
 			case err != nil:
 			case !changed:
-				err = to.Same(space, e.first, e.end-e.first)
+				err = to.Same(space, e.first, e.end-e.first, pePresent)
 			default:
 				if err = c.access(e, func(pages []byte) { copy(data, pages) }); err == nil {
 					err = to.Pages(space, e.first, data, pePresent)

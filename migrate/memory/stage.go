@@ -125,8 +125,10 @@ func (s *stager) wants(space Space, f *pagesFile, region uint64) bool {
 
 	n := 0
 	for page := region * regionPages; page < (region+1)*regionPages; page += leafPages {
-		for _, at := range f.slots.from(page) {
-			if at != 0 {
+		zeros := f.zeros.from(page)
+		for i, at := range f.slots.from(page) {
+			isZero := zeros != nil && zeros[i]
+			if at != 0 && !isZero {
 				n++
 			}
 		}

@@ -24,6 +24,7 @@ type Store struct {
 type pagesFile struct {
 	number uint32
 	slots  *table[uint32] // page -> slot in the file, counted from one
+	zeros  *table[bool]   // the pages of a process whose slots hold only zeros
 	end    uint32         // slots in use
 	file   *os.File       // nil while closed
 }
@@ -87,7 +88,7 @@ func (s *Store) Close() error { return s.dir.Close() }
 func (s *Store) open(space Space) (*pagesFile, error) {
 	f := s.files[space]
 	if f == nil {
-		f = &pagesFile{number: uint32(len(s.files) + 1), slots: newTable[uint32]()}
+		f = &pagesFile{number: uint32(len(s.files) + 1), slots: newTable[uint32](), zeros: newTable[bool]()}
 	}
 	if f.file != nil {
 		return f, nil
@@ -151,6 +152,41 @@ func (f *pagesFile) assign(page uint64, at, n uint32) {
 		at += k
 		n -= k
 	}
+}
+
+// markZeros records whether n consecutive pages hold only zeros.
+func (f *pagesFile) markZeros(page uint64, n uint32, zero bool) {
+	for end := page + uint64(n); page < end; {
+		count := min(end-page, leafPages-page%leafPages)
+		if zero {
+			f.zeros.set(page, true)
+		}
+		if marks := f.zeros.from(page); marks != nil {
+			for i := range count {
+				marks[i] = zero
+			}
+		}
+		page += count
+	}
+}
+
+// zeroRun reports whether a page is marked as zeros, and for how many of at most limit pages the answer is the same.
+func (f *pagesFile) zeroRun(page uint64, limit uint32) (zero bool, n uint32) {
+	zero = f.zeros.get(page)
+	var unmarked [leafPages]bool
+	for n < limit {
+		marks := f.zeros.from(page + uint64(n))
+		if marks == nil {
+			marks = unmarked[(page+uint64(n))%leafPages:]
+		}
+		for _, mark := range marks {
+			if n == limit || mark != zero {
+				return zero, n
+			}
+			n++
+		}
+	}
+	return zero, n
 }
 
 // read reads consecutive pages. Those that the file lacks are zero.

@@ -74,13 +74,30 @@ func (u *uffd) copy(addr uint64, data []byte) (pages int, err error) {
 	return 0, err
 }
 
-// zero installs a zero page and wakes the threads that wait for it.
-func (u *uffd) zero(addr uint64) error {
+// zero is copy for size bytes of zeros. It allocates no memory for them, but maps the kernel's zero page.
+func (u *uffd) zero(addr uint64, size int) (pages int, err error) {
 	arg := struct {
 		start, size, mode uint64
 		zeroed            int64
-	}{start: addr, size: PageSize}
-	return u.do(uffdZero, unsafe.Pointer(&arg))
+	}{start: addr, size: uint64(size)}
+	err = u.do(uffdZero, unsafe.Pointer(&arg))
+	if err == nil || arg.zeroed > 0 {
+		return int(arg.zeroed / PageSize), nil
+	}
+	return 0, err
+}
+
+// fill is zero for the zero pages at the start of data, or copy for the pages before the first of them.
+func (u *uffd) fill(addr uint64, data []byte) (pages int, err error) {
+	isZero := startsWithZeroPage(data)
+	size := PageSize
+	for size < len(data) && startsWithZeroPage(data[size:]) == isZero {
+		size += PageSize
+	}
+	if isZero {
+		return u.zero(addr, size)
+	}
+	return u.copy(addr, data[:size])
 }
 
 // wake wakes the threads that wait for a page that is present.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/pages"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
@@ -40,9 +41,15 @@ type Checkpointer struct {
 	watched sync.Map // CTID -> result of criu.Watching, from BeginCheckpoint to Freeze
 }
 
-// SaveMemory writes the memory of a frozen container to a new directory, syncs it, and proves it by a trial restore.
-// The container stays frozen throughout. Once the memory is written, the end of ctx makes the call return at once.
+// SaveMemory writes the memory of a frozen container to a new directory, compresses and syncs it, and proves it by a
+// trial restore. The container stays frozen throughout. Once CRIU has written the memory, the end of ctx makes the call
+// return at once.
 func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images string) error {
+	return c.saveMemory(ctx, s, images, pages.All)
+}
+
+// saveMemory is SaveMemory with the limit of pages.Pack.
+func (c *Checkpointer) saveMemory(ctx context.Context, s runtime.Spec, images string, compressed int64) error {
 	found, err := c.scanner.ExecProcesses(s.ID)
 	if err != nil {
 		return err
@@ -105,6 +112,13 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 	}
 	if thawed, err := c.AssertFrozen(ctx, s.ID); err != nil || thawed {
 		return errors.Join(err, fmt.Errorf("container %d was thawed while its memory was written", s.ID))
+	}
+
+	if err := formatversion.Checkpoint.RaiseNoSync(images, formatversion.CompressedCheckpoint); err != nil {
+		return err
+	}
+	if err := pages.Pack(ctx, images, compressed); err != nil { // before the sync, so the disk gets only the result
+		return err
 	}
 
 	synced := wait.Async(func() error { return atomicfile.SyncFS(images) })
@@ -290,8 +304,8 @@ func (c *Checkpointer) waitsOf(id int) runtime.Waits {
 }
 
 // BeginCheckpoint does the part of a checkpoint that is possible while the container runs.
-func (c *Checkpointer) BeginCheckpoint(s runtime.Spec, root, images string, pages *runtime.Pages, lazy bool) error {
-	ct, pid, err := c.describeRunning(s, root, pages, lazy)
+func (c *Checkpointer) BeginCheckpoint(s runtime.Spec, root, images string, server *runtime.Pages, lazy bool) error {
+	ct, pid, err := c.describeRunning(s, root, server, lazy)
 	if err != nil {
 		return err
 	}
@@ -310,9 +324,9 @@ func (c *Checkpointer) BeginCheckpoint(s runtime.Spec, root, images string, page
 }
 
 func (c *Checkpointer) dump(
-	s runtime.Spec, root, images string, pages *runtime.Pages, lazy bool, ready func(),
+	s runtime.Spec, root, images string, server *runtime.Pages, lazy bool, ready func(),
 ) ([]runtime.StepTime, error) {
-	ct, pid, err := c.describeRunning(s, root, pages, lazy)
+	ct, pid, err := c.describeRunning(s, root, server, lazy)
 	if err != nil {
 		return nil, err
 	}
@@ -348,12 +362,12 @@ func (c *Checkpointer) saveEnvironment(s runtime.Spec, pid int, images string) e
 	if err := checkpoint.CPUClass.Write(images, c.machine.cpu); err != nil {
 		return err
 	}
-	return formatversion.Checkpoint.RaiseNoSync(images, formatversion.Checkpoint.Newest())
+	return formatversion.Checkpoint.RaiseNoSync(images, formatversion.PlainCheckpoint)
 }
 
 // describeRunning returns the description of a running container for CRIU, and the pid of its init.
 func (c *Checkpointer) describeRunning(
-	s runtime.Spec, root string, pages *runtime.Pages, lazy bool,
+	s runtime.Spec, root string, server *runtime.Pages, lazy bool,
 ) (ct runtime.Checkpoint, pid int, err error) {
 	st, err := c.oci.Status(s.ID)
 	if err == nil && !st.Running {
@@ -363,7 +377,7 @@ func (c *Checkpointer) describeRunning(
 		return ct, 0, err
 	}
 	ct = c.resources.describe(s, root)
-	ct.Pages = pages
+	ct.Pages = server
 	ct.Lazy = lazy
 	return ct, st.PID, nil
 }

@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/pages"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
 	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
@@ -152,6 +153,10 @@ func New(c Config) (e Engine) {
 	e.Suspender = &Suspender{
 		dir: dir, disks: c.Disks, criu: c.Checkpoints, snapshots: e.Snapshots, rootFS: e.RootFS,
 		resources: resources, checkpointer: e.Checkpointer, restorer: restorer, sessions: sessions,
+		unpacker: &pages.Unpacker{Available: func() int64 {
+			host, _ := c.Cgroups.HostMemory() // without it, the pages are unpacked to the disk
+			return host.OnMachine
+		}},
 	}
 	e.Lifecycle = &Lifecycle{
 		oci: c.OCI, cgroups: c.Cgroups, network: c.Network, roots: c.Roots, disks: c.Disks, rootFS: e.RootFS,

@@ -15,6 +15,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/pages"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/trial"
 )
 
@@ -85,6 +86,11 @@ func (p *prover) restore(ctx context.Context, s runtime.Spec, from trial.Source)
 	id := trialID(s.ID)
 	images := p.view(s.ID).Images()
 
+	// The view has kept compressed pages only if the host has the memory for them.
+	unpacker := pages.Unpacker{Available: func() int64 { return math.MaxInt64 }}
+	unpacking := unpacker.Start(ctx, images)
+	defer unpacking.Close()
+
 	var ports *os.File
 	defer func() { ports.Close() }() // it may be nil
 	var plug errgroup.Group
@@ -97,9 +103,9 @@ func (p *prover) restore(ctx context.Context, s runtime.Spec, from trial.Source)
 				}
 				return err
 			})
-			return ctx.Err()
+			return errors.Join(unpacking.WaitForSystemV(), ctx.Err())
 		},
-		Connected: func() error { return errors.Join(plug.Wait(), ctx.Err()) },
+		Connected: func() error { return errors.Join(plug.Wait(), unpacking.Wait(), ctx.Err()) },
 		Firewall: func(pid int) error {
 			if err := ctx.Err(); err != nil {
 				return err

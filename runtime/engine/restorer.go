@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/pages"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
@@ -66,9 +67,9 @@ func (r *restorer) restore(
 	pid, times, err := r.criu.Restore(ct, images, runtime.RestoreHooks{
 		Namespaces: func(pid int) error {
 			plug.Go(func() error { return r.restoreNetwork(s, pid, images, !opts.resumed) })
-			return nil
+			return opts.unpacking.WaitForSystemV()
 		},
-		Connected: plug.Wait,
+		Connected: func() error { return errors.Join(plug.Wait(), opts.unpacking.Wait()) },
 		Firewall:  func(pid int) error { return restoreFirewall(r.network, s.ID, pid, images, !opts.resumed) },
 		Restored:  func(int) error { return r.cgroups.Hold(s.ID) },
 	})
@@ -127,6 +128,8 @@ func (r *restorer) oomKills(id int) int64 {
 type restoreOptions struct {
 	lazy    bool
 	resumed bool // from disk: there is no frozen source to fall back on
+
+	unpacking *pages.Unpacking // nil for a live migration
 }
 
 var errRestoreOOM = errors.New("the restore ran out of memory; raise the limit of the container or of its services")

@@ -12,6 +12,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/pages"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 )
@@ -27,6 +28,7 @@ type Suspender struct {
 	checkpointer *Checkpointer
 	restorer     *restorer
 	sessions     *session.Manager
+	unpacker     *pages.Unpacker
 }
 
 // Suspension reports whether the memory of a container is on disk.
@@ -46,12 +48,13 @@ func (su *Suspender) Suspension(id int) (runtime.Suspension, error) {
 // Suspend writes the memory of a running container to disk and kills its processes (idempotent). After an error,
 // such as runtime.ErrTrialFailed, the container keeps running, unless the error is runtime.ErrBroken.
 func (su *Suspender) Suspend(ctx context.Context, s runtime.Spec) error {
-	return su.suspend(ctx, s, func() error { return nil }, func(string) error { return nil })
+	return su.suspend(ctx, s, pages.All, func() error { return nil }, func(string) error { return nil })
 }
 
 // suspend calls frozen before it writes the memory, and saved afterwards. An error of either lets the container run.
+// At most compressed bytes of the memory are compressed.
 func (su *Suspender) suspend(
-	ctx context.Context, s runtime.Spec, frozen func() error, saved func(images string) error,
+	ctx context.Context, s runtime.Spec, compressed int64, frozen func() error, saved func(images string) error,
 ) error {
 	suspension, err := su.Suspension(s.ID)
 	if err != nil {
@@ -72,7 +75,7 @@ func (su *Suspender) suspend(
 	for _, step := range []func() error{
 		func() error { return su.checkpointer.Freeze(ctx, s.ID) },
 		frozen,
-		func() error { return su.checkpointer.SaveMemory(ctx, s, images) },
+		func() error { return su.checkpointer.saveMemory(ctx, s, images, compressed) },
 		func() error { return checkpoint.MarkSuspended(images) },
 		func() error { return saved(images) },
 		func() error { return renameSynced(images, filepath.Join(dir, memory)) },
@@ -171,6 +174,8 @@ const deviceTimeout = 5 * time.Second
 
 // restoreFrozen recreates the processes of a checkpoint and leaves them frozen.
 func (su *Suspender) restoreFrozen(ctx context.Context, s runtime.Spec, images string) (err error) {
+	unpacking := su.unpacker.Start(ctx, images) // first, so that it overlaps with all that precedes CRIU's reads
+	defer unpacking.Close()
 	if s.Identity, err = readIdentity(images); err != nil {
 		return err
 	}
@@ -193,7 +198,7 @@ func (su *Suspender) restoreFrozen(ctx context.Context, s runtime.Spec, images s
 	if err := su.resources.prepareRestore(ctx, s, root); err != nil {
 		return err
 	}
-	_, err = su.restorer.restore(ctx, s, images, restoreOptions{resumed: true})
+	_, err = su.restorer.restore(ctx, s, images, restoreOptions{resumed: true, unpacking: unpacking})
 	return err
 }
 

@@ -170,8 +170,8 @@ func rules() []rule {
 		},
 		{
 			"runtime/checkpoint/...", append(system, "runtime/checkpoint", "runtime/checkpoint/imagefile",
-				"runtime/checkpoint/keep/...", "runtime/checkpoint/scan", "runtime/network/packet",
-				"runtime/rootfs/nested"), "only runtime/checkpoint/criu talks to CRIU",
+				"runtime/checkpoint/keep/...", "runtime/checkpoint/pages", "runtime/checkpoint/scan",
+				"runtime/network/packet", "runtime/rootfs/nested"), "only runtime/checkpoint/criu talks to CRIU",
 		},
 		{
 			"runtime/network", append(system, "runtime/network/...", "runtime/checkpoint/keep/network"),
@@ -201,8 +201,8 @@ func rules() []rule {
 		},
 		{
 			"runtime/engine/...", append(system, "runtime/engine/...", "runtime/checkpoint",
-				"runtime/checkpoint/openfiles", "runtime/checkpoint/trial", "runtime/files/rootdir",
-				"runtime/rootfs/nested", "runtime/rootfs/guest"),
+				"runtime/checkpoint/openfiles", "runtime/checkpoint/pages", "runtime/checkpoint/trial",
+				"runtime/files/rootdir", "runtime/rootfs/nested", "runtime/rootfs/guest"),
 			"the engine knows adapters only through interfaces",
 		},
 		{"runtime/disk/pool/pooltest", append(libraries, "runtime/testenv"), "it tests every kind of storage pool"},

@@ -28,6 +28,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/systemd"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/waits"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/pages"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/scan"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
@@ -148,7 +149,7 @@ func (c *Criu) WaitForCRIU(ctx context.Context, images string) error {
 		return err
 	}
 	unbind(images)
-	return clearMounts(images)
+	return errors.Join(pages.Clear(images), clearMounts(images))
 }
 
 func (c *Criu) waitForExit(ctx context.Context, images string) error {

@@ -1,9 +1,7 @@
 package trial
 
 import (
-	"cmp"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -17,17 +15,16 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/cgroups"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tmpfs"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/pages"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 )
 
 // Field numbers of CRIU's messages.
 const (
-	memoryAreas                           = 14      // mm_entry
-	areaStart, areaEnd, areaStatus        = 1, 2, 7 // vma_entry
-	headPagesID                           = 1       // pagemap_head
-	runAddress, runCompatPages, runLength = 1, 2, 5 // pagemap_entry
-	ghostChunks                           = 9       // ghost_file_entry
+	memoryAreas                    = 14      // mm_entry
+	areaStart, areaEnd, areaStatus = 1, 2, 7 // vma_entry
+	ghostChunks                    = 9       // ghost_file_entry
 )
 
 // readByRestore selects the mappings whose contents CRIU interprets: the vDSO, AIO rings and shadow stacks. These are
@@ -71,16 +68,16 @@ func needsMemory(f runtime.Footprint, limitsServices bool, available int64) bool
 
 // omitMemory removes the pages of processes and of shared memory, and the contents of the files in memory.
 func omitMemory(images string) error {
-	omitters := map[string]func(string) error{"pagemap-*.img": omitPages, "ghost-file-*.img": omitGhost}
-	for pattern, omit := range omitters {
-		names, err := imagesNamed(images, pattern)
-		if err != nil {
+	if err := omitPages(images); err != nil {
+		return err
+	}
+	ghosts, err := imagesNamed(images, "ghost-file-*.img")
+	if err != nil {
+		return err
+	}
+	for _, name := range ghosts {
+		if err := omitGhost(name); err != nil {
 			return err
-		}
-		for _, name := range names {
-			if err := omit(name); err != nil {
-				return err
-			}
 		}
 	}
 	return tmpfs.OmitContents(images)
@@ -95,59 +92,81 @@ func imagesNamed(images, pattern string) ([]string, error) {
 	return names, err
 }
 
-// omitPages reduces a pagemap and its pages to those that CRIU interprets. It fails if pages are missing.
-func omitPages(pagemap string) error {
-	areas, err := interpretedAreas(pagemap)
+// omitPages reduces the pages to those that CRIU interprets, and puts them in the place of the compressed ones. It
+// fails if pages are missing.
+func omitPages(images string) error {
+	maps, err := pages.Maps(images)
 	if err != nil {
 		return err
 	}
-	type part struct{ offset, length uint64 } // of the pages file
-	var parts []part
-	var kept []imagefile.Message
-	var offset uint64
-	pageSize := uint64(os.Getpagesize())
-	bound := budget.Of(imagefile.MaxEntry, 0)
-	err = imagefile.Pagemap.Each(pagemap, imagefile.MaxEntry, func(run imagefile.Message) error {
-		if kept == nil { // the head
-			kept = append(kept, run)
-			return nil
-		}
-		start := run.Varint(runAddress)
-		length := run.Varint(runLength) * pageSize
-		for _, area := range areas {
-			from := max(start, area.Varint(areaStart))
-			to := min(start+length, area.Varint(areaEnd))
-			if from >= to || bound.Spend("the shadow stacks and AIO rings", perFile) != nil {
-				continue
+	compressed, err := pages.Open(images, pages.Compressed)
+	if err != nil {
+		return err
+	}
+	defer compressed.Close()
+
+	err = atomicfile.WriteNoSync(pages.PlainPath(images, pages.Compressed), 0o644, func(to io.Writer) error {
+		kept := keptPages{images: images, compressed: compressed, to: to}
+		for _, m := range maps {
+			if err := kept.add(m); err != nil {
+				return err
 			}
-			count := (to - from) / pageSize
-			cut := run.WithVarint(runAddress, from).WithVarint(runCompatPages, count)
-			kept = append(kept, cut.WithVarint(runLength, count))
-			parts = append(parts, part{offset + from - start, to - from})
 		}
-		offset += length
-		return bound.Err()
+		return nil
 	})
-	if err != nil || kept == nil {
-		return cmp.Or(err, imagefile.Invalid(pagemap))
+	if err != nil {
+		return err
+	}
+	return os.Remove(pages.ArchivePath(images))
+}
+
+// keptPages is the only pages file of a trial without memory.
+type keptPages struct {
+	images     string
+	compressed pages.File
+	to         io.Writer
+	slots      uint64 // pages so far
+}
+
+// add reduces a map to the pages that CRIU interprets, and appends them.
+func (k *keptPages) add(m pages.Map) error {
+	areas, err := interpretedAreas(m.Path)
+	if err != nil {
+		return err
+	}
+	from := k.compressed
+	if m.File != pages.Compressed {
+		if from, err = pages.Open(k.images, m.File); err != nil {
+			return err
+		}
+		defer from.Close()
 	}
 
-	name := filepath.Join(filepath.Dir(pagemap), fmt.Sprintf("pages-%d.img", kept[0].Varint(headPagesID)))
-	pages, err := os.Open(name)
-	if err != nil {
-		return err
-	}
-	defer pages.Close()
-	if info, err := pages.Stat(); err != nil || info.Size() < int64(offset) {
-		return cmp.Or(err, imagefile.Invalid(name))
-	}
-	err = atomicfile.WriteNoSync(name, 0o644, func(w io.Writer) (err error) {
-		for i := 0; i < len(parts) && err == nil; i++ {
-			_, err = io.Copy(w, io.NewSectionReader(pages, int64(parts[i].offset), int64(parts[i].length)))
-		}
-		return err
+	pageSize := uint64(os.Getpagesize())
+	bound := budget.Of(imagefile.MaxEntry, 0)
+	return m.Replace(pages.Compressed, func(add func(pages.Run)) error {
+		return m.Each(func(run pages.Run) error {
+			if (run.Slot+run.Count)*pageSize > uint64(from.Size()) {
+				return imagefile.Invalid(pages.PlainPath(k.images, m.File))
+			}
+			for _, area := range areas {
+				start := max(run.Address, area.Varint(areaStart))
+				end := min(run.Address+run.Count*pageSize, area.Varint(areaEnd))
+				if start >= end || bound.Spend("the shadow stacks and AIO rings", perFile) != nil {
+					continue
+				}
+				part := run.Part((start-run.Address)/pageSize, (end-start)/pageSize)
+				content := io.NewSectionReader(from, int64(part.Slot*pageSize), int64(end-start))
+				if _, err := io.Copy(k.to, content); err != nil {
+					return err
+				}
+				part.Slot = k.slots
+				k.slots += part.Count
+				add(part)
+			}
+			return bound.Err()
+		})
 	})
-	return errors.Join(err, replace(pagemap, imagefile.Pagemap.Encode(kept...)))
 }
 
 // interpretedAreas returns the mappings with readByRestore of the process that a pagemap belongs to.

@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/files"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/pages"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -35,39 +36,53 @@ func TestNeedsMemory(t *testing.T) {
 }
 
 func TestOmitPagesKeepsWhatCRIUReads(t *testing.T) {
-	dir := t.TempDir()
 	page := uint64(os.Getpagesize())
+	const address, flags, length, present, headFile = 1, 4, 5, 4, 1
 	run := func(first, count uint64) imagefile.Message {
-		return slices.Concat(imagefile.VarintField(runAddress, first*page),
-			imagefile.VarintField(runCompatPages, count), imagefile.VarintField(runLength, count))
+		return slices.Concat(imagefile.VarintField(address, first*page), imagefile.VarintField(flags, present),
+			imagefile.VarintField(length, count))
 	}
 	area := func(first, end, status uint64) imagefile.Message {
 		return imagefile.BytesField(memoryAreas, slices.Concat(imagefile.VarintField(areaStart, first*page),
 			imagefile.VarintField(areaEnd, end*page), imagefile.VarintField(areaStatus, status)))
 	}
-	var pages []byte
-	for _, content := range "abcde" {
-		pages = append(pages, bytes.Repeat([]byte{byte(content)}, int(page))...)
+	var content []byte
+	for _, letter := range "abcde" {
+		content = append(content, bytes.Repeat([]byte{byte(letter)}, int(page))...)
 	}
-	head := imagefile.VarintField(headPagesID, 4)
-	pagemap := filepath.Join(dir, "pagemap-7.img")
 	const plain, vdso = 1, 1 | 1<<3
 	areas := slices.Concat(area(10, 21, plain), area(21, 22, vdso), area(22, 23, plain))
-	testenv.Must(t, imagefile.Memory.Write(filepath.Join(dir, "mm-7.img"), areas))
-	testenv.Must(t, imagefile.Pagemap.Write(pagemap, head, run(10, 2), run(20, 3)))
 
-	testenv.Must(t, os.WriteFile(filepath.Join(dir, "pages-4.img"), pages[1:], 0o644))
-	if omitPages(pagemap) == nil {
-		t.Error("truncated pages were accepted")
-	}
+	for name, c := range map[string]struct {
+		limit    int64
+		truncate bool
+	}{"compressed": {limit: pages.All}, "uncompressed": {}, "truncated": {truncate: true}} {
+		dir := t.TempDir()
+		m := pages.Map{Path: filepath.Join(dir, "pagemap-7.img")}
+		testenv.Must(t, imagefile.Memory.Write(filepath.Join(dir, "mm-7.img"), areas))
+		testenv.Must(t, imagefile.Pagemap.Write(m.Path, imagefile.VarintField(headFile, 4), run(10, 2), run(20, 3)))
+		testenv.Must(t, os.WriteFile(pages.PlainPath(dir, 4), content, 0o644))
+		testenv.Must(t, pages.Pack(t.Context(), dir, c.limit))
+		if c.truncate {
+			testenv.Must(t, os.Truncate(pages.PlainPath(dir, 4), int64(len(content)-1)))
+			if omitPages(dir) == nil {
+				t.Error("truncated pages were accepted")
+			}
+			continue
+		}
 
-	testenv.Must(t, os.WriteFile(filepath.Join(dir, "pages-4.img"), pages, 0o644))
-	testenv.Must(t, omitPages(pagemap))
-	if got, _ := os.ReadFile(pagemap); !bytes.Equal(got, imagefile.Pagemap.Encode(head, run(21, 1))) {
-		t.Errorf("the pagemap is %x", got)
-	}
-	if got, _ := os.ReadFile(filepath.Join(dir, "pages-4.img")); !bytes.Equal(got, pages[3*page:4*page]) {
-		t.Errorf("%d bytes are left: %.1q", len(got), got)
+		testenv.Must(t, omitPages(dir))
+		var left [][3]uint64
+		testenv.Must(t, m.Each(func(r pages.Run) error {
+			left = append(left, [3]uint64{r.Address / page, r.Count, r.Slot})
+			return nil
+		}))
+		if !slices.Equal(left, [][3]uint64{{21, 1, 0}}) {
+			t.Errorf("%s: the runs are %v", name, left)
+		}
+		if got, _ := os.ReadFile(pages.PlainPath(dir, pages.Compressed)); !bytes.Equal(got, content[3*page:4*page]) {
+			t.Errorf("%s: %d bytes are left: %.1q", name, len(got), got)
+		}
 	}
 }
 

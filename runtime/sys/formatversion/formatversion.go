@@ -42,7 +42,15 @@ var (
 	DataDir    = Kind{newest: 1, file: "format"}        // data_dir, and its directory of containers
 	RunDir     = Kind{newest: 1, file: "format"}        // run_dir
 	Standby    = Kind{newest: 1, file: "format"}        // a standby copy
-	Checkpoint = Kind{newest: 3, file: "vz-format.img"} // a migration sends only files that end in .img
+	Checkpoint = Kind{newest: 4, file: "vz-format.img"} // a migration sends only files that end in .img
+)
+
+// Versions of a Checkpoint.
+const (
+	// PlainCheckpoint is the oldest version that this build restores. Live migrations write it.
+	PlainCheckpoint = 3
+	// CompressedCheckpoint has compressed pages.
+	CompressedCheckpoint = 4
 )
 
 // Newest returns the highest version that this build reads.
@@ -78,15 +86,15 @@ func (k Kind) CheckDir(dir string) error {
 }
 
 // CheckCheckpoint is CheckDir for a complete checkpoint. It also returns ErrOlder, because a build restores only the
-// version that it writes.
+// versions that it writes.
 func CheckCheckpoint(dir string) error {
 	version, err := Checkpoint.recorded(dir)
-	if err != nil || version >= Checkpoint.newest {
+	if err != nil || version >= PlainCheckpoint {
 		return cmp.Or(err, Checkpoint.Check(dir, version))
 	}
 	return fmt.Errorf("the memory was %w, in format version %d instead of %d; "+
 		"restore it with that version, or start the container from its disk",
-		ErrOlder, max(version, First), Checkpoint.newest)
+		ErrOlder, max(version, First), PlainCheckpoint)
 }
 
 // recorded returns 0 if dir records no version.

@@ -310,13 +310,13 @@ type sleeper struct {
 }
 
 // sleeperCases returns a small container, and three with further memory: one that cannot be compressed, one with nearly
-// as much as a sleep compresses, and one with more.
+// as much as a sleep compresses on two cores, and one with much more.
 func sleeperCases() (cases []benchmark) {
 	const text = "while tar -c /usr/share/perl5 /usr/share/doc /usr/lib/systemd /var/lib/dpkg; do :; done"
 	for _, s := range []sleeper{
 		{},
 		{"-random", "cat /dev/urandom", 256},
-		{"-files", text, 96},
+		{"-files", text, 36},
 		{"-large", text, 512},
 	} {
 		cases = append(cases, benchmark{name: "sleep-and-wake" + s.suffix, set: "sleep", runs: 20, run: s.compare})

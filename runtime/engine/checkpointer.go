@@ -41,15 +41,48 @@ type Checkpointer struct {
 	watched sync.Map // CTID -> result of criu.Watching, from BeginCheckpoint to Freeze
 }
 
-// SaveMemory writes the memory of a frozen container to a new directory, compresses and syncs it, and proves it by a
-// trial restore. The container stays frozen throughout. Once CRIU has written the memory, the end of ctx makes the call
-// return at once.
+// SaveMemory writes the memory of a frozen container to a new directory, and proves it by a trial restore. The
+// container stays frozen throughout. Once the memory is written, the end of ctx makes the call return at once. Call
+// CompressMemory after the thaw.
 func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images string) error {
-	return c.saveMemory(ctx, s, images, pages.All)
+	return c.saveMemory(ctx, s, images, func() error { return nil })
 }
 
-// saveMemory is SaveMemory with the limit of pages.Pack.
-func (c *Checkpointer) saveMemory(ctx context.Context, s runtime.Spec, images string, compressed int64) error {
+// CompressMemory compresses and syncs what SaveMemory has written. After an error, the memory is unusable.
+func (c *Checkpointer) CompressMemory(ctx context.Context, images string) error {
+	defer stall.Exempt(ctx)() // it does not depend on the container
+	if err := compress(ctx, images, pages.All); err != nil {
+		return err
+	}
+	return atomicfile.SyncFS(images)
+}
+
+// saveCompressed does the work of SaveMemory and CompressMemory for a container that will not run again. Limit is that
+// of pages.Pack.
+func (c *Checkpointer) saveCompressed(ctx context.Context, s runtime.Spec, images string, limit int64) error {
+	var synced func() error
+	err := c.saveMemory(ctx, s, images, func() error {
+		if err := compress(ctx, images, limit); err != nil {
+			return err
+		}
+		synced = wait.Async(func() error { return atomicfile.SyncFS(images) })
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return synced()
+}
+
+func compress(ctx context.Context, images string, limit int64) error {
+	if err := formatversion.Checkpoint.RaiseNoSync(images, formatversion.CompressedCheckpoint); err != nil {
+		return err
+	}
+	return pages.Pack(ctx, images, limit)
+}
+
+// saveMemory is SaveMemory that calls written before the trial restore.
+func (c *Checkpointer) saveMemory(ctx context.Context, s runtime.Spec, images string, written func() error) error {
 	found, err := c.scanner.ExecProcesses(s.ID)
 	if err != nil {
 		return err
@@ -114,18 +147,10 @@ func (c *Checkpointer) saveMemory(ctx context.Context, s runtime.Spec, images st
 		return errors.Join(err, fmt.Errorf("container %d was thawed while its memory was written", s.ID))
 	}
 
-	if err := formatversion.Checkpoint.RaiseNoSync(images, formatversion.CompressedCheckpoint); err != nil {
+	if err := written(); err != nil {
 		return err
 	}
-	if err := pages.Pack(ctx, images, compressed); err != nil { // before the sync, so the disk gets only the result
-		return err
-	}
-
-	synced := wait.Async(func() error { return atomicfile.SyncFS(images) })
-	if err := c.prover.prove(ctx, s, root, images); err != nil {
-		return err
-	}
-	return synced()
+	return c.prover.prove(ctx, s, root, images)
 }
 
 // MemoryDir returns the directory for the memory of a suspended container. Renaming a complete checkpoint to it marks

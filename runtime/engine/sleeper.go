@@ -9,6 +9,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/pages"
 	"github.com/vzcluster/vzcluster/runtime/engine/activity"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
@@ -24,10 +25,6 @@ var sleepFile = checkpoint.File[*runtime.Sleep]{
 
 // settleTime lets a container answer the packets that it got just before its stand-in took over.
 const settleTime = 20 * time.Millisecond
-
-// compressedAsleep is how many bytes of a sleeping container's memory are compressed. A wake decompresses about that
-// much while it prepares the restore. For more, a client would have to wait.
-const compressedAsleep = 128 << 20
 
 // Sleeper suspends containers behind a stand-in. Lifecycle.Start wakes them.
 type Sleeper struct {
@@ -112,7 +109,7 @@ func (sl *Sleeper) Sleep(ctx context.Context, s runtime.Spec, epoch uint64, idle
 		err = wait.Sleep(ctx, settleTime)
 	}
 	if err == nil {
-		err = sl.suspender.suspend(ctx, s, compressedAsleep, frozen, saved)
+		err = sl.suspender.suspend(ctx, s, pages.WithoutDelay(), frozen, saved)
 	}
 	if suspension, _ := sl.suspender.Suspension(s.ID); err == nil || suspension == runtime.Suspended {
 		return err // it must not run once its memory is complete

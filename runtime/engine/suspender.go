@@ -52,9 +52,9 @@ func (su *Suspender) Suspend(ctx context.Context, s runtime.Spec) error {
 }
 
 // suspend calls frozen before it writes the memory, and saved afterwards. An error of either lets the container run.
-// At most compressed bytes of the memory are compressed.
+// Limit is that of pages.Pack.
 func (su *Suspender) suspend(
-	ctx context.Context, s runtime.Spec, compressed int64, frozen func() error, saved func(images string) error,
+	ctx context.Context, s runtime.Spec, limit int64, frozen func() error, saved func(images string) error,
 ) error {
 	suspension, err := su.Suspension(s.ID)
 	if err != nil {
@@ -75,7 +75,7 @@ func (su *Suspender) suspend(
 	for _, step := range []func() error{
 		func() error { return su.checkpointer.Freeze(ctx, s.ID) },
 		frozen,
-		func() error { return su.checkpointer.saveMemory(ctx, s, images, compressed) },
+		func() error { return su.checkpointer.saveCompressed(ctx, s, images, limit) },
 		func() error { return checkpoint.MarkSuspended(images) },
 		func() error { return saved(images) },
 		func() error { return renameSynced(images, filepath.Join(dir, memory)) },

@@ -65,8 +65,9 @@ func (t *task) copyPasses(ctx context.Context, disks runtime.LayerCopy, writers 
 	if err := freeze(ctx, t.spec.ID); err != nil {
 		return errors.Join(err, t.runner.Checkpointer.Thaw(context.WithoutCancel(ctx), t.spec))
 	}
+	images := filepath.Join(keep, worker.SnapshotMemory)
 	if withMemory {
-		err = t.runner.Checkpointer.SaveMemory(ctx, t.spec, filepath.Join(keep, worker.SnapshotMemory))
+		err = t.runner.Checkpointer.SaveMemory(ctx, t.spec, images)
 	}
 	if err == nil {
 		err = last()
@@ -75,7 +76,11 @@ func (t *task) copyPasses(ctx context.Context, disks runtime.LayerCopy, writers 
 		// The reconciler restarts it.
 		return errors.Join(err, t.runner.Lifecycle.Kill(context.WithoutCancel(ctx), t.spec.ID))
 	}
-	return errors.Join(err, t.runner.Checkpointer.Thaw(context.WithoutCancel(ctx), t.spec))
+	err = errors.Join(err, t.runner.Checkpointer.Thaw(context.WithoutCancel(ctx), t.spec))
+	if err != nil || !withMemory {
+		return err
+	}
+	return t.runner.Checkpointer.CompressMemory(ctx, images)
 }
 
 func (t *task) deleteSnapshot(ctx context.Context) error {

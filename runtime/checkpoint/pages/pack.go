@@ -17,6 +17,10 @@ import (
 // All is the limit with which Pack compresses whatever shrinks.
 const All = maxArchive
 
+// WithoutDelay returns the limit with which Pack compresses only what this host decompresses while it prepares a
+// restore. A core takes about 35 ms for its part.
+func WithoutDelay() int64 { return int64(workers()) * 24 << 20 }
+
 const (
 	// maxKnown bounds the pages whose hashes are kept, which take 40 bytes each. Copies of further pages are stored too.
 	maxKnown = 1 << 18
@@ -28,7 +32,8 @@ const (
 
 // Pack shrinks the memory of a checkpoint that CRIU has just written. It removes the zero pages of private anonymous
 // memory. It moves the pages of each process and each segment of shared memory into the archive, smallest first, unless
-// they shrink by less than a quarter, or the archive would exceed limit bytes when it is unpacked.
+// they shrink by less than a quarter, or the unpacked archive would exceed limit bytes. The removed zero pages are
+// added to that limit, because each saves the restore about as much time as the decompression of a page takes.
 //
 // After an error, including that of ctx, the checkpoint is unusable.
 func Pack(ctx context.Context, images string, limit int64) error {
@@ -50,7 +55,7 @@ func pack(ctx context.Context, images string, limit int64) (err error) {
 	defer func() { err = errors.Join(err, archive.file.Close()) }()
 
 	p := &packer{
-		images: images, limit: min(limit, maxArchive), archive: archive, seed: rand.Uint64(),
+		images: images, limit: limit, archive: archive, seed: rand.Uint64(),
 		known: map[pageKey]uint32{}, buf: make([]byte, chunkSize), zeros: make([]byte, size(1)),
 	}
 	for _, m := range maps {
@@ -111,6 +116,7 @@ func (p *packer) pack(ctx context.Context, m Map) error {
 	if err != nil {
 		return err
 	}
+	p.limit = min(p.limit+size(found.dropped), maxArchive)
 	fits := p.archive.size+size(found.fresh) <= p.limit
 	if !fits || !found.shrinks() {
 		return punchUnlisted(m, file)
@@ -143,9 +149,10 @@ func (p *packer) eachPage(ctx context.Context, m Map, file *os.File, visit func(
 	})
 }
 
-// survey describes the pages of a map without its zero pages.
+// survey describes the pages of a map.
 type survey struct {
-	listed, fresh     uint64 // all pages, and those that the archive lacks
+	dropped           uint64 // zero pages
+	listed, fresh     uint64 // the other pages, and those that the archive lacks
 	sampled, shrunkTo int    // bytes
 }
 
@@ -171,6 +178,7 @@ func (p *packer) dropZeros(ctx context.Context, m Map, file *os.File) (s survey,
 	err := m.Replace(m.File, func(add func(Run)) error {
 		return p.eachPage(ctx, m, file, func(page Run, content []byte) error {
 			if page.flags&flagLazy != 0 && bytes.Equal(content, p.zeros) {
+				s.dropped++
 				return nil
 			}
 			add(page)

@@ -138,8 +138,8 @@ func TestPack(t *testing.T) {
 	}{
 		"compressible":   {[][]area{{heap, file}}, All, "pages-0.zst", 40},
 		"incompressible": {[][]area{{file}, {noise}}, All, "pages-0.zst pages-2.img", 610},
-		"over the limit": {[][]area{{heap}, {file}}, size(700), "pages-0.zst pages-1.img", 720},
-		"forked":         {[][]area{{heap, file}, {heap}, {heap}}, size(742), "pages-0.zst", 40},
+		"over the limit": {[][]area{{heap}, {file}}, size(190), "pages-0.zst pages-1.img", 720},
+		"forked":         {[][]area{{heap, file}, {heap}, {heap}}, size(170), "pages-0.zst", 40},
 		"without pages":  {[][]area{{}, {{1, flagLazy, zeros(5)}}}, All, "pages-0.zst", 1},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -2,6 +2,7 @@ package trial
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -100,10 +101,11 @@ func omitPages(images string) error {
 		return err
 	}
 	compressed, err := pages.Open(images, pages.Compressed)
-	if err != nil {
+	if err == nil {
+		defer compressed.Close()
+	} else if !errors.Is(err, fs.ErrNotExist) { // the memory of a snapshot is compressed after its trial
 		return err
 	}
-	defer compressed.Close()
 
 	err = atomicfile.WriteNoSync(pages.PlainPath(images, pages.Compressed), 0o644, func(to io.Writer) error {
 		kept := keptPages{images: images, compressed: compressed, to: to}
@@ -117,13 +119,13 @@ func omitPages(images string) error {
 	if err != nil {
 		return err
 	}
-	return os.Remove(pages.ArchivePath(images))
+	return os.RemoveAll(pages.ArchivePath(images))
 }
 
 // keptPages is the only pages file of a trial without memory.
 type keptPages struct {
 	images     string
-	compressed pages.File
+	compressed pages.File // may be nil
 	to         io.Writer
 	slots      uint64 // pages so far
 }
@@ -135,7 +137,7 @@ func (k *keptPages) add(m pages.Map) error {
 		return err
 	}
 	from := k.compressed
-	if m.File != pages.Compressed {
+	if m.File != pages.Compressed || from == nil {
 		if from, err = pages.Open(k.images, m.File); err != nil {
 			return err
 		}

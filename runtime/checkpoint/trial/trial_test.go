@@ -53,17 +53,16 @@ func TestOmitPagesKeepsWhatCRIUReads(t *testing.T) {
 	const plain, vdso = 1, 1 | 1<<3
 	areas := slices.Concat(area(10, 21, plain), area(21, 22, vdso), area(22, 23, plain))
 
-	for name, c := range map[string]struct {
-		limit    int64
-		truncate bool
-	}{"compressed": {limit: pages.All}, "uncompressed": {}, "truncated": {truncate: true}} {
+	for _, name := range []string{"compressed", "uncompressed", "truncated"} {
 		dir := t.TempDir()
 		m := pages.Map{Path: filepath.Join(dir, "pagemap-7.img")}
 		testenv.Must(t, imagefile.Memory.Write(filepath.Join(dir, "mm-7.img"), areas))
 		testenv.Must(t, imagefile.Pagemap.Write(m.Path, imagefile.VarintField(headFile, 4), run(10, 2), run(20, 3)))
 		testenv.Must(t, os.WriteFile(pages.PlainPath(dir, 4), content, 0o644))
-		testenv.Must(t, pages.Pack(t.Context(), dir, c.limit))
-		if c.truncate {
+		if name == "compressed" {
+			testenv.Must(t, pages.Pack(t.Context(), dir, pages.All))
+		}
+		if name == "truncated" {
 			testenv.Must(t, os.Truncate(pages.PlainPath(dir, 4), int64(len(content)-1)))
 			if omitPages(dir) == nil {
 				t.Error("truncated pages were accepted")

@@ -117,9 +117,7 @@ func TestSuspendInterrupted(t *testing.T) {
 	// Crash after the memory is marked as used: the held copy resumes.
 	must(t, h.Suspender.Suspend(ctx, s))
 	frozenAt = count()
-	must(t, h.Migration.PrepareRestore(ctx, s, memory))
-	must(t, errorOf(h.Migration.Restore(ctx, s, memory)))
-	must(t, h.cfg.Checkpoints.WaitForCRIU(ctx, memory))
+	must(t, h.Suspender.RestoreHeld(ctx, s, memory))
 	must(t, os.Rename(memory, filepath.Join(saved, "memory.old")))
 	must(t, h.Lifecycle.Start(ctx, s))
 	h.eventually("it resumes", func() bool { return count() > frozenAt })

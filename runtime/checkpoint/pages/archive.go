@@ -52,8 +52,10 @@ func createArchive(images string) (*archiveWriter, error) {
 	if err != nil {
 		return nil, err
 	}
-	encoder, _ := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithWindowSize(chunkSize),
-		zstd.WithEncoderConcurrency(workers())) // the options are valid
+	// The options are valid. Entropy coding would save a seventh of the size, but decompression would take half as long
+	// again.
+	encoder, _ := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithNoEntropyCompression(true),
+		zstd.WithWindowSize(chunkSize), zstd.WithEncoderConcurrency(workers()))
 	chunks := 2 * workers()
 	return &archiveWriter{
 		file: file, encoder: encoder, batch: make([]byte, 0, chunks*chunkSize), frames: make([][]byte, chunks),

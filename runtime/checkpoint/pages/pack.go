@@ -19,7 +19,7 @@ const All = maxArchive
 
 // WithoutDelay returns the limit with which Pack compresses only what this host decompresses while it prepares a
 // restore. A core takes about 35 ms for its part.
-func WithoutDelay() int64 { return int64(workers()) * 24 << 20 }
+func WithoutDelay() int64 { return int64(workers()) * 32 << 20 }
 
 const (
 	// maxKnown bounds the pages whose hashes are kept, which take 40 bytes each. Copies of further pages are stored too.
@@ -32,8 +32,11 @@ const (
 
 // Pack shrinks the memory of a checkpoint that CRIU has just written. It removes the zero pages of private anonymous
 // memory. It moves the pages of each process and each segment of shared memory into the archive, smallest first, unless
-// they shrink by less than a quarter, or the unpacked archive would exceed limit bytes. The removed zero pages are
-// added to that limit, because each saves the restore about as much time as the decompression of a page takes.
+// they shrink by less than a quarter, or the unpacked archive would exceed limit bytes.
+//
+// Two kinds of pages raise that limit. A removed zero page saves the restore about as much time as the decompression of
+// a page takes. Pages that the archive has already belong to forked workers, whose restore is long anyway; they raise
+// the limit to twice its value at most.
 //
 // After an error, including that of ctx, the checkpoint is unusable.
 func Pack(ctx context.Context, images string, limit int64) error {
@@ -55,7 +58,7 @@ func pack(ctx context.Context, images string, limit int64) (err error) {
 	defer func() { err = errors.Join(err, archive.file.Close()) }()
 
 	p := &packer{
-		images: images, limit: limit, archive: archive, seed: rand.Uint64(),
+		images: images, limit: limit, credit: limit, archive: archive, seed: rand.Uint64(),
 		known: map[pageKey]uint32{}, buf: make([]byte, chunkSize), zeros: make([]byte, size(1)),
 	}
 	for _, m := range maps {
@@ -87,6 +90,7 @@ func smallestFirst(images string) ([]Map, error) {
 type packer struct {
 	images     string
 	limit      int64
+	credit     int64 // bytes by which the pages of forked workers may still raise limit
 	archive    *archiveWriter
 	seed       uint64             // random, so that the container cannot construct collisions
 	known      map[pageKey]uint32 // the slots of the pages in the archive
@@ -124,6 +128,9 @@ func (p *packer) pack(ctx context.Context, m Map) error {
 	if err := p.move(ctx, m, file); err != nil {
 		return err
 	}
+	earned := min(size(found.listed-found.fresh), p.credit)
+	p.credit -= earned
+	p.limit += earned
 	return os.Remove(file.Name())
 }
 

@@ -130,6 +130,8 @@ func TestPack(t *testing.T) {
 	heap := area{100, flagLazy, slices.Concat(zeros(3), text(700), zeros(500), text(1), zeros(1), text(9), zeros(40))}
 	file := area{5000, 0, slices.Concat(text(2), zeros(30))}
 	noise := area{9000, flagLazy, slices.Concat(random(300), zeros(600), random(300), zeros(600))}
+	worker := []area{{1, flagLazy, text(60)}}
+	workers := slices.Clip(slices.Repeat([][]area{worker}, 5))
 	for name, c := range map[string]struct {
 		processes [][]area
 		limit     int64
@@ -140,7 +142,11 @@ func TestPack(t *testing.T) {
 		"incompressible": {[][]area{{file}, {noise}}, All, "pages-0.zst pages-2.img", 610},
 		"over the limit": {[][]area{{heap}, {file}}, size(190), "pages-0.zst pages-1.img", 720},
 		"forked":         {[][]area{{heap, file}, {heap}, {heap}}, size(170), "pages-0.zst", 40},
-		"without pages":  {[][]area{{}, {{1, flagLazy, zeros(5)}}}, All, "pages-0.zst", 1},
+		"with workers":   {append(workers, []area{{1, 0, text(140)}}), size(100), "pages-0.zst", 40},
+		"with workers, over twice the limit": {
+			append(workers, []area{{1, 0, text(141)}}), size(100), "pages-0.zst pages-6.img", 150,
+		},
+		"without pages": {[][]area{{}, {{1, flagLazy, zeros(5)}}}, All, "pages-0.zst", 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			images := dump(t, c.processes...)

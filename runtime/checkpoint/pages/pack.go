@@ -18,8 +18,8 @@ import (
 const All = maxArchive
 
 // WithoutDelay returns the limit with which Pack compresses only what this host decompresses while it prepares a
-// restore. A core takes about 35 ms for its part.
-func WithoutDelay() int64 { return int64(workers()) * 32 << 20 }
+// restore. A core takes about 25 ms for its part.
+func WithoutDelay() int64 { return int64(workers()) * 20 << 20 }
 
 const (
 	// maxKnown bounds the pages whose hashes are kept, which take 40 bytes each. Copies of further pages are stored too.
@@ -35,8 +35,8 @@ const (
 // they shrink by less than a quarter, or the unpacked archive would exceed limit bytes.
 //
 // Two kinds of pages raise that limit. A removed zero page saves the restore about as much time as the decompression of
-// a page takes. Pages that the archive has already belong to forked workers, whose restore is long anyway; they raise
-// the limit to twice its value at most.
+// a page takes. A page that the archive has already belongs to a forked worker, whose restore is long anyway. It counts
+// twice, until such pages have tripled the limit.
 //
 // After an error, including that of ctx, the checkpoint is unusable.
 func Pack(ctx context.Context, images string, limit int64) error {
@@ -58,7 +58,7 @@ func pack(ctx context.Context, images string, limit int64) (err error) {
 	defer func() { err = errors.Join(err, archive.file.Close()) }()
 
 	p := &packer{
-		images: images, limit: limit, credit: limit, archive: archive, seed: rand.Uint64(),
+		images: images, limit: limit, credit: 2 * limit, archive: archive, seed: rand.Uint64(),
 		known: map[pageKey]uint32{}, buf: make([]byte, chunkSize), zeros: make([]byte, size(1)),
 	}
 	for _, m := range maps {
@@ -128,7 +128,7 @@ func (p *packer) pack(ctx context.Context, m Map) error {
 	if err := p.move(ctx, m, file); err != nil {
 		return err
 	}
-	earned := min(size(found.listed-found.fresh), p.credit)
+	earned := min(2*size(found.listed-found.fresh), p.credit)
 	p.credit -= earned
 	p.limit += earned
 	return os.Remove(file.Name())

@@ -142,9 +142,9 @@ func TestPack(t *testing.T) {
 		"incompressible": {[][]area{{file}, {noise}}, All, "pages-0.zst pages-2.img", 610},
 		"over the limit": {[][]area{{heap}, {file}}, size(190), "pages-0.zst pages-1.img", 720},
 		"forked":         {[][]area{{heap, file}, {heap}, {heap}}, size(170), "pages-0.zst", 40},
-		"with workers":   {append(workers, []area{{1, 0, text(140)}}), size(100), "pages-0.zst", 40},
-		"with workers, over twice the limit": {
-			append(workers, []area{{1, 0, text(141)}}), size(100), "pages-0.zst pages-6.img", 150,
+		"with workers":   {append(workers, []area{{1, 0, text(240)}}), size(100), "pages-0.zst", 40},
+		"with workers, over three times the limit": {
+			append(workers, []area{{1, 0, text(241)}}), size(100), "pages-0.zst pages-6.img", 250,
 		},
 		"without pages": {[][]area{{}, {{1, flagLazy, zeros(5)}}}, All, "pages-0.zst", 1},
 	} {

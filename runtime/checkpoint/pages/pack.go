@@ -22,7 +22,7 @@ const All = maxArchive
 func WithoutDelay() int64 { return int64(workers()) * 20 << 20 }
 
 const (
-	// maxKnown bounds the pages whose hashes are kept, which take 40 bytes each. Copies of further pages are stored too.
+	// maxKnown bounds the hashes that are kept, which take 40 bytes each. Copies of further pages are stored too.
 	maxKnown = 1 << 18
 	// Of each samplePeriod new pages, the first sampleLength show how well a pages file compresses.
 	samplePeriod, sampleLength = 512, 16

@@ -210,7 +210,7 @@ func TestDamagedArchivesAreRefused(t *testing.T) {
 	}
 }
 
-func TestUnpackingNeedsRoom(t *testing.T) {
+func TestUnpackingIsBounded(t *testing.T) {
 	if err := checkDiskSpace(t.TempDir(), 1<<60); err == nil {
 		t.Error("an exbibyte fits on the disk")
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/openfiles"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/pages"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
@@ -42,9 +43,48 @@ type Checkpointer struct {
 	watched sync.Map // CTID -> result of criu.Watching, from BeginCheckpoint to Freeze
 }
 
-// SaveMemory writes the memory of a frozen container to a new directory, syncs it, and proves it by a trial restore.
-// The container stays frozen throughout. Once the memory is written, the end of ctx makes the call return at once.
+// SaveMemory writes the memory of a frozen container to a new directory, and proves it by a trial restore. The
+// container stays frozen throughout. Once the memory is written, the end of ctx makes the call return at once. Call
+// CompressMemory after the thaw.
 func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images string) error {
+	return c.saveMemory(ctx, s, images, func() error { return nil })
+}
+
+// CompressMemory compresses and syncs what SaveMemory has written. After an error, the memory is unusable.
+func (c *Checkpointer) CompressMemory(ctx context.Context, images string) error {
+	defer stall.Exempt(ctx)() // it does not depend on the container
+	if err := compress(ctx, images, pages.All); err != nil {
+		return err
+	}
+	return atomicfile.SyncFS(images)
+}
+
+// saveCompressed does the work of SaveMemory and CompressMemory for a container that will not run again. Limit is that
+// of pages.Pack.
+func (c *Checkpointer) saveCompressed(ctx context.Context, s runtime.Spec, images string, limit int64) error {
+	var synced func() error
+	err := c.saveMemory(ctx, s, images, func() error {
+		if err := compress(ctx, images, limit); err != nil {
+			return err
+		}
+		synced = wait.Async(func() error { return atomicfile.SyncFS(images) })
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return synced()
+}
+
+func compress(ctx context.Context, images string, limit int64) error {
+	if err := formatversion.Checkpoint.RaiseNoSync(images, formatversion.CompressedCheckpoint); err != nil {
+		return err
+	}
+	return pages.Pack(ctx, images, limit)
+}
+
+// saveMemory is SaveMemory that calls written before the trial restore.
+func (c *Checkpointer) saveMemory(ctx context.Context, s runtime.Spec, images string, written func() error) error {
 	found, err := c.scanner.ExecProcesses(s.ID)
 	if err != nil {
 		return err
@@ -112,11 +152,10 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 		return errors.Join(err, fmt.Errorf("container %d was thawed while its memory was written", s.ID))
 	}
 
-	synced := wait.Async(func() error { return atomicfile.SyncFS(images) })
-	if err := c.prover.prove(ctx, s, root, images); err != nil {
+	if err := written(); err != nil {
 		return err
 	}
-	return synced()
+	return c.prover.prove(ctx, s, root, images)
 }
 
 // MemoryDir returns the directory for the memory of a suspended container. Renaming a complete checkpoint to it marks
@@ -295,8 +334,8 @@ func (c *Checkpointer) waitsOf(id int) runtime.Waits {
 }
 
 // BeginCheckpoint does the part of a checkpoint that is possible while the container runs.
-func (c *Checkpointer) BeginCheckpoint(s runtime.Spec, root, images string, pages *runtime.Pages, lazy bool) error {
-	ct, pid, err := c.describeRunning(s, root, pages, lazy)
+func (c *Checkpointer) BeginCheckpoint(s runtime.Spec, root, images string, server *runtime.Pages, lazy bool) error {
+	ct, pid, err := c.describeRunning(s, root, server, lazy)
 	if err != nil {
 		return err
 	}
@@ -315,9 +354,9 @@ func (c *Checkpointer) BeginCheckpoint(s runtime.Spec, root, images string, page
 }
 
 func (c *Checkpointer) dump(
-	s runtime.Spec, root, images string, pages *runtime.Pages, lazy bool, ready func(),
+	s runtime.Spec, root, images string, server *runtime.Pages, lazy bool, ready func(),
 ) ([]runtime.StepTime, error) {
-	ct, pid, err := c.describeRunning(s, root, pages, lazy)
+	ct, pid, err := c.describeRunning(s, root, server, lazy)
 	if err != nil {
 		return nil, err
 	}
@@ -388,12 +427,12 @@ func (c *Checkpointer) saveEnvironment(s runtime.Spec, pid int, images string) e
 	if err := checkpoint.CPUClass.Write(images, c.machine.cpu); err != nil {
 		return err
 	}
-	return formatversion.Checkpoint.RaiseNoSync(images, formatversion.Checkpoint.Newest())
+	return formatversion.Checkpoint.RaiseNoSync(images, formatversion.PlainCheckpoint)
 }
 
 // describeRunning returns the description of a running container for CRIU, and the pid of its init.
 func (c *Checkpointer) describeRunning(
-	s runtime.Spec, root string, pages *runtime.Pages, lazy bool,
+	s runtime.Spec, root string, server *runtime.Pages, lazy bool,
 ) (ct runtime.Checkpoint, pid int, err error) {
 	st, err := c.oci.Status(s.ID)
 	if err == nil && !st.Running {
@@ -403,7 +442,7 @@ func (c *Checkpointer) describeRunning(
 		return ct, 0, err
 	}
 	ct = c.resources.describe(s, root)
-	ct.Pages = pages
+	ct.Pages = server
 	ct.Lazy = lazy
 	return ct, st.PID, nil
 }

@@ -13,6 +13,7 @@ import (
 	"sync"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/pages"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
 	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
@@ -154,6 +155,10 @@ func New(c Config) (e Engine) {
 	e.Suspender = &Suspender{
 		dir: dir, disks: c.Disks, criu: c.Checkpoints, snapshots: e.Snapshots, rootFS: e.RootFS,
 		resources: resources, checkpointer: e.Checkpointer, restorer: restorer, sessions: sessions,
+		unpacker: &pages.Unpacker{Available: func() int64 {
+			host, _ := c.Cgroups.HostMemory() // without it, the pages are unpacked to the disk
+			return host.OnMachine
+		}},
 	}
 	e.Cloner = &Cloner{
 		cgroups: c.Cgroups, network: c.Network, criu: c.Checkpoints, roots: c.Roots, rootFS: e.RootFS,

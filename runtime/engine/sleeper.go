@@ -9,6 +9,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/pages"
 	"github.com/vzcluster/vzcluster/runtime/engine/activity"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
@@ -108,7 +109,7 @@ func (sl *Sleeper) Sleep(ctx context.Context, s runtime.Spec, epoch uint64, idle
 		err = wait.Sleep(ctx, settleTime)
 	}
 	if err == nil {
-		err = sl.suspender.suspend(ctx, s, frozen, saved)
+		err = sl.suspender.suspend(ctx, s, pages.WithoutDelay(), frozen, saved)
 	}
 	if suspension, _ := sl.suspender.Suspension(s.ID); err == nil || suspension == runtime.Suspended {
 		return err // it must not run once its memory is complete

@@ -138,7 +138,10 @@ func (a *Agent) wireLeader(n *node) {
 				Name: "record hosts going down and up",
 				Tick: (&timeline.HostWatcher{Store: st, Peers: peers, Grace: timing.DeadHost / 4}).Tick,
 			},
-			{Name: "act on expiries", Tick: (&expiry.Duty{Store: st, Record: n.events.Record}).Tick},
+			{
+				Name: "act on expiries",
+				Tick: (&expiry.Duty{Store: st, Record: n.events.Record, InUse: n.services.Clones.Uses}).Tick,
+			},
 			{Name: "choose voters", Tick: voters.Tick},
 			{Name: "rotate the CA and the gossip key", Tick: rotation.Tick},
 			{Name: "abort migrations of dead hosts", Tick: func(ctx context.Context, _ time.Time) error {

@@ -110,7 +110,7 @@ func (o Origin) Restarts(named []string) (services []string, _ error) {
 		}
 		services = addOnce(services, service)
 	}
-	for _, service := range append(SSHServices(), "systemd-journald.service") {
+	for _, service := range append(SSHServices(), "dropbear.service", "systemd-journald.service") {
 		if slices.Contains(o.Services, service) {
 			services = addOnce(services, service)
 		}
@@ -165,7 +165,8 @@ func (o Origin) Warning(restarted []string) (text, service string) {
 	if len(names) == 0 {
 		return "", ""
 	}
-	return "these may make the same keys and tokens after each restore of this memory: " + listSome(names), service
+	const risk = "at least these may make the same keys and tokens after each restore of this memory: "
+	return risk + listSome(names), service
 }
 
 func listSome(items []string) string {

@@ -163,6 +163,8 @@ time.sleep(999)`)
 	k.inside("warm", `printf '#!/bin/sh\necho no licence; exit 3\n' >/etc/vzcluster/after-clone
 		chmod +x /etc/vzcluster/after-clone`)
 	k.mustFail(1, []string{"after-clone", "status 3", "no licence"}, clone...)
+	k.inside("warm", `printf '#!/bin/sh\necho Nonsense >>/etc/ssh/sshd_config\n' >/etc/vzcluster/after-clone`)
+	k.mustFail(1, []string{"the clone of warm", "ssh.service", "Nonsense"}, clone...)
 	k.inside("warm", "rm /etc/vzcluster/after-clone")
 	k.waitFor("the end of the failed clone", recoveryTimeout, func() error {
 		if all := vzJSON[[]api.Container](k, "ls"); len(all) != 2 || len(k.show("warm").Snapshots) != 1 {
@@ -229,6 +231,31 @@ func TestClonesWithMemoryOfSmallSystems(t *testing.T) {
 	}
 
 	hold("exec 3</common/read 4>>/common/log")
-	k.vz("clone", "one", "two", "--memory", "--ip", "none")
+	if r := k.try("clone", "one", "two", "--memory", "--ip", "none"); !strings.Contains(r.stderr, "fewer addresses") {
+		t.Errorf("want a clone and a note, got %v", r)
+	}
 	k.inside("two", `test "$(hostname)" = two && pidof sleep`)
+
+	k.vz("set", "one", "--ip-add", "auto")
+	second, _, _ := strings.Cut(k.show("one").Addresses[1], "/")
+	k.waitFor("a server on "+second, recoveryTimeout, func() error {
+		if r := k.try("exec", "one", "--", "httpd", "-p", second+":80", "-h", "/common"); r.code != 0 {
+			return errors.New(r.String())
+		}
+		return nil
+	})
+	k.inside("one", "mkdir /etc/dropbear; echo secret >/etc/dropbear/dropbear_rsa_host_key")
+	job := k.command(t.Context(), "host1", "exec", "one", "--", "tail", "-f", "/common/read")
+	output, err := job.StdoutPipe()
+	testenv.Must(t, errors.Join(err, job.Start()))
+	defer func() { _, _ = job.Process.Kill(), job.Wait() }()
+	_, err = output.Read(make([]byte, 1))
+	testenv.Must(t, err)
+	k.vz("clone", "one", "three", "--memory")
+	second, _, _ = strings.Cut(k.show("three").Addresses[1], "/")
+	got := k.inside("three", "wget -qO- http://"+second+"/read; ls /etc/dropbear; ps -o args | grep -c '^tail' || true")
+	if want := "text\ndropbear_ecdsa_host_key\ndropbear_ed25519_host_key\n0"; got != want {
+		t.Errorf("the clone has %q, want %q", got, want)
+	}
+	k.inside("one", "pidof tail")
 }

@@ -172,7 +172,8 @@ func (s *State) beginClone(from *cluster.Container, op *cluster.Operation, as cl
 		return err
 	}
 	as.Storage = s.storageOfCopy(as.Project, as.Storage, from.Storage)
-	if ip == "" && from.DHCP && sameProject {
+	needsSimilar := from.DHCP || op.Task.Memory // a restored socket may be bound to any address
+	if ip == "" && needsSimilar && sameProject {
 		ip = strings.Join(s.similarAddresses(from.AllNICs()[0], false), ",")
 	}
 	as.NICs = nil

@@ -163,6 +163,9 @@ func (c *Cloner) Continue(ctx context.Context, s runtime.Spec, images string, na
 			return err
 		}
 	}
+	if err := c.sessions.HangUpAll(s.ID); err != nil { // their clients belong to the original
+		return err
+	}
 	listeners, err := c.openOwnSSH(s.ID)
 	defer func() {
 		for _, l := range listeners {
@@ -185,7 +188,18 @@ func (c *Cloner) Continue(ctx context.Context, s runtime.Spec, images string, na
 	if len(services) == 0 {
 		return nil
 	}
-	return c.run(ctx, s.ID, append([]string{"systemctl", "restart", "--"}, services...)...)
+	return c.restart(ctx, s.ID, services)
+}
+
+// restart restarts services. Its error has their last messages, because the clone does not outlive a failure.
+func (c *Cloner) restart(ctx context.Context, id int, services []string) error {
+	const script = `systemctl restart -- "$@" 2>/dev/null && exit
+		for unit; do
+			systemctl -q is-active -- "$unit" || { echo "$unit:"; journalctl -q -o cat -n 3 "_SYSTEMD_UNIT=$unit"; }
+		done
+		exit 1`
+	what := "the restart of " + strings.Join(services, ", ")
+	return c.run(ctx, id, what, append([]string{"/bin/sh", "-c", script, "sh"}, services...)...)
 }
 
 // killDatabaseUsers ends the frozen processes that have an SQLite database open. Even a shutdown could damage it, while
@@ -224,28 +238,27 @@ func (c *Cloner) runScript(ctx context.Context, s runtime.Spec) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	return c.run(ctx, s.ID, runtime.CloneScript) // it reports another error again
+	return c.run(ctx, s.ID, runtime.CloneScript, runtime.CloneScript) // it reports another error again
 }
 
 // commandTimeout bounds each command in a new clone.
 const commandTimeout = 2 * time.Minute
 
 // run runs a command as root. Its error has the end of the output.
-func (c *Cloner) run(ctx context.Context, id int, args ...string) error {
+func (c *Cloner) run(ctx context.Context, id int, what string, args ...string) error {
 	limited, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	var out tail
 	code, err := c.sessions.Exec(limited, id, runtime.ExecOptions{Args: args, User: "0", Stdout: &out, Stderr: &out})
-	command := strings.Join(args, " ")
 	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case limited.Err() != nil:
-		return fmt.Errorf("%q did not end within %v in the clone, which has no network yet", command, commandTimeout)
+		return fmt.Errorf("%s did not end within %v in the clone, which has no network yet", what, commandTimeout)
 	case err != nil:
-		return fmt.Errorf("failed to run %q in the clone: %w", command, err)
+		return fmt.Errorf("failed to run %s in the clone: %w", what, err)
 	case code != 0:
-		return fmt.Errorf("%q exited with status %d in the clone, which has no network yet%s", command, code, &out)
+		return fmt.Errorf("%s exited with status %d in the clone, which has no network yet%s", what, code, &out)
 	}
 	return nil
 }
@@ -257,7 +270,7 @@ type tail struct {
 }
 
 func (t *tail) Write(p []byte) (int, error) {
-	const kept = 300 // bytes
+	const kept = 400 // bytes
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.last = append(t.last, p...)

@@ -44,7 +44,9 @@ func (r *Roots) Personalize(spec runtime.Spec, root string) error {
 	host := probeNestingHost()
 	spec.Devices = host.devices(spec)
 	p := personalizer{dir, spec}
-	for _, step := range []func() error{p.checkTemplate, p.network, p.bootID, p.machineID, p.hostKeys, p.devices} {
+	for _, step := range []func() error{
+		p.checkTemplate, p.network, p.bootID, p.machineID, p.hostKeys, p.dropbearKeys, p.devices,
+	} {
 		if err := step(); err != nil {
 			return fmt.Errorf("failed to personalize container %d: %w", spec.ID, err)
 		}
@@ -79,7 +81,7 @@ func (*Roots) PersonalizeClone(spec runtime.Spec, root string) error {
 	}
 	defer dir.Close()
 	p := personalizer{dir, spec}
-	if err := cmp.Or(p.network(), p.machineID(), p.hostKeys()); err != nil {
+	if err := cmp.Or(p.network(), p.machineID(), p.hostKeys(), p.dropbearKeys()); err != nil {
 		return fmt.Errorf("failed to personalize container %d: %w", spec.ID, err)
 	}
 	return nil

@@ -23,7 +23,7 @@ import (
 func identityFiles() []string {
 	return []string{
 		"dev/*", "proc/*", "run/*", "sys/*",
-		"etc/machine-id", "var/lib/dbus/machine-id", "etc/ssh/ssh_host_*",
+		"etc/machine-id", "var/lib/dbus/machine-id", "etc/ssh/ssh_host_*", "etc/dropbear/dropbear_*_host_key*",
 		"var/lib/systemd/random-seed", "var/lib/urandom/random-seed",
 	}
 }

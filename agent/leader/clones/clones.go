@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -29,13 +30,20 @@ type Maker struct {
 	*containers.Controller
 	Placement *placement.Service
 
-	late atomic.Int32 // the jobs that have outlasted their requests
+	late      atomic.Int32 // the jobs that have outlasted their requests
+	snapshots sync.Map     // the names of the temporary snapshots of the jobs
+}
+
+// Uses reports whether a job needs the temporary snapshot of a name.
+func (m *Maker) Uses(snapshot string) bool {
+	_, used := m.snapshots.Load(snapshot)
+	return used
 }
 
 const (
 	// maxCount bounds the operations of one request, whose results the state keeps only for a while.
 	maxCount = 100
-	// snapshotLife is the time after which the temporary snapshot of a request is deleted, if its leader has failed.
+	// snapshotLife is the time after which the temporary snapshot of a request is deleted in any case.
 	snapshotLife = 6 * time.Hour
 )
 
@@ -63,7 +71,7 @@ func (m *Maker) Make(
 	if err != nil {
 		return nil, nil, err
 	}
-	return made, j.notes, nil
+	return made, append(j.notes, j.lostAddresses(made[0])...), nil
 }
 
 func (j *job) run(ctx context.Context) ([]*cluster.Container, error) {
@@ -80,6 +88,7 @@ func (j *job) run(ctx context.Context) ([]*cluster.Container, error) {
 			return nil, err
 		}
 		j.begin.Snapshot = "clone-" + store.NewID()
+		j.snapshots.Store(j.begin.Snapshot, true)
 		defer j.dropSnapshot(ctx)
 		if err := j.takeSnapshot(ctx); err != nil {
 			return nil, err
@@ -240,6 +249,7 @@ func (j *job) dropSnapshot(request context.Context) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
+		defer j.snapshots.Delete(j.begin.Snapshot)
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(request), snapshotLife)
 		defer cancel()
 		err := j.QueueTask(ctx, j.source.ID, cluster.OpDropSnapshot, cluster.Task{Snapshot: j.begin.Snapshot})

@@ -60,3 +60,12 @@ func (j *job) checkSavedMemory(ctx context.Context) error {
 	}
 	return nil
 }
+
+// lostAddresses returns a note if a clone with memory has no counterpart for an address of its original.
+func (j *job) lostAddresses(clone *cluster.Container) []string {
+	if !j.req.Memory || len(clone.Addresses) >= len(j.source.Addresses) {
+		return nil
+	}
+	return []string{"a clone has fewer addresses than " + j.source.Name + ", so a socket that is bound to one of the " +
+		"others gets no traffic; restart its service"}
+}

@@ -298,8 +298,12 @@ func (cc *Controller) AwaitTask(ctx context.Context, op *cluster.Operation) erro
 
 // WaitForTask is AwaitTask for a caller that always waits.
 func (cc *Controller) WaitForTask(ctx context.Context, op *cluster.Operation) error {
-	ref := fmt.Sprintf("container %d", op.Container)
-	if c := cc.Store.State().Container(op.Container); c != nil {
+	id := op.Container
+	if op.Task != nil && op.Task.Source != 0 { // the operation locks the clone
+		id = op.Task.Source
+	}
+	ref := fmt.Sprintf("container %d", id)
+	if c := cc.Store.State().Container(id); c != nil {
 		ref = c.Ref()
 	}
 	ended, err := cc.Store.WaitOperation(ctx, op.ID)

@@ -21,6 +21,8 @@ const Warning = time.Hour
 type Duty struct {
 	Store  *store.Store
 	Record func(cluster.TimelineEvent)
+	// InUse reports whether a request that this agent serves needs the temporary snapshot of a name.
+	InUse func(snapshot string) bool
 
 	checked time.Time
 	warned  map[int]cluster.Moment // by CTID
@@ -40,7 +42,7 @@ func (d *Duty) Tick(ctx context.Context, now time.Time) (err error) {
 		return nil
 	}
 	d.checked = now
-	commands, expiring := due(d.Store.State(), now.UTC())
+	commands, expiring := d.due(d.Store.State(), now.UTC())
 	warned := map[int]cluster.Moment{}
 	for _, c := range expiring {
 		warned[c.ID] = c.Expires
@@ -60,7 +62,7 @@ func (d *Duty) Tick(ctx context.Context, now time.Time) (err error) {
 }
 
 // due returns the commands to commit now, and the containers that expire soon.
-func due(s *state.State, now time.Time) (commands []state.Command, expiring []*cluster.Container) {
+func (d *Duty) due(s *state.State, now time.Time) (commands []state.Command, expiring []*cluster.Container) {
 	for _, t := range s.UnusedNameless() {
 		if now.Sub(t.Created) > abandoned {
 			commands = append(commands, state.DropNameless{Digest: t.Digest})
@@ -81,7 +83,7 @@ func due(s *state.State, now time.Time) (commands []state.Command, expiring []*c
 			continue
 		}
 		for _, snap := range c.Snapshots {
-			if snap.Expires.HasPassed(now) && !s.IsBeingCloned(c, snap.Name) {
+			if d.isLeft(snap, now) && !s.IsBeingCloned(c, snap.Name) {
 				commands = append(commands, state.BeginTask{Operation: cluster.Operation{
 					ID: store.NewID(), Kind: cluster.OpDropSnapshot, Container: c.ID, Generation: c.Generation,
 					From: c.Host, Task: &cluster.Task{Snapshot: snap.Name}, Started: now,
@@ -91,4 +93,9 @@ func due(s *state.State, now time.Time) (commands []state.Command, expiring []*c
 		}
 	}
 	return commands, expiring
+}
+
+// isLeft reports whether a snapshot is temporary, and its request has ended or has taken too long.
+func (d *Duty) isLeft(snap cluster.Snapshot, now time.Time) bool {
+	return snap.Expires != "" && (snap.Expires.HasPassed(now) || !d.InUse(snap.Name))
 }

@@ -106,9 +106,14 @@ func removeMachineIdentity(layer string) error {
 		return root.Remove(name)
 	}
 	err = cmp.Or(remove("etc/machine-id"), remove("var/lib/dbus/machine-id"))
-	for e, noDirectory := range rootdir.Entries(root, "etc/ssh") {
-		if noDirectory == nil && strings.HasPrefix(e.Name(), "ssh_host_") {
-			err = cmp.Or(err, remove("etc/ssh/"+e.Name()))
+	for dir, keys := range map[string]string{"etc/ssh": "ssh_host_*", "etc/dropbear": "dropbear_*_host_key*"} {
+		for e, noDirectory := range rootdir.Entries(root, dir) {
+			if noDirectory != nil {
+				break
+			}
+			if isKey, _ := filepath.Match(keys, e.Name()); isKey { // the pattern is valid
+				err = cmp.Or(err, remove(dir+"/"+e.Name()))
+			}
 		}
 	}
 	if err != nil {

@@ -51,6 +51,21 @@ func (m *Manager) signalExternal(ctx context.Context, id int, sig unix.Signal) e
 	}
 }
 
+// HangUpAll sends SIGHUP to the command of each session but the console, as the loss of its client would. The container
+// must be frozen. EndAbandoned removes what remains.
+func (m *Manager) HangUpAll(id int) error {
+	found, err := m.findHolders(id)
+	for _, h := range found {
+		if h.command == 0 || h.session == runtime.Console {
+			continue
+		}
+		if unix.Kill(-h.command, unix.SIGHUP) != nil { // it leads no process group
+			_ = unix.Kill(h.command, unix.SIGHUP) // it may have exited
+		}
+	}
+	return err
+}
+
 // abandonedAfter is how long a session may have no client before it is hung up.
 const abandonedAfter = time.Minute
 

@@ -2,6 +2,7 @@ package container
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strconv"
 	"strings"
@@ -110,6 +111,9 @@ func cloneSeveral(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 		Clone: r, Count: c.Int("count"), Host: c.String("host"), Project: c.String("to-project"),
 		Memory: c.Bool("memory"), Restart: c.StringSlice("restart"),
 	})
+	if errors.Is(err, context.Canceled) {
+		e.Progressf("the cluster goes on making the clones; see 'vzcluster ls'")
+	}
 	if err != nil {
 		return err
 	}

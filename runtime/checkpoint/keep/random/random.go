@@ -73,6 +73,8 @@ func unsafeLibrary(file string) string {
 		return "Java"
 	case "node", "libnode": // it draws the bytes of many UUIDs in advance
 		return "Node.js"
+	case "redis-server", "redis-check-rdb", "valkey-server", "valkey-check-rdb": // Debian links the first to the second
+		return "Redis's ACL GENPASS"
 	case "libfreebl3", "libfreeblpriv3":
 		return "NSS"
 	case "libwolfssl":

@@ -49,6 +49,9 @@ func (c ChangeProject) apply(s *State) (any, error) {
 	if err := s.giveVolumes(old, ct.Project); err != nil {
 		return nil, err
 	}
+	if err := s.checkSnapshotVolumes(old, ct.Project); err != nil {
+		return nil, err
+	}
 	s.giveTemplates(old, &ct)
 	ct.Held = ""                       // it must not start because the former project was suspended
 	ct.Backup = cluster.BackupStatus{} // its backups stay with the former project
@@ -155,6 +158,22 @@ func (s *State) giveVolumes(c *cluster.Container, project string) error {
 		}
 		drop(s, &s.volumes, old.Key())
 		s.putVolume(&v)
+	}
+	return nil
+}
+
+// checkSnapshotVolumes refuses a snapshot that holds a volume which has not moved to a project, also a deleted one. A
+// clone of the snapshot would give its files to that project.
+func (s *State) checkSnapshotVolumes(c *cluster.Container, project string) error {
+	for _, snap := range c.Snapshots {
+		for _, m := range snap.Volumes {
+			if v := s.VolumeBySource(m.Source); v != nil && v.Project == project {
+				continue
+			}
+			return cluster.Refuse(cluster.ErrConflict,
+				"snapshot %q of %s holds the files of volume %s, which does not move with it; "+
+					"delete the snapshot, or mount the volume again if it still exists", snap.Name, c.Ref(), m.Volume)
+		}
 	}
 	return nil
 }

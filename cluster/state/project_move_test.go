@@ -2,6 +2,7 @@ package state
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -109,5 +110,16 @@ func TestChangeProjectKeepsPortsInAnotherNetwork(t *testing.T) {
 	_, now := apply[*cluster.Container](t, s, ChangeProject{ID: 101, Project: "b", Network: "outer"})
 	if !slices.Equal(now.Ports, ports) {
 		t.Errorf("it publishes %v", now.Ports)
+	}
+}
+
+func TestChangeProjectRefusesASnapshotOfAVolumeThatStays(t *testing.T) {
+	unbound := movable(t, taskOn(101, cluster.OpSnapshot, cluster.Task{Snapshot: "s"}), EndTask{Operation: "task"},
+		SetContainer{ID: 101, MountDel: []string{"/srv"}})
+	for _, s := range []*State{unbound, must(t, unbound, DropVolume{"a/data"})} {
+		_, _, err := s.Apply(ChangeProject{ID: 101, Project: "b"})
+		if err == nil || !strings.Contains(err.Error(), `snapshot "s"`) {
+			t.Errorf("got %v", err)
+		}
 	}
 }

@@ -48,6 +48,14 @@ func (l ProjectLinks) check() error {
 	return nil
 }
 
+// Projects returns the sorted names that the links contain.
+func (l ProjectLinks) Projects() []string {
+	names := strings.FieldsFunc(string(l), func(r rune) bool { return strings.ContainsRune(","+bothWays+oneWay, r) })
+	names = slices.DeleteFunc(names, func(name string) bool { return name == anyProject })
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
 // has reports whether a pair with a separator names a and then b.
 func (l ProjectLinks) has(a, separator, b string) bool {
 	is := func(pattern, name string) bool { return pattern == anyProject || pattern == name }

@@ -47,6 +47,7 @@ func TestRangesAndAutomaticPorts(t *testing.T) {
 		{102, "30013-30014/udp auto:1/udp", "", "[]"},
 		{101, "auto:23", "", "auto:23 is not published"},
 		{103, "", "auto:1-2", "[1024-1025:1-2]"},
+		{101, "", "1024:1", "is already published for p0/"},
 		{104, "", "auto:1-3", "above 1023 are free in 1000-1027"},
 	} {
 		next, _, err := s.Apply(SetContainer{

@@ -93,8 +93,8 @@ func (s *State) checkPort(ct *cluster.Container, p cluster.PublishedPort) error 
 	if o := s.portOwner(p, ct); o != nil {
 		taken := o.Ports[slices.IndexFunc(o.Ports, p.Overlaps)]
 		return cluster.Refuse(cluster.ErrConflict,
-			"port %d/%s is already published for %s; choose another port, as auto:%s does, or unpublish it first",
-			max(p.Host, taken.Host), p.Proto, o.Ref(), p.ContainerSide())
+			"port %d/%s is already published for %s (%d); choose another port, as auto:%s does, or unpublish it first",
+			max(p.Host, taken.Host), p.Proto, o.Key(), o.ID, p.ContainerSide())
 	}
 	return nil
 }

@@ -117,3 +117,17 @@ op7  migrate  running  101 host2 -> host1  2026-03-01T12:00:00Z  -
 		t.Errorf("not joined: %s", r.Stdout)
 	}
 }
+
+func TestLinkToAnUnknownProjectIsNoted(t *testing.T) {
+	var linked api.Settings
+	linked.Policy.ProjectLinks = "front>nosuch,front:*"
+	var front api.Project
+	front.Name = "front"
+	f := newAgent(t, map[api.Route]any{
+		api.RouteSettings: linked, api.RouteSettingsUpdate: linked, api.RouteProjects: []api.Project{front},
+	})
+	r := f.Run("settings", "set", "--project-links", string(linked.Policy.ProjectLinks))
+	if r.Code != 0 || strings.Count(r.Stderr, "no project") != 1 || !strings.Contains(r.Stderr, "no project nosuch") {
+		t.Errorf("%+v", r)
+	}
+}

@@ -149,7 +149,23 @@ func setSettings(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 	if s, err = cl.UpdateSettings(ctx, s); err != nil {
 		return err
 	}
+	if c.IsSet("project-links") {
+		noteUnknownProjects(ctx, e, cl, s.Policy.ProjectLinks)
+	}
 	return e.Show(c, s, view.View{Prose: view.Changes("settings", before, settingsByFlag(s))})
+}
+
+// noteUnknownProjects points out a likely typing error. Such a link is valid, because the project may follow.
+func noteUnknownProjects(ctx context.Context, e *command.Env, cl *client.Client, links cluster.ProjectLinks) {
+	projects, err := cl.Projects(ctx)
+	if err != nil {
+		return // the settings have been changed
+	}
+	for _, name := range links.Projects() {
+		if !slices.ContainsFunc(projects, func(p api.Project) bool { return p.Name == name }) {
+			e.Progressf("note: there is no project %s; its link will apply to any project that gets this name", name)
+		}
+	}
 }
 
 func settingsByFlag(s api.Settings) map[string]string {

@@ -152,6 +152,19 @@ func TestUnpackRoot(t *testing.T) {
 	}
 }
 
+func TestUnpackRootForgetsAppliedNames(t *testing.T) {
+	needRoot(t)
+	const record = "etc/vzcluster/applied-hostname"
+	archive := templatetest.Tiny(templatetest.Symlink("sbin/init", "/bin/sh"), templatetest.File(record, "shop\n"))
+	tree := t.TempDir()
+	if _, err := UnpackRoot(t.Context(), bytes.NewReader(archive), tree); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Lstat(filepath.Join(tree, record)); err == nil {
+		t.Error("the first start would keep the old address in /etc/hosts")
+	}
+}
+
 // TestWalkFindsEveryTruncation includes the cut after a file that ends with zeros, which looks like an end marker.
 func TestWalkFindsEveryTruncation(t *testing.T) {
 	whole := templatetest.Tiny(templatetest.File("zeros", string(make([]byte, 2048))), templatetest.File("last", "x"))

@@ -62,6 +62,14 @@ func prepareRoot(tree string, info *Info) error {
 			return err
 		}
 	}
+	for _, name := range guest.Records() {
+		if !p.exists(name) {
+			continue
+		}
+		if err := p.RemoveAll(name); err != nil {
+			return err
+		}
+	}
 	p.record("The first start writes /etc/hostname and /etc/resolv.conf, and the new addresses to /etc/hosts.")
 	if err := p.run(nil); err != nil {
 		return err

@@ -362,7 +362,8 @@ func rules() []rule {
 		{cliDir + "/simplestreams", nil, "it only reads an image server"},
 		{
 			cliDir + "/importer",
-			append(commands, "runtime/template", "runtime/files/tarfile", "runtime/sys/fstab", "cmd/vzcluster/vzctl"),
+			append(commands, "runtime/template", "runtime/files/tarfile", "runtime/sys/fstab", "cmd/vzcluster/vzctl",
+				"runtime/rootfs/guest"),
 			"dumps are read locally",
 		},
 		{cliDir + "/storage", append(commands, "runtime/template"), "templates are built and verified locally"},

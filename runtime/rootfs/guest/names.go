@@ -26,6 +26,10 @@ const (
 	resolverRecord = "etc/vzcluster/applied-dns"
 )
 
+// Records returns the files in which a host notes the names that it has applied. An import must delete them, because
+// they describe another container.
+func Records() []string { return []string{hostnameRecord, resolverRecord} }
+
 // Reader returns the content of a container's file. It fails for a link, a special file and a very large file.
 type Reader func(name string) ([]byte, error)
 

@@ -2,6 +2,7 @@ package guest
 
 import (
 	"io/fs"
+	"iter"
 	"maps"
 	"regexp"
 	"slices"
@@ -32,7 +33,7 @@ func ServerFiles(root fs.FS) (files []File, changes []string) {
 		files = append(files, File{Name: fstab.File, Content: text})
 		changes = append(changes, "The disks, swap and network file systems in /etc/fstab were commented out.")
 	}
-	if names := uplinks(root); len(names) > 0 {
+	if names := uplinks(interfaceTexts(root)); len(names) > 0 {
 		if edited := ifupdown(root, names); len(edited) > 0 {
 			files = append(files, edited...)
 			changes = append(changes, "Bonds, bridges and VLANs of the old interfaces no longer start; "+
@@ -75,32 +76,75 @@ func disableMounts(root fs.FS) (text string, changed bool) {
 // bond matches the usual names of a bond and of its VLANs. A bond need not name its ports.
 var bond = regexp.MustCompile(`^bond\d+(\.\d+)?$`)
 
-// uplinks returns at most maxFiles bonds, bridges and VLANs of ifupdown that are built on the interfaces of a machine.
-func uplinks(root fs.FS) (found interfaces) {
-	const main = "etc/network/interfaces"
-	options := []string{"bond-slaves", "slaves", "bridge-ports", "vlan-raw-device"}
-	isHardware := func(name string) bool { return name == "all" || bond.MatchString(name) || found.covers(name) }
+// InterfacesFile is the main file of ifupdown. It usually includes the files in the directory InterfacesFile + ".d".
+const InterfacesFile = "etc/network/interfaces"
+
+// interfaceTexts returns at most maxBytes of the usual files of ifupdown.
+func interfaceTexts(root fs.FS) (texts []string) {
 	size := 0
-	for _, name := range append([]string{main}, glob(root, main+".d/*")...) {
+	for _, name := range append([]string{InterfacesFile}, glob(root, InterfacesFile+".d/*")...) {
 		text, _ := read(root, name)
 		if size += len(text); size > maxBytes {
 			break
 		}
-		stanza := ""
-		for line := range strings.Lines(text) {
-			words := strings.Fields(line)
-			if len(words) < 2 || len(found) == maxFiles {
-				continue
-			}
-			if words[0] == "iface" {
-				stanza = words[1]
-			}
-			namesPorts := slices.Contains(options, strings.ReplaceAll(words[0], "_", "-"))
-			onHardware := namesPorts && slices.ContainsFunc(words[1:], isHardware)
-			if (onHardware || bond.MatchString(stanza)) && !slices.Contains(found, stanza) {
-				found = append(found, stanza)
+		texts = append(texts, text)
+	}
+	return texts
+}
+
+// options yields the lines with arguments in files of ifupdown as words, each after the interface of its stanza.
+func options(texts []string) iter.Seq2[string, []string] {
+	return func(yield func(string, []string) bool) {
+		for _, text := range texts {
+			stanza := ""
+			for line := range strings.Lines(text) {
+				words := strings.Fields(line)
+				if len(words) < 2 {
+					continue
+				}
+				if words[0] == "iface" {
+					stanza = words[1]
+				}
+				if !yield(stanza, words) {
+					return
+				}
 			}
 		}
 	}
+}
+
+// uplinks returns at most maxFiles bonds, bridges and VLANs of ifupdown that are built on the interfaces of a machine.
+func uplinks(texts []string) (found interfaces) {
+	portOptions := []string{"bond-slaves", "slaves", "bridge-ports", "vlan-raw-device"}
+	isHardware := func(name string) bool { return name == "all" || bond.MatchString(name) || found.covers(name) }
+	for stanza, words := range options(texts) {
+		if len(found) == maxFiles {
+			break
+		}
+		namesPorts := slices.Contains(portOptions, strings.ReplaceAll(words[0], "_", "-"))
+		onHardware := namesPorts && slices.ContainsFunc(words[1:], isHardware)
+		if (onHardware || bond.MatchString(stanza)) && !slices.Contains(found, stanza) {
+			found = append(found, stanza)
+		}
+	}
 	return found
+}
+
+// DisabledInterfaces returns the interfaces in files of ifupdown that do not start after an import, and the lines with
+// the commands that their start would run. Each list has at most 256 entries.
+func DisabledInterfaces(texts []string) (names, commands []string) {
+	old := uplinks(texts)
+	for stanza, words := range options(texts) {
+		if !old.covers(stanza) {
+			continue
+		}
+		if len(names) < maxFiles && !slices.Contains(names, stanza) {
+			names = append(names, stanza)
+		}
+		isCommand := slices.Contains([]string{"pre-up", "up", "post-up"}, words[0])
+		if isCommand && len(commands) < maxFiles {
+			commands = append(commands, strings.Join(words, " "))
+		}
+	}
+	return names, commands
 }

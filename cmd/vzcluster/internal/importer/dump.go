@@ -13,7 +13,6 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
-	"github.com/vzcluster/vzcluster/runtime/sys/fstab"
 	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
@@ -116,7 +115,7 @@ func (d *dump) visit(entry string, h *tar.Header, in *tarfile.Reader) (err error
 			return err
 		}
 		d.acls.accounts[accountFiles()[name]] = string(text)
-	case h.Typeflag == tar.TypeReg && (name == fstab.File || name == hostnameFile) && h.Size <= template.MaxConfig:
+	case h.Typeflag == tar.TypeReg && d.server.wants(name) && h.Size <= template.MaxConfig:
 		text, err := in.Bytes(template.MaxConfig)
 		if err != nil {
 			return err

@@ -1,9 +1,12 @@
 package importer
 
 import (
+	"maps"
+	"path"
 	"slices"
 	"strings"
 
+	"github.com/vzcluster/vzcluster/runtime/rootfs/guest"
 	"github.com/vzcluster/vzcluster/runtime/sys/fstab"
 	"github.com/vzcluster/vzcluster/runtime/template"
 )
@@ -12,8 +15,44 @@ const hostnameFile = "etc/hostname"
 
 // server holds what the files of a physical or virtual machine say about it.
 type server struct {
-	texts  map[string]string // of hostnameFile and fstab.File
+	texts  map[string]string // of the files that it wants, by name
 	filled map[string]bool   // the directories that have entries
+}
+
+// wants reports whether the text of a file is needed.
+func (sv *server) wants(name string) bool {
+	const maxTexts = 64
+	if isInterfacesFile(name) {
+		return len(sv.texts) < maxTexts
+	}
+	return name == fstab.File || name == hostnameFile || name == guest.OwnNetwork
+}
+
+func isInterfacesFile(name string) bool {
+	return name == guest.InterfacesFile || path.Dir(name) == guest.InterfacesFile+".d"
+}
+
+// noteInterfaces says which interfaces and commands the container does not start.
+func (sv *server) noteInterfaces(s *settings) {
+	if _, keepsThem := sv.texts[guest.OwnNetwork]; keepsThem {
+		return
+	}
+	var texts []string
+	for _, name := range slices.Sorted(maps.Keys(sv.texts)) {
+		if isInterfacesFile(name) {
+			texts = append(texts, sv.texts[name])
+		}
+	}
+	names, commands := guest.DisabledInterfaces(texts)
+	listed := ""
+	if len(names) > 0 {
+		listed = " (" + strings.Join(names, ", ") + ")"
+	}
+	s.notef("the old network interfaces%s are turned off, because the host configures eth0", listed)
+	for _, command := range commands {
+		s.notef("%q no longer runs; if it is needed, as for firewall rules, move it to 'iface lo' in /%s",
+			command, guest.InterfacesFile)
+	}
 }
 
 // mounts returns the entries of its fstab that a container cannot mount.
@@ -47,5 +86,6 @@ func readServer(d *dump) *settings {
 				"add them, or mount it on the hosts and use 'vzcluster set --bind'")
 		}
 	}
+	d.server.noteInterfaces(s)
 	return s
 }

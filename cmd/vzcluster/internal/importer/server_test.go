@@ -30,3 +30,24 @@ func TestServerKeepsItsNameAndMissingDisksAreListed(t *testing.T) {
 		t.Errorf("it is named %q and %q", a.created.Name, a.created.Hostname)
 	}
 }
+
+func TestServerImportNamesWhatNoLongerStarts(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "server.tar")
+	archive := templatetest.Tiny(templatetest.Symlink("./sbin/init", "/lib/systemd/systemd"),
+		templatetest.File("./etc/fstab", "UUID=1 / ext4 defaults\n"),
+		templatetest.File("./etc/network/interfaces", "iface lo inet loopback\n up still-runs\n"+
+			"iface eth0 inet dhcp\n pre-up iptables-restore /etc/rules\n"),
+		templatetest.File("./etc/network/interfaces.d/br", "iface br0 inet dhcp\n post-up route\n bridge_ports eno1\n"))
+	if err := os.WriteFile(file, archive, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, args := range [][]string{{"import", file}, {"import", file, "--dry-run"}} {
+		r := newAgent(t).Run(args...)
+		out := r.Stdout + r.Stderr
+		for _, want := range []string{"(eth0, br0)", "pre-up iptables-restore /etc/rules", "post-up route"} {
+			if !strings.Contains(out, want) || strings.Contains(out, "still-runs") {
+				t.Errorf("%v: want %q: %+v", args, want, r)
+			}
+		}
+	}
+}

@@ -21,13 +21,19 @@ func TestGuideOfAHoneypot(t *testing.T) {
 	k := ownLab(t, "pot", 2)
 	k.vz("template", "build", debian, "--include", recipes[debian].packages)
 	k.run("neighbor", "busybox")
-	dir := k.runGuide("honeypot.md", "--wait", "--wait --host host2") // the commands go to host1
+	dir := k.runGuide("honeypot.md",
+		"--wait", "--wait --host host2", // the commands go to host1
+		"rm /usr/bin/who", "rm /usr/bin/who; echo loot >/run/lock/.x",
+		// The rollback must also undo the guide's way to cut the intruder off.
+		"vzcluster snapshot switch",
+		`vzcluster set pot --firewall "deny else" --firewall "deny out else" && vzcluster snapshot switch`)
 	const pot = "trap/pot"
 
 	for file, words := range map[string][]string{
 		"attempts.json": {`"192.0.2.9:25"`, `"169.254.1.53:53"`},
 		"changes.txt":   {"added -rwsr-xr-x", "/var/tmp/.sh", "deleted -rwxr-xr-x", "/usr/bin/who"},
 		"sample":        {"ELF"},
+		"run/lock/.x":   {"loot"},
 	} {
 		text := singleSpaced(k.readFile(filepath.Join(dir, file)))
 		for _, word := range words {
@@ -35,6 +41,9 @@ func TestGuideOfAHoneypot(t *testing.T) {
 				t.Errorf("%s lacks %q: %.2000s", file, word, text)
 			}
 		}
+	}
+	if changes := k.readFile(filepath.Join(dir, "changes.txt")); strings.Contains(changes, " /run/") {
+		t.Errorf("the host's files look like the intruder's:\n%s", changes)
 	}
 	k.inside(pot, "test -e /usr/bin/who -a ! -e /var/tmp/.sh")
 	k.waitFor("an answer from the honeypot", recoveryTimeout, func() error {

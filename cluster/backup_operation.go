@@ -42,6 +42,10 @@ type BackupJob struct {
 
 	Result BackupResult `json:"result,omitzero"`
 	Notes  []string     `json:"notes,omitempty"` // what it left out or could not keep
+
+	// NewProject and NewNetworks say what a restore has created. A failure removes them.
+	NewProject  bool     `json:"new_project,omitempty" since:"3"`
+	NewNetworks []string `json:"new_networks,omitempty" since:"3"` // qualified names
 }
 
 // BackupResult holds the measurements of a successful operation.

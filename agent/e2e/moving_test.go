@@ -57,6 +57,12 @@ func TestGuideOfMoving(t *testing.T) {
 	k.runGuide("moving.md",
 		"ssh root@shop.example.org systemctl stop nginx", "true",
 		"ssh root@shop.example.org", "chroot "+root,
+		// A failed import leaves no project, and the next one says what it has changed.
+		"vzcluster --context west backup import shop.vzbackup", "(export VZCLUSTER_HOST="+west.lab.Endpoint("host1")+
+			"; head -c 1M shop.vzbackup | vzcluster backup import - && exit 1; "+
+			"timeout 30 sh -c 'while vzcluster project show acme; do sleep 0.2; done' || exit 1; "+
+			"vzcluster backup import shop.vzbackup >notes 2>&1; cat notes; "+
+			"grep 'project acme was created' notes && ! grep 'template was changed' notes)",
 		"vzcluster --context west", "VZCLUSTER_HOST="+west.lab.Endpoint("host1")+" vzcluster",
 		// The container has more to lose.
 		"vzcluster project move", "vzcluster volume create data --size 32M; vzcluster snapshot create shop first; "+

@@ -63,6 +63,15 @@ type BeginRestore struct {
 	// Base is the CTID of the original whose settings the caller was allowed to keep, or 0. The restore must replace
 	// it.
 	Base int `json:"base,omitempty"`
+	// Tidy removes a new project and new networks again after a failure, and grants the project no missing network.
+	Tidy bool `json:"tidy,omitempty" since:"3"`
+}
+
+// NeedsTidy reports whether Tidy has an effect, and all hosts understand it.
+func (c *BeginRestore) NeedsTidy(s *State) bool {
+	lacksNetwork := slices.ContainsFunc(c.NICs(s), func(n cluster.NIC) bool { return s.Network(n.Network) == nil })
+	creates := c.Admin && (lacksNetwork || s.Project(c.Project()) == nil)
+	return creates && len(s.HostsBelow(3)) == 0
 }
 
 // Project returns the project of the restored container, in its stored form.
@@ -201,6 +210,12 @@ func (c BeginRestore) apply(s *State) (any, error) {
 	if err := c.addNetworks(r, &ct); err != nil {
 		return nil, err
 	}
+	if c.Tidy {
+		r.recordCreated(&before, &ct)
+	}
+	if op.Backup.NewProject {
+		r.dropMissingGrants(ct.Project)
+	}
 	if err := c.addVolumes(r, &ct, original); err != nil {
 		return nil, err
 	}
@@ -312,6 +327,48 @@ func (c *BeginRestore) addProject(r restorer) error {
 	r.note("project %s was created", c.Project())
 	_, err := AddProject{Project: r.withoutMissingStorage(c.Manifest.Projects[i])}.apply(r.s)
 	return err
+}
+
+// dropMissingGrants takes the grants of networks that do not exist from a new project. They would apply to any later
+// network of that name.
+func (r restorer) dropMissingGrants(project string) {
+	p := *r.s.Project(project)
+	p.Networks = maps.Clone(p.Networks)
+	for _, name := range slices.Sorted(maps.Keys(p.Networks)) {
+		if r.s.Network(name) == nil {
+			delete(p.Networks, name)
+			r.note("project %s has lost its grant of network %s, which this cluster lacks", p.Name, name)
+		}
+	}
+	put(r.s, &r.s.projects, p.Name, &p)
+}
+
+// recordCreated notes the project and the networks of a container that an earlier state lacks, for dropCreatedFor.
+func (r restorer) recordCreated(before *State, ct *cluster.Container) {
+	job := r.op.Backup
+	job.NewProject = before.Project(ct.Project) == nil
+	for _, nic := range ct.AllNICs() {
+		if before.Network(nic.Network) == nil {
+			job.NewNetworks = append(job.NewNetworks, nic.Network)
+		}
+	}
+}
+
+// dropCreatedFor removes the networks and the project that a failed restore has created for a container, which is gone.
+// Those that are in use by now stay.
+func (s *State) dropCreatedFor(ct *cluster.Container) {
+	for _, op := range s.operations {
+		failedRestore := op.Kind == cluster.OpRestore && op.Status == cluster.OpFailed
+		if !failedRestore || op.Container != ct.ID || !op.Started.Equal(ct.Created) {
+			continue
+		}
+		for _, name := range op.Backup.NewNetworks {
+			_, _ = DropNetwork{Name: name}.apply(s)
+		}
+		if op.Backup.NewProject {
+			_, _ = DropProject{Name: ct.Project}.apply(s)
+		}
+	}
 }
 
 // settings returns the record to create, and plans the end of the restore.

@@ -139,3 +139,39 @@ func TestSecondRestoreReportsAnotherAddress(t *testing.T) {
 		t.Errorf("the notes are %s", notes)
 	}
 }
+
+func tidyRestore(m cluster.Manifest) BeginRestore {
+	begin := beginRestore("r", m, cluster.RestoreOptions{Host: "h2"})
+	begin.Tidy = true
+	return begin
+}
+
+func TestRestoreGrantsNoMissingNetwork(t *testing.T) {
+	_, m := withWeb(t)
+	m.Projects[0].Networks = map[string]int64{cluster.DefaultNetwork: 3, "acme/inner": 2, "absent": 0}
+	s := must(t, NewState(), append(threeHosts(), addTarget())...)
+	s = must(t, s, tidyRestore(m))
+	if got := fmt.Sprint(s.Project("acme").Networks); got != "map[acme/inner:2 default:3]" {
+		t.Errorf("the project has the grants %s", got)
+	}
+	notes := fmt.Sprint(s.Operation("r").Backup.Notes)
+	if !strings.Contains(notes, "project acme was created") || !strings.Contains(notes, "network absent") {
+		t.Errorf("the notes are %s", notes)
+	}
+}
+
+func TestFailedRestoreRemovesOnlyWhatItCreated(t *testing.T) {
+	_, m := withWeb(t)
+	for _, existed := range []bool{false, true} {
+		s := must(t, NewState(), append(threeHosts(), addTarget())...)
+		if existed {
+			s = must(t, s, addProject("acme", cluster.Quota{}))
+		}
+		s = must(t, s, tidyRestore(m),
+			EndBackup{Operation: "r", Error: "truncated", At: at(12)})
+		s = must(t, s, RemoveContainer{ID: 101, Host: "h2", Generation: s.Container(101).Generation})
+		if exists := s.Project("acme") != nil; exists != existed || s.Network("acme/inner") != nil {
+			t.Errorf("existed %t: left are %+v and %+v", existed, s.Project("acme"), s.Network("acme/inner"))
+		}
+	}
+}

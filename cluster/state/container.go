@@ -368,6 +368,7 @@ func (s *State) remove(ct *cluster.Container) {
 	for _, snap := range ct.Snapshots {
 		s.dropUnused(snap.Digest)
 	}
+	s.dropCreatedFor(ct)
 }
 
 // describeAsOwner names the container in an error about a CTID or address that it uses.

@@ -101,6 +101,7 @@ func (c *Controller) restore(ctx context.Context, begin state.BeginRestore) (op 
 		if err := placement.CheckCores(c.Store.State(), o.Host, old.Need().Cores); err != nil {
 			return err
 		}
+		begin.Tidy = begin.NeedsTidy(c.Store.State())
 		op, err = store.CommitAs[*cluster.Operation](ctx, c.Store, begin)
 		return err
 	})

@@ -114,10 +114,8 @@ func (rs *Repositories) restore(
 	if err != nil {
 		return err
 	}
-	for _, change := range prepared {
-		if !slices.Contains(m.Template.Prepared, change) { // the first import of the template has reported the others
-			p.note("its template was changed: " + change)
-		}
+	for _, change := range newChanges(m.Template, prepared) {
+		p.note("its template was changed: " + change)
 	}
 	disks, err := rs.planDisks(m, spec, volumes)
 	if err != nil {
@@ -152,6 +150,15 @@ func (rs *Repositories) restore(
 		return err
 	}
 	return rs.Runtime.Layers.ExchangeLayer(spec)
+}
+
+// newChanges returns those changes to a template that its first import has not reported. The template of an imported
+// container has none that matter, because the container's own files cover it.
+func newChanges(t *cluster.Template, prepared []string) []string {
+	if cluster.ImportedArchive(t.Digest) != nil {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(prepared), func(c string) bool { return slices.Contains(t.Prepared, c) })
 }
 
 // planDisks returns the disks to fill, the layer first.

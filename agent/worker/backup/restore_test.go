@@ -369,3 +369,14 @@ func TestHolesCostNoTime(t *testing.T) {
 		t.Errorf("the second name alone has %s, want %s", got, want)
 	}
 }
+
+func TestNoChangesAreReportedForTheTemplateOfAnImportedContainer(t *testing.T) {
+	prepared := []string{"old", "new"}
+	imported := cluster.ImportedTemplate(cluster.ImportedSystemd)
+	if got := newChanges(&imported, prepared); len(got) > 0 {
+		t.Errorf("an imported container gets %q", got)
+	}
+	if got := newChanges(&cluster.Template{Prepared: prepared[:1]}, prepared); !slices.Equal(got, prepared[1:]) {
+		t.Errorf("another container gets %q", got)
+	}
+}

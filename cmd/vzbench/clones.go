@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/klauspost/compress/zstd"
+	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/agent/lab"
@@ -149,19 +150,25 @@ func clientOutside(v *build) (*http.Client, error) {
 	return &http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}, err
 }
 
-// visit waits until each container has served the front page so many times.
+// visit waits until each container has served the front page so many times. Each has a client of its own.
 func (c *cloning) visit(ctx context.Context, pages int, names ...string) error {
+	var clients errgroup.Group
 	for _, name := range names {
-		var shown struct{ Addresses []string }
-		if err := c.decode(ctx, &shown, "show", name); err != nil {
+		clients.Go(func() error { return c.visitOne(ctx, pages, name) })
+	}
+	return clients.Wait()
+}
+
+func (c *cloning) visitOne(ctx context.Context, pages int, name string) error {
+	var shown struct{ Addresses []string }
+	if err := c.decode(ctx, &shown, "show", name); err != nil {
+		return err
+	}
+	address, _, _ := strings.Cut(shown.Addresses[0], "/")
+	served := func() (bool, error) { return c.serves(ctx, address), ctx.Err() }
+	for range pages {
+		if err := waitWithin(ctx, copyTimeout, "a page of "+name, 200*time.Millisecond, served); err != nil {
 			return err
-		}
-		address, _, _ := strings.Cut(shown.Addresses[0], "/")
-		for range pages {
-			served := func() (bool, error) { return c.serves(ctx, address), ctx.Err() }
-			if err := waitWithin(ctx, copyTimeout, "a page of "+name, 50*time.Millisecond, served); err != nil {
-				return err
-			}
 		}
 	}
 	return nil

@@ -45,7 +45,7 @@ func (e *Engine) SaveMemory(_ context.Context, spec runtime.Spec, images string)
 	return os.WriteFile(filepath.Join(images, "pages.img"), []byte(spec.Name), 0o600)
 }
 
-func (e *Engine) CompressMemory(context.Context, string) error { return nil }
+func (e *Engine) CompressMemory(context.Context, string, bool) error { return nil }
 
 // at passes a step at which a test may inject a fault.
 func (e *Engine) at(ctx context.Context, step string) error {

@@ -183,8 +183,9 @@ type Checkpointer interface {
 	WhileFrozen(ctx context.Context, id int, do func() error) error
 	// SaveMemory writes the memory of a frozen container to a new directory. After runtime.ErrBroken it cannot resume.
 	SaveMemory(ctx context.Context, spec runtime.Spec, images string) error
-	// CompressMemory compresses and syncs that directory. The container may run meanwhile.
-	CompressMemory(ctx context.Context, images string) error
+	// CompressMemory compresses and syncs that directory. The container may run meanwhile. Temporary memory, which is
+	// about to be cloned and deleted, only loses its zero pages.
+	CompressMemory(ctx context.Context, images string, temporary bool) error
 	// CheckOpenFiles returns a runtime.ChangedFilesError if saved processes have files open in volumes or host
 	// directories that have changed since. It may leave the root mounted.
 	CheckOpenFiles(ctx context.Context, spec runtime.Spec, images string) error

@@ -63,7 +63,7 @@ func clones(ctx context.Context, b *bench, pairs int) ([]result, error) {
 		return nil, err
 	}
 	err = alternate(sides, pairs, func(c *cloning) error {
-		cost, err := c.measure(ctx, b.sized(cloneCount))
+		cost, err := c.measure(ctx, max(2, b.sized(cloneCount))) // a single clone gets no number
 		logf("%s: %+v", c.name, cost)
 		times.add(c.build, cost.ms)
 		disks.add(c.build, cost.disk)
@@ -241,7 +241,7 @@ func (c *cloning) measure(ctx context.Context, count int) (cost cloneCost, _ err
 		removals = append(removals, destroyCommand(names[i]))
 	}
 	if c.source == "warm" {
-		commands = [][]string{{"clone", c.source, "copy", "--memory", "--count", strconv.Itoa(max(2, count))}}
+		commands = [][]string{{"clone", c.source, "copy", "--memory", "--count", strconv.Itoa(count)}}
 	}
 	before, err := c.usedDisk(ctx, "")
 	if err != nil {

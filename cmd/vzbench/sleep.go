@@ -316,7 +316,7 @@ func sleeperCases() (cases []benchmark) {
 	for _, s := range []sleeper{
 		{},
 		{"-random", "cat /dev/urandom", 256},
-		{"-files", text, 28},
+		{"-files", text, 20},
 		{"-large", text, 512},
 	} {
 		cases = append(cases, benchmark{name: "sleep-and-wake" + s.suffix, set: "sleep", runs: 20, run: s.compare})

@@ -50,10 +50,15 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 	return c.saveMemory(ctx, s, images, func() error { return nil })
 }
 
-// CompressMemory compresses and syncs what SaveMemory has written. After an error, the memory is unusable.
-func (c *Checkpointer) CompressMemory(ctx context.Context, images string) error {
+// CompressMemory compresses and syncs what SaveMemory has written. After an error, the memory is unusable. Temporary
+// memory only loses its zero pages, because each of its clones would have to decompress it.
+func (c *Checkpointer) CompressMemory(ctx context.Context, images string, temporary bool) error {
 	defer stall.Exempt(ctx)() // it does not depend on the container
-	if err := compress(ctx, images, pages.All); err != nil {
+	limit := int64(pages.All)
+	if temporary {
+		limit = pages.None
+	}
+	if err := compress(ctx, images, limit); err != nil {
 		return err
 	}
 	return atomicfile.SyncFS(images)

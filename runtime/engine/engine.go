@@ -163,7 +163,7 @@ func New(c Config) (e Engine) {
 	e.Cloner = &Cloner{
 		cgroups: c.Cgroups, network: c.Network, criu: c.Checkpoints, roots: c.Roots, rootFS: e.RootFS,
 		identities: identities, scanner: scanner, suspender: e.Suspender, sessions: sessions,
-		restores: make(chan struct{}, goruntime.NumCPU()+1),
+		restores: make(chan struct{}, 2*goruntime.NumCPU()),
 	}
 	e.Lifecycle = &Lifecycle{
 		oci: c.OCI, cgroups: c.Cgroups, network: c.Network, roots: c.Roots, disks: c.Disks, rootFS: e.RootFS,

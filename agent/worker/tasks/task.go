@@ -80,7 +80,7 @@ func (t *task) copyPasses(ctx context.Context, disks runtime.LayerCopy, writers 
 	if err != nil || !withMemory {
 		return err
 	}
-	return t.runner.Checkpointer.CompressMemory(ctx, images)
+	return t.runner.Checkpointer.CompressMemory(ctx, images, t.params.Expires != "")
 }
 
 func (t *task) deleteSnapshot(ctx context.Context) error {

@@ -17,9 +17,12 @@ import (
 // All is the limit with which Pack compresses whatever shrinks.
 const All = maxArchive
 
+// None is the limit with which Pack only removes zero pages.
+const None = -1
+
 // WithoutDelay returns the limit with which Pack compresses only what this host decompresses while it prepares a
-// restore. A core takes about 25 ms for its part.
-func WithoutDelay() int64 { return int64(workers()) * 20 << 20 }
+// restore. A core takes about 20 ms for its part.
+func WithoutDelay() int64 { return int64(workers()) * 16 << 20 }
 
 const (
 	// maxKnown bounds the hashes that are kept, which take 40 bytes each. Copies of further pages are stored too.
@@ -36,7 +39,7 @@ const (
 //
 // Two kinds of pages raise that limit. A removed zero page saves the restore about as much time as the decompression of
 // a page takes. A page that the archive has already belongs to a forked worker, whose restore is long anyway. It counts
-// twice, until such pages have tripled the limit.
+// twice, until such pages have quadrupled the limit.
 //
 // After an error, including that of ctx, the checkpoint is unusable.
 func Pack(ctx context.Context, images string, limit int64) error {
@@ -58,7 +61,7 @@ func pack(ctx context.Context, images string, limit int64) (err error) {
 	defer func() { err = errors.Join(err, archive.file.Close()) }()
 
 	p := &packer{
-		images: images, limit: limit, credit: 2 * limit, archive: archive, seed: rand.Uint64(),
+		images: images, limit: limit, credit: 3 * limit, archive: archive, seed: rand.Uint64(),
 		known: map[pageKey]uint32{}, buf: make([]byte, chunkSize), zeros: make([]byte, size(1)),
 	}
 	for _, m := range maps {
@@ -119,6 +122,9 @@ func (p *packer) pack(ctx context.Context, m Map) error {
 	found, err := p.dropZeros(ctx, m, file)
 	if err != nil {
 		return err
+	}
+	if p.limit == None {
+		return punchUnlisted(m, file)
 	}
 	p.limit = min(p.limit+size(found.dropped), maxArchive)
 	fits := p.archive.size+size(found.fresh) <= p.limit

@@ -142,9 +142,10 @@ func TestPack(t *testing.T) {
 		"incompressible": {[][]area{{file}, {noise}}, All, "pages-0.zst pages-2.img", 610},
 		"over the limit": {[][]area{{heap}, {file}}, size(190), "pages-0.zst pages-1.img", 720},
 		"forked":         {[][]area{{heap, file}, {heap}, {heap}}, size(170), "pages-0.zst", 40},
-		"with workers":   {append(workers, []area{{1, 0, text(240)}}), size(100), "pages-0.zst", 40},
-		"with workers, over three times the limit": {
-			append(workers, []area{{1, 0, text(241)}}), size(100), "pages-0.zst pages-6.img", 250,
+		"only zeros":     {[][]area{{heap}}, None, "pages-0.zst pages-1.img", 720},
+		"with workers":   {append(workers, []area{{1, 0, text(340)}}), size(100), "pages-0.zst", 40},
+		"with workers, over four times the limit": {
+			append(workers, []area{{1, 0, text(341)}}), size(100), "pages-0.zst pages-6.img", 350,
 		},
 		"without pages": {[][]area{{}, {{1, flagLazy, zeros(5)}}}, All, "pages-0.zst", 1},
 	} {

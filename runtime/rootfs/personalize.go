@@ -28,6 +28,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/rootfs/guest"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/sys/hostpath"
+	"github.com/vzcluster/vzcluster/runtime/sys/oomscore"
 )
 
 // maxRead bounds the bytes read from a file that the container controls.
@@ -64,7 +65,7 @@ func (r *Roots) Personalize(spec runtime.Spec, root string) error {
 	if err := p.writeAll(guest.UnitFiles(dir.FS(), spec)); err != nil {
 		r.log.Warn("failed to configure systemd in a container", "container", spec.ID, "error", err)
 	}
-	if err := p.writeAll(guest.OOMFiles(spec)); err != nil {
+	if err := p.writeAll(guest.OOMFiles(spec, oomscore.Service(spec.Limits.RAM))); err != nil {
 		r.log.Warn("failed to set the OOM score of the services of a container", "container", spec.ID, "error", err)
 	}
 	if err := p.podman(host); err != nil {

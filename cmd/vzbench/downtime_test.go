@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -52,6 +53,8 @@ func TestSecondSenderFillsNoGap(t *testing.T) {
 }
 
 func freePort(t *testing.T) int {
+	syscall.ForkLock.RLock() // a child of another test would keep the port until its exec
+	defer syscall.ForkLock.RUnlock()
 	conn, err := net.ListenUDP("udp4", nil)
 	if err != nil {
 		t.Fatal(err)

@@ -240,6 +240,9 @@ type Mount struct {
 // images must not be restored again.
 var ErrCopyRan = errors.New("the copy may have run for a moment")
 
+// ErrNoRestoreSpace marks a restore from disk that has not begun, and can succeed when the host has more space.
+var ErrNoRestoreSpace = errors.New("the host lacks space for the restore")
+
 // ErrFilesChanged is part of the error of a restore after which a path in the container does not refer to the same file
 // as before. The restore must not be repeated on these files.
 var ErrFilesChanged = errors.New("files of the container changed during the restore")

@@ -156,6 +156,7 @@ func TestKillInAnInnerCgroupIsNamedAndCounted(t *testing.T) {
 		next, err := New(Config{Parent: m.parent})
 		testenv.Must(t, err)
 		kills, _ = next.LoggedKills()
+		kills = slices.DeleteFunc(kills, func(k runtime.OOMKill) bool { return k.ByHost }) // of an earlier test
 		return len(kills) > 0
 	})
 	if kills[0] != (runtime.OOMKill{Process: "dd"}) {

@@ -203,6 +203,10 @@ func (h *Host) Setup(ctx context.Context) error {
 		return fmt.Errorf("failed to create the container directory: %w", err)
 	}
 	_ = h.checkpointer.prover.removeAll() // the next trial of that container tries again, and reports the error
+	ids, _ := h.dir.list()                // reserveAll reports the error
+	for _, id := range ids {
+		_ = pages.Clear(h.checkpointer.MemoryDir(id)) // left by a crash during a resume; the next one tries again
+	}
 	if err := errors.Join(h.identities.reserveAll(), h.checkpointer.endPauses(ctx)); err != nil {
 		return err
 	}

@@ -199,6 +199,9 @@ func (su *Suspender) restoreFrozen(ctx context.Context, s runtime.Spec, images s
 		return err
 	}
 	_, err = su.restorer.restore(ctx, s, images, restoreOptions{resumed: true, unpacking: unpacking})
+	if err != nil && errors.Is(unpacking.Wait(), runtime.ErrNoRestoreSpace) { // the cause of CRIU's failure
+		return unpacking.Wait()
+	}
 	return err
 }
 

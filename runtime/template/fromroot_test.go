@@ -52,7 +52,7 @@ func TestPackedRootsLackTheIdentity(t *testing.T) {
 
 	archive.Reset()
 	must(t, PackForClones(t.Context(), root, &archive, DefaultMaxBytes))
-	want := []string{"etc/dropbear/dropbear_rsa_host_key", "etc/ssh/sshd_config", "var/log/journal/id/system.journal"}
+	want := []string{"etc/ssh/sshd_config", "var/log/journal/id/system.journal"}
 	if got := regularFiles(t, &archive); !slices.Equal(got, want) {
 		t.Errorf("the archive for clones has %q, want %q", got, want)
 	}

@@ -318,6 +318,8 @@ func (ss *SleepSteps) wake(
 	case toStop:
 		rc.Log.Warn("failed to wake a container for its shutdown", "container", c.ID, "error", err)
 		return rc.Suspender.DropMemory(ctx, c.ID)
+	case errors.Is(err, runtime.ErrNoRestoreSpace): // the memory is intact, so it sleeps on
+		return fmt.Errorf("%w: %w", worker.ErrBusy, err)
 	case faultOf(c, err) != "":
 		a := l.Applied
 		a.Failed = runtime.Explain(err, rc.Host)

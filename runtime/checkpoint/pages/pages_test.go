@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
@@ -212,7 +213,7 @@ func TestDamagedArchivesAreRefused(t *testing.T) {
 }
 
 func TestUnpackingIsBounded(t *testing.T) {
-	if err := checkDiskSpace(t.TempDir(), 1<<60); err == nil {
+	if err := checkDiskSpace(t.TempDir(), 1<<60); !errors.Is(err, runtime.ErrNoRestoreSpace) {
 		t.Error("an exbibyte fits on the disk")
 	}
 	u := &Unpacker{Available: func() int64 { return 100 * memoryShare }}

@@ -7,11 +7,13 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"sync"
 	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -24,6 +26,7 @@ type Unpacker struct {
 	Available func() int64
 
 	inMemory atomic.Int64 // bytes of the results that exist
+	onDisk   sync.Mutex   // held while a result takes its disk space
 }
 
 // memoryShare is the inverse of the part of the available memory that all results may take. The restored processes
@@ -139,7 +142,7 @@ func (j *Unpacking) create(size int64) (err error) {
 		j.file.Close()
 		j.file, err = mountFile(path, scratchOf(j.images), size)
 	} else {
-		err = checkDiskSpace(j.images, size)
+		err = j.reserveDisk(size)
 	}
 	if err != nil {
 		return err
@@ -162,6 +165,17 @@ func (j *Unpacking) reserveMemory(size int64) bool {
 	return true
 }
 
+// reserveDisk allocates the result, so that concurrent restores cannot fill the disk together.
+func (j *Unpacking) reserveDisk(size int64) error {
+	j.unpacker.onDisk.Lock()
+	defer j.unpacker.onDisk.Unlock()
+	if err := checkDiskSpace(j.images, size); err != nil {
+		return err
+	}
+	_ = unix.Fallocate(int(j.file.Fd()), 0, 0, size) // without it, the writes report a full disk
+	return nil
+}
+
 // checkDiskSpace fails unless a file leaves some of the disk to the containers.
 func checkDiskSpace(dir string, size int64) error {
 	var disk unix.Statfs_t
@@ -170,10 +184,22 @@ func checkDiskSpace(dir string, size int64) error {
 	}
 	needed := size + size/8
 	if int64(disk.Bavail)*disk.Bsize < needed {
-		return fmt.Errorf("it needs %d MiB of available memory or %d MiB of disk space during the restore; "+
-			"free one of them", memoryShare*size>>20+1, needed>>20+1)
+		return fmt.Errorf("%w: it needs %d MiB of available memory or %d MiB of disk space; free one of them",
+			runtime.ErrNoRestoreSpace, memoryShare*size>>20+1, needed>>20+1)
 	}
 	return nil
+}
+
+// UnpackedSize returns the bytes to which the archive of a checkpoint decompresses. It is 0 without an archive.
+func UnpackedSize(images string) (int64, error) {
+	a, err := openArchive(images, 1)
+	if errors.Is(err, fs.ErrNotExist) {
+		return 0, nil
+	}
+	if err != nil {
+		return 0, err
+	}
+	return a.size, a.Close()
 }
 
 // scratchOf returns the mount point that the tmpfs has for a moment.

@@ -50,7 +50,11 @@ func (v View) Prepare(limit, available int64) error {
 	if err != nil {
 		return err
 	}
-	if needsMemory(footprint, limitsServices, available) {
+	unpacked, err := pages.UnpackedSize(v.Images()) // forked processes can make that much larger than the footprint
+	if err != nil {
+		return err
+	}
+	if needsMemory(footprint, limitsServices, available-2*unpacked) {
 		return nil
 	}
 	if err := omitMemory(v.Images()); err != nil {

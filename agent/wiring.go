@@ -202,7 +202,7 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 	}
 	n.guard = &ownership.Guard{
 		Host: host, Store: ownership.Store{Dir: a.cfg.ContainersDir()}, Engine: rt.Data, Cluster: st, Log: log,
-		Removed: n.applied.Remove, OrphansChanged: sweep.Ring, Publish: n.shared.Publish,
+		Removed: n.applied.Remove, OrphansChanged: sweep.Ring, Publish: n.shared.Publish, Marks: rt.Disks,
 	}
 	n.cache = &cache.Cache{
 		Host: host, Store: st, Guard: n.guard, Log: log, Disks: rt.Disks,
@@ -331,7 +331,7 @@ func (a *Agent) wireMigrator(n *node) {
 		Config: a.cfg, Store: n.store, Peers: n.peers, Log: a.log, Templates: n.templates, Reconciler: rc,
 		Locks: n.locks, Leases: n.renewer, Keeper: n.keeper, Guard: n.guard, Scripts: rc.Scripts, Scripted: rc.Scripted,
 		Spec: n.spec, RootFS: rt.RootFS, Suspender: rt.Suspender, Recheck: make(chan int, 64),
-		ReportUsage: n.meter.Flush, Cache: n.cache, Clones: n.shared,
+		ReportUsage: n.meter.Flush, Cache: n.cache, Clones: n.shared, Record: n.events.Record,
 	}
 	runner, preflight := a.deps.Migrator(host)
 	n.checker = &migrator.PreflightChecker{

@@ -15,6 +15,12 @@ func (c *Container) NewEvent(t EventType, message, detail string) TimelineEvent 
 	}
 }
 
+// MismatchEvent returns the event for a sample of blocks in which the copy on a host differed from the disks of c.
+func (c *Container) MismatchEvent(host string) TimelineEvent {
+	return c.NewEvent(TypeStorageMismatch, "the copy of its disks on "+host+" had an unrecorded difference",
+		"all of its data is compared now; check the disks of "+c.Host+" and "+host+" for faults")
+}
+
 // EventType classifies an event of the timeline. The part before the dot is its group.
 type EventType string
 
@@ -88,6 +94,7 @@ const (
 	TypeStorageFault    EventType = "storage.fault"
 	TypeStorageWarning  EventType = "storage.warning"
 	TypeStorageRestored EventType = "storage.restored"
+	TypeStorageMismatch EventType = "storage.mismatch" // a copy of a disk was not what its records said
 
 	TypeLimitHit EventType = "limit.hit"
 
@@ -116,6 +123,7 @@ func EventTypes() []EventType {
 		TypeHostJoined, TypeHostChanged, TypeHostDown, TypeHostUnhealthy, TypeHostUp, TypeHostBooted, TypeHostRemoved,
 		TypeHostShort,
 		TypeStorageAdded, TypeStorageRemoved, TypeStorageFault, TypeStorageWarning, TypeStorageRestored,
+		TypeStorageMismatch,
 		TypeLimitHit, TypeRequestChange, TypeRequestAccess, TypeRequestRefused, TypeRequestFailed, TypeEventsLost,
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate/wire"
+	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 	"github.com/vzcluster/vzcluster/runtime/sys/compression"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 	"github.com/vzcluster/vzcluster/runtime/sys/stall"
@@ -218,6 +219,26 @@ func (m *outgoing) openDisks(ctx context.Context) (err error) {
 		return err
 	}
 	defer stall.Exempt(ctx)() // the target may read large disks, and reports no progress
+	if err := m.exchangeMaps(&maps); !errors.Is(err, blockcopy.ErrMapsWrong) {
+		return err
+	}
+
+	m.Log.Warn("found an unrecorded difference in a copy of a disk; comparing all of it", "container", m.spec.ID,
+		"target", m.op.To)
+	if m.Mismatch != nil {
+		m.Mismatch(m.op)
+	}
+	if err := m.disks.Offer(&maps, true); err != nil {
+		return err
+	}
+	if err := m.s.Send(msgMaps, struct{}{}); err != nil {
+		return err
+	}
+	return m.exchangeMaps(&maps)
+}
+
+// exchangeMaps sends an offer, and reads the target's answer.
+func (m *outgoing) exchangeMaps(maps *bytes.Buffer) error {
 	offer := m.s.BulkWriter()
 	if _, err := maps.WriteTo(offer); err != nil {
 		return err
@@ -227,11 +248,15 @@ func (m *outgoing) openDisks(ctx context.Context) (err error) {
 	}
 	in := m.s.BulkReader()
 	count := &countingReader{r: in}
-	if err := m.disks.Learn(count); err != nil {
-		return err
+	learned := m.disks.Learn(count)
+	if learned != nil && !errors.Is(learned, blockcopy.ErrMapsWrong) {
+		return learned
 	}
 	m.sent += count.n
-	return in.Drain()
+	if err := in.Drain(); err != nil {
+		return err
+	}
+	return learned
 }
 
 func (m *outgoing) closeDisks() {
@@ -385,11 +410,7 @@ func (a *incoming) openDisks(ctx context.Context, body []byte) (err error) {
 			return fmt.Errorf("failed to protect the standby copy of container %d: %w", a.spec.ID, err)
 		}
 	}
-	offer := a.s.BulkReader()
-	if err := a.disks.Consider(ctx, offer); err != nil {
-		return err
-	}
-	if err := offer.Drain(); err != nil {
+	if err := a.readOffer(ctx); err != nil {
 		return err
 	}
 	for _, disk := range clonedDisks(a.op, msg.Shared) {
@@ -400,6 +421,29 @@ func (a *incoming) openDisks(ctx context.Context, body []byte) (err error) {
 	if err := a.Host.announce(ctx, a.op); err != nil {
 		return err
 	}
+	return a.sendChecksums(ctx)
+}
+
+// answerAgain repeats the exchange of maps.
+func (a *incoming) answerAgain(ctx context.Context) error {
+	if a.disks == nil || a.torn { // a pass has begun
+		return fmt.Errorf("host %s sent unexpected message %d", a.peer, msgMaps)
+	}
+	if err := a.readOffer(ctx); err != nil {
+		return err
+	}
+	return a.sendChecksums(ctx)
+}
+
+func (a *incoming) readOffer(ctx context.Context) error {
+	offer := a.s.BulkReader()
+	if err := a.disks.Consider(ctx, offer); err != nil {
+		return err
+	}
+	return offer.Drain()
+}
+
+func (a *incoming) sendChecksums(ctx context.Context) error {
 	w := a.s.BulkWriter()
 	if err := a.disks.Checksums(ctx, w); err != nil {
 		return fmt.Errorf("failed to read the disks of container %d: %w", a.spec.ID, err)

@@ -32,6 +32,7 @@ const (
 	msgTmpfs                               // source: the chunks of one round over the tmpfs mounts follow
 	msgDisks                               // source: disksMsg; target: chunks with its maps and checksums
 	msgProbe                               // source: chunks follow until the target answers with their bytes per second
+	msgMaps                                // source: chunks with new maps, after a wrong one; target: as for msgDisks
 )
 
 type helloMsg struct {

@@ -43,6 +43,8 @@ type Source struct {
 	Describe func(id int, live bool) (SourceInfo, error)
 	// Before is called after the preflight. An error refuses the migration. It may be nil.
 	Before func(ctx context.Context, op *cluster.Operation) error
+	// Mismatch is called when the target's copy of a disk differs where the change maps are equal. It may be nil.
+	Mismatch func(op *cluster.Operation)
 	// EndSessions ends the processes that were started from outside, for a forced migration. If nil, they block it.
 	EndSessions func(ctx context.Context, id int) error
 	// KeepsIdentity returns the predicate for a live migration to a host. Nil: no file keeps its identity.

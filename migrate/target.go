@@ -281,6 +281,8 @@ func (a *incoming) receive(ctx context.Context) error {
 		switch k {
 		case msgDisks:
 			err = a.openDisks(ctx, body)
+		case msgMaps:
+			err = a.answerAgain(ctx)
 		case msgPass:
 			err = a.receivePass(ctx, body)
 		case msgClock:

@@ -14,8 +14,8 @@ const RegionSize = 1 << 20
 type Tag uint64
 
 // ChangeMap gives each region of a disk a Tag, which is replaced after every write to the region. A copy of the disk
-// gets the map together with the data. Two copies that have the same tag for a region have the same data in the blocks
-// of that region that their file system uses, however they came about.
+// gets the tag of a region only together with all of its bytes, also those of free blocks. Two copies that have the
+// same tag for a region therefore have the same bytes there, whatever their histories are and whichever is newer.
 //
 // A ChangeMap never changes, so it can be shared. The zero value knows no region.
 type ChangeMap struct {

@@ -125,6 +125,17 @@ type ImageInfo struct {
 	Stamp string // changes when the image is mounted, resized or replaced
 }
 
+// Integrity says what other programs have done to an image.
+type Integrity int
+
+// The values of Integrity.
+const (
+	Intact     Integrity = iota // nothing
+	Unproven                    // nothing is known, as after a power failure during a write
+	Changed                     // a program has written to it
+	RolledBack                  // it lacks writes that it had at its last Storage.Mark, as after a restore from a backup
+)
+
 // StrayDisk is a disk that was found in a storage pool without an entry in the data directory.
 type StrayDisk struct {
 	Image    string // its new entry, which the finder must rename
@@ -193,6 +204,11 @@ type Storage interface {
 	Rename(from, to string) error
 	// ChangeMap returns the map of an image, which may be in use. It returns the zero map if nothing is known.
 	ChangeMap(image string) ChangeMap
+	// Mark records how far the file system of an image has come. The image may be in use. It loses the mark when it is
+	// renamed, replaced or opened with Write.
+	Mark(image string) error
+	// Verify compares an image with its mark and with its Seal. It neither mounts nor writes the image.
+	Verify(image string) (Integrity, error)
 	// Remove deletes an image (idempotent). If its pool is not available, the disk is deleted later.
 	Remove(image string) error
 	// RemoveAll is os.RemoveAll for a path that may be an image or contain images.
@@ -241,6 +257,8 @@ type IdleOpener interface {
 type MappedReader interface {
 	// ChangeMap returns the map, or the zero map. It describes the data if the next call of Changes finds none.
 	ChangeMap() ChangeMap
+	// ResetChangeMap gives the image a map that has no tag in common with any copy.
+	ResetChangeMap()
 }
 
 // CopyRecord keeps the ChangeMap of a RawImage. The image is sealed while nobody writes to it. A change of a sealed
@@ -270,6 +288,8 @@ type Changes struct {
 	Extents Extents
 	// All means that any byte may have changed. Extents then covers the data in use; the rest is zero or unused.
 	All bool
+	// Unused holds, with All, the parts outside of Extents that may not be zero.
+	Unused Extents
 	// Busy means that a write had not completed. A later call reports it.
 	Busy bool
 	// Shared means that the disk has already passed the changes to its copy, by sharing their blocks.

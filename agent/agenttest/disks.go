@@ -75,6 +75,17 @@ func (e *Engine) WriteImage(image, _ string, size int64, _ runtime.Space) (_ run
 
 func (e *Engine) StatImage(image string) (runtime.ImageInfo, error) { return Files{}.StatImage(image) }
 
+func (e *Engine) MarkImage(image string) error {
+	e.With(func(e *Engine) { delete(e.Integrity, image) })
+	return nil
+}
+
+// VerifyImage returns what a test has put into Integrity.
+func (e *Engine) VerifyImage(image string) (found runtime.Integrity, _ error) {
+	e.With(func(e *Engine) { found = e.Integrity[image] })
+	return found, nil
+}
+
 func (e *Engine) RemoveImages(path string) error { return os.RemoveAll(path) }
 
 // Files implements standby.Disks for regular files.
@@ -83,6 +94,10 @@ type Files struct{}
 func (Files) WriteImage(image, _ string, size int64, _ runtime.Space) (runtime.RawImage, error) {
 	return OpenImage(image, size)
 }
+
+func (Files) MarkImage(string) error { return nil }
+
+func (Files) VerifyImage(string) (runtime.Integrity, error) { return runtime.Intact, nil }
 
 func (Files) RemoveImages(path string) error { return os.RemoveAll(path) }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
@@ -42,6 +43,12 @@ type Engine interface {
 	MemoryDir(id int) string
 }
 
+// Marks ties a version to the data of its disk, with Mark and Verify of runtime.Storage.
+type Marks interface {
+	MarkImage(image string) error
+	VerifyImage(image string) (runtime.Integrity, error)
+}
+
 // Cluster is this host's access to the replicated state.
 type Cluster interface {
 	// State returns the local replica, which may be behind.
@@ -63,6 +70,7 @@ type Guard struct {
 	Host    string
 	Store   Store
 	Engine  Engine
+	Marks   Marks
 	Cluster Cluster
 	Log     *slog.Logger
 	// Removed is called when nothing of a container is left under its CTID.
@@ -324,6 +332,9 @@ func (g *Guard) refresh(now cluster.OwnerRecord) error {
 	}
 	if _, abandoned := g.Cluster.State().Abandoned(g.Host, old.Stamp); abandoned {
 		return nil // a new record would make the old copy look current
+	}
+	if old.Incoming { // the former host keeps a cached copy, which a restored disk must not cover
+		g.mark(now.Stamp)
 	}
 	old.Version = ""
 	was, _ := json.Marshal(old) // records always marshal

@@ -56,7 +56,11 @@ func (g *Guard) Prove(disks []cluster.Stamp) []cluster.Stamp {
 		}
 		branch := g.branches.lock(g.Store, disk) // a sync may be storing its version
 		r, unread := g.Store.read(disk)
+		rolledBack, unverified := g.isRolledBack(disk)
 		branch.Unlock()
+		if rolledBack {
+			r.Version = ""
+		}
 		missing, err := g.Engine.MissingLayer(disk.Container)
 		if disk.Volume != "" {
 			missing, err = g.Engine.MissingVolume(disk.Volume)
@@ -64,7 +68,7 @@ func (g *Guard) Prove(disks []cluster.Stamp) []cluster.Stamp {
 		if missing != "" {
 			r.Stamp = cluster.Stamp{}
 		}
-		if err == nil && unread == nil {
+		if errors.Join(err, unread, unverified) == nil {
 			held[i] = s.Vouch(g.Host, disk, r.Stamp)
 		}
 	}
@@ -84,9 +88,34 @@ func (e *OutdatedError) Error() string {
 		c.Ref(), c.Host, c.HA.Standby, c.Key())
 }
 
+// forgetRolledBack takes the version from each disk that is rolled back, so that it covers no other copy. It returns an
+// *OutdatedError instead if the standby has kept up with the writes that the disk has lost.
+func (g *Guard) forgetRolledBack(c *cluster.Container) error {
+	for _, disk := range disksOf(g.Cluster.State(), c) {
+		branch := g.branches.lock(g.Store, disk)
+		rolledBack, err := g.isRolledBack(disk)
+		branch.Unlock()
+		if err != nil || !rolledBack { // a disk that cannot be read is reported by its mount
+			continue
+		}
+		if c.HA.Leased() && !c.HA.Stale {
+			return &OutdatedError{c}
+		}
+		g.Log.Warn("found a disk that is older than its version, as after a restore from a backup",
+			"image", g.Store.imagePath(disk))
+		if err := g.Store.setVersion(disk); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // open begins a branch for each disk that this agent has not used yet. It returns an *OutdatedError instead if the
 // standby has a newer copy of such a disk. If the standby does not answer, the version that it last confirmed decides.
 func (g *Guard) open(ctx context.Context, c *cluster.Container) error {
+	if err := g.forgetRolledBack(c); err != nil {
+		return err
+	}
 	var unknown []cluster.Stamp
 	for _, disk := range disksOf(g.Cluster.State(), c) {
 		disk.Version = g.Store.version(disk)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // standbyCluster is a Cluster whose standbys answer with a function.
@@ -38,7 +39,7 @@ func TestOwnSyncDoesNotOutdateTheDisks(t *testing.T) {
 	c := &cluster.Container{ID: 101}
 	c.HA.Standby, c.HA.Ready = "b", true
 	for _, synced := range []bool{true, false} {
-		g := &Guard{Host: "a", Store: Store{Dir: t.TempDir()}, Log: slog.New(slog.DiscardHandler)}
+		g := &Guard{Host: "a", Store: Store{Dir: t.TempDir()}, Marks: noMarks{}, Log: slog.New(slog.DiscardHandler)}
 		disk := s.ContainerStamp(c)
 		disk.Version = disk.Version.Branch(1)
 		if err := errors.Join(os.MkdirAll(g.Store.containerDir(c.ID), 0o700), g.Store.setVersion(disk)); err != nil {
@@ -55,3 +56,9 @@ func TestOwnSyncDoesNotOutdateTheDisks(t *testing.T) {
 		}
 	}
 }
+
+// noMarks finds every image intact.
+type noMarks struct{}
+
+func (noMarks) MarkImage(string) error                        { return nil }
+func (noMarks) VerifyImage(string) (runtime.Integrity, error) { return runtime.Intact, nil }

@@ -15,11 +15,12 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
-// versionFile lies beside the image of a layer or volume, so that a backup of the directory has both. It is one sector
-// and is overwritten in place, which also works on a full disk.
+// versionFile lies beside the entry of a layer or volume. It is one sector and is overwritten in place, which also works
+// on a full disk. The image may be restored without it, so it counts only unless Guard.isRolledBack.
 const (
 	versionFile = "version"
 	versionSize = 512
@@ -87,8 +88,10 @@ func (b *branches) isOpen(s Store, st cluster.Stamp) bool {
 }
 
 // advance begins a branch unless the disk has an open one, or else counts one sync if count reports true. It returns
-// the version that is known to be stored. A disk without a directory has none.
-func (b *branches) advance(s Store, of cluster.Stamp, count func() bool) (cluster.Version, error) {
+// the version that is known to be stored. A disk without a directory has none. It calls mark after a change.
+func (b *branches) advance(
+	s Store, of cluster.Stamp, count func() bool, mark func(cluster.Stamp),
+) (cluster.Version, error) {
 	branch := b.lock(s, of)
 	defer branch.Unlock()
 	old := s.version(of)
@@ -105,8 +108,27 @@ func (b *branches) advance(s Store, of cluster.Stamp, count func() bool) (cluste
 	} else if err != nil {
 		return old, err
 	}
+	mark(of)
 	branch.written = of.Version
 	return of.Version, nil
+}
+
+// mark records that the image of a disk has the writes of its version. After a failure it keeps an earlier mark.
+func (g *Guard) mark(disk cluster.Stamp) {
+	image := g.Store.imagePath(disk)
+	if err := g.Marks.MarkImage(image); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		g.Log.Warn("failed to record how far a disk has come", "image", image, "error", err)
+	}
+}
+
+// isRolledBack reports whether the image of a disk lacks writes of its stored version, as after a restore of its
+// storage pool. The disk has no version then.
+func (g *Guard) isRolledBack(disk cluster.Stamp) (bool, error) {
+	integrity, err := g.Marks.VerifyImage(g.Store.imagePath(disk))
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	return integrity == runtime.RolledBack, err
 }
 
 // disksOf returns the stamps of a container's layer and managed volumes in a state, without versions.
@@ -134,7 +156,7 @@ func (g *Guard) Advance(c *cluster.Container, hasData bool) []cluster.Stamp {
 	disks := disksOf(g.Cluster.State(), c)
 	for i, disk := range disks {
 		var err error
-		if disks[i].Version, err = g.branches.advance(g.Store, disk, count); err != nil {
+		if disks[i].Version, err = g.branches.advance(g.Store, disk, count, g.mark); err != nil {
 			g.Log.Warn("failed to advance the version of a disk", "container", c.ID, "error", err)
 		}
 	}

@@ -244,8 +244,10 @@ type Disks interface {
 	// WriteImage opens or creates an image, sets its size in bytes and reserves its space if it has a limit.
 	// A pool other than "" replaces an image that lies in another one.
 	WriteImage(image, pool string, size int64, limit runtime.Space) (runtime.RawImage, error)
-	// StatImage and RemoveImages are Stat and RemoveAll of runtime.Storage.
+	// These are Stat, Mark, Verify and RemoveAll of runtime.Storage.
 	StatImage(image string) (runtime.ImageInfo, error)
+	MarkImage(image string) error
+	VerifyImage(image string) (runtime.Integrity, error)
 	RemoveImages(path string) error
 }
 

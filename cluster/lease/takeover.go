@@ -16,6 +16,7 @@ type Copy struct {
 	// Recovered means that the last sync was before a recovery of the cluster, which may have lost the owner's reports.
 	Recovered bool
 	Shared    bool // the disks lie in shared storage pools, so there is no copy that could lag
+	Altered   bool // another program has written to its images since the last sync, or has restored older ones
 }
 
 // Assess decides whether a copy is new enough to replace the owner's. Synced means that the owner has yielded after a
@@ -35,6 +36,9 @@ func Assess(
 	atRest := c.State == cluster.Stopped || c.State == cluster.Suspended
 	idle := cp.Final && atRest
 	switch {
+	case cp.Altered:
+		refusal = fmt.Sprintf("the copy on %s was changed by another program, or restored from a backup, so it may be "+
+			"old or damaged", h.Standby)
 	case synced, cp.Shared:
 		return 0, ""
 	case cp.Version.Compare(h.Synced.At(0)) == cluster.Older:

@@ -234,6 +234,12 @@ func (l *Layers) WriteImage(image, pool string, size int64, limit runtime.Space)
 // StatImage is runtime.Storage.Stat.
 func (l *Layers) StatImage(image string) (runtime.ImageInfo, error) { return l.storage.Stat(image) }
 
+// MarkImage is runtime.Storage.Mark.
+func (l *Layers) MarkImage(image string) error { return l.storage.Mark(image) }
+
+// VerifyImage is runtime.Storage.Verify.
+func (l *Layers) VerifyImage(image string) (runtime.Integrity, error) { return l.storage.Verify(image) }
+
 // RemoveImages is runtime.Storage.RemoveAll.
 func (l *Layers) RemoveImages(path string) error { return l.storage.RemoveAll(path) }
 

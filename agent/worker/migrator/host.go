@@ -48,6 +48,8 @@ type Host struct {
 	RootFS     worker.RootFS
 	Suspender  worker.Suspender
 	Log        *slog.Logger
+	// Record adds an event to the timeline.
+	Record func(cluster.TimelineEvent)
 	// ReportUsage commits the usage of the containers that have stopped on this host.
 	ReportUsage func(context.Context) error
 	// Recheck passes CTIDs to the PreflightChecker. If its buffer is full, the periodic check catches up.
@@ -157,4 +159,11 @@ func (mh *Host) RestartDue(id int) bool {
 func (mh *Host) Enqueue(id int) {
 	mh.Reconciler.Enqueue(id)
 	mh.checkSoon(id) // the migration may have failed
+}
+
+// recordMismatch implements migrate.Source.Mismatch.
+func (mh *Host) recordMismatch(op *cluster.Operation) {
+	if c := mh.Store.State().Container(op.Container); c != nil {
+		mh.Record(c.MismatchEvent(op.To))
+	}
 }

@@ -72,7 +72,7 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 		Copy: migrate.BlockCopier{Host: engine.Disks},
 		Disk: disk, Dir: dir, Hook: hook, Log: h.Log, Tmpfs: engine.Tmpfs,
 		Dial: mv.dial, Spec: h.Spec, Before: h.beforeMigration, KeepsIdentity: h.keepsIdentity, Describe: mv.SourceInfo,
-		Progress: mv.progress, Cache: h.Guard, EndSessions: h.Suspender.EndSessions,
+		Progress: mv.progress, Cache: h.Guard, EndSessions: h.Suspender.EndSessions, Mismatch: h.recordMismatch,
 		Memory: func() migrate.Memory { return memory.NewReader(engine.Tracer) },
 		NewPageSource: func(send *memory.Sender, pids []int) (migrate.PageSource, error) {
 			return memory.NewPageSource(send, pids)

@@ -218,6 +218,10 @@ func (k *Keeper) promote(ctx context.Context, c *cluster.Container) error {
 	if err = errors.Join(err, k.Guard.SetAside(ctx, c)); err != nil {
 		return err
 	}
+	released, err := cp.Status()
+	if err != nil {
+		return err
+	}
 	if len(disks) == 0 {
 		if err := k.orphanImages(c.ID, l, l.stamps(),
 			"a part of it was missing at the takeover, so its last sync may be applied only in part"); err != nil {
@@ -225,10 +229,14 @@ func (k *Keeper) promote(ctx context.Context, c *cluster.Container) error {
 		}
 	}
 	for _, d := range disks {
+		version := l.record(d.Volume).Version
+		if released.Altered { // a user has accepted the copy, but it must not pass for newer than any other
+			version = ""
+		}
 		if to := k.imagePath(c.ID, d.Volume); d.Volume == "" {
-			err = k.Guard.InstallLayer(ctx, c, l.Layer.Version, cp.Image(""), to)
+			err = k.Guard.InstallLayer(ctx, c, version, cp.Image(""), to)
 		} else {
-			err = k.Guard.InstallVolume(c, d.Volume, l.record(d.Volume).Version, cp.Image(d.Volume), to)
+			err = k.Guard.InstallVolume(c, d.Volume, version, cp.Image(d.Volume), to)
 		}
 		if err != nil {
 			return err

@@ -12,6 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // saveContainers copies the containers of a host, and returns a function that puts the copy back while the host is off.
@@ -116,4 +117,71 @@ func TestLostCopyOfADeadOwner(t *testing.T) {
 	_, err := r.Standby.Failover(t.Context(), "web", api.FailoverRequest{})
 	agenttest.Must(t, err)
 	r.WantText(images, "synced")
+}
+
+// report makes the fake kernel of a host say something about an image.
+func report(h *agenttest.Host, image string, found runtime.Integrity) {
+	h.Engine.With(func(e *agenttest.Engine) { e.Integrity = map[string]runtime.Integrity{image: found} })
+}
+
+// The version stays in the data directory, and only the image of one disk goes back.
+func TestRestoredPoolDoesNotOverwriteTheStandby(t *testing.T) {
+	t.Parallel()
+	for disk, name := range []string{"layer", "volume"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := agenttest.NewPair(t)
+			r.Owner.Act("web", "stop", api.ActionRequest{})
+			r.Sync("new")
+			restored, images := r.Images(r.Owner)[disk], r.Images(r.Standby)
+			r.Owner.Stop()
+			r.WriteImages([]string{restored}, "old")
+			report(r.Owner, restored, runtime.RolledBack)
+			r.Owner.Start()
+			agenttest.WaitUntil(t, "it runs on the standby", func() bool {
+				_, _ = r.Standby.Action(t.Context(), "web", "start", api.ActionRequest{}) // it fails on the owner
+				return r.Standby.Engine.Runs(r.ID)
+			})
+			r.WantText(images, "new")
+		})
+	}
+}
+
+func TestRestoredPoolCoversNoOtherCopy(t *testing.T) {
+	t.Parallel()
+	r := agenttest.NewPair(t)
+	r.Owner.Act("web", "stop", api.ActionRequest{})
+	r.Sync("new")
+	report(r.Owner, r.Images(r.Owner)[0], runtime.RolledBack)
+	_, err := r.Standby.Set(t.Context(), "web", api.SetRequest{"ha": false})
+	agenttest.Must(t, err)
+	r.Standby.WantOrphans("web", "web-data")
+}
+
+func TestAlteredStandbyTakesOverOnlyWithForce(t *testing.T) {
+	t.Parallel()
+	r := agenttest.NewPair(t)
+	r.Owner.Act("web", "stop", api.ActionRequest{})
+	r.Sync("new")
+	changed := r.Copies()[1]
+	r.Owner.PowerOff()
+	report(r.Standby, changed, runtime.Changed)
+	_, err := r.Standby.Failover(t.Context(), "web", api.FailoverRequest{})
+	agenttest.WantError(t, err, api.CodeRefused, "was changed by another program")
+	_, err = r.Standby.Failover(t.Context(), "web", api.FailoverRequest{Force: true})
+	agenttest.Must(t, err)
+}
+
+func TestLastSyncRepairsTheAlteredStandbyOfAStoppedContainer(t *testing.T) {
+	t.Parallel()
+	r := agenttest.NewPair(t)
+	r.Owner.Act("web", "stop", api.ActionRequest{})
+	agenttest.WaitUntil(t, "the final sync", func() bool { st, _ := r.Copy().Status(); return st.Final != "" })
+	images := r.Images(r.Standby)
+	r.WriteImages(r.Copies()[:1], "damaged")
+	report(r.Standby, r.Copies()[0], runtime.Changed)
+	_, err := r.Standby.Failover(t.Context(), "web", api.FailoverRequest{})
+	agenttest.Must(t, err)
+	r.WantText(images, "old")
+	r.Standby.WantEvent(cluster.TypeStorageMismatch, "was changed or restored")
 }

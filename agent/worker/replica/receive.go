@@ -142,7 +142,8 @@ func (in *incoming) greet(ctx context.Context) error {
 	if s.OnSharedStorage(c) {
 		return in.greetShared(ctx, old, in.labelOf(s, c, nil))
 	}
-	if st.Complete && st.Final != "" && st.Final == in.hello.Fingerprint {
+	isAsSynced := st.Complete && !st.Altered && !st.Unproven
+	if isAsSynced && st.Final != "" && st.Final == in.hello.Fingerprint {
 		in.errors.Delete(in.id)
 		if err := cp.SetLabel(now); err != nil {
 			return err
@@ -176,6 +177,10 @@ func (in *incoming) greet(ctx context.Context) error {
 		return err
 	}
 	defer w.Close()
+	if st.Altered {
+		in.Record(c.NewEvent(cluster.TypeStorageMismatch, "its standby's copy on "+in.Host+" was changed or restored",
+			"all of its data is compared now"))
+	}
 	return in.receiveSyncs(ctx, c, now.stamps(), w)
 }
 

@@ -77,7 +77,10 @@ func (l *link) session(c *cluster.Container, at time.Time, fingerprint string) (
 	if err := out.offerMaps(f); err != nil {
 		return err
 	}
-	if err := f.Learn(out.in); err != nil {
+	if err := f.Learn(out.in); errors.Is(err, blockcopy.ErrMapsWrong) {
+		l.Keeper.Record(c.MismatchEvent(l.standby))
+		return err
+	} else if err != nil {
 		return fmt.Errorf("failed to read the checksums of %s: %w", l.standby, err)
 	}
 	go func() { end(out.readReplies(ctx)) }()

@@ -34,7 +34,7 @@ func (k *Keeper) Describe(c *cluster.Container) (lease.Copy, bool) {
 	}
 	return lease.Copy{
 		SyncedAt: st.SyncedAt, HeardAt: k.heardAt(c.ID, st), Version: l.Layer.Version, Final: st.Final != "",
-		Recovered: l.Epoch != k.Epoch, Shared: l.Shared,
+		Recovered: l.Epoch != k.Epoch, Shared: l.Shared, Altered: st.Altered,
 	}, true
 }
 

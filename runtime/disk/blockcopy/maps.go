@@ -11,7 +11,7 @@ import (
 
 // A copy can begin with an exchange of change maps: the sender offers those of its disks, and the receiver answers with
 // those of its images. Neither side reads a region for which both have the same tag. Each pass that ends at one
-// instant brings the receiver the maps of that instant.
+// instant brings the receiver the maps of that instant, without the tags of the regions that it has only in part.
 
 // ErrChangesLost reports that a copy has relied on a change map which no longer holds. The next copy compares
 // checksums.
@@ -50,6 +50,47 @@ type senderMap struct {
 	assumed runtime.Extents      // the receiver has sent no checksums for these
 	recheck runtime.Extents      // their tags count as unknown in the first round
 	relied  bool                 // a region was left out because of its tag
+	omitted runtime.Extents      // free blocks that the receiver lacks; it gets no tags for their regions
+	sample  runtime.Extents      // the receiver sends their checksums in any case
+	peeked  *runtime.Changes     // no round has seen them yet
+}
+
+// peek returns the changes of a disk, and leaves them to the next call of take.
+func (m *senderMap) peek(d runtime.DiskReader) (runtime.Changes, error) {
+	c, err := m.take(d)
+	m.peeked = &c
+	return c, err
+}
+
+// take returns the changes of a disk that no round has seen.
+func (m *senderMap) take(d runtime.DiskReader) (runtime.Changes, error) {
+	c, err := d.Changes()
+	if earlier := m.peeked; earlier != nil {
+		c.Extents = slices.Concat(earlier.Extents, c.Extents)
+		c.Unused = slices.Concat(earlier.Unused, c.Unused)
+		c.All = c.All || earlier.All
+		c.Busy = c.Busy || earlier.Busy
+	}
+	m.peeked = nil
+	return c, err
+}
+
+// cheapParts returns those unused parts of a disk that fill at most half of their region. They are sent too, so that
+// the regions of an old disk, most of which have a few free blocks, need not be compared by the next copy.
+func cheapParts(unused runtime.Extents) runtime.Extents {
+	bytes := map[int64]int64{} // by the start of the region
+	for _, e := range unused.Merged() {
+		for start := e.Start - e.Start%runtime.RegionSize; start < e.End; start += runtime.RegionSize {
+			bytes[start] += min(e.End, start+runtime.RegionSize) - max(e.Start, start)
+		}
+	}
+	var costly runtime.Extents
+	for start, count := range bytes {
+		if count > runtime.RegionSize/2 {
+			costly = append(costly, runtime.Extent{Start: start, End: start + runtime.RegionSize})
+		}
+	}
+	return unused.Without(costly)
 }
 
 // now returns the map of the disk.
@@ -70,7 +111,7 @@ func (m *senderMap) changes(d runtime.DiskReader, known func() runtime.Extents) 
 	if err != nil {
 		return runtime.Changes{}, err
 	}
-	c, err := d.Changes()
+	c, err := m.take(d)
 	if err != nil {
 		return c, err
 	}
@@ -81,8 +122,15 @@ func (m *senderMap) changes(d runtime.DiskReader, known func() runtime.Extents) 
 		}
 		unchanged := after.Same(m.copied, d.Size())
 		m.relied = m.relied || len(unchanged) > 0
+		if m.disk != nil {
+			c.Extents = slices.Concat(c.Extents, cheapParts(c.Unused))
+			m.omitted = slices.Concat(m.omitted, c.Unused.Without(unchanged)).Merged()
+		}
 		// The receiver may have data where the disk has a hole.
 		c.Extents = slices.Concat(c.Extents, known(), m.assumed).Without(unchanged)
+	}
+	if len(m.omitted) > 0 && len(c.Extents) > 0 {
+		m.omitted = m.omitted.Without(c.Extents)
 	}
 	m.copied = before
 	return c, nil
@@ -104,17 +152,18 @@ type receiverMap struct {
 	record   runtime.CopyRecord // nil if the image has none
 	has      runtime.ChangeMap  // of the image
 	offered  runtime.ChangeMap  // the last one of the sender
+	sample   runtime.Extents    // that the sender has asked for
 	unsealed bool
 }
 
-// errChanged ends a copy, because its checksums and maps no longer describe the image.
-var errChanged = errors.New("another program has changed the copy of a disk; the next attempt compares all of it")
+// ErrChanged ends a copy, because its checksums and maps no longer describe the image.
+var ErrChanged = errors.New("another program has changed the copy of a disk; the next attempt compares all of it")
 
 // check fails if the image has lost the map that it should have.
 func (m *receiverMap) check(found runtime.ChangeMap) error {
 	if found.IsZero() && !m.has.IsZero() {
 		m.has = found
-		return errChanged
+		return ErrChanged
 	}
 	return nil
 }
@@ -143,7 +192,16 @@ func (m *receiverMap) touch(offset int64, length int) error {
 func (m *receiverMap) seal() {
 	if m.record != nil && m.unsealed {
 		m.record.Seal(m.has)
+		m.has = m.record.Map() // a host may keep only seals
 		m.unsealed = false
+	}
+}
+
+// save seals the image, and makes the seal durable.
+func (m *receiverMap) save() {
+	m.seal()
+	if m.record != nil {
+		m.record.Save()
 	}
 }
 

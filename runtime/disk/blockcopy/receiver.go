@@ -35,6 +35,10 @@ func NewReceiver(sizes []int64, images ...runtime.RawImage) *Receiver {
 
 // Consider reads the output of Sender.Offer, and nothing beyond it.
 func (r *Receiver) Consider(ctx context.Context, in io.Reader) error {
+	for i := range r.maps {
+		r.maps[i].offered = runtime.ChangeMap{}
+		r.maps[i].sample = nil
+	}
 	_, err := r.Read(ctx, in, func(int, int64, []byte) error {
 		return errors.New("the stream has data where a map of changed blocks is expected")
 	})
@@ -49,11 +53,12 @@ func (r *Receiver) AssumeOffered(disk int) error {
 		return err
 	}
 	m.has = m.offered
+	m.sample = nil
 	return nil
 }
 
-// Checksums describes the current contents of the images for Sender.Learn. It reads their data, except for the
-// regions that have the same tag in the sender's offer.
+// Checksums describes the current contents of the images for Sender.Learn. It reads their data. Of the regions that
+// have the same tag in the sender's offer, it reads only the sample.
 func (r *Receiver) Checksums(ctx context.Context, w io.Writer) error {
 	var key [keySize]byte
 	rand.Read(key[:])
@@ -70,7 +75,7 @@ func (r *Receiver) Checksums(ctx context.Context, w io.Writer) error {
 		}
 		m := &r.maps[i]
 		if same := m.has.Same(m.offered, r.sizes[i]); len(same) > 0 {
-			data = data.Without(same)
+			data = append(data.Without(same), m.sample...)
 			_ = writeMap(out, i, r.sizes[i], runtime.ChangeMap{}, m.has)
 		}
 		err = batches(data, chunkSize, r.sizes[i], func(batch runtime.Extents) error {
@@ -175,11 +180,8 @@ func (r *Receiver) Unseal(disk int) error { return r.maps[disk].unseal() }
 
 // Seal stores the maps of the images, so that the next copy can use them. More passes may follow.
 func (r *Receiver) Seal() {
-	for i, image := range r.images {
-		r.maps[i].seal()
-		if image.Record != nil {
-			image.Record.Save()
-		}
+	for i := range r.images {
+		r.maps[i].save()
 	}
 }
 
@@ -234,6 +236,13 @@ func (r *Receiver) read(ctx context.Context, in io.Reader, write WriteFunc) (Rec
 				clear(data)
 			case kindMap:
 				return pass.maps.read(in, h, r.sizes)
+			case kindSample:
+				m := &r.maps[h.disk]
+				if len(m.sample) >= maxSample {
+					return fmt.Errorf("the stream asks for more than %d checksums of disk %d", maxSample, h.disk)
+				}
+				m.sample = append(m.sample, runtime.Extent{Start: h.offset, End: h.offset + int64(h.length)})
+				return nil
 			case kindBase:
 				if r.base.File == nil {
 					return errors.New("the stream refers to data that this host does not have")
@@ -275,7 +284,13 @@ func (r *Receiver) Sync() error {
 
 // Close seals and closes the images (idempotent).
 func (r *Receiver) Close() (err error) {
-	r.Seal()
+	for i := range r.images {
+		if m := &r.maps[i]; m.has.IsZero() { // nothing is worth a sync
+			m.seal()
+		} else {
+			m.save()
+		}
+	}
 	if r.undo != nil {
 		r.undo.file.Close()
 		r.undo = nil

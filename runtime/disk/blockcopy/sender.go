@@ -56,9 +56,12 @@ func (s *Sender) Sizes() (sizes []int64) {
 
 // Offer writes the change maps of the disks for Receiver.Consider. It is optional, and precedes Learn. With
 // compareAll, the receiver sends all of its checksums, as SendTree needs them, and gets the maps only after a pass.
+// The exchange may be repeated before the first pass.
 func (s *Sender) Offer(w io.Writer, compareAll bool) error {
 	for i, d := range s.disks {
 		m := &s.maps[i]
+		*m = senderMap{peeked: m.peeked}
+		clear(s.known[i])
 		if m.disk, _ = d.(runtime.MappedReader); m.disk == nil || compareAll {
 			continue
 		}
@@ -69,6 +72,9 @@ func (s *Sender) Offer(w io.Writer, compareAll bool) error {
 		if err := writeMap(w, i, d.Size(), runtime.ChangeMap{}, m.sent); err != nil {
 			return err
 		}
+		if err := m.requestSample(w, i, d); err != nil {
+			return err
+		}
 	}
 	return header{kind: kindEnd}.write(w, nil)
 }
@@ -77,14 +83,17 @@ func (s *Sender) Offer(w io.Writer, compareAll bool) error {
 // then has only the later writes. The maps alone could not tell those, because a busy disk's regions keep getting new
 // tags for a while.
 func (s *Sender) SkipHistory(disk int) error {
-	if s.maps[disk].sent.IsZero() { // the receiver sends checksums
+	m := &s.maps[disk]
+	if m.sent.IsZero() { // the receiver sends checksums
 		return nil
 	}
-	_, err := s.disks[disk].Changes()
+	m.sample = nil
+	_, err := m.take(s.disks[disk])
 	return err
 }
 
-// Learn reads the output of Receiver.Checksums. It may read beyond the end of that output.
+// Learn reads the output of Receiver.Checksums. It may read beyond the end of that output. After ErrMapsWrong, the
+// caller repeats the exchange from Offer on.
 func (s *Sender) Learn(r io.Reader) (err error) {
 	r = bufio.NewReader(r)
 	var key [keySize]byte
@@ -134,7 +143,10 @@ func (s *Sender) assume(theirs deltas) (err error) {
 		m.assumed = m.copied.Same(m.sent, size)
 		m.relied = len(m.assumed) > 0
 	}
-	return nil
+	for i := range theirs {
+		err = errors.Join(err, s.checkSample(context.Background(), i))
+	}
+	return err
 }
 
 // endPass ends a pass. After an idle round, the maps of that round describe what the receiver has.
@@ -144,10 +156,11 @@ func (s *Sender) endPass(w io.Writer, idle bool) error {
 		if !idle || m.disk == nil {
 			continue
 		}
-		if err := writeMap(w, i, s.disks[i].Size(), m.sent, m.copied); err != nil {
+		proven := m.copied.With(m.omitted, 0)
+		if err := writeMap(w, i, s.disks[i].Size(), m.sent, proven); err != nil {
 			return err
 		}
-		m.sent = m.copied
+		m.sent = proven
 	}
 	return header{kind: kindEnd}.write(w, nil)
 }

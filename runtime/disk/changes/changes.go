@@ -32,6 +32,8 @@ type Store struct {
 	Dir  string // has one file for each image
 	Pins string // the directory of the host's BPF file system
 	Log  *slog.Logger
+	// SealsOnly makes it keep no maps, so that every copy is compared by checksums.
+	SealsOnly bool
 
 	opened     sync.Once
 	writes     *writemap.Recorder // nil if the kernel has none
@@ -42,6 +44,9 @@ type Store struct {
 
 func (s *Store) recorder() *writemap.Recorder {
 	s.opened.Do(func() {
+		if s.SealsOnly {
+			return
+		}
 		var err error
 		if s.writes, err = writemap.Open(s.Pins); err != nil {
 			s.Log.Warn("failed to track the writes to disks; every copy will read them completely", "error", err)
@@ -108,6 +113,40 @@ func (s *Store) Map(image *os.File) (m runtime.ChangeMap) {
 		d.saveTracked()
 	})
 	return m
+}
+
+// Reset discards the map of an image that was found to be wrong. A mounted image gets a new one.
+func (s *Store) Reset(image *os.File) {
+	s.with(image, func(d *disk, now identity) {
+		tracked := d.tracked()
+		device := d.Device
+		if err := d.forget(); err != nil {
+			s.Log.Warn("failed to delete the change map of a disk", "image", image.Name(), "error", err)
+		}
+		if tracked {
+			d.track(device, now.size, runtime.ChangeMap{})
+		}
+	})
+}
+
+// Integrity compares an image with its seal. A tracked image has none, and is intact. So is every one for a nil Store.
+func (s *Store) Integrity(image *os.File) (found runtime.Integrity, tracked bool) {
+	s.with(image, func(d *disk, now identity) {
+		// The counters of a block device begin again when it is activated, so its stamp changes without a write.
+		isFile := !strings.HasPrefix(now.key, devicePrefix) && !strings.HasPrefix(now.key, mappingPrefix)
+		tracked = d.tracked()
+		switch {
+		case tracked, d.Seal == now.seal:
+			found = runtime.Intact
+		case d.Seal.IsZero(), d.Seal.Stamp == now.seal.Stamp:
+			found = runtime.Unproven
+		case isFile, now.attachment != "" && d.Attachment == now.attachment:
+			found = runtime.Changed
+		default:
+			found = runtime.Unproven
+		}
+	})
+	return found, tracked
 }
 
 // Mount calls attach to get the device of an image, and then mount, and tracks the image from between the two on.
@@ -220,7 +259,9 @@ func (s *Store) Keep(path string, change func() error) error {
 	if unknown == nil && now.seal != before.seal {
 		resized := runtime.Extent{Start: min(before.size, now.size), End: max(before.size, now.size)}
 		d.seal(now, d.Map.With(runtime.Extents{resized}, 0))
-		d.saveSeal(image)
+		if d.savedSeal || !d.Map.IsZero() {
+			d.saveSeal(image)
+		}
 	}
 	return err
 }

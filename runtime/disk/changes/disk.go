@@ -42,6 +42,9 @@ func (d *disk) load() {
 	d.loaded = true
 	d.record = readRecord(d.path)
 	d.savedSeal = !d.Seal.IsZero()
+	if d.store.SealsOnly {
+		d.Map = runtime.ChangeMap{}
+	}
 	if d.Bitmap == 0 {
 		return
 	}
@@ -126,7 +129,10 @@ func (d *disk) seal(now identity, m runtime.ChangeMap) {
 	if d.tracked() {
 		d.untrack(d.bitmap.Stop)
 	}
-	d.record = record{Map: m, Size: now.size, Seal: now.seal}
+	if d.store.SealsOnly {
+		m = runtime.ChangeMap{}
+	}
+	d.record = record{Map: m, Size: now.size, Seal: now.seal, Attachment: now.attachment}
 	d.unsaved = true
 }
 
@@ -143,7 +149,7 @@ func (d *disk) unseal() error {
 
 // saveSeal stores a seal that still holds, after the data and the times of the image are on disk.
 func (d *disk) saveSeal(image *os.File) {
-	if d.Seal.IsZero() || !d.unsaved || d.Map.IsZero() {
+	if d.Seal.IsZero() || !d.unsaved {
 		return
 	}
 	if image.Sync() != nil {

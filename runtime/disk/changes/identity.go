@@ -29,6 +29,8 @@ type identity struct {
 	size int64 // bytes
 	// uncounted marks a block device that has not counted its writes until now.
 	uncounted bool
+	// attachment is that of a writable block device.
+	attachment string
 }
 
 // SealOf returns the current seal of a regular file or a logical volume. Unlike the seals of a Store, it also changes
@@ -117,7 +119,9 @@ func identifyDevice(device uint64) (id identity, err error) {
 	if attribute(device, "ro") == "1" {
 		id.seal.Stamp = fmt.Sprint("read-only ", id.size)
 		id.seal.Mount = writes // somebody may make it writable for a while
+		return id, nil
 	}
+	id.attachment = attachment(device)
 	return id, nil
 }
 

@@ -19,10 +19,13 @@ type record struct {
 	Map  runtime.ChangeMap `json:"-"`
 	Size int64             `json:"size"` // of the image, in bytes
 
+	// Exact is set in every new file. The tags in a file without it say nothing about free blocks.
+	Exact bool `json:"exact"`
+
 	Seal runtime.Seal `json:"seal,omitzero"` // while nothing writes to the image
 
 	Device     uint64 `json:"device,omitempty"`
-	Attachment string `json:"attachment,omitempty"` // of the device
+	Attachment string `json:"attachment,omitempty"` // of that device, or of a sealed one
 	Bitmap     uint64 `json:"bitmap,omitempty"`     // its ID
 }
 
@@ -30,6 +33,7 @@ type record struct {
 // lost or damaged record only costs a comparison of checksums.
 
 func (r record) write(path string) error {
+	r.Exact = true
 	header, err := json.Marshal(r)
 	if err != nil {
 		return err
@@ -55,6 +59,9 @@ func readRecord(path string) (r record) {
 	}
 	if err != nil {
 		return record{}
+	}
+	if !r.Exact {
+		r.Map = runtime.ChangeMap{}.Completed(r.Size, newTag())
 	}
 	return r
 }

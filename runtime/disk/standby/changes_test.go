@@ -54,6 +54,7 @@ func (d *mappedDisk) Changes() (c runtime.Changes, _ error) {
 
 func (d *mappedDisk) ChangeMap() runtime.ChangeMap { return d.tags }
 func (d *mappedDisk) Size() int64                  { return int64(len(d.data)) }
+func (d *mappedDisk) ResetChangeMap()              { d.tags = runtime.ChangeMap{} }
 func (*mappedDisk) Flush() error                   { return nil }
 func (*mappedDisk) Close() error                   { return nil }
 
@@ -99,12 +100,13 @@ func syncExactly(t *testing.T, c Copy, d mappedDisk) int {
 }
 
 func TestNewSessionReadsOnlyTheChanges(t *testing.T) {
+	const maxSample = 5 * 32 << 10 // bytes
 	c, old := newCopy(t, t.TempDir()), newMappedDisk()
 	syncExactly(t, restarted(c), old)
-	if read := syncExactly(t, restarted(c), old); read != 0 {
+	if read := syncExactly(t, restarted(c), old); read > maxSample {
 		t.Errorf("%d bytes of an unchanged disk were read", read)
 	}
-	if read := syncExactly(t, restarted(c), old.written(2)); read != 2*mib {
+	if read := syncExactly(t, restarted(c), old.written(2)); read < 2*mib || read > 2*mib+maxSample {
 		t.Errorf("%d bytes were read for two regions", read)
 	}
 }
@@ -145,4 +147,42 @@ func TestDamageDuringASessionIsRepairedByTheNext(t *testing.T) {
 	}
 	must(t, w.Close())
 	syncExactly(t, c, disk)
+}
+
+// overwrite changes the image of a copy as another program would, until its times show that.
+func overwrite(t *testing.T, c Copy) {
+	for began := time.Now(); time.Since(began) < 20*time.Millisecond; { // older kernels have a coarse clock
+		must(t, os.WriteFile(c.Image(""), randomVersion(4)[0], 0o600))
+	}
+}
+
+func wantAltered(t *testing.T, c Copy, want bool, when string) {
+	t.Helper()
+	st, err := c.Status()
+	must(t, err)
+	if !st.Complete || st.Altered != want {
+		t.Errorf("%s, the status is %+v", when, st)
+	}
+}
+
+func TestChangedCopyIsAlteredUntilItIsRepaired(t *testing.T) {
+	for _, sealsOnly := range []bool{false, true} {
+		c, disk := newCopy(t, t.TempDir()), newMappedDisk()
+		agent := func() Copy {
+			again := restarted(c)
+			again.Disks.(disksOf).Storage.(storage.Images).Changes.SealsOnly = sealsOnly
+			return again
+		}
+		syncExactly(t, agent(), disk)
+		wantAltered(t, agent(), false, "after a sync")
+		overwrite(t, c)
+		wantAltered(t, agent(), true, "after the change")
+
+		w, err := agent().Open(t.Context(), []DiskInfo{{Size: disk.Size()}}, noSeed)
+		must(t, err)
+		must(t, w.Close())
+		wantAltered(t, agent(), true, "after a session without a sync")
+		syncExactly(t, agent(), disk)
+		wantAltered(t, agent(), false, "after the next sync")
+	}
 }

@@ -37,6 +37,9 @@ type Disks interface {
 	// image that lies in another one.
 	WriteImage(image, pool string, size int64, limit runtime.Space) (runtime.RawImage, error)
 	StatImage(image string) (runtime.ImageInfo, error)
+	// MarkImage and VerifyImage are Mark and Verify of runtime.Storage.
+	MarkImage(image string) error
+	VerifyImage(image string) (runtime.Integrity, error)
 	// RemoveImages is os.RemoveAll for a path that may be an image.
 	RemoveImages(path string) error
 }
@@ -63,6 +66,7 @@ type state struct {
 	Disks    []DiskInfo `json:"disks"`
 	Final    string     `json:"final,omitempty"`
 	Released bool       `json:"released,omitempty"` // images may have been moved away
+	Altered  bool       `json:"altered,omitempty"`  // see Status; the images no longer show it
 }
 
 // Status describes a copy.
@@ -72,6 +76,13 @@ type Status struct {
 	SyncedAt  time.Time // as given to the last Commit; after a crash it may be an earlier value
 	Final     string    // as given to the last Commit
 	LabeledAt time.Time // the last time of SetLabel or Touch
+	// Altered means that another program has written to an image, or has restored an older one. The copy does not hold
+	// its last sync then. The first Commit of the next Writer repairs it.
+	Altered bool
+	// Unproven means that a seal is missing, so the copy must be compared before it is called equal to anything.
+	Unproven bool
+
+	justAltered bool // the images show it
 }
 
 func (c Copy) path(name string) string { return filepath.Join(c.Dir, name) }
@@ -116,8 +127,38 @@ func (c Copy) load() (s state, st Status, err error) {
 			return s, Status{}, err
 		}
 		st.Complete = st.Complete && err == nil && image.Size >= d.Size
+		if !st.Complete {
+			continue
+		}
+		integrity, err := c.Disks.VerifyImage(c.Image(d.Volume))
+		if err != nil {
+			return s, Status{}, err
+		}
+		st.Unproven = st.Unproven || integrity == runtime.Unproven
+		st.justAltered = st.justAltered || integrity == runtime.Changed || integrity == runtime.RolledBack
 	}
+	st.Altered = s.Altered || st.justAltered
 	return s, st, nil
+}
+
+// loadForWriting is load before a write to the images, which ends what their seals and marks show. It stores that.
+func (c Copy) loadForWriting() (state, Status, error) {
+	s, st, err := c.load()
+	if err != nil || !st.justAltered {
+		return s, st, err
+	}
+	s.Altered = true
+	return s, st, c.saveState(s, st.SyncedAt)
+}
+
+// mark marks the images of some disks.
+func (c Copy) mark(disks []DiskInfo) error {
+	for _, d := range disks {
+		if err := c.Disks.MarkImage(c.Image(d.Volume)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Label reads what SetLabel has stored. It reports false if the label is missing or damaged.
@@ -208,7 +249,10 @@ func (c Copy) Reinstate(syncedAt time.Time) error {
 	if err != nil {
 		return err
 	}
-	return c.saveState(state{Disks: s.Disks}, syncedAt)
+	if err := c.mark(s.Disks); err != nil {
+		return err
+	}
+	return c.saveState(state{Disks: s.Disks, Altered: s.Altered}, syncedAt)
 }
 
 // Declare makes the copy complete, after the caller has put the images of some disks into it. The layer comes first.

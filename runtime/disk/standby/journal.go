@@ -61,7 +61,7 @@ func (j *journal) close() error {
 
 // recover applies the committed journal of a complete copy, if there is one, and then loads the copy.
 func (c Copy) recover() (state, Status, error) {
-	s, st, err := c.load()
+	s, st, err := c.loadForWriting()
 	if err != nil || !st.Complete {
 		return s, st, err
 	}
@@ -118,6 +118,9 @@ func (c Copy) apply(pass *bufio.Reader, s state, st Status, to *images) error {
 		return err
 	}
 	if err := to.finish(); err != nil {
+		return err
+	}
+	if err := c.mark(s.Disks); err != nil {
 		return err
 	}
 	return c.step("images synced")

@@ -39,8 +39,10 @@ func (d disksOf) WriteImage(image, pool string, size int64, limit runtime.Space)
 	return d.Write(image, size, limit)
 }
 
-func (d disksOf) StatImage(image string) (runtime.ImageInfo, error) { return d.Stat(image) }
-func (d disksOf) RemoveImages(path string) error                    { return d.RemoveAll(path) }
+func (d disksOf) StatImage(image string) (runtime.ImageInfo, error)   { return d.Stat(image) }
+func (d disksOf) MarkImage(image string) error                        { return d.Mark(image) }
+func (d disksOf) VerifyImage(image string) (runtime.Integrity, error) { return d.Verify(image) }
+func (d disksOf) RemoveImages(path string) error                      { return d.RemoveAll(path) }
 
 func noSeed(string) *os.File { return nil }
 

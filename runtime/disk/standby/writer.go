@@ -134,7 +134,46 @@ func (c Copy) Open(ctx context.Context, disks []DiskInfo, seed func(volume strin
 			return nil, errors.Join(err, w.Close())
 		}
 	}
+	if st.Complete {
+		if err := w.protect(s, st); err != nil {
+			return nil, errors.Join(err, w.Close())
+		}
+	}
 	return w, nil
+}
+
+// protect gives the open images of a complete copy marks and seals, so that the next change by another program shows.
+func (w *Writer) protect(s state, st Status) error {
+	if st.Unproven || st.Altered {
+		s.Final = "" // the new seals must not spare the comparison
+		if err := w.copy.saveState(s, st.SyncedAt); err != nil {
+			return err
+		}
+		if err := w.reseal(); err != nil {
+			return err
+		}
+	}
+	return w.copy.mark(w.disks)
+}
+
+// reseal seals each image, also one that has not been written.
+func (w *Writer) reseal() error {
+	for i := range w.disks {
+		if err := w.images.Unseal(i); err != nil {
+			return err
+		}
+	}
+	w.images.Seal()
+	return nil
+}
+
+// load fails if another program has changed an image since the Writer has sealed it.
+func (w *Writer) load() (state, Status, error) {
+	s, st, err := w.copy.loadForWriting()
+	if err == nil && st.justAltered {
+		err = blockcopy.ErrChanged
+	}
+	return s, st, err
 }
 
 // isMisplaced reports whether an image lies in another storage pool than it should.
@@ -181,6 +220,11 @@ func (w *Writer) Receive(ctx context.Context, in io.Reader) error {
 	received, err := w.images.Read(ctx, in, func(disk int, offset int64, data []byte) (err error) {
 		image := w.images.files[disk].File
 		w.changed = true
+		if total == 0 { // an allocation ends the seal
+			if _, _, err := w.load(); err != nil {
+				return err
+			}
+		}
 		if total += max(int64(len(data)), 4096); w.complete && total > limit {
 			return errors.New(
 				"the sync is larger than twice the disks, because they are rewritten faster than they are copied",
@@ -239,10 +283,10 @@ func allocate(image *os.File, offset int64, length int) error {
 // stored for Status.
 func (w *Writer) Commit(at time.Time, final string) error {
 	c := w.copy
-	s, st, err := c.load()
-	if err == nil {
-		err = w.checkImages()
+	if err := w.checkImages(); err != nil {
+		return err
 	}
+	s, st, err := w.load()
 	if err == nil {
 		err = w.images.CheckSeals()
 	}
@@ -253,6 +297,12 @@ func (w *Writer) Commit(at time.Time, final string) error {
 	case !w.complete:
 		s = state{Disks: w.disks}
 		err = w.images.finish()
+		if err == nil {
+			err = w.reseal()
+		}
+		if err == nil {
+			err = c.mark(w.disks)
+		}
 		if err == nil {
 			err = c.step("first sync written")
 		}
@@ -269,6 +319,7 @@ func (w *Writer) Commit(at time.Time, final string) error {
 	w.complete = true
 	w.resized = false
 	s.Final = final
+	s.Altered = false
 	return c.saveState(s, at)
 }
 
@@ -302,7 +353,7 @@ func (c Copy) Confirm(at time.Time) error { return os.Chtimes(c.path(stateFile),
 // Apply writes the committed sync into the images.
 func (w *Writer) Apply() error {
 	if w.changed {
-		s, st, err := w.copy.load()
+		s, st, err := w.load()
 		if err != nil || !st.Complete {
 			return err // the next Commit reports the damage
 		}

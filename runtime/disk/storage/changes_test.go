@@ -2,6 +2,7 @@ package storage
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"errors"
 	"io"
 	"log/slog"
@@ -29,6 +30,8 @@ type diskHost struct {
 	dir, image string
 	root       string                           // where the disk is mounted while this host owns it
 	recheck    func(size int64) runtime.Extents // of its senders
+
+	expectsWrongMaps bool
 }
 
 var movedLimit = limit(96)
@@ -123,11 +126,17 @@ func (h *diskHost) begin(to *diskHost) transfer {
 	c.From = blockcopy.NewSender(c.source)
 	c.From.Recheck = h.recheck
 	c.To = blockcopy.NewReceiver(c.From.Sizes(), c.target)
-	var offer, sums bytes.Buffer
-	must(t, c.From.Offer(&offer, false))
-	must(t, c.To.Consider(t.Context(), &offer))
-	must(t, c.To.Checksums(t.Context(), &sums))
-	must(t, c.From.Learn(&sums))
+	exchange := func() error {
+		var offer, sums bytes.Buffer
+		must(t, c.From.Offer(&offer, false))
+		must(t, c.To.Consider(t.Context(), &offer))
+		must(t, c.To.Checksums(t.Context(), &sums))
+		return c.From.Learn(&sums)
+	}
+	if err = exchange(); h.expectsWrongMaps && errors.Is(err, blockcopy.ErrMapsWrong) {
+		err = exchange()
+	}
+	must(t, err)
 	return c
 }
 
@@ -373,5 +382,79 @@ func TestCopiesAreExactUnderLoad(t *testing.T) {
 			owner, others[target] = others[target], owner
 			owner.start()
 		}
+	}
+}
+
+// The owner is the older copy after a failover. A block that it uses may have been free when the other copy was made.
+func TestOlderDiskRepairsTheFreeBlocksOfANewerCopy(t *testing.T) {
+	owner, standby, cache := newOwner(t), newDiskHost(t), newDiskHost(t)
+	owner.copyTo(standby)
+	must(t, os.Remove(filepath.Join(owner.root, "data")))
+	owner.stop() // a block is free only after the journal's commit
+	owner.start()
+	if read := owner.copyTo(cache); read > fewBytes {
+		t.Errorf("the source read %d MiB of a deleted file", read/mib)
+	}
+	standby.start()
+	standby.copyTo(cache)
+}
+
+func TestFewFreeBlocksCostNoComparison(t *testing.T) {
+	a, b := newOwner(t), newDiskHost(t)
+	f, err := os.OpenFile(filepath.Join(a.root, "data"), os.O_WRONLY, 0)
+	must(t, err)
+	for at := int64(0); at < movedData; at += mib / 2 {
+		must(t, unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, at, 64<<10))
+	}
+	must(t, f.Close())
+	a.stop()
+	a.start()
+	a.moveTo(b)
+	if read := b.moveTo(a); read > fewBytes {
+		t.Errorf("the way back read %d MiB", read/mib)
+	}
+}
+
+// falsify overwrites half of the data of a copy, and gives it a seal and the map that it had.
+func (h *diskHost) falsify() {
+	raw, err := h.Write(h.image, mustSize(h.t, h.image), movedLimit)
+	must(h.t, err)
+	had, err := raw.Record.Unseal()
+	must(h.t, err)
+	_, err = raw.WriteAt(make([]byte, movedData/2), raw.Size/4)
+	must(h.t, err)
+	raw.Record.Seal(had)
+	must(h.t, raw.Close())
+}
+
+func TestSampleFindsAWrongRecord(t *testing.T) {
+	owner, wrong, other := newOwner(t), newDiskHost(t), newDiskHost(t)
+	owner.copyTo(wrong)
+	owner.copyTo(other)
+	wrong.falsify()
+	owner.expectsWrongMaps = true
+	owner.copyTo(wrong)
+	owner.expectsWrongMaps = false
+	if read := owner.copyTo(wrong); read > fewBytes {
+		t.Errorf("the next copy read %d MiB again", read/mib)
+	}
+	if read := owner.copyTo(other); read < movedData {
+		t.Errorf("the source still trusts its former map, and read only %d MiB", read/mib)
+	}
+}
+
+// The tags in the files of earlier builds stand only for the blocks that were in use.
+func TestMapOfAnEarlierBuildIsNotTrusted(t *testing.T) {
+	owner, other := newOwner(t), newDiskHost(t)
+	owner.copyTo(other)
+	records, _ := filepath.Glob(filepath.Join(other.Changes.Dir, "*"))
+	raw, err := os.ReadFile(records[0])
+	must(t, err)
+	body := bytes.Replace(raw[sha256.Size:], []byte(`"exact":true,`), nil, 1)
+	sum := sha256.Sum256(body)
+	must(t, os.WriteFile(records[0], append(sum[:], body...), 0o600))
+	other.restartAgent()
+	if read := owner.copyTo(other); read < movedData {
+		t.Errorf("the source read only %d MiB", read/mib)
 	}
 }

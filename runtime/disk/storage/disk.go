@@ -89,7 +89,15 @@ func (d *disk) currentSize() (int64, error) {
 }
 
 // ChangeMap implements runtime.MappedReader.
-func (d *disk) ChangeMap() runtime.ChangeMap { return d.images.Changes.Map(d.File) }
+func (d *disk) ChangeMap() runtime.ChangeMap {
+	if len(d.exclude) > 0 { // the copy lacks data that the tags stand for
+		return runtime.ChangeMap{}
+	}
+	return d.images.Changes.Map(d.File)
+}
+
+// ResetChangeMap implements runtime.MappedReader.
+func (d *disk) ResetChangeMap() { d.images.Changes.Reset(d.File) }
 
 func (d *disk) Flush() error {
 	if d.root == nil {
@@ -120,6 +128,7 @@ func (d *disk) Changes() (runtime.Changes, error) {
 		c.Extents = data
 		if d.root != nil && d.mayHaveUnused(data) {
 			c.Extents = data.Without(freeExtents(d.root))
+			c.Unused = data.Without(c.Extents)
 		}
 	}
 	changed := append(c.Extents, d.deferred...)

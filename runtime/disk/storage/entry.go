@@ -137,6 +137,9 @@ func (s Images) replace(image string, create func(place) error) error {
 	}
 	return s.Catalog.deleteUnlessLinked(image, target, func() error {
 		return s.releasing(image, func() error {
+			if err := removeMarks(image); err != nil {
+				return err
+			}
 			if err := directory.Replace(image, build); err != nil {
 				return err
 			}

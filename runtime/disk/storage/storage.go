@@ -239,6 +239,9 @@ func (s Images) write(image string, size int64, limit runtime.Space) (runtime.Ra
 	if err != nil {
 		return runtime.RawImage{}, err
 	}
+	if err := removeMarks(image); err != nil {
+		return runtime.RawImage{}, err
+	}
 	s.Thin = s.Thin || p.shared
 	if s.reserves(limit) {
 		if err := p.stopCopyOnWrite(); err != nil { // Shortfall reports it
@@ -298,6 +301,9 @@ func (s Images) findOrCreate(image string, size int64, limit runtime.Space) (p p
 // Rename implements runtime.Storage.
 func (s Images) Rename(from, to string) error {
 	return s.releasing(to, func() error {
+		if err := removeMarks(from, to); err != nil {
+			return err
+		}
 		s.Changes.Forget(to)
 		if err := s.Changes.Keep(from, func() error { return os.Rename(from, to) }); err != nil {
 			return err
@@ -323,6 +329,9 @@ func (s Images) ChangeMap(image string) runtime.ChangeMap {
 // Remove implements runtime.Storage.
 func (s Images) Remove(image string) error {
 	s.Changes.Forget(image)
+	if err := removeMarks(image); err != nil {
+		return err
+	}
 	target, err := targetOf(image)
 	if err != nil {
 		return err

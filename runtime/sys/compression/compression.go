@@ -15,7 +15,7 @@ import (
 
 // Version identifies the format of the blocks and of the streams in them. A protocol exchanges it before the first
 // block.
-const Version = 2
+const Version = 3
 
 // CheckPeer fails unless the version that a peer has stated is Version. Self and peer are the names of the hosts.
 func CheckPeer(self, peer string, version int) error {

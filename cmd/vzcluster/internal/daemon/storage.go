@@ -83,13 +83,11 @@ func tryDirectory(dir string) doctor.Pool {
 	}
 }
 
-// openChangeMaps returns the change maps of this host's disks, or nil if it is to keep none.
+// openChangeMaps returns the change maps of this host's disks, or nil if it has no disks.
 func openChangeMaps(cfg config.Config, log *slog.Logger) *changes.Store {
 	maps := &changes.Store{Dir: filepath.Join(cfg.DataDir, "changes"), Pins: pinDir(cfg), Log: log}
-	if cfg.Storage.CompareCopies || agent.IsWitness(cfg) {
-		if err := os.RemoveAll(maps.Dir); err != nil { // they would be out of date when the setting is changed back
-			log.Warn("failed to delete the change maps", "error", err)
-		}
+	maps.SealsOnly = cfg.Storage.CompareCopies
+	if agent.IsWitness(cfg) {
 		return nil
 	}
 	if err := maps.Sweep(cfg.ContainersDir()); err != nil {

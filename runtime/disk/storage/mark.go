@@ -1,0 +1,132 @@
+package storage
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"os"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool"
+	"github.com/vzcluster/vzcluster/runtime/disk/position"
+)
+
+// mark is a position that an image has reached. It lies beside the image's entry in the data directory, so a restore
+// of the image alone leaves it ahead of the image. The zero value stands for none.
+type mark struct {
+	Position position.Position
+	Stamp    [sha256.Size]byte // of a file's size and time; while they stay the same, so does the position
+}
+
+func markPath(image string) string { return image + ".mark" }
+
+// readMark returns the zero mark for a file that is missing or damaged.
+func readMark(image string) (m mark) {
+	raw, _ := os.ReadFile(markPath(image))
+	if len(raw) != crc32.Size+binary.Size(m) || binary.BigEndian.Uint32(raw) != crc32.ChecksumIEEE(raw[crc32.Size:]) {
+		return mark{}
+	}
+	_, _ = binary.Decode(raw[crc32.Size:], binary.BigEndian, &m) // the size is right
+	return m
+}
+
+// write overwrites the file in place, which also works on a full disk.
+func (m mark) write(image string, durable bool) error {
+	body, _ := binary.Append(nil, binary.BigEndian, m) // all fields have a fixed size
+	f, err := os.OpenFile(markPath(image), os.O_WRONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(append(binary.BigEndian.AppendUint32(nil, crc32.ChecksumIEEE(body)), body...))
+	if err == nil && durable {
+		err = f.Sync()
+	}
+	return errors.Join(err, f.Close())
+}
+
+// removeMarks precedes a change of some entries, whose sync of the directory also makes the removal durable.
+func removeMarks(images ...string) error {
+	for _, image := range images {
+		if err := ignoreMissing(os.Remove(markPath(image))); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// markOf returns the mark that an open disk has reached, given the one that it had.
+func markOf(d *pool.Disk, old mark) (now mark, err error) {
+	info, err := d.Stat()
+	if err != nil {
+		return now, err
+	}
+	if info.Mode().IsRegular() { // a device has no times
+		now.Stamp = sha256.Sum256(fmt.Append(nil, info.Size(), info.ModTime().UnixNano()))
+		if now.Stamp == old.Stamp {
+			return old, nil
+		}
+	}
+	err = withAligned(position.BlockSize, func(buffer []byte) (err error) {
+		now.Position, err = position.Read(d, buffer, old.Position)
+		return err
+	})
+	return now, err
+}
+
+// withUnshared opens an image for reading. It does nothing in a shared pool, whose disks have no other copies.
+func (s Images) withUnshared(image string, do func(*pool.Disk) error) error {
+	p, err := s.locate(image)
+	if err != nil || p.shared {
+		return err
+	}
+	d, err := p.openDirect()
+	if err != nil {
+		return err
+	}
+	defer d.Close()
+	return do(d)
+}
+
+// Mark implements runtime.Storage.
+func (s Images) Mark(image string) error {
+	return s.withUnshared(image, func(d *pool.Disk) error {
+		old := readMark(image)
+		now, err := markOf(d, old)
+		if errors.Is(err, position.ErrFormat) {
+			return removeMarks(image)
+		}
+		if err != nil || now == old {
+			return err
+		}
+		if err := d.Sync(); err != nil { // a power failure must not leave the image behind its mark
+			return err
+		}
+		wentBack := old != mark{} && !now.Position.Includes(old.Position)
+		return now.write(image, wentBack)
+	})
+}
+
+// Verify implements runtime.Storage.
+func (s Images) Verify(image string) (found runtime.Integrity, err error) {
+	err = s.withUnshared(image, func(d *pool.Disk) error {
+		var mounted bool
+		found, mounted = s.Changes.Integrity(d.File)
+		old := readMark(image)
+		if mounted || old == (mark{}) {
+			return nil
+		}
+		now, err := markOf(d, old)
+		switch {
+		case errors.Is(err, position.ErrFormat):
+			found = runtime.Changed
+		case err != nil:
+			return err
+		case !now.Position.Includes(old.Position):
+			found = runtime.RolledBack
+		}
+		return nil
+	})
+	return found, err
+}

@@ -70,7 +70,7 @@ func TestPlantedBugs(t *testing.T) {
 			overlay := testenv.Overlay(t, "../../..", patch)
 			testenv.NeedLong(t)
 			out, err := exec.Command("go", "test", "-count=1", "-vet=off", "-overlay", overlay, "-run", "TestModel$", ".",
-				"-model.first=1", "-model.histories=50000").CombinedOutput()
+				"-model.first=1", "-model.histories=300000").CombinedOutput()
 			if t.Logf("%s", out); err == nil || !strings.Contains(string(out), "replay:") {
 				t.Error("the model did not find the bug")
 			}
@@ -93,6 +93,8 @@ type world struct {
 	counter uint64
 	images  hostImages
 	history map[uint64]files // every state that the disk has had, by serial
+
+	isSampling bool // the sample is random, so its reads must not draw numbers
 
 	owner int
 	disk  *mounted
@@ -246,7 +248,7 @@ func (w *world) work() {
 
 // race lets the guest run right after a read of its disk, now and then.
 func (w *world) race() {
-	if w.oneIn(12) {
+	if !w.isSampling && w.oneIn(12) {
 		w.work()
 	}
 }
@@ -271,7 +273,9 @@ func (w *world) exchange(from *blockcopy.Sender, to peer) {
 	w.race()
 	check(to.Consider(context.Background(), &offer))
 	check(to.Checksums(context.Background(), &sums))
+	w.isSampling = true
 	check(from.Learn(&sums))
+	w.isSampling = false
 }
 
 func (w *world) endSession() {

@@ -71,6 +71,24 @@ tail -c 4 /srv/holes; [ ! -e /etc/vzdump ] && [ -c /dev/null ] && [ $(df -m / | 
 	k.mustFail(2, []string{"has no files", "--template"}, "reinstall", "arrived", "--yes")
 }
 
+// TestImportPloop boots a container from a private area whose images QEMU has written.
+func TestImportPloop(t *testing.T) {
+	k := sharedLab(t)
+	testenv.NeedPrograms(t, "qemu-img", "qemu-io", "fdisk")
+	functions, err := filepath.Abs("../../cmd/vzcluster/internal/ploop/testdata/images.sh")
+	k.must(err)
+	dir := withBusyboxTree(t, `echo x >root/aquota.user; echo x >root/own; chown 33:34 root/own; ln root/own root/link
+bash -ec '. "$0"; snapshots root 24' `+functions+`
+printf 'HOSTNAME=old.example\nPHYSPAGES=0:96M\nCPULIMIT=10\nDISKSPACE=256M\n' >area/ve.conf`)
+	k.destroyAfter("ploop")
+	k.vz("vzctl", "import", "ploop", filepath.Join(dir, "area"))
+	k.vz("start", "ploop")
+	got := k.inside("ploop", "hostname; stat -c '%u:%g %h' /own; [ ! -e /aquota.user ] && cat /state")
+	if want := "old.example\n33:34 2\ntop"; strings.TrimSpace(got) != want {
+		t.Errorf("the container has:\n%s", got)
+	}
+}
+
 // TestInterruptedImportStaysMarked tries the commands that would give the container an empty layer.
 func TestInterruptedImportStaysMarked(t *testing.T) {
 	k := sharedLab(t)

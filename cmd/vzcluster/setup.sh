@@ -57,7 +57,8 @@ PACKAGES='e2fsprogs lzop squashfs-tools-ng mmdebstrap debian-archive-keyring ca-
 nftables tar util-linux xz-utils zstd libnet1 libnl-3-200 libprotobuf-c1 libseccomp2 libuuid1 busybox-static
 openssh-client redis-tools libcap2-bin'
 # What only tests need.
-TESTS='iptables ipset acl libarchive-tools sqlite3 strace xfsprogs btrfs-progs procps tzdata tcpdump'
+TESTS='iptables ipset acl libarchive-tools sqlite3 strace xfsprogs btrfs-progs procps tzdata tcpdump
+fdisk qemu-utils'
 MACHINES='qemu-system-x86 chromium curl jq groff-base zsh fish dnsmasq-base apt-utils gpg gpg-agent systemd-container'
 
 # This is optional because it lets every user of the host stall the kernel on page faults.

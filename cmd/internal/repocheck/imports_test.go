@@ -366,6 +366,11 @@ func rules() []rule {
 				"runtime/rootfs/guest"),
 			"dumps are read locally",
 		},
+		{
+			cliDir + "/ploop",
+			[]string{"runtime/template", "runtime/files/tarfile", "runtime/disk/loop"},
+			"the command line mounts a foreign file system, so that no agent does",
+		},
 		{cliDir + "/storage", append(commands, "runtime/template"), "templates are built and verified locally"},
 		{
 			cliDir + "/...", append(commands, "runtime/files/fstree", "runtime/files/tarfile"),

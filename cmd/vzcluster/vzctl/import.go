@@ -77,7 +77,7 @@ func (p *params) applyTo(r *api.CreateRequest) (err error) {
 	return err
 }
 
-// findRoot returns the root directory in a private area. An archive is returned as it is.
+// findRoot returns the root directory in a private area. An archive or an area with a ploop image is returned as it is.
 func findRoot(source string) (string, error) {
 	st, err := os.Stat(source)
 	switch {
@@ -86,17 +86,17 @@ func findRoot(source string) (string, error) {
 	case !st.IsDir():
 		return source, nil
 	}
+	for _, disk := range []string{"root.hdd", "DiskDescriptor.xml"} {
+		if _, err := os.Lstat(filepath.Join(source, disk)); err == nil {
+			return source, nil
+		}
+	}
 	for _, dir := range []string{source, filepath.Join(source, "fs")} { // Virtuozzo uses the fs subdirectory
 		if _, err := os.Stat(filepath.Join(dir, "etc")); err == nil {
 			return dir, nil
 		}
 	}
-	if images, _ := filepath.Glob(filepath.Join(source, "root.hdd*")); len(images) > 0 {
-		return "", fail(codePloop,
-			"%s holds a ploop image; "+
-				"mount it on a host with ploop (`vzctl mount`) and import the root, /vz/root/<ctid>", source)
-	}
-	return "", fail(codeValue, "%s is not a private area: it has no /etc", source)
+	return "", fail(codeValue, "%s is not a private area: it has neither /etc nor root.hdd", source)
 }
 
 // hostConfig returns the configuration file that the directory dir has for a private area, or "". It takes precedence

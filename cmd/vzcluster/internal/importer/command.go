@@ -33,7 +33,8 @@ func Commands() []*cli.Command {
 		Description: `FILE is the output of 'incus export', 'lxc export' or vzdump. The container gets its files,
 name, limits and addresses; flags override them. The command lists every setting and all
 data that it could not import. FILE can also be a tar archive or a directory with the files
-of a physical or virtual server.
+of a physical or virtual server, or with the private area of an OpenVZ container. Only an
+administrator can import a ploop image (root.hdd), as root on Linux.
 
 Examples:
   vzcluster import web.tar.gz --start
@@ -57,6 +58,13 @@ Examples:
 				Usage: "give the ID of an account of the old host in ACLs, as `user:NAME=ID` or group:NAME=ID " +
 					"(repeatable)",
 			},
+			&cli.StringFlag{
+				Name: "snapshot", Usage: "import the snapshot `GUID` of a ploop image (default: its current state)",
+			},
+			&cli.BoolFlag{
+				Name:  "repair",
+				Usage: "accept a ploop image that was not closed, and repair the file system in a copy of it",
+			},
 			&cli.BoolFlag{Name: "start", Usage: "start the container"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "check the archive and show its settings, but change nothing"},
 		}),
@@ -68,6 +76,7 @@ func runImport(ctx context.Context, e *command.Env, c *cli.Context, cl *client.C
 	o := Options{
 		Source: c.Args().First(), Config: c.String("config"), Network: c.String("network"), Progressf: e.Progressf,
 		Change: func(r *api.CreateRequest) error { return applyFlags(c, r) }, Unlimited: c.IsSet,
+		Snapshot: c.String("snapshot"), Repair: c.Bool("repair"),
 	}
 	if err := o.Change(&api.CreateRequest{}); err != nil { // before the archive is read
 		return err
@@ -96,6 +105,7 @@ func runImport(ctx context.Context, e *command.Env, c *cli.Context, cl *client.C
 	if err != nil {
 		return err
 	}
+	defer p.dump.close()
 	if c.Bool("dry-run") {
 		return showPlan(e, c, p)
 	}

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/ploop"
 	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
 	"github.com/vzcluster/vzcluster/runtime/template"
 )
@@ -27,6 +28,8 @@ type dump struct {
 	incus           *incusIndex
 	proxmox, openVZ []byte // configuration files
 	server          server
+	areas           privateAreas
+	disk            *ploop.Disk // the ploop image that is mounted at source, or nil
 
 	template string // one of the cluster's templates for imported containers
 	bytes    int64  // of disk space that the files need
@@ -41,20 +44,29 @@ type dump struct {
 	omitted map[string]bool     // entries that are not uploaded, to which no hard link may lead
 }
 
-// survey reads a source to its end. It fails unless the source is the complete archive of a system container.
-func survey(ctx context.Context, source string, aclIDs map[string]string) (*dump, error) {
-	root, err := template.RootOf(source)
-	if err != nil {
-		return nil, err
-	}
-	d := &dump{
-		source: source, root: root, links: map[string]string{}, inits: map[string]bool{},
+func newDump(source string, aclIDs map[string]string) *dump {
+	return &dump{
+		source: source, links: map[string]string{}, inits: map[string]bool{}, areas: privateAreas{},
 		lost: map[string][]string{}, counts: map[string]int{}, omitted: map[string]bool{},
 		acls:   aclNames{given: aclIDs, named: map[string]string{}, accounts: map[string]string{}},
 		server: server{texts: map[string]string{}, filled: map[string]bool{}},
 	}
-	if err := template.Walk(ctx, source, d.visit); err != nil {
-		return nil, err
+}
+
+// close releases the ploop image, if there is one.
+func (d *dump) close() {
+	if d.disk != nil {
+		_ = d.disk.Close() // it is read-only
+	}
+}
+
+// survey reads the source to its end. It fails unless the source is the complete archive of a system container.
+func (d *dump) survey(ctx context.Context) (err error) {
+	if d.root, err = template.RootOf(d.source); err != nil {
+		return err
+	}
+	if err := template.Walk(ctx, d.source, d.visit); err != nil {
+		return err
 	}
 	init := path.Join(d.resolve("sbin"), "init")
 	switch target, isLink := d.links[init]; {
@@ -64,13 +76,15 @@ func survey(ctx context.Context, source string, aclIDs map[string]string) (*dump
 		d.template = cluster.ImportedOther
 	case d.inits[init]:
 		d.template = cluster.ImportedSysV
+	case len(d.areas) > 0 && d.disk == nil:
+		return d.areas
 	case d.entries == 0:
-		return nil, errors.New("it has no root file system")
+		return errors.New("it has no root file system")
 	default:
-		return nil, errors.New("it has no /sbin/init, so it is not a system container; " +
+		return errors.New("it has no /sbin/init, so it is not a system container; " +
 			"make a template of its files with 'vzcluster template import --files-only'")
 	}
-	return d, d.acls.check()
+	return d.acls.check()
 }
 
 // resolve follows the symbolic links in the name of a directory.
@@ -87,14 +101,17 @@ func (d *dump) resolve(name string) string {
 
 func (d *dump) visit(entry string, h *tar.Header, in *tarfile.Reader) (err error) {
 	name, inside := template.Below(d.root, entry)
+	if dir, is := ploop.AreaOf(entry); is {
+		d.areas[dir] = true
+	}
 	switch _, vzdump := template.Below(template.VzdumpDir, entry); {
 	case !inside:
 		return d.visitIncus(entry, in)
 	case vzdump:
 		return d.visitVzdump(name, h, in)
-	case path.Base(name) == "DiskDescriptor.xml" && strings.HasPrefix(name, "root.hdd/"):
-		return errors.New("it holds a ploop image; " +
-			"mount the container on a host with ploop ('vzctl mount'), and import /vz/root/CTID")
+	case d.disk != nil && ploop.Internal(name) && h.Typeflag != tar.TypeDir:
+		d.omitted[entry] = true
+		return nil
 	case !validOwner(h.Uid) || !validOwner(h.Gid):
 		return fmt.Errorf("/%s has the owner %d:%d, but the IDs in a container must be 0 to %d; "+
 			"change its owner and export the container again",
@@ -187,6 +204,9 @@ func (d *dump) losses() (notes []string) {
 			examples += fmt.Sprintf(" and %d more", more)
 		}
 		notes = append(notes, notMapped+examples+": "+what)
+	}
+	if d.disk != nil {
+		notes = append(notes, diskNotes(d.disk)...)
 	}
 	return append(notes, d.policy.Notes()...)
 }

@@ -1,6 +1,6 @@
 // Package importer implements 'vzcluster import', which creates a container from an export of Incus or LXD, from a
-// vzdump archive of Proxmox or OpenVZ, or from the files of a server. It reads the archive twice: first to check it and
-// find the settings, and then to upload the files.
+// vzdump archive of Proxmox or OpenVZ, from a ploop image, or from the files of a server. It reads the files twice:
+// first to check them and find the settings, and then to upload them.
 //
 // The one rule for callers: show the notes of the result, which list all settings and data that were not imported.
 package importer
@@ -27,10 +27,13 @@ import (
 
 // Options describes an import.
 type Options struct {
-	Source  string            // an archive, or a directory with a root file system
+	Source  string            // an archive, or a directory with a root file system or a ploop image
 	Config  string            // an OpenVZ or Proxmox configuration file that replaces the one in Source
 	Network string            // of eth0; empty: the one that fits the old settings
 	ACLIDs  map[string]string // the IDs of the accounts that ACLs name, by user:NAME or group:NAME
+	// Snapshot and Repair apply to a ploop image; see ploop.Options.
+	Snapshot string
+	Repair   bool
 	// Change overrides the imported settings. A limit that is zero afterwards gets its default, unless Unlimited names
 	// it.
 	Change    func(*api.CreateRequest) error
@@ -54,9 +57,11 @@ func Import(ctx context.Context, cl *client.Client, o Options) (api.Container, e
 	if err != nil {
 		return api.Container{}, err
 	}
+	defer p.dump.close()
 	return p.run(ctx, cl)
 }
 
+// newPlan reads the source. The caller closes the dump of the result.
 func newPlan(ctx context.Context, cl *client.Client, o Options) (*plan, error) {
 	if o.Progressf == nil {
 		o.Progressf = func(string, ...any) {}
@@ -67,11 +72,12 @@ func newPlan(ctx context.Context, cl *client.Client, o Options) (*plan, error) {
 	}
 	o.Progressf("checking %s", o.Source)
 	p := &plan{Options: o}
-	if p.dump, err = survey(ctx, o.Source, o.ACLIDs); err == nil {
-		p.settings, err = p.readSettings()
+	if p.dump, err = o.readSource(ctx, cl); err != nil {
+		return nil, o.refusal(ctx, err)
 	}
-	if err != nil {
-		return nil, cmp.Or(ctx.Err(), error(api.Errorf(api.CodeUsage, "", "cannot import %s: %v", o.Source, err)))
+	if p.settings, err = p.readSettings(); err != nil {
+		p.dump.close()
+		return nil, o.refusal(ctx, err)
 	}
 	p.dropInvalidDNS()
 	p.notes = append(p.notes, p.dump.losses()...)
@@ -80,6 +86,7 @@ func newPlan(ctx context.Context, cl *client.Client, o Options) (*plan, error) {
 	old := p.request
 	p.old = old
 	if err := o.Change(&p.request); err != nil {
+		p.dump.close()
 		return nil, err
 	}
 	if p.request.IP() == old.IP() {
@@ -95,6 +102,14 @@ func newPlan(ctx context.Context, cl *client.Client, o Options) (*plan, error) {
 		func(flag string) bool { return o.Unlimited != nil && o.Unlimited(flag) })
 	p.dropUnfitDiskLimits(p.dump, old.Limits)
 	return p, nil
+}
+
+// refusal returns the error for a source that cannot be read.
+func (o Options) refusal(ctx context.Context, err error) error {
+	if _, hasCode := errors.AsType[*api.Error](err); !hasCode {
+		err = api.Errorf(api.CodeUsage, "", "cannot import %s: %v", o.Source, err)
+	}
+	return cmp.Or(ctx.Err(), err)
 }
 
 func (p *plan) readSettings() (*settings, error) {

@@ -59,6 +59,12 @@ func newAgent(t *testing.T) *agent {
 			},
 			{Name: "dmz", Kind: cluster.NetworkVLAN, VLAN: 20, Pools: []cluster.AddressPool{{Prefix: "192.0.2.0/24"}}},
 		},
+		api.RouteWhoAmI: locked(func(*http.Request) any {
+			if a.confined {
+				return api.Identity{User: "ann", Role: cluster.RoleUser}
+			}
+			return api.Identity{User: "root", Role: cluster.RoleAdmin}
+		}),
 		api.RouteImport:  locked(a.create),
 		api.RouteRootPut: locked(a.receive),
 		api.RouteDestroy: locked(func(*http.Request) any { a.created = nil; return api.Container{} }),
@@ -334,20 +340,20 @@ func TestRefusalsChangeNothing(t *testing.T) {
 		archive(t, "backup/index.yaml", "name: v\ntype: custom\n"):                   "storage volume",
 		archive(t, "backup/index.yaml", "name: [\n"):                                 "invalid backup/index.yaml",
 		archive(t, "backup/index.yaml", "name: c\n"):                                 "no root file system",
-		archive(t, "root.hdd/DiskDescriptor.xml", "x"):                               "ploop",
+		archive(t, "1/root.hdd/root.hds", "x", "2/root.hdd/root.hds", "x"):           "one of them at a time",
 		archive(t, "bin/sh", "x"):                                                    "no /sbin/init",
 		archive(t, "sbin/init", "x", "home/far",
 			"x"): "/home/far has the owner 1048576:0",
 		vzdump(t, "vzdump-qemu-100.vma.zst", "printf 'VMA\\0' | zstd", nil): "virtual machine",
-		write(t, "hello"):                                "not a tar archive",
-		write(t, ""):                                     "empty",
-		foreign + "unified.tar.xz":                       "template import",
-		foreign + "missing":                              "no such file",
-		cut(foreign+"incus-export.tar.gz", half):         "truncated",
-		cut(foreign+"incus-export.tar.gz", almost):       "truncated",
-		cut(vzdump(t, "a.tar.zst", "zstd", nil), almost): "truncated",
-		cut(vzdump(t, "a.tar.lzo", "lzop", nil), almost): "truncated",
-		cut(vzdump(t, "a.tar.lzo", "lzop", nil), half):   "truncated",
+		write(t, "hello"):                                                          "not a tar archive",
+		write(t, ""):                                                               "empty",
+		foreign + "unified.tar.xz":                                                 "template import",
+		foreign + "missing":                                                        "no such file",
+		cut(foreign+"incus-export.tar.gz", half):                                   "truncated",
+		cut(foreign+"incus-export.tar.gz", almost):                                 "truncated",
+		cut(vzdump(t, "a.tar.zst", "zstd", nil), almost):                           "truncated",
+		cut(vzdump(t, "a.tar.lzo", "lzop", nil), almost):                           "truncated",
+		cut(vzdump(t, "a.tar.lzo", "lzop", nil), half):                             "truncated",
 		cut(archive(t, "sbin/init", "x", "a", "x"), func(int) int { return 1024 }): "truncated",
 	} {
 		a := newAgent(t)

@@ -34,7 +34,7 @@ func Commands() []*cli.Command {
 name, limits and addresses; flags override them. The command lists every setting and all
 data that it could not import. FILE can also be a tar archive or a directory with the files
 of a physical or virtual server, or with the private area of an OpenVZ container. Only an
-administrator can import a ploop image (root.hdd), as root on Linux.
+administrator of the cluster can import a ploop image (root.hdd), as root on Linux.
 
 Examples:
   vzcluster import web.tar.gz --start

@@ -33,12 +33,13 @@ type agent struct {
 	mu       sync.Mutex
 	created  *api.CreateRequest
 	files    map[string]*tar.Header
+	user     api.Identity
 	full     bool // the upload fails
 	confined bool // the user belongs to a project
 }
 
 func newAgent(t *testing.T) *agent {
-	a := &agent{files: map[string]*tar.Header{}}
+	a := &agent{files: map[string]*tar.Header{}, user: api.Identity{Role: cluster.RoleAdmin}}
 	locked := func(answer func(r *http.Request) any) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			a.mu.Lock()
@@ -59,12 +60,7 @@ func newAgent(t *testing.T) *agent {
 			},
 			{Name: "dmz", Kind: cluster.NetworkVLAN, VLAN: 20, Pools: []cluster.AddressPool{{Prefix: "192.0.2.0/24"}}},
 		},
-		api.RouteWhoAmI: locked(func(*http.Request) any {
-			if a.confined {
-				return api.Identity{User: "ann", Role: cluster.RoleUser}
-			}
-			return api.Identity{User: "root", Role: cluster.RoleAdmin}
-		}),
+		api.RouteWhoAmI:  locked(func(*http.Request) any { return a.user }),
 		api.RouteImport:  locked(a.create),
 		api.RouteRootPut: locked(a.receive),
 		api.RouteDestroy: locked(func(*http.Request) any { a.created = nil; return api.Container{} }),

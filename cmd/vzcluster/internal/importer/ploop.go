@@ -60,9 +60,9 @@ func (o Options) readPloop(ctx context.Context, cl *client.Client, dir string) (
 	if err != nil {
 		return nil, err
 	}
-	if me.Role != cluster.RoleAdmin {
+	if me.Role != cluster.RoleAdmin || me.Project != "" {
 		return nil, api.Errorf(api.CodeDenied, "", "user %s may not import the ploop image in %s, "+
-			"because a kernel must mount its file system; ask an administrator", me.User, o.Source)
+			"because a kernel must mount its file system; ask an administrator of the cluster", me.User, o.Source)
 	}
 	o.Progressf("copying and checking its ploop image")
 	disk, err := ploop.Mount(ctx, o.Source, ploop.Options{Dir: dir, Snapshot: o.Snapshot, Repair: o.Repair})

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -81,14 +83,16 @@ func TestPloopFlagsAreRemedies(t *testing.T) {
 	}
 }
 
-func TestPloopIsForAdministrators(t *testing.T) {
-	a := newAgent(t)
-	a.mu.Lock()
-	a.confined = true
-	a.mu.Unlock()
-	r := a.Run("import", archive(t, "root.hdd/DiskDescriptor.xml", "x"))
-	if r.Code == 0 || !strings.Contains(r.Stderr, "ask an administrator") {
-		t.Errorf("%+v", r)
+func TestPloopIsForAdministratorsOfTheCluster(t *testing.T) {
+	for _, user := range []api.Identity{{Role: cluster.RoleOperator}, {Role: cluster.RoleAdmin, Project: "acme"}} {
+		a := newAgent(t)
+		a.mu.Lock()
+		a.user = user
+		a.mu.Unlock()
+		r := a.Run("import", archive(t, "root.hdd/DiskDescriptor.xml", "x"))
+		if r.Code == 0 || !strings.Contains(r.Stderr, "ask an administrator") {
+			t.Errorf("%+v: %+v", user, r)
+		}
 	}
 }
 

@@ -37,8 +37,8 @@ func (d *Disk) mount(ctx context.Context, volume *os.File, repair bool) error {
 		if left, err := fsck(ctx, volume, "-f", "-y"); err != nil || left != "" {
 			return cmp.Or(err, fmt.Errorf("the file system cannot be repaired (e2fsck: %q); %s", left, copyAgain))
 		}
-		d.Repairs = append(d.Repairs,
-			fmt.Sprintf("the file system was repaired (e2fsck: %q), so files may be missing or in /lost+found", problem))
+		note := fmt.Sprintf("the file system was repaired (e2fsck: %q); look for files in /lost+found", problem)
+		d.Repairs = append(d.Repairs, note+", and check that none are missing")
 	}
 	device, err := loop.Attach(fmt.Sprintf("/proc/self/fd/%d", volume.Fd()), loop.Options{ReadOnly: true})
 	if err != nil {

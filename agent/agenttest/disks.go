@@ -76,14 +76,16 @@ func (e *Engine) WriteImage(image, _ string, size int64, _ runtime.Space) (_ run
 func (e *Engine) StatImage(image string) (runtime.ImageInfo, error) { return Files{}.StatImage(image) }
 
 func (e *Engine) MarkImage(image string) error {
-	e.With(func(e *Engine) { delete(e.Integrity, image) })
+	e.Integrity.Delete(image)
 	return nil
 }
 
 // VerifyImage returns what a test has put into Integrity.
-func (e *Engine) VerifyImage(image string) (found runtime.Integrity, _ error) {
-	e.With(func(e *Engine) { found = e.Integrity[image] })
-	return found, nil
+func (e *Engine) VerifyImage(image string) (runtime.Integrity, error) {
+	if found, is := e.Integrity.Load(image); is {
+		return found.(runtime.Integrity), nil
+	}
+	return runtime.Intact, nil
 }
 
 func (e *Engine) RemoveImages(path string) error { return os.RemoveAll(path) }

@@ -45,19 +45,19 @@ type Engine struct {
 	CPU              map[int]int64         // the CPU time of each container, in microseconds
 
 	// Faults.
-	StartErr    error                        // from Start
-	Kills       int                          // the number of future starts whose runc is killed
-	IgnoreStop  bool                         // containers ignore a graceful stop
-	UpdateErr   error                        // from Update, Connect, Suspend, Sleep and SaveMemory
-	ResizeErr   error                        // from Check; Start reports it for the layer
-	EditErr     error                        // from an edit of files
-	UnmountErr  error                        // from UnmountOnHost
-	RootErr     error                        // from Root
-	DiskFullErr error                        // from DiskFull
-	ImageErr    error                        // from WriteImage
-	Integrity   map[string]runtime.Integrity // from VerifyImage, by path, until MarkImage
-	FlowsErr    error                        // from the list of tracked connections
-	DiskFault   runtime.DiskFault            // of all images; with ReadOnly, starts fail too
+	StartErr    error             // from Start
+	Kills       int               // the number of future starts whose runc is killed
+	IgnoreStop  bool              // containers ignore a graceful stop
+	UpdateErr   error             // from Update, Connect, Suspend, Sleep and SaveMemory
+	ResizeErr   error             // from Check; Start reports it for the layer
+	EditErr     error             // from an edit of files
+	UnmountErr  error             // from UnmountOnHost
+	RootErr     error             // from Root
+	DiskFullErr error             // from DiskFull
+	ImageErr    error             // from WriteImage
+	Integrity   sync.Map          // path -> the result of VerifyImage until MarkImage; it needs no lock
+	FlowsErr    error             // from the list of tracked connections
+	DiskFault   runtime.DiskFault // of all images; with ReadOnly, starts fail too
 
 	// Fault is called at the steps "copy", "check", "reserve", "restore", "exchange", "exchanged", "volumes" and
 	// "replaced" of a switch to a snapshot, and at "freeze", "suspend" and "stop". It returns the step's error.

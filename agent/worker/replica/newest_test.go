@@ -119,11 +119,6 @@ func TestLostCopyOfADeadOwner(t *testing.T) {
 	r.WantText(images, "synced")
 }
 
-// report makes the fake kernel of a host say something about an image.
-func report(h *agenttest.Host, image string, found runtime.Integrity) {
-	h.Engine.With(func(e *agenttest.Engine) { e.Integrity = map[string]runtime.Integrity{image: found} })
-}
-
 // The version stays in the data directory, and only the image of one disk goes back.
 func TestRestoredPoolDoesNotOverwriteTheStandby(t *testing.T) {
 	t.Parallel()
@@ -136,7 +131,7 @@ func TestRestoredPoolDoesNotOverwriteTheStandby(t *testing.T) {
 			restored, images := r.Images(r.Owner)[disk], r.Images(r.Standby)
 			r.Owner.Stop()
 			r.WriteImages([]string{restored}, "old")
-			report(r.Owner, restored, runtime.RolledBack)
+			r.Owner.Engine.Integrity.Store(restored, runtime.RolledBack)
 			r.Owner.Start()
 			agenttest.WaitUntil(t, "it runs on the standby", func() bool {
 				_, _ = r.Standby.Action(t.Context(), "web", "start", api.ActionRequest{}) // it fails on the owner
@@ -152,7 +147,7 @@ func TestRestoredPoolCoversNoOtherCopy(t *testing.T) {
 	r := agenttest.NewPair(t)
 	r.Owner.Act("web", "stop", api.ActionRequest{})
 	r.Sync("new")
-	report(r.Owner, r.Images(r.Owner)[0], runtime.RolledBack)
+	r.Owner.Engine.Integrity.Store(r.Images(r.Owner)[0], runtime.RolledBack)
 	_, err := r.Standby.Set(t.Context(), "web", api.SetRequest{"ha": false})
 	agenttest.Must(t, err)
 	r.Standby.WantOrphans("web", "web-data")
@@ -165,7 +160,7 @@ func TestAlteredStandbyTakesOverOnlyWithForce(t *testing.T) {
 	r.Sync("new")
 	changed := r.Copies()[1]
 	r.Owner.PowerOff()
-	report(r.Standby, changed, runtime.Changed)
+	r.Standby.Engine.Integrity.Store(changed, runtime.Changed)
 	_, err := r.Standby.Failover(t.Context(), "web", api.FailoverRequest{})
 	agenttest.WantError(t, err, api.CodeRefused, "was changed by another program")
 	_, err = r.Standby.Failover(t.Context(), "web", api.FailoverRequest{Force: true})
@@ -179,7 +174,7 @@ func TestLastSyncRepairsTheAlteredStandbyOfAStoppedContainer(t *testing.T) {
 	agenttest.WaitUntil(t, "the final sync", func() bool { st, _ := r.Copy().Status(); return st.Final != "" })
 	images := r.Images(r.Standby)
 	r.WriteImages(r.Copies()[:1], "damaged")
-	report(r.Standby, r.Copies()[0], runtime.Changed)
+	r.Standby.Engine.Integrity.Store(r.Copies()[0], runtime.Changed)
 	_, err := r.Standby.Failover(t.Context(), "web", api.FailoverRequest{})
 	agenttest.Must(t, err)
 	r.WantText(images, "old")

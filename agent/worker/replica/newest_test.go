@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -133,10 +134,10 @@ func TestRestoredPoolDoesNotOverwriteTheStandby(t *testing.T) {
 			r.WriteImages([]string{restored}, "old")
 			r.Owner.Engine.Integrity.Store(restored, runtime.RolledBack)
 			r.Owner.Start()
-			agenttest.WaitUntil(t, "it runs on the standby", func() bool {
-				_, _ = r.Standby.Action(t.Context(), "web", "start", api.ActionRequest{}) // it fails on the owner
-				return r.Standby.Engine.Runs(r.ID)
-			})
+			r.Standby.WaitForHA("web", "the sync is refused",
+				func(ha api.HA) bool { return strings.Contains(ha.Error, "older than its standby") })
+			_, _ = r.Standby.Action(t.Context(), "web", "start", api.ActionRequest{}) // it fails on the owner
+			r.WaitForTakeover()
 			r.WantText(images, "new")
 		})
 	}
@@ -178,5 +179,5 @@ func TestLastSyncRepairsTheAlteredStandbyOfAStoppedContainer(t *testing.T) {
 	_, err := r.Standby.Failover(t.Context(), "web", api.FailoverRequest{})
 	agenttest.Must(t, err)
 	r.WantText(images, "old")
-	r.Standby.WantEvent(cluster.TypeStorageMismatch, "was changed or restored")
+	r.Standby.WantEvent(cluster.TypeStorageMismatch, "is compared")
 }

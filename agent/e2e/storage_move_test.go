@@ -52,6 +52,9 @@ func (m storageMove) wantIn(what, storage string) {
 		for _, pattern := range []string{fmt.Sprint(ct.ID), fmt.Sprint(ct.ID, "/saved/snapshots/*"), "volumes/data.*"} {
 			images, _ := filepath.Glob(filepath.Join(dir, pattern, "*.img*"))
 			for _, image := range images {
+				if strings.HasSuffix(image, ".mark") {
+					continue
+				}
 				entries = append(entries, strings.TrimPrefix(image, dir))
 				if _, err := os.Readlink(image); err == nil {
 					links++

@@ -310,6 +310,7 @@ func (g *Guard) Refresh(s *state.State, c *cluster.Container) error {
 	if err := g.finishAdoption(s, c); err != nil {
 		return err
 	}
+	g.markArrived(s, c)
 	err := g.refresh(s.ContainerRecord(c))
 	g.volumes.Lock()
 	defer g.volumes.Unlock()
@@ -332,9 +333,6 @@ func (g *Guard) refresh(now cluster.OwnerRecord) error {
 	}
 	if _, abandoned := g.Cluster.State().Abandoned(g.Host, old.Stamp); abandoned {
 		return nil // a new record would make the old copy look current
-	}
-	if old.Incoming { // the former host keeps a cached copy, which a restored disk must not cover
-		g.mark(now.Stamp)
 	}
 	old.Version = ""
 	was, _ := json.Marshal(old) // records always marshal

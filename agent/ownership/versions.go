@@ -121,6 +121,17 @@ func (g *Guard) mark(disk cluster.Stamp) {
 	}
 }
 
+// markArrived marks the disks that a committed migration has brought, before their records are updated. The former host
+// keeps a cached copy, which a restored disk must not cover.
+func (g *Guard) markArrived(s *state.State, c *cluster.Container) {
+	for _, disk := range disksOf(s, c) {
+		old, _ := g.Store.read(disk) // an unreadable record is not incoming
+		if old.Incoming && old.Generation < disk.Generation {
+			g.mark(disk)
+		}
+	}
+}
+
 // isRolledBack reports whether the image of a disk lacks writes of its stored version, as after a restore of its
 // storage pool. The disk has no version then.
 func (g *Guard) isRolledBack(disk cluster.Stamp) (bool, error) {

@@ -132,15 +132,11 @@ func (s *Store) Reset(image *os.File) {
 // Integrity compares an image with its seal. A tracked image has none, and is intact. So is every one for a nil Store.
 func (s *Store) Integrity(image *os.File) (found runtime.Integrity, tracked bool) {
 	s.with(image, func(d *disk, now identity) {
-		// The counters of a block device begin again when it is activated, so its stamp changes without a write.
-		isFile := !strings.HasPrefix(now.key, devicePrefix) && !strings.HasPrefix(now.key, mappingPrefix)
 		tracked = d.tracked()
 		switch {
 		case tracked, d.Seal == now.seal:
 			found = runtime.Intact
-		case d.Seal.IsZero(), d.Seal.Stamp == now.seal.Stamp:
-			found = runtime.Unproven
-		case isFile, now.attachment != "" && d.Attachment == now.attachment:
+		case d.wasChanged(now):
 			found = runtime.Changed
 		default:
 			found = runtime.Unproven
@@ -247,7 +243,8 @@ func (s *Store) Keep(path string, change func() error) error {
 		return change()
 	}
 	if d.Seal != before.seal {
-		if !d.Seal.IsZero() { // a device may get an old seal again when it becomes read-only
+		// A device may get an old seal again when it becomes read-only. A seal that shows a write stays as evidence.
+		if !d.Seal.IsZero() && !d.wasChanged(before) {
 			_ = d.forget()
 		}
 		d.Unlock()

@@ -4,6 +4,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"os"
+	"strings"
 	"sync"
 	"time"
 
@@ -87,6 +88,17 @@ func (d *disk) current(now identity) runtime.ChangeMap {
 		return d.Map
 	}
 	return runtime.ChangeMap{}
+}
+
+// wasChanged reports whether the seal of the image, which has an identity now, proves a write since.
+func (d *disk) wasChanged(now identity) bool {
+	if d.Seal.IsZero() || d.Seal.Stamp == now.seal.Stamp {
+		return false
+	}
+	isDevice := strings.HasPrefix(now.key, devicePrefix) || strings.HasPrefix(now.key, mappingPrefix)
+	// The counters of a block device begin again when it is activated, so its stamp also changes without a write.
+	hasSameCounters := now.attachment != "" && d.Attachment == now.attachment
+	return !isDevice || hasSameCounters
 }
 
 // collect gives the written regions of a tracked image a new tag.

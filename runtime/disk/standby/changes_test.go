@@ -177,6 +177,9 @@ func TestChangedCopyIsAlteredUntilItIsRepaired(t *testing.T) {
 		wantAltered(t, agent(), false, "after a sync")
 		overwrite(t, c)
 		wantAltered(t, agent(), true, "after the change")
+		maps := agent().Disks.(disksOf).Storage.(storage.Images).Changes
+		must(t, maps.Keep(c.Image(""), func() error { return nil }))
+		wantAltered(t, agent(), true, "after the renewal of its reservation")
 
 		w, err := agent().Open(t.Context(), []DiskInfo{{Size: disk.Size()}}, noSeed)
 		must(t, err)

@@ -18,6 +18,9 @@ const (
 	fiemapShared    = 0x2000
 )
 
+// fiemapBatch is the most extents that one request returns.
+const fiemapBatch = 256
+
 type fiemapExtent struct {
 	logical, physical, length uint64
 	_                         [2]uint64
@@ -28,7 +31,16 @@ type fiemapExtent struct {
 type fiemapRequest struct {
 	start, length       uint64
 	_, mapped, count, _ uint32
-	extents             [256]fiemapExtent
+	extents             [fiemapBatch]fiemapExtent
+}
+
+// ask fills in the first extents of the requested range of a file.
+func (q *fiemapRequest) ask(f *os.File) error {
+	q.count = fiemapBatch
+	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, f.Fd(), fsIocFiemap, uintptr(unsafe.Pointer(q))); errno != 0 {
+		return errno
+	}
+	return nil
 }
 
 // MaxFileBlocks is the most extents that FileBlocks returns.
@@ -79,10 +91,9 @@ func EachAllocated(f *os.File, do func(part runtime.Extent, unwritten bool)) err
 // eachExtent calls do for the extents of a file. After an error, it may have missed some.
 func eachExtent(f *os.File, do func(fiemapExtent)) error {
 	q := &fiemapRequest{length: math.MaxInt64}
-	q.count = uint32(len(q.extents))
 	for {
-		if _, _, errno := unix.Syscall(unix.SYS_IOCTL, f.Fd(), fsIocFiemap, uintptr(unsafe.Pointer(q))); errno != 0 {
-			return errno
+		if err := q.ask(f); err != nil {
+			return err
 		}
 		for _, e := range q.extents[:q.mapped] {
 			do(e)

@@ -50,20 +50,6 @@ func Sharing(dir string) string {
 	return kind
 }
 
-// Share makes a part of one file share the blocks of the same part of another one (a reflink). The part must not be
-// empty. Writes to the source take effect completely before or after it.
-func Share(from, to *os.File, part runtime.Extent) error {
-	request := unix.FileCloneRange{
-		Src_fd: int64(from.Fd()), Src_offset: uint64(part.Start), Src_length: uint64(part.End - part.Start),
-		Dest_offset: uint64(part.Start),
-	}
-	for {
-		if err := unix.IoctlFileCloneRange(int(to.Fd()), &request); !errors.Is(err, unix.EINTR) {
-			return os.NewSyscallError("FICLONERANGE", err)
-		}
-	}
-}
-
 // Occupied returns the bytes that files and directory trees take on their file system. It counts a block that they
 // share once, and no block beyond the end of a file on XFS or Btrfs. After an error it has counted the other files.
 // For a link to a disk it counts the disk; of a block device, only the blocks that its file system uses.

@@ -43,7 +43,8 @@ type Pool interface {
 	// Create creates a disk that reads as zeros. With reserve, writes to it do not fail for lack of space, if the pool
 	// can promise that. Create returns fs.ErrExist if the ID is in use.
 	Create(ctx context.Context, id string, size int64, reserve bool) error
-	// Clone creates a disk with the contents that another one has at one instant, also while that one is in use. It
+	// Clone creates a disk with the contents of another one, which may be in use. The clone has all writes that were
+	// complete before the call, and may have any of the later ones. In a Fencer it has the state of one instant. Clone
 	// returns errors.ErrUnsupported if it would have to copy the blocks.
 	Clone(ctx context.Context, from, to string) error
 	// Open opens the bytes of a disk: a regular file or a block device. With write, it waits a few seconds for a disk

@@ -166,29 +166,44 @@ func (s *separation) run(parts runtime.Extents) error {
 	ours := make([]byte, separationStep)
 	theirs := make([]byte, separationStep)
 	var done int64
-	for _, e := range parts {
-		for at := e.Start; at < e.End && !isDeleted(s.File); at += separationStep {
-			n := min(separationStep, e.End-at)
-			done += n
-			_, err := s.ReadAt(ours[:n], at) // otherwise the kernel reads the data while writes to the file wait
-			if err := errors.Join(err, s.watch(), releaseSpare(s.File, done)); err != nil {
+	for _, step := range separationSteps(parts) {
+		if isDeleted(s.File) {
+			return nil
+		}
+		at := step.Start
+		n := step.End - at
+		done += n
+		_, err := s.ReadAt(ours[:n], at) // otherwise the kernel reads the data while writes to the file wait
+		if err := errors.Join(err, s.watch(), releaseSpare(s.File, done)); err != nil {
+			return err
+		}
+		rest := runtime.Extents{step}
+		if s.like != nil {
+			read, _ := s.like.ReadAt(theirs[:n], at) // it may be shorter
+			rest = rest.Without(shareEqual(s.like, s.File, at, theirs[:read], ours[:read]))
+			dropCache(s.like, step.End)
+		}
+		for _, r := range rest {
+			if err := s.unshare(r); err != nil {
 				return err
 			}
-			rest := runtime.Extents{{Start: at, End: at + n}}
-			if s.like != nil {
-				read, _ := s.like.ReadAt(theirs[:n], at) // it may be shorter
-				rest = rest.Without(shareEqual(s.like, s.File, at, theirs[:read], ours[:read]))
-				dropCache(s.like, at+n)
-			}
-			for _, r := range rest {
-				if err := s.unshare(r); err != nil {
-					return err
-				}
-			}
-			dropCache(s.File, at+n)
 		}
+		dropCache(s.File, step.End)
 	}
 	return nil
+}
+
+// separationSteps divides parts of a file into steps. After each one, XFS may search the file from its start for a
+// shared extent, while writes wait. So the start comes last. Groups of steps ascend, to keep the new blocks in order.
+func separationSteps(parts runtime.Extents) (steps []runtime.Extent) {
+	for _, e := range parts {
+		for at := e.Start; at < e.End; at += separationStep {
+			steps = append(steps, runtime.Extent{Start: at, End: min(e.End, at+separationStep)})
+		}
+	}
+	groups := slices.Collect(slices.Chunk(steps, 64))
+	slices.Reverse(groups)
+	return slices.Concat(groups...)
 }
 
 // dropCache removes the first bytes of an image from the page cache, which loop devices do not use.

@@ -8,6 +8,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -15,6 +16,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
@@ -111,12 +114,18 @@ func clone(from, to *os.File) error {
 	if err := from.Sync(); err != nil { // ZFS clones only what it has written
 		return err
 	}
-	err := unix.IoctlFileClone(int(to.Fd()), int(from.Fd()))
-	switch err {
-	case unix.EXDEV, unix.EINVAL, unix.ENOTTY, unix.EAGAIN: // EAGAIN: ZFS has got new writes
-		return fmt.Errorf("FICLONE: %v: %w", err, errors.ErrUnsupported)
+	size, err := from.Seek(0, io.SeekEnd)
+	if err != nil {
+		return err
 	}
-	return os.NewSyscallError("FICLONE", err)
+	err = blockcopy.Share(from, to, runtime.Extent{End: size})
+	var errno unix.Errno
+	errors.As(err, &errno)
+	switch errno {
+	case unix.EXDEV, unix.EINVAL, unix.ENOTTY, unix.EAGAIN: // EAGAIN: ZFS has got new writes
+		return fmt.Errorf("%v: %w", err, errors.ErrUnsupported)
+	}
+	return err
 }
 
 // Open implements pool.Pool.

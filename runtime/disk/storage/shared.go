@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"slices"
 	"strings"
 	"time"
 
@@ -15,7 +14,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool"
-	"github.com/vzcluster/vzcluster/runtime/sys/wait"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool/directory"
 )
 
 // Shared implements runtime.SharedDisks. Its images need a Catalog.
@@ -55,8 +54,11 @@ func (s Shared) Check(ctx context.Context, ref string) error {
 	if fencer, ok := p.unwrapped().(pool.Fencer); ok {
 		return fencer.Exists(ctx, p.ID)
 	}
-	_, err = p.lastChange()
-	return err
+	var st unix.Statx_t // the server must answer, and not the cache of this host
+	if err := unix.Statx(unix.AT_FDCWD, p.path(), unix.AT_STATX_FORCE_SYNC, unix.STATX_CTIME, &st); err != nil {
+		return &os.PathError{Op: "stat", Path: p.path(), Err: err}
+	}
+	return nil
 }
 
 // maxClones limits the clones that one call makes at the same time.
@@ -96,12 +98,8 @@ func (s Shared) cloneAll(refs map[string]string, cloneDisk func(from, to place) 
 	return all.Wait()
 }
 
-const (
-	// clockTick is more than the resolution of a file's times, so a write that begins later changes them.
-	clockTick = 20 * time.Millisecond
-	// seizeTimeout is how long Seize looks for a gap between the writes of a host that it cannot cut off.
-	seizeTimeout = 30 * time.Second
-)
+// seizeTimeout is how long Seize repeats the clones of disks that it cannot cut their host off from.
+const seizeTimeout = time.Minute
 
 // Seize implements runtime.SharedDisks.
 func (s Shared) Seize(ctx context.Context, refs map[string]string) error {
@@ -109,33 +107,43 @@ func (s Shared) Seize(ctx context.Context, refs map[string]string) error {
 	if err != nil {
 		return err
 	}
-	clone := func(from, to place) error { return to.cloneFrom(ctx, from.ID) }
-	if len(refs) == 1 || len(unfenced) == 0 { // each clone by itself is of one instant
-		return s.cloneAll(refs, clone)
-	}
-	for deadline := time.Now().Add(seizeTimeout); time.Now().Before(deadline); {
-		before, err := lastChanges(unfenced)
-		if err = errors.Join(err, wait.Sleep(ctx, clockTick)); err != nil {
-			return err
-		}
-		if now, err := lastChanges(unfenced); err == nil && now != before {
-			continue
-		}
-		if err := s.cloneAll(refs, clone); err != nil {
-			return err
-		}
-		if after, err := lastChanges(unfenced); err != nil || after == before {
-			return err
+	fenced := maps.Clone(refs)
+	maps.DeleteFunc(fenced, func(image, _ string) bool { _, found := unfenced[image]; return found })
+	if len(unfenced) > 0 {
+		if err := s.seizeFiles(ctx, unfenced); err != nil {
+			return fmt.Errorf("failed to clone the disks of the former host: %w", err)
 		}
 	}
-	return errors.New("the former host keeps writing to the disks, so they have no state of one instant; " +
-		"switch that host off")
+	return s.cloneAll(fenced, func(from, to place) error { return to.cloneFrom(ctx, from.ID) })
 }
 
-// fence cuts the former host off from the disks, and returns those for which their pool cannot.
-func (s Shared) fence(ctx context.Context, refs map[string]string) (unfenced []place, _ error) {
+// seizeFiles replaces each image with a clone of the file that it maps to.
+func (s Shared) seizeFiles(ctx context.Context, files map[string]place) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, seizeTimeout,
+		errors.New("that host keeps writing to them, so they have no state of one instant; switch it off"))
+	defer cancel()
+	originals := map[string]string{}
+	fill := func() error { return directory.CloneAtOneInstant(ctx, originals) }
+	for image, from := range files { // the calls are nested, so that no clone gets its entry before all are complete
+		inner := fill
+		fill = func() error {
+			return s.Images.in(from.Pool).replace(image, func(to place) error {
+				originals[to.path()] = from.path()
+				if err := to.pool.Create(ctx, to.ID, 0, false); err != nil {
+					return err
+				}
+				return inner()
+			})
+		}
+	}
+	return fill()
+}
+
+// fence cuts the former host off from the disks. It returns those for which their pool cannot, with their keys in refs.
+func (s Shared) fence(ctx context.Context, refs map[string]string) (map[string]place, error) {
 	var all errgroup.Group
-	for _, ref := range slices.Sorted(maps.Values(refs)) {
+	unfenced := map[string]place{}
+	for image, ref := range refs {
 		p, err := s.find(ref)
 		if err != nil {
 			return nil, errors.Join(err, all.Wait())
@@ -143,31 +151,10 @@ func (s Shared) fence(ctx context.Context, refs map[string]string) (unfenced []p
 		if fencer, ok := p.unwrapped().(pool.Fencer); ok {
 			all.Go(func() error { return fencer.Fence(ctx, p.ID) })
 		} else {
-			unfenced = append(unfenced, p)
+			unfenced[image] = p
 		}
 	}
 	return unfenced, all.Wait()
-}
-
-// lastChanges returns a text that changes with every write to one of some image files.
-func lastChanges(files []place) (all string, _ error) {
-	for _, p := range files {
-		changed, err := p.lastChange()
-		if err != nil {
-			return "", err
-		}
-		all += fmt.Sprint(changed)
-	}
-	return all, nil
-}
-
-// lastChange asks the server of an image file when that was last changed.
-func (p place) lastChange() (unix.StatxTimestamp, error) {
-	var st unix.Statx_t
-	if err := unix.Statx(unix.AT_FDCWD, p.path(), unix.AT_STATX_FORCE_SYNC, unix.STATX_CTIME, &st); err != nil {
-		return st.Ctime, &os.PathError{Op: "stat", Path: p.path(), Err: err}
-	}
-	return st.Ctime, nil
 }
 
 // DisksOf implements runtime.SharedDisks.

@@ -53,7 +53,7 @@ type BackupResult struct {
 	Bytes   int64   `json:"bytes,omitempty"`    // backup: size of the files
 	Added   int64   `json:"added,omitempty"`    // backup: bytes by which the repository grew
 	Files   int64   `json:"files,omitempty"`    // backup
-	PauseMS float64 `json:"pause_ms,omitempty"` // backup: how long the container was frozen
+	PauseMS float64 `json:"pause_ms,omitempty"` // backup: the longest freeze, or wait of the writes
 	Backups int     `json:"backups,omitempty"`  // verify: backups checked; prune: backups deleted
 }
 

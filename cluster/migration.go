@@ -3,6 +3,7 @@ package cluster
 import (
 	"slices"
 	"strings"
+	"time"
 )
 
 // Migration modes. Near-live and offline stop the processes and start the container on the target from disk. Near-live
@@ -34,6 +35,8 @@ type MoveResult struct {
 	Restarted  bool    `json:"restarted,omitempty"` // a fault lost the memory, so it was restarted from disk
 	// the parts of the downtime in a near-live or offline migration of a running container
 	Restart *RestartTimes `json:"restart,omitempty"`
+	// the longest time for which the container's writes waited outside the downtime; 0 unless it exceeds the downtime
+	WriteWaitMS int64 `json:"write_wait_ms,omitempty" since:"3"`
 	// container processes that the OOM killer killed during the migration
 	OOMKills int64 `json:"oom_kills,omitempty"`
 
@@ -60,6 +63,13 @@ type RestartTimes struct {
 	BootMS     float64 `json:"boot_ms"`
 	// false: the downtime ends before the boot does, because that took too long or the init does not report its end
 	Booted bool `json:"booted"`
+}
+
+// AddWriteWait sets WriteWaitMS if a running container's writes have waited for longer than its downtime.
+func (r *MoveResult) AddWriteWait(waited time.Duration) {
+	if r.DowntimeMS > 0 && float64(waited.Milliseconds()) > r.DowntimeMS {
+		r.WriteWaitMS = waited.Milliseconds()
+	}
 }
 
 // DowntimeIsPartial reports whether DowntimeMS leaves out the end of a boot.

@@ -1,6 +1,9 @@
 package cluster
 
-import "time"
+import (
+	"fmt"
+	"time"
+)
 
 // OperationKind identifies what a multi-step operation does.
 type OperationKind string
@@ -44,6 +47,8 @@ type Operation struct {
 	Refused    bool            `json:"refused,omitempty"` // aborted by a preflight or a policy, not by a fault
 	Started    time.Time       `json:"started"`
 	Ended      time.Time       `json:"ended,omitzero"`
+	// snapshot, clone: the longest time for which the container was frozen, or its writes waited
+	PauseMS int64 `json:"pause_ms,omitempty" since:"3"`
 
 	Migration
 	Plan
@@ -86,6 +91,14 @@ type Plan struct {
 	Park        bool          `json:"park,omitempty"`        // plan: power off the freed hosts
 	Leave       bool          `json:"leave,omitempty"`       // drain: remove the host afterwards
 	Maintenance *Maintenance  `json:"maintenance,omitempty"` // state of a rolling maintenance
+}
+
+// PauseNote describes PauseMS for a user. It returns "" if there was no pause.
+func (o *Operation) PauseNote() string {
+	if o.PauseMS == 0 {
+		return ""
+	}
+	return fmt.Sprintf("the %s caused a pause of %d ms", o.Kind, o.PauseMS)
 }
 
 // Final reports whether the operation has ended.

@@ -32,6 +32,8 @@ type Host struct {
 	RetireImage func(image string) error
 	// SealOf returns the current seal of a file or an image. If it is nil, cached snapshots are sent again.
 	SealOf func(path string) runtime.Seal
+	// WatchWrites is runtime.Storage.WatchWrites for a layer and volumes. If it is nil, no wait is reported.
+	WatchWrites func(id int, volumes []string) (stop func() time.Duration)
 	// WaitBooted waits for the end of the boot of a container that was just started, and reports whether it saw it.
 	// If it is nil, the downtime of a restart ends when init starts.
 	WaitBooted func(ctx context.Context, s runtime.Spec) bool

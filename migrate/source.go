@@ -108,12 +108,13 @@ type outgoing struct {
 	shared        cluster.DiskRefs // the disks that the target clones
 	needsBase     bool             // the others are sent as differences from the disks
 
-	progress  *progress
-	need      runtime.Requirements // as sent to the target
-	tmpfsTime time.Duration        // the expected downtime for the files in tmpfs mounts
-	predicted prediction
-	deadline  deadline
-	oom       *oomWatch
+	progress     *progress
+	need         runtime.Requirements // as sent to the target
+	tmpfsTime    time.Duration        // the expected downtime for the files in tmpfs mounts
+	predicted    prediction
+	deadline     deadline
+	oom          *oomWatch
+	writesWaited time.Duration // the longest time before the commit
 }
 
 // Run performs a migration, from the first message to the release of the lock. It returns nil if the container runs on
@@ -209,6 +210,10 @@ func (m *outgoing) runUntilAllowed(ctx context.Context) error {
 	ctx, stop := stall.Watch(ctx, m.Host.Guests, m.spec.ID, func(cause error) { m.refuse(m.agent, m.op, cause) })
 	defer stop()
 	m.progress.advance = func() { stall.Advance(ctx) }
+	if m.Host.WatchWrites != nil {
+		waited := m.Host.WatchWrites(m.spec.ID, m.op.Volumes)
+		defer func() { m.writesWaited = waited() }()
+	}
 	steps := []struct {
 		point Failpoint
 		name  string
@@ -601,6 +606,7 @@ func (m *outgoing) result(resumed resumedMsg) cluster.MoveResult {
 		}
 	}
 	m.addPrediction(&r)
+	r.AddWriteWait(m.writesWaited)
 	r.Phases = withSteps(r.Phases, "dump", m.dumpTimes)
 	for _, p := range resumed.Phases {
 		r.Phases = append(r.Phases, cluster.Phase{Name: "target " + p.Name, MS: p.MS})

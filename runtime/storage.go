@@ -173,6 +173,9 @@ type Storage interface {
 	Unmount(dir string) error
 	// Device returns the minor number of the loop device that an image is attached to, or 0 if it has none.
 	Device(image string) uint32
+	// WatchWrites watches the images that are in use now, until stop is called (idempotent). Stop returns the longest
+	// time for which one of them kept its requests waiting, as during a clone.
+	WatchWrites(images ...string) (stop func() time.Duration)
 	// DeviceFree reports whether the loop device with this minor number is unused.
 	DeviceFree(minor uint32) bool
 	// CheckResize returns an UnsupportedError if the image could not get a limit now, were it not in use.

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"syscall"
+	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
@@ -18,6 +19,10 @@ import (
 
 // ImageSize is the size of each image, in bytes.
 const ImageSize = 1 << 20
+
+func (*Engine) WatchWrites(int, []string) func() time.Duration {
+	return func() time.Duration { return 0 }
+}
 
 func (e *Engine) ImagePaths(id int, volumes []string) []string {
 	images := []string{filepath.Join(e.Dir, fmt.Sprint(id), runtime.LayerImage)}

@@ -174,6 +174,10 @@ func TestSharedStorage(t *testing.T) {
 	s.move(s.third())
 	s.move(s.ct.HA.Standby)
 	s.waitForDisks(4)
+	if r := s.try("snapshot", "create", "ha", "brief"); !strings.Contains(r.String(), "caused a pause of") {
+		t.Errorf("the snapshot reports no pause: %s", r)
+	}
+	s.vz("snapshot", "rm", "ha", "brief")
 	s.failOver(s.powerOff)
 	s.checkSnapshot()
 }
@@ -191,7 +195,11 @@ func TestFaultsOfSharedStorage(t *testing.T) {
 		t.Errorf("during the outage, it is %s with %+v", during.State, during.HA)
 	}
 
-	// Without its agent, the old copy is cut off from the network, but goes on writing to its disks.
+	// Without its agent, the old copy is cut off from the network, but goes on writing to its disks, without a gap.
+	for _, file := range []string{"/busy", "/srv/busy"} {
+		s.inside("ha", "setsid sh -c 'while dd if=/dev/zero of="+file+" bs=4k count=200 oflag=direct conv=notrunc; "+
+			"do :; done' </dev/null >/dev/null 2>&1 &")
+	}
 	s.failOver(s.crashAgent)
 	s.failOver(func(string) { s.vz("failover", "-y", "ha") })
 	s.checkSnapshot()

@@ -44,7 +44,7 @@ func (ca *containerAPI) handlers() rpc.Handlers {
 		api.RouteChangeProject:     change(ca, ca.Containers.ChangeProject),
 		api.RouteFailover:          change(ca, ca.Failovers.Force),
 		api.RouteReinstall:         change(ca, ca.Containers.Reinstall),
-		api.RouteSnapshotCreate:    change(ca, ca.Containers.Snapshot),
+		api.RouteSnapshotCreate:    rpc.WithBody(ca.handleSnapshot),
 		api.RouteSnapshotSwitch:    rpc.WithBody(ca.handleSwitch),
 		api.RouteSnapshotDelete:    rpc.JSON(ca.handleSnapshotDelete),
 		api.RouteTrash:             rpc.JSON(ca.handleTrash),
@@ -98,6 +98,33 @@ func (ca *containerAPI) handleDestroy(r *http.Request) (any, error) {
 	return nil, err
 }
 
+func (ca *containerAPI) handleSnapshot(r *http.Request, req api.SnapshotRequest) (any, error) {
+	c, err := ca.Containers.Snapshot(r.Context(), r.PathValue("ct"), req)
+	if err != nil {
+		return nil, err
+	}
+	s := ca.Store.State()
+	v := ca.views.container(s, c)
+	v.Notes = pauseNotes(s, func(op *cluster.Operation) bool {
+		return op.Kind == cluster.OpSnapshot && op.Container == c.ID
+	})
+	return v, nil
+}
+
+// pauseNotes describes the pause of the last operation that has ended and matches, if it had one.
+func pauseNotes(s *state.State, matches func(*cluster.Operation) bool) []string {
+	for _, op := range slices.Backward(s.Operations()) {
+		if !op.Final() || !matches(op) {
+			continue
+		}
+		if op.PauseMS == 0 {
+			return nil
+		}
+		return []string{op.PauseNote()}
+	}
+	return nil
+}
+
 func (ca *containerAPI) handleClone(r *http.Request, req api.CloneRequest) (any, error) {
 	c, err := ca.Containers.Clone(r.Context(), r.PathValue("ct"), req)
 	if err != nil {
@@ -105,6 +132,9 @@ func (ca *containerAPI) handleClone(r *http.Request, req api.CloneRequest) (any,
 	}
 	s := ca.Store.State()
 	v := ca.views.container(s, c)
+	v.Notes = pauseNotes(s, func(op *cluster.Operation) bool {
+		return op.Kind == cluster.OpClone && op.Task.Clone == c.ID
+	})
 	if original := s.FindIn(rpc.CallerOf(r.Context()).Project,
 		r.PathValue("ct")); original != nil && original.HighlyAvailable() {
 		v.Notes = append(v.Notes,

@@ -235,6 +235,8 @@ type Disks interface {
 	ReadDisks(spec runtime.Spec, volumes []string, withMemory bool) ([]runtime.DiskReader, error)
 	// ImagePaths returns where the images of the layer and the named volumes are, if they exist.
 	ImagePaths(id int, volumes []string) []string
+	// WatchWrites is runtime.Storage.WatchWrites for those images.
+	WatchWrites(id int, volumes []string) (stop func() time.Duration)
 	// StashPath returns where the cached layer of a container that has left is, if it exists.
 	StashPath(id int) string
 	// StashedSpace measures that layer and its snapshots, together with the named volumes.

@@ -210,8 +210,12 @@ type EndTask struct {
 	At        time.Time `json:"at"`
 	// CheckpointFailure describes the dump or restore that failed, if one did; see Blocker.Failed.
 	CheckpointFailure string              `json:"checkpoint_failure,omitempty"`
-	Result            *cluster.MoveResult `json:"result,omitempty" since:"3"` // of a move to another storage pool
+	Result            *cluster.MoveResult `json:"result,omitempty" since:"3"`   // of a move to another storage pool
+	PauseMS           int64               `json:"pause_ms,omitempty" since:"3"` // see cluster.Operation
 }
+
+// PausesLevel is the feature level of EndTask.PauseMS and of cluster.MoveResult.WriteWaitMS.
+const PausesLevel cluster.Level = 3
 
 func (c EndTask) apply(s *State) (any, error) {
 	if op := s.operations[c.Operation]; op != nil && op.Backup != nil {
@@ -229,6 +233,7 @@ func (c EndTask) apply(s *State) (any, error) {
 	op.Error = c.Error
 	op.Ended = c.At
 	op.Result = c.Result
+	op.PauseMS = c.PauseMS
 	if c.Error != "" {
 		op.Status = cluster.OpFailed
 	}

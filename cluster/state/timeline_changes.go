@@ -177,7 +177,7 @@ func operationEvents(old, op *cluster.Operation, ct *cluster.Container) []cluste
 		if op.Task != nil && op.Task.Snapshot != "" {
 			what += " " + op.Task.Snapshot
 		}
-		e = ct.NewEvent(cluster.TypeTaskDone, what+" finished", "")
+		e = ct.NewEvent(cluster.TypeTaskDone, what+" finished", op.PauseNote())
 		if op.Status != cluster.OpDone {
 			e = ct.NewEvent(cluster.TypeTaskFailed, what+" failed", op.Error)
 		}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -221,6 +222,11 @@ func (l *Layers) ImagePaths(id int, volumes []string) []string {
 		images = append(images, l.volumes.image(name))
 	}
 	return images
+}
+
+// WatchWrites is runtime.Storage.WatchWrites for the layer and the named volumes.
+func (l *Layers) WatchWrites(id int, volumes []string) (stop func() time.Duration) {
+	return l.storage.WatchWrites(l.ImagePaths(id, volumes)...)
 }
 
 // WriteImage is runtime.Storage.Write, after In unless the pool is "".

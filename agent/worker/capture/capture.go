@@ -64,7 +64,7 @@ type Request struct {
 // original ctimes, except for files that changed shortly before the instant: these could change again without getting
 // another ctime, so they get a ctime that no later view repeats.
 type View struct {
-	Pause time.Duration // the longest time for which the container was frozen
+	Pause time.Duration // the longest time for which the container was frozen, or its writes waited
 	// Flushed is true if the view has everything that the processes had written at the instant. Otherwise the container
 	// wrote too fast for that, and the view has the state that a power failure would have left.
 	Flushed bool
@@ -119,6 +119,8 @@ var errIncomplete = errors.New("the copy lacks the contents of a changed file")
 
 // attempt fills v. It adds the files whose contents were missing to needed.
 func (c *Capturer) attempt(ctx context.Context, r Request, needed map[fileID]bool, v *View) error {
+	writesWaited := c.Disks.WatchWrites(r.Spec.ID, r.Volumes)
+	defer writesWaited()
 	disks, local, err := c.open(r, needed)
 	if err != nil {
 		return err
@@ -131,7 +133,7 @@ func (c *Capturer) attempt(ctx context.Context, r Request, needed map[fileID]boo
 	if err := errors.Join(err, local.Close()); err != nil {
 		return err
 	}
-	v.Pause = max(v.Pause, p.longest)
+	v.Pause = max(v.Pause, p.longest, writesWaited())
 	v.Flushed = result.flushed
 	v.Copied = v.Copied + result.bytes
 	var incomplete error

@@ -15,6 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/migrate/estimate"
 	"github.com/vzcluster/vzcluster/migrate/memory"
@@ -257,5 +258,8 @@ type metered struct {
 // Finish implements migrate.Coordinator.
 func (m metered) Finish(ctx context.Context, operation string, result cluster.MoveResult) error {
 	_ = m.host.ReportUsage(ctx) // the meter tries again by itself
+	if m.host.Store.State().Level() < state.PausesLevel { // a report cannot raise the level
+		result.WriteWaitMS = 0
+	}
 	return m.ClusterCoordinator.Finish(ctx, operation, result)
 }

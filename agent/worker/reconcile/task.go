@@ -27,6 +27,7 @@ func (rc *Reconciler) runTask(ctx context.Context, c *cluster.Container) error {
 	}
 	rc.Log.Info("started a task", "container", c.ID, "operation", op.ID, "kind", op.Kind)
 	end := state.EndTask{Operation: op.ID}
+	var pause time.Duration
 	run := func(ctx context.Context) (err error) {
 		if op.Kind == cluster.OpRestore { // the container has no processes yet, and the target sets the pace
 			defer stall.Exempt(ctx)()
@@ -43,7 +44,7 @@ func (rc *Reconciler) runTask(ctx context.Context, c *cluster.Container) error {
 		} else if op.Kind == cluster.OpMoveStorage {
 			end.Result, err = rc.Mover.Move(ctx, op, now)
 		} else {
-			end.Bytes, err = rc.Tasks.Run(ctx, op, now)
+			end.Bytes, pause, err = rc.Tasks.Run(ctx, op, now)
 		}
 		return err
 	}
@@ -72,6 +73,9 @@ func (rc *Reconciler) runTask(ctx context.Context, c *cluster.Container) error {
 		if err := rc.RecoverAfterTask(ctx, op.Kind, c); err != nil {
 			return err
 		}
+	}
+	if rc.Store.State().Level() >= state.PausesLevel { // a report cannot raise the level
+		end.PauseMS = (pause + time.Millisecond - 1).Milliseconds()
 	}
 	end.At = time.Now().UTC()
 	if _, err := rc.Store.Commit(ctx, end); err != nil {

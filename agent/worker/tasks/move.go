@@ -62,7 +62,9 @@ func (mv *Mover) Move(ctx context.Context, op *cluster.Operation, c *cluster.Con
 	defer mv.stages.Delete(op.ID)
 	began := time.Now()
 	m := &move{replacement: replacement{mv.Runner, op, c}, mover: mv}
+	writesWaited := mv.Disks.WatchWrites(c.ID, op.Volumes)
 	err := m.copyWhileRunning(ctx)
+	waited := writesWaited()
 	if m.disks != nil {
 		defer m.disks.Close()
 	}
@@ -78,6 +80,7 @@ func (mv *Mover) Move(ctx context.Context, op *cluster.Operation, c *cluster.Con
 	if !m.down.IsZero() {
 		result.DowntimeMS = millisecondsSince(m.down)
 	}
+	result.AddWriteWait(waited)
 	return result, nil
 }
 

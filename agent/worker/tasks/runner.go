@@ -37,15 +37,18 @@ type Backups interface {
 	RunTask(ctx context.Context, op *cluster.Operation, c *cluster.Container) (notes []string, err error)
 }
 
-// Run runs op on c and returns the size in bytes of a new snapshot. It refuses an operation whose
-// data is missing, and records the ownership of the layers that it creates. After an error other than ErrUnfinished,
-// the container has the files that it had before.
-func (tr *Runner) Run(ctx context.Context, op *cluster.Operation, c *cluster.Container) (int64, error) {
+// Run runs op on c. It returns the size in bytes of a new snapshot, and the longest time for which a snapshot or clone
+// has frozen c or kept its writes waiting. It refuses an operation whose data is missing, and records the ownership of
+// the layers that it creates. After an error other than ErrUnfinished, the container has the files that it had before.
+func (tr *Runner) Run(
+	ctx context.Context, op *cluster.Operation, c *cluster.Container,
+) (bytes int64, pause time.Duration, err error) {
 	if op.Kind != cluster.OpSwitch && op.Kind != cluster.OpReinstall {
-		return tr.runGuarded(ctx, op, c)
+		bytes, err = tr.runGuarded(ctx, op, c, &pause)
+		return bytes, pause, err
 	}
-	return 0, replacement{tr, op, c}.run(ctx, func() error {
-		_, err := tr.runGuarded(ctx, op, c)
+	return 0, 0, replacement{tr, op, c}.run(ctx, func() error {
+		_, err := tr.runGuarded(ctx, op, c, &pause)
 		return err
 	})
 }
@@ -55,7 +58,9 @@ func (tr *Runner) Forget(id int) {
 	_ = os.Remove(markerPath(tr.Snapshots, id)) // a marker that stays names an operation that never runs again
 }
 
-func (tr *Runner) runGuarded(ctx context.Context, op *cluster.Operation, c *cluster.Container) (int64, error) {
+func (tr *Runner) runGuarded(
+	ctx context.Context, op *cluster.Operation, c *cluster.Container, pause *time.Duration,
+) (int64, error) {
 	if err := tr.Guard.Prepare(ctx, c, requiredData(op, c)); err != nil {
 		return 0, err
 	}
@@ -73,7 +78,7 @@ func (tr *Runner) runGuarded(ctx context.Context, op *cluster.Operation, c *clus
 			return 0, err
 		}
 	}
-	bytes, err := tr.run(ctx, op, c)
+	bytes, err := tr.run(ctx, op, c, pause)
 	if err != nil {
 		return 0, err
 	}
@@ -107,7 +112,9 @@ func copiesVolumes(op *cluster.Operation, c *cluster.Container) bool {
 	return op.Task.Snapshot == "" && len(op.Task.Copies) > 0
 }
 
-func (tr *Runner) run(ctx context.Context, op *cluster.Operation, c *cluster.Container) (int64, error) {
+func (tr *Runner) run(
+	ctx context.Context, op *cluster.Operation, c *cluster.Container, pause *time.Duration,
+) (int64, error) {
 	spec, err := tr.Spec(c)
 	if err != nil {
 		return 0, err
@@ -120,7 +127,7 @@ func (tr *Runner) run(ctx context.Context, op *cluster.Operation, c *cluster.Con
 			tr.Log.Warn("failed to unmount the layer of a container", "container", c.ID, "error", err)
 		}
 	}()
-	t := &task{runner: tr, spec: spec, params: op.Task, c: c}
+	t := &task{runner: tr, spec: spec, params: op.Task, c: c, pause: pause}
 	switch op.Kind {
 	case cluster.OpSnapshot:
 		return t.snapshot(ctx)

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/pooledmemory"
@@ -29,7 +30,10 @@ type task struct {
 	spec   runtime.Spec
 	params *cluster.Task
 	c      *cluster.Container
+	pause  *time.Duration // is raised to the longest one that a copy of the disks causes
 }
+
+func (t *task) pausedFor(d time.Duration) { *t.pause = max(*t.pause, d) }
 
 // copyPasses runs the passes of a copy. The last one runs while the container and the other writers are frozen.
 func (t *task) copyPasses(ctx context.Context, disks runtime.LayerCopy, writers []int, keep string) error {
@@ -62,6 +66,7 @@ func (t *task) copyPasses(ctx context.Context, disks runtime.LayerCopy, writers 
 	if withMemory {
 		freeze = t.runner.Checkpointer.Freeze
 	}
+	frozen := time.Now()
 	if err := freeze(ctx, t.spec.ID); err != nil {
 		return errors.Join(err, t.runner.Checkpointer.Thaw(context.WithoutCancel(ctx), t.spec))
 	}
@@ -77,6 +82,7 @@ func (t *task) copyPasses(ctx context.Context, disks runtime.LayerCopy, writers 
 		return errors.Join(err, t.runner.Lifecycle.Kill(context.WithoutCancel(ctx), t.spec.ID))
 	}
 	err = errors.Join(err, t.runner.Checkpointer.Thaw(context.WithoutCancel(ctx), t.spec))
+	t.pausedFor(time.Since(frozen))
 	if err != nil || !withMemory {
 		return err
 	}
@@ -164,6 +170,12 @@ func (t *task) snapshot(ctx context.Context) (bytes int64, err error) {
 func (t *task) copyDisks(
 	ctx context.Context, layer runtime.VolumeCopy, volumes []runtime.VolumeCopy, keep string,
 ) error {
+	var sources []string
+	for _, v := range volumes {
+		sources = append(sources, v.Source)
+	}
+	writesWaited := t.runner.Disks.WatchWrites(t.spec.ID, sources)
+	defer func() { t.pausedFor(writesWaited()) }()
 	disks, err := t.runner.Layers.CopyLayer(t.spec, layer, keep != "" && t.params.Memory, volumes...)
 	if err != nil {
 		return err

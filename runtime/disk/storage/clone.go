@@ -7,11 +7,13 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/blocktrace"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool/directory"
 )
@@ -177,6 +179,22 @@ func (d *clonedDisk) update(offset int64, ours, theirs []byte) error {
 	}
 	_, err := d.to.WriteAt(ours, offset)
 	return err
+}
+
+// WatchWrites implements runtime.Storage.
+func (s Images) WatchWrites(images ...string) (stop func() time.Duration) {
+	var devices []uint64
+	for _, image := range images {
+		dev, _ := s.device(image) // an image that cannot be opened has no device
+		if dev == nil {
+			continue
+		}
+		var st unix.Stat_t
+		_ = unix.Fstat(int(dev.Fd()), &st) // cannot fail on an open device
+		devices = append(devices, st.Rdev)
+		dev.Close()
+	}
+	return blocktrace.WatchWaits(devices...)
 }
 
 // withAligned calls use with a buffer for direct I/O.

@@ -136,6 +136,7 @@ func createSnapshot(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 	if err != nil {
 		return err
 	}
+	e.PrintNotes(ct)
 	return e.Show(c, ct.Snapshots, snapshotView(ct.Snapshots))
 }
 

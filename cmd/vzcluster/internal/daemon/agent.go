@@ -331,6 +331,7 @@ func hostDeps(
 				Scanner: e.Migration, Checkpointer: e.Migration, Restorer: e.Migration, Packets: e.Migration,
 				DiskChecker: c.Disks, Snapshots: e.Snapshots, Usage: e.Stats.Usage, WaitBooted: e.Inspector.WaitBooted,
 				Guests: cgroups, StatImage: disks.Stat, RetireImage: disks.Unreserve, SealOf: changes.SealOf,
+				WatchWrites: layers.WatchWrites,
 			},
 			Tmpfs: e.Migration, Disks: copies, Facts: e.Preflight, Tracer: tracer,
 		}, hook)

@@ -126,7 +126,7 @@ func BackupResult(op api.Operation) View {
 	case op.Kind == cluster.OpBackup && op.Container == 0:
 		return say([]string{job.ID}, "backed up the cluster's state to %s as %s", job.Target, shortID(job.ID))
 	case op.Kind == cluster.OpBackup:
-		return say([]string{job.ID}, "backed up %s to %s as %s: %s, %s added, frozen for %s",
+		return say([]string{job.ID}, "backed up %s to %s as %s: %s, %s added, paused for %s",
 			job.Name, job.Target, shortID(job.ID), cluster.Bytes(r.Bytes), cluster.Bytes(r.Added), Millis(r.PauseMS))
 	case op.Kind == cluster.OpRestore && op.From == "": // the users of a project see no hosts
 		return say([]string{job.Name}, "restored %s (%d)", job.Name, op.Container)

@@ -18,6 +18,7 @@ func Operation(o api.Operation) View {
 		"part of", o.Parent,
 		"stage", currentStage(o), "started", Time(o.Started), "duration", operationDuration(o), "reason", o.Why,
 		"current host", maintenanceProgress(o), "frees", strings.Join(o.Freed, ", "), "error", o.Error,
+		"pause", o.PauseNote(),
 	}}}
 	if !o.Empty() {
 		parts = append(parts, ExplainedPlan(o), View{Prose: Skipped(o)})
@@ -190,8 +191,13 @@ func MigrationResult(r cluster.MoveResult) View {
 	return v
 }
 
-// Downtime formats the downtime of a migration. For a restart, it also says what the figure covers.
+// Downtime formats the downtime of a migration. For a restart, it also says what the figure covers. It adds a
+// longer wait of the writes.
 func Downtime(r cluster.MoveResult) string {
+	if waited := r.WriteWaitMS; waited > 0 {
+		r.WriteWaitMS = 0
+		return fmt.Sprintf("%s (before it, writes waited %s)", Downtime(r), Millis(float64(waited)))
+	}
 	t := r.Restart
 	if t == nil {
 		return Millis(r.DowntimeMS)

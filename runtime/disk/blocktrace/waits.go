@@ -1,0 +1,57 @@
+package blocktrace
+
+import (
+	"fmt"
+	"os"
+	"sync"
+	"time"
+)
+
+// waitInterval is the resolution of WatchWaits.
+const waitInterval = 5 * time.Millisecond
+
+// WatchWaits watches block devices until stop is called (idempotent). Stop returns the longest time for which one of
+// them had requests and completed none. A device that cannot be read counts as idle.
+func WatchWaits(devices ...uint64) (stop func() time.Duration) {
+	done := make(chan struct{})
+	result := make(chan time.Duration)
+	go func() {
+		var longest time.Duration
+		queues := make([]queue, len(devices))
+		for {
+			for i, device := range devices {
+				longest = max(longest, queues[i].waited(device))
+			}
+			select {
+			case <-done:
+				result <- longest
+				return
+			case <-time.After(waitInterval):
+			}
+		}
+	}()
+	return sync.OnceValue(func() time.Duration { close(done); return <-result })
+}
+
+// queue is what WatchWaits has seen of a device.
+type queue struct {
+	completed int64     // requests
+	since     time.Time // when it had that count and a pending request for the first time; zero if it has none
+}
+
+// waited reads the counters of the device, and returns for how long its pending requests have waited at least.
+func (q *queue) waited(device uint64) time.Duration {
+	began := time.Now()
+	stat, _ := os.ReadFile(Sysfs(device) + "stat")
+	var reads, writes, pending, other int64
+	_, _ = fmt.Sscan(string(stat), &reads, &other, &other, &other, &writes, &other, &other, &other, &pending)
+	switch {
+	case pending == 0:
+		*q = queue{}
+	case q.since.IsZero() || q.completed != reads+writes:
+		*q = queue{reads + writes, time.Now()}
+	default:
+		return began.Sub(q.since)
+	}
+	return 0
+}

@@ -41,6 +41,9 @@ func backup(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := b.ageDirectory(ctx, files); err != nil { // restic alone reads as much
+		return nil, err
+	}
 	var first, firstAlone, second, secondAlone, stored, read, pause []float64
 	for range runs {
 		ours, err := b.backUpTwice(ctx, c.ID, filepath.Join(dir, "ours"))
@@ -78,6 +81,9 @@ func (b *bench) createWithFiles(ctx context.Context, dir string) (api.Container,
 	r.Limits.Disk = 4 << 30
 	c, err := b.create(ctx, r)
 	if err != nil {
+		return c, err
+	}
+	if err := b.age(ctx, b.ours, strconv.Itoa(c.ID), "/"); err != nil {
 		return c, err
 	}
 	tar := exec.CommandContext(ctx, "tar", "-C", dir, "-c", ".")

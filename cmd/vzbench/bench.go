@@ -25,6 +25,7 @@ type bench struct {
 	options  options
 	compared []*build // the builds whose labs are up
 	nextID   int
+	extents  int // that age gives an image; 0: the images are new
 
 	// up sets the remaining fields.
 	ours    *build

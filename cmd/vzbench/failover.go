@@ -169,5 +169,8 @@ func (b *bench) startService(ctx context.Context, template string, flags ...stri
 	if err := t.create(ctx, append(flags, "--cpus", "0", "--disk", "0")...); err != nil {
 		return nil, err
 	}
+	if err := b.age(ctx, b.ours, strconv.Itoa(t.id), "/"); err != nil {
+		return nil, err
+	}
 	return t, t.startLoad(ctx)
 }

@@ -30,7 +30,7 @@ func largeDiskCases() (cases []benchmark) {
 			d := &largeDisk{bench: b, pool: cluster.LocalStorage, times: map[string][]float64{}}
 			return d.compare(ctx, name, b.sized(size.gib<<10), runs)
 		}
-		cases = append(cases, benchmark{name: name, set: "disks", runs: size.runs, run: run})
+		cases = append(cases, benchmark{name: name, set: "disks", runs: size.runs, disks: true, run: run})
 	}
 	return cases
 }
@@ -99,8 +99,11 @@ func (d *largeDisk) prepare(ctx context.Context, o lab.Options) error {
 func (d *largeDisk) fill(ctx context.Context, mib int) error {
 	d.id = d.newID()
 	err := d.ours.do(ctx, "run", d.key(), "--template", "busybox", "--host", "host1", "--wait", "--cpus", "0",
-		"--ram", "64M", "--disk", fmt.Sprint(mib+mib/8+512, "M"), "--storage", d.pool)
+		"--ram", "64M", "--disk", fmt.Sprint(mib+mib/8+512+d.ageMiB(), "M"), "--storage", d.pool)
 	if err != nil {
+		return err
+	}
+	if err := d.age(ctx, d.ours, d.key(), "/"); err != nil {
 		return err
 	}
 	_, err = d.ours.in(d.id)(ctx, nil, "sh", "-ec", writeRandom, strconv.Itoa(mib))

@@ -49,6 +49,9 @@ func layer(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 	if err := createLayer(large, b.sized(layerFiles), layerFile); err != nil {
 		return nil, err
 	}
+	if err := b.ageDirectory(ctx, large); err != nil {
+		return nil, err
+	}
 	var ours, baseline []float64
 	for range runs {
 		to := filepath.Join(dir, "to")

@@ -26,6 +26,7 @@ type benchmark struct {
 	set    string
 	runs   int  // default number of runs, or of pairs of runs
 	traces bool // it reads public traces
+	disks  bool // it measures disks, so it has a variant with old images
 	run    caseFunc
 }
 
@@ -41,11 +42,11 @@ func sets() (all []string) {
 }
 
 func benchmarks() []benchmark {
-	return append([]benchmark{
+	return withOldImages(append([]benchmark{
 		{name: "systemd-boot", set: "general", runs: 5, run: systemdBoot},
 		{name: "post-copy", set: "migrate", runs: 5, run: postCopy},
 		{name: "connections", set: "migrate", runs: 10, run: manyConnections},
-		{name: "layer", set: "migrate", runs: 10, run: layer},
+		{name: "layer", set: "migrate", runs: 10, disks: true, run: layer},
 		{name: "placements", set: "scheduler", runs: 3, run: onOneCore(placements)},
 		{name: "compact", set: "scheduler", runs: 3, run: onOneCore(compact)},
 		{name: "openb", set: "scheduler", runs: 3, traces: true, run: openb},
@@ -56,13 +57,13 @@ func benchmarks() []benchmark {
 		{name: "idle-twenty", set: "scale", runs: 2, run: idleCluster(20).compare},
 		{name: "simulated-cluster", set: "scale", runs: 1, run: simulatedCluster},
 		{name: "large-lab", set: "scale", runs: 1, run: largeLab},
-		{name: "failover", set: "ha", runs: 20, run: failover},
-		{name: "ha-pgbench", set: "ha", runs: 4, run: haPgbench},
+		{name: "failover", set: "ha", runs: 20, disks: true, run: failover},
+		{name: "ha-pgbench", set: "ha", runs: 4, disks: true, run: haPgbench},
 		{name: "ha-idle", set: "ha", runs: 1, run: haIdle},
 		{name: "leader-loss", set: "ha", runs: 20, run: leaderLoss},
-		{name: "shared", set: "shared", runs: 3, run: sharedStorage},
-		{name: "ceph", set: "ceph", runs: 3, run: cephStorage},
-		{name: "backup", set: "backup", runs: 5, run: backup},
+		{name: "shared", set: "shared", runs: 3, disks: true, run: sharedStorage},
+		{name: "ceph", set: "ceph", runs: 3, disks: true, run: cephStorage},
+		{name: "backup", set: "backup", runs: 5, disks: true, run: backup},
 		{name: "clones", set: "clones", runs: 3, run: clones},
 		{name: "wake", set: "sleep", runs: 50, run: wake},
 		{name: "wake-random", set: "sleep", runs: 1000, run: wakeAtRandom},
@@ -73,8 +74,8 @@ func benchmarks() []benchmark {
 		{name: "drain-criu", set: "downtime", runs: 5, run: drainRaw},
 	}, slices.Concat(
 		runcCases(), workloadCases(), storageCases(), nativeCases(), throughputCases(), largeDiskCases(),
-		sleeperCases(),
-	)...)
+		sleeperCases(), writeWaitCases(),
+	)...))
 }
 
 type options struct {
@@ -108,7 +109,8 @@ func main() {
 		"directory with the openb and dlrm traces, as CSV files for vzcluster simulate")
 	flag.StringVar(&o.binary, "binary", filepath.Join("bin", "vzcluster"), "vzcluster binary to measure")
 	flag.StringVar(&o.baseline, "baseline", "",
-		"vzcluster binary that the sets clones, downtime, servers, storage and scale compare with (default: none)")
+		"vzcluster binary that the sets clones, downtime, servers, storage and scale and the cases write-wait-* "+
+			"compare with (default: none)")
 	flag.StringVar(&o.baselineCRIU, "baseline-criu", "",
 		"CRIU that the -baseline binary runs with (default: the installed one)")
 	flag.IntVar(&o.shrink, "shrink", 1,

@@ -100,9 +100,9 @@ func nativeCases() []benchmark {
 	older := nativeCase{name: "native-idmap-layers", programs: mainPrograms[:1], servers: web, idmapLayers: true}
 	other := nativeCase{name: "native-other", programs: otherPrograms, servers: append(web, startOtherServers)}
 	return []benchmark{
-		{name: main.name, set: "native", runs: 15, run: main.compare},
+		{name: main.name, set: "native", runs: 15, disks: true, run: main.compare},
 		{name: older.name, set: "native", runs: 15, run: older.compare},
-		{name: other.name, set: "native", runs: 5, run: other.compare},
+		{name: other.name, set: "native", runs: 5, disks: true, run: other.compare},
 	}
 }
 
@@ -124,6 +124,11 @@ func (c nativeCase) compare(ctx context.Context, b *bench, pairs int) (results [
 	host := &place{v.on("host1", "chroot", chroot), "DIR=/srv HTTP=80 IPERF=5201 OTHER=10.77.0.11"}
 	if err := c.start(ctx, v, chroot, root, host); err != nil {
 		return nil, err
+	}
+	for _, dir := range []string{"/", "/vol"} {
+		if err := b.age(ctx, v, "c", dir); err != nil {
+			return nil, err
+		}
 	}
 	for _, p := range c.programs {
 		places := []*place{root, host}

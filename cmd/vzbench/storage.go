@@ -21,8 +21,8 @@ func storageCases() []benchmark {
 		{name: "commands", set: "storage", runs: 10, run: everydayCommands},
 	}
 	for _, d := range []disks{{"reserved", []string{"--reserve-disk"}}, {"thin", nil}} {
-		cases = append(cases, benchmark{name: "xfs-" + d.name, set: "storage", runs: 4, run: d.copies},
-			benchmark{name: "xfs-pgbench-" + d.name, set: "storage", runs: 3, run: d.pgbench})
+		cases = append(cases, benchmark{name: "xfs-" + d.name, set: "storage", runs: 4, disks: true, run: d.copies},
+			benchmark{name: "xfs-pgbench-" + d.name, set: "storage", runs: 3, disks: true, run: d.pgbench})
 	}
 	return cases
 }
@@ -40,7 +40,7 @@ const moveToXFS = `cd "$0"; truncate -s 40G "$1"; mkfs.xfs -q "$1"; mkdir /run/x
 	find . -mindepth 1 -maxdepth 1 ! -name "$1" -exec cp -a -t /run/xfs {} +; cd /; mount --move /run/xfs "$0"`
 
 // startOnXFS moves the data of a lab with one host to XFS, and starts the container "c" there.
-func (v *build) startOnXFS(ctx context.Context, template string) error {
+func (b *bench) startOnXFS(ctx context.Context, v *build, template string) error {
 	if err := v.runAll(
 		ctx,
 		[]string{"lab", "kill", "--name", v.labName(), "--stay", "host1"},
@@ -53,8 +53,12 @@ func (v *build) startOnXFS(ctx context.Context, template string) error {
 	if err := v.importAfterRestart(ctx, template); err != nil {
 		return err
 	}
-	return v.runAll(ctx,
-		[]string{"run", "c", "--template", template, "--wait", "--cpus", "0", "--ram", "2G", "--disk", "4G"})
+	disk := fmt.Sprint(4<<10+b.ageMiB(), "M")
+	err := v.do(ctx, "run", "c", "--template", template, "--wait", "--cpus", "0", "--ram", "2G", "--disk", disk)
+	if err != nil {
+		return err
+	}
+	return b.age(ctx, v, "c", "/")
 }
 
 // importAfterRestart imports a template as soon as the agent accepts it.
@@ -93,7 +97,7 @@ func (d disks) copies(ctx context.Context, b *bench, pairs int) (results []resul
 		return nil, err
 	}
 	for _, v := range builds {
-		if err := v.startOnXFS(ctx, "busybox"); err != nil {
+		if err := b.startOnXFS(ctx, v, "busybox"); err != nil {
 			return nil, err
 		}
 		if err := v.do(ctx, "exec", "c", "--", "dd", "if=/dev/urandom", "of=/data", "bs=1M", "conv=fsync",
@@ -141,7 +145,7 @@ func (d disks) pgbench(ctx context.Context, b *bench, runs int) ([]result, error
 		return nil, err
 	}
 	b.compared = append(b.compared, v)
-	if err := v.startOnXFS(ctx, "postgres"); err != nil {
+	if err := b.startOnXFS(ctx, v, "postgres"); err != nil {
 		return nil, err
 	}
 	postgres := func(format string, n int) ([]byte, error) {

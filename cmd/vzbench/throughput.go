@@ -31,7 +31,7 @@ func throughputCases() (cases []benchmark) {
 		{name: "move-disk", template: "busybox", diskMiB: 2048, setup: writeRandom},
 		{name: "move-slow-link", template: "servers", diskMiB: 1024, setup: writePgbench, link: "200mbit"},
 	} {
-		cases = append(cases, benchmark{name: t.name, set: "servers", runs: 5, run: t.compare})
+		cases = append(cases, benchmark{name: t.name, set: "servers", runs: 5, disks: t.diskMiB > 0, run: t.compare})
 	}
 	return cases
 }
@@ -52,6 +52,9 @@ func (t transfer) compare(ctx context.Context, b *bench, pairs int) ([]result, e
 	err = alternate(builds, pairs, func(v *build) error {
 		c := b.newTrial(workload{template: t.template, mib: t.ramMiB, ram: t.ramMiB + spareMiB}, v)
 		if err := t.fill(ctx, c, b.sized(t.diskMiB)); err != nil {
+			return err
+		}
+		if err := b.age(ctx, v, strconv.Itoa(c.id), "/"); err != nil {
 			return err
 		}
 		if _, err := c.migrate(ctx); err != nil {

@@ -11,6 +11,8 @@
 //	load fill KIND ADDR:PORT MIB     store MIB MiB on a server; KIND is memory (this program), redis or postgres
 //	load request KIND ADDR:PORT MIB  read and write that data; print one record per batch of requests
 //	load sessions ADDR:PORT N        use N connections to pgbench's tables in turn; print one record per transaction
+//	load scatter FILE N          write N pages of FILE that are not adjacent
+//	load sync FILE               append to FILE and sync it every 10 ms; print the ms that each write has waited
 //
 // The first line of a connection is "echo", which echoes everything after it, "store", which writes it to
 // /data/stream, "read", which reads random pages for each byte after it, or a command: "threads N" (start N threads),
@@ -65,6 +67,10 @@ func main() {
 		err = request(os.Args[2], os.Args[3], os.Args[4], os.Stdout)
 	case len(os.Args) == 4 && os.Args[1] == "sessions":
 		err = sessions(os.Args[2], os.Args[3], os.Stdout)
+	case len(os.Args) == 4 && os.Args[1] == "scatter":
+		err = scatter(os.Args[2], os.Args[3])
+	case len(os.Args) == 3 && os.Args[1] == "sync":
+		err = syncForever(os.Args[2])
 	case len(os.Args) == 4 && os.Args[1] == "hold":
 		err = hold(os.Args[2], os.Args[3])
 	}

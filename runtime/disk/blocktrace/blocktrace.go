@@ -75,7 +75,22 @@ func NewCounting(device uint64) (t *Tracker, err error) {
 func (t *Tracker) Untraced() error { return t.reason }
 
 // Changes returns the writes that have completed since the previous call. If the result has All set, it has no extents.
-func (t *Tracker) Changes() (c runtime.Changes, err error) {
+func (t *Tracker) Changes() (runtime.Changes, error) {
+	c, err := t.collect()
+	// After a loss, the events that were ahead of the counter are missing too. They belong to this result, because All
+	// takes a time that grows with the extents of an image, and the next call may find the container frozen.
+	again := c.All && t.trace != nil
+	for n := 0; again && err == nil && n < 3; n++ {
+		var next runtime.Changes
+		next, err = t.collect()
+		c.Busy = c.Busy || next.Busy
+		again = next.All
+	}
+	return c, err
+}
+
+// collect compares the events with the counter once.
+func (t *Tracker) collect() (c runtime.Changes, err error) {
 	// The order matters. The kernel emits the event of a write first, then counts it, and ends the request last.
 	counted, inFlight, err := Counters(t.device)
 	if err != nil {

@@ -97,10 +97,11 @@ func (s Images) clone(
 	if err != nil {
 		return from, runtime.RawImage{}, err
 	}
-	d := &clonedDisk{DiskReader: from}
+	d := &clonedDisk{DiskReader: from, cloned: changeMapOf(from)}
 	err = s.replace(to, func(p place) error { return p.cloneFrom(context.Background(), original.ID) })
 	if errors.Is(err, errors.ErrUnsupported) {
 		d.lacking = before.Extents
+		d.cloned = runtime.ChangeMap{}
 	} else if err != nil {
 		return from, runtime.RawImage{}, err
 	}
@@ -133,8 +134,17 @@ func (p place) createNode() error {
 type clonedDisk struct {
 	runtime.DiskReader
 	to      runtime.RawImage
-	lacking runtime.Extents // what the first call copies too
+	lacking runtime.Extents   // what the first call copies too
+	cloned  runtime.ChangeMap // from before the clone, which has each region that keeps its tag
 	started bool
+}
+
+// changeMapOf returns the map of a disk, or the zero map.
+func changeMapOf(d runtime.DiskReader) runtime.ChangeMap {
+	if mapped, ok := d.(runtime.MappedReader); ok {
+		return mapped.ChangeMap()
+	}
+	return runtime.ChangeMap{}
 }
 
 // Changes implements runtime.DiskReader.
@@ -150,7 +160,7 @@ func (d *clonedDisk) Changes() (runtime.Changes, error) {
 		if err != nil {
 			return c, err
 		}
-		parts = append(parts, data...)
+		parts = append(parts, data...).Without(changeMapOf(d.DiskReader).Same(d.cloned, d.Size()))
 	}
 	c.All = c.All || !d.started
 	c.Shared = true

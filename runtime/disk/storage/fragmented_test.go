@@ -35,6 +35,7 @@ func newTable(t *testing.T, kind, poolName string) *table {
 	d := &table{host: newHost(t)}
 	d.dir = hostDisk(t, kind, 400)
 	d.Thin = true
+	d.Changes = newDiskHost(t).Changes
 	shared := pool.Definition{Name: "shared", ID: "3", Kind: pool.KindDir, Source: d.dir, Shared: true, Host: "host1"}
 	must(t, d.set.SetUp(t.Context(), shared), d.set.Configure([]pool.Definition{shared}))
 	d.dir = filepath.Join(d.dir, "containers")
@@ -117,6 +118,28 @@ func TestCopyOfAFragmentedDiskIsOfOneInstant(t *testing.T) {
 			d.verify(d.path("102/layer.img"), confirmed)
 		})
 	}
+}
+
+// Without a trace, every round takes the path of a lost event.
+func TestCloneGetsTheWritesThatTheTraceHasLost(t *testing.T) {
+	d := newTable(t, "xfs", "shared")
+	d.Untraced = true
+	from, err := d.Read(d.image)
+	must(t, err)
+	from, to, err := d.Copy(from, d.path("102/layer.img"), runtime.CopyUse{})
+	must(t, err)
+	copied := blockcopy.Local{From: blockcopy.NewSender(from), To: blockcopy.NewReceiver([]int64{to.Size}, to)}
+	defer copied.Close()
+	if from.(*clonedDisk).cloned.IsZero() {
+		t.Error("the clone has no change map, so it compares all data")
+	}
+	cloned := d.confirmed.Load()
+	eventually(t, "the disk is written", func() bool { return d.confirmed.Load() > cloned+10 })
+	d.paused.Lock()
+	defer d.paused.Unlock()
+	confirmed := d.confirmed.Load()
+	must(t, copied.Pass(t.Context(), true), copied.To.Sync(), copied.Close())
+	d.verify(d.path("102/layer.img"), confirmed)
 }
 
 func TestSeizedDiskIsOfOneInstant(t *testing.T) {

@@ -60,8 +60,8 @@ func (b *bench) ageDirectory(ctx context.Context, dir string) error {
 	if b.extents == 0 {
 		return nil
 	}
-	out, err := exec.CommandContext(ctx, b.options.load, "scatter", dir+"/old", strconv.Itoa(b.extents)).CombinedOutput()
-	if err != nil {
+	scatter := exec.CommandContext(ctx, b.options.load, "scatter", dir+"/old", strconv.Itoa(b.extents))
+	if out, err := scatter.CombinedOutput(); err != nil {
 		return fmt.Errorf("failed to write a fragmented file: %w: %s", err, out)
 	}
 	return nil

@@ -2,7 +2,6 @@ package blockcopy
 
 import (
 	"os"
-	"path/filepath"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/runtime"
@@ -34,7 +33,7 @@ func TestPiecesHaveFewExtentsAndSpanHoles(t *testing.T) {
 				}
 			}
 			if extents > fiemapBatch || pieces > 8 {
-				t.Fatalf("in %s, piece %d from %d to %d has %d extents", filepath.Dir(f.Name()), pieces, at, end, extents)
+				t.Fatalf("in %s, piece %d from %d to %d has %d extents", top, pieces, at, end, extents)
 			}
 			at = end
 		}

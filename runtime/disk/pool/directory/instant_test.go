@@ -77,7 +77,8 @@ func TestClonesOfBusyImagesAreOfOneInstant(t *testing.T) {
 				for _, f := range images {
 					n := numberIn(t, f.Name()+".clone", counter)
 					if n < confirmed || n > previous || n < first-1 {
-						t.Fatalf("the clone of %s has %d, the first one %d; %d was confirmed", f.Name(), n, first, confirmed)
+						t.Fatalf("the clone of %s has %d, the first one %d; %d was confirmed",
+							f.Name(), n, first, confirmed)
 					}
 					previous = n
 					if left := numberIn(t, f.Name()+".clone", 4096); left != 0 {

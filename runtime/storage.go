@@ -133,7 +133,7 @@ const (
 	Intact     Integrity = iota // nothing
 	Unproven                    // nothing is known, as after a power failure during a write
 	Changed                     // a program has written to it
-	RolledBack                  // it lacks writes that it had at its last Storage.Mark, as after a restore from a backup
+	RolledBack                  // it lacks writes that it had at its last Storage.Mark, as after a restore
 )
 
 // StrayDisk is a disk that was found in a storage pool without an entry in the data directory.

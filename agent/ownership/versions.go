@@ -19,8 +19,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
-// versionFile lies beside the entry of a layer or volume. It is one sector and is overwritten in place, which also works
-// on a full disk. The image may be restored without it, so it counts only unless Guard.isRolledBack.
+// versionFile lies beside the entry of a layer or volume. It is one sector and is overwritten in place, which also
+// works on a full disk. The image may be restored without it; see Guard.isRolledBack.
 const (
 	versionFile = "version"
 	versionSize = 512

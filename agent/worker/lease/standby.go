@@ -186,7 +186,7 @@ func (sb *Standby) reason(c *cluster.Container, cp protocol.Copy, loss time.Dura
 		return why + "; its disks are on shared storage, and have all synced writes"
 	}
 	if cp.Altered {
-		return why + "; the disks were changed or restored on " + sb.Host + " after their last sync, so their age is unknown"
+		return why + "; the disks were changed or restored on " + sb.Host + ", so their age is unknown"
 	}
 	why += "; the disks are as of " + cp.SyncedAt.UTC().Format(time.RFC3339)
 	if loss < time.Millisecond {

@@ -49,7 +49,8 @@ func TestModel(t *testing.T) {
 	for number := first; number < first+count; number++ {
 		w := newWorld(dir, number)
 		if err := w.run(); err != nil {
-			t.Fatalf("%v\nafter: %s\nreplay: -model.first=%d -model.histories=1", err, strings.Join(w.log, "; "), number)
+			steps := strings.Join(w.log, "; ")
+			t.Fatalf("%v\nafter: %s\nreplay: -model.first=%d -model.histories=1", err, steps, number)
 		}
 		for _, line := range w.log {
 			counts[strings.TrimRight(line, " 0123456789")]++
@@ -69,8 +70,8 @@ func TestPlantedBugs(t *testing.T) {
 		t.Run(strings.TrimSuffix(filepath.Base(patch), ".patch"), func(t *testing.T) {
 			overlay := testenv.Overlay(t, "../../..", patch)
 			testenv.NeedLong(t)
-			out, err := exec.Command("go", "test", "-count=1", "-vet=off", "-overlay", overlay, "-run", "TestModel$", ".",
-				"-model.first=1", "-model.histories=300000").CombinedOutput()
+			out, err := exec.Command("go", "test", "-count=1", "-vet=off", "-overlay", overlay, "-run", "TestModel$",
+				".", "-model.first=1", "-model.histories=300000").CombinedOutput()
 			if t.Logf("%s", out); err == nil || !strings.Contains(string(out), "replay:") {
 				t.Error("the model did not find the bug")
 			}

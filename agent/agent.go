@@ -39,6 +39,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/cluster/trust"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // ProcFS is a separate process that shows containers their own limits in /proc. It outlives the agent.
@@ -129,7 +130,7 @@ func New(cfg config.Config, deps Deps) (*Agent, error) {
 		cfg: cfg, deps: deps, log: deps.Log.With("host", cfg.Name),
 		ready: make(chan struct{}), done: make(chan struct{}),
 	}
-	a.ctx, a.cancel = context.WithCancel(context.Background())
+	a.ctx, a.cancel = context.WithCancel(stall.WithCause(context.Background(), a.stalledDisks))
 	a.server = server.New(a.withUpgrade(rpc.Handlers{
 		api.RouteInit:         rpc.WithBody(a.handleInit),
 		api.RouteInitProposal: rpc.WithBody(a.handleProposal),
@@ -220,6 +221,14 @@ func (a *Agent) spawn(what string, f func(ctx context.Context) error) {
 		}
 		return nil
 	})
+}
+
+// stalledDisks names the disks of this host that do not respond, for an error about a container, or returns "".
+func (a *Agent) stalledDisks(id int) string {
+	if n := a.node.Load(); n != nil && !n.witness {
+		return n.reconciler.Stalls.Describe(id)
+	}
+	return ""
 }
 
 // resume starts the node if this host has a stored identity.

@@ -290,6 +290,7 @@ func (a *Agent) runNode(n *node, key string) {
 	a.spawn("soft limits", afterReplay(n.softLimits.Run))
 	a.spawn("network checks", afterReplay(n.networks.Run))
 	a.spawn("disk checks", afterReplay(n.disks.Run))
+	a.spawn("stalled disks", afterReplay(n.reconciler.Stalls.Run))
 	a.spawn("storage pools", afterReplay(n.pools.Run))
 	a.spawn("sleep", n.sleep.Run)
 	a.spawn("usage", n.usage.Run)

@@ -309,6 +309,10 @@ func (a *Agent) wireReconciler(n *node) {
 		Takeover: reconcile.Takeover{
 			Inspector: rt.Inspector, Lifecycle: rt.Lifecycle, Promote: n.keeper.Promote, Unsynced: n.syncer.Unsynced,
 		},
+		Stalls: &reconcile.StallWatcher{
+			Host: a.cfg.Name, Store: n.store, Disks: rt.Disks, Stalls: rt.DiskStalls, Log: a.log,
+			Interval: a.deps.Timing.DeadHost / 5,
+		},
 		Scripted: &reconcile.ScriptedLifecycle{
 			Lifecycle: rt.Lifecycle, Scripts: scripts, Guard: n.guard, Spec: n.spec, Log: a.log,
 		},

@@ -549,6 +549,10 @@ func (m *outgoing) allow(context.Context) error {
 	return m.s.Send(msgAllow, struct{}{})
 }
 
+// killTimeout is how long the end of a migration waits for the source's copy, whose unmount may wait for a stalled
+// disk. After it the source disconnects, and the target finishes the operation.
+const killTimeout = time.Minute
+
 // finish kills the source's copy once the target no longer needs it, and releases the lock. The commit has been read
 // back, so no failure in finish causes a rollback.
 func (m *outgoing) finish(ctx context.Context, resumed resumedMsg) error {
@@ -563,9 +567,11 @@ func (m *outgoing) finish(ctx context.Context, resumed resumedMsg) error {
 	}
 	id := m.spec.ID
 	kills := m.oom.count()
+	handOver := time.AfterFunc(killTimeout, m.disconnect)
 	if err := m.Host.Kill(ctx, id); err != nil {
 		m.Log.Error("failed to kill the source's copy", "container", id, "error", err)
 	}
+	handOver.Stop()
 	if err := m.Hook.at(FailpointSourceEnd, m.op.ID); err != nil {
 		return err
 	}

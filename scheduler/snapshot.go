@@ -258,6 +258,8 @@ func stateBlocker(c cluster.Container) string {
 		return "a migration, backup or other operation is in progress"
 	case c.Desired == cluster.WantDestroyed:
 		return "it is being destroyed"
+	case c.State == cluster.Stopping && c.Detail != "": // its host says what holds it up
+		return "it " + c.Detail
 	case !slices.Contains(steady, c.State):
 		return fmt.Sprintf("it is %s", c.State)
 	case c.Immovable() != "":

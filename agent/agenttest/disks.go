@@ -71,6 +71,25 @@ func (e fakeHealth) Check(images []string) map[string]runtime.DiskFault {
 	return faults
 }
 
+// fakeStalls implements worker.DiskStalls.
+type fakeStalls struct{ *Engine }
+
+func (e fakeStalls) Check(images []string) map[string]time.Duration {
+	stalled := map[string]time.Duration{}
+	for _, image := range images {
+		if e.Busy(image) {
+			stalled[image] = time.Hour
+		}
+	}
+	return stalled
+}
+
+func (e fakeStalls) Busy(image string) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return image == e.ImagePaths(e.Stalled, nil)[0]
+}
+
 func (e *Engine) WriteImage(image, _ string, size int64, _ runtime.Space) (_ runtime.RawImage, err error) {
 	if e.With(func(e *Engine) { err = e.ImageErr }); err != nil {
 		return runtime.RawImage{}, err

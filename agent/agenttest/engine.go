@@ -58,6 +58,7 @@ type Engine struct {
 	Integrity   sync.Map          // path -> the result of VerifyImage until MarkImage; it needs no lock
 	FlowsErr    error             // from the list of tracked connections
 	DiskFault   runtime.DiskFault // of all images; with ReadOnly, starts fail too
+	Stalled     int               // the CTID whose private layer does not respond; 0: none
 
 	// Fault is called at the steps "copy", "check", "reserve", "restore", "exchange", "exchanged", "volumes" and
 	// "replaced" of a switch to a snapshot, and at "freeze", "suspend" and "stop". It returns the step's error.
@@ -98,7 +99,7 @@ func (e *Engine) Runtime() worker.Runtime {
 		Setup: e.Setup, Lifecycle: e, Inspector: e, Updater: e, Suspender: e, Checkpointer: e, RootFS: e, Execer: e,
 		Layers: e, Disks: e, Snapshots: e, Volumes: e, Network: e, Flows: &noFlows{e}, Fencer: &e.fence,
 		Floating: fakeFloating{}, Stats: e, DiskStats: e, DiskHealth: fakeHealth{e}, Data: e, Sleeper: &e.sleeper,
-		Memory: fakeMemory{e}, Pressure: fakeMemory{e},
+		Memory: fakeMemory{e}, Pressure: fakeMemory{e}, DiskStalls: fakeStalls{e},
 	}
 }
 

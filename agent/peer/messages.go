@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"strings"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -100,6 +101,14 @@ type MembershipReply struct {
 
 // NotSuspended is the prefix of the detail that a host reports for a container that it failed to suspend.
 const NotSuspended = "not suspended: "
+
+// NotStopped is the prefix of the detail that a host reports for a container whose stop waits for a stalled disk.
+const NotStopped = "cannot stop yet: "
+
+// WaitsForDisk reports whether a container has that detail.
+func WaitsForDisk(c *cluster.Container) bool {
+	return c.State == cluster.Stopping && strings.HasPrefix(c.Detail, NotStopped)
+}
 
 // WakeRequest is the body of api.RoutePeerWake.
 type WakeRequest struct {

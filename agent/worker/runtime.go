@@ -47,6 +47,7 @@ type Runtime struct {
 	Pressure   Pressure
 	DiskStats  DiskStats
 	DiskHealth DiskHealth
+	DiskStalls DiskStalls
 	Pools      *pool.Set
 	Data       ownership.Engine
 	Guests     stall.Guests // nil: operations are not watched
@@ -360,6 +361,15 @@ type DiskHealth interface {
 	// Check returns the faults of those images that are mounted, by path. It must be called periodically with all
 	// images that are of interest, and not concurrently.
 	Check(images []string) map[string]runtime.DiskFault
+}
+
+// DiskStalls finds disks that do not respond.
+type DiskStalls interface {
+	// Check returns for how long images have not responded, by path. It never blocks. It must be called periodically
+	// with all images that are of interest, and not concurrently.
+	Check(images []string) map[string]time.Duration
+	// Busy reports whether an image has requests in flight. It may block while the image does not respond.
+	Busy(image string) bool
 }
 
 // DiskStats measures private layers.

@@ -27,6 +27,16 @@ import (
 // storageServer stops and continues the server of a shared storage pool.
 type storageServer struct{ stop, resume func() }
 
+// storageLab boots two machines with the programs for NFS and Ceph.
+func storageLab(t *testing.T) *kit {
+	keepNames := vm.CPU{KernelArgs: "net.ifnames=0"}
+	return ownLab(t, vm.Options{
+		Hosts: 2, Binary: shared.vzcluster, Memory: 1536 << 20, NoProfiles: true,
+		Packages: []string{"nfs-kernel-server", "xfsprogs", "ceph-common", "udev", "sqlite3"},
+		CPUs:     []vm.CPU{keepNames, keepNames},
+	})
+}
+
 // TestSharedStorage uses the kernel's NFS and RBD clients. The first machine is the NFS server, and Ceph runs outside.
 // That machine also leads, so all faults hit the second one.
 func TestSharedStorage(t *testing.T) {
@@ -35,12 +45,7 @@ func TestSharedStorage(t *testing.T) {
 	pools := map[string]func(*kit) storageServer{"nfs": (*kit).createNFSPool, "ceph": (*kit).createCephPool}
 	for name, createPool := range pools {
 		t.Run(name, func(t *testing.T) {
-			keepNames := vm.CPU{KernelArgs: "net.ifnames=0"}
-			k := ownLab(t, vm.Options{
-				Hosts: 2, Binary: shared.vzcluster, Memory: 1536 << 20, NoProfiles: true,
-				Packages: []string{"nfs-kernel-server", "xfsprogs", "ceph-common", "udev", "sqlite3"},
-				CPUs:     []vm.CPU{keepNames, keepNames},
-			})
+			k := storageLab(t)
 			k.on("host2", `mkdir -p /etc/systemd/system/vzcluster.service.d && printf '%s\n' '[Service]' ExecStart= \
 				"ExecStart=$(command -v vzcluster) agent --fault-dir /run/faults" \
 				>/etc/systemd/system/vzcluster.service.d/faults.conf

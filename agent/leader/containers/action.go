@@ -111,7 +111,7 @@ func (cc *Controller) act(
 	if err != nil {
 		return nil, err
 	}
-	now, err = cc.waitForDesired(ctx, now, want, restart, req.Force)
+	now, err = cc.waitUnlessStalled(ctx, now, want, restart, req.Force)
 	if err == nil && want == cluster.WantSuspended {
 		waitForPool(ctx, cc.Store, c.ID)
 	}
@@ -199,6 +199,32 @@ func (cc *Controller) checkRestore(ctx context.Context, c *cluster.Container, sn
 	return nil, err
 }
 
+// stallPatience is how long a request waits at least, because the report of a stalled disk may be about to end.
+const stallPatience = 5 * time.Second
+
+// waitUnlessStalled is waitForDesired, but fails as soon as the host reports that the stop waits for a stalled disk.
+func (cc *Controller) waitUnlessStalled(
+	ctx context.Context, c *cluster.Container, want cluster.Desired, restart, force bool,
+) (*cluster.Container, error) {
+	waiting, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	watch := time.AfterFunc(stallPatience, func() {
+		_ = cc.Store.WaitFor(waiting, func(s *state.State) bool {
+			if now := s.Container(c.ID); now != nil && peer.WaitsForDisk(now) {
+				cancel(api.Errorf(api.CodeTimeout, "repair that storage, or reboot "+now.Host+"; the request continues",
+					"%s %s", now.Ref(), now.Detail))
+			}
+			return waiting.Err() != nil
+		})
+	})
+	defer watch.Stop()
+	last, err := cc.waitForDesired(waiting, c, want, restart, force)
+	if err != nil && waiting.Err() != nil && ctx.Err() == nil {
+		return nil, context.Cause(waiting)
+	}
+	return last, err
+}
+
 // waitForDesired waits until the container's host has brought it to the state want.
 func (cc *Controller) waitForDesired(
 	ctx context.Context, now *cluster.Container, want cluster.Desired, restart, force bool,
@@ -260,5 +286,5 @@ func (cc *Controller) trash(
 	if now.Desired == cluster.WantSuspended {
 		return now, nil
 	}
-	return cc.waitForDesired(ctx, now, cluster.WantStopped, false, req.Force)
+	return cc.waitUnlessStalled(ctx, now, cluster.WantStopped, false, req.Force)
 }

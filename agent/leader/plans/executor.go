@@ -186,6 +186,8 @@ func (ex *Executor) obsoleteStep(plan *cluster.Operation, move cluster.Move, ct 
 		return "the container is on " + ct.Host + " now"
 	case ct.Operation != "":
 		return "another operation is in progress on the container"
+	case peer.WaitsForDisk(ct):
+		return "it " + ct.Detail
 	case plan.Automatic && ct.Rules.Stay:
 		return "the container is excluded from automatic migration"
 	case plan.Kind != cluster.OpDrain && plan.Kind != cluster.OpMaintain && !ct.Rules.Window.Open(time.Now()):

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
@@ -106,7 +107,7 @@ func (ex *Executor) waitForStop(ctx context.Context, plan string, id int) {
 	defer cancel()
 	_ = ex.Store.WaitFor(ctx, func(s *state.State) bool { // after the timeout, the step goes on
 		c := s.Container(id)
-		if c == nil || c.Desired != cluster.WantStopped || !ex.isRunning(plan) {
+		if c == nil || c.Desired != cluster.WantStopped || peer.WaitsForDisk(c) || !ex.isRunning(plan) {
 			return true
 		}
 		return c.State != cluster.Running && c.State != cluster.Stopping

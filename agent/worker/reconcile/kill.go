@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/sys/stall"
@@ -74,9 +75,9 @@ func (ks *killSet) handleKill(r *http.Request) (any, error) {
 // notKilled begins the detail of a container whose processes do not exit.
 const notKilled = "cannot be killed: "
 
-// stuckDetail returns the detail of a container if it reports a kill that has not completed, or else "".
+// stuckDetail returns the detail of a container if it reports a stop that has not completed, or else "".
 func stuckDetail(c *cluster.Container) string {
-	if strings.HasPrefix(c.Detail, notKilled) {
+	if strings.HasPrefix(c.Detail, notKilled) || peer.WaitsForDisk(c) {
 		return c.Detail
 	}
 	return ""
@@ -92,7 +93,7 @@ func (rc *Reconciler) reportStuck(ctx context.Context, id int, failure error) {
 	if previous, _ := rc.kills.stuck.Swap(id, detail); previous != detail {
 		rc.Record(c.NewEvent(cluster.TypeTaskFailed, "could not be killed on "+rc.Host, failure.Error()))
 	}
-	if c.Host != rc.Host {
+	if c.Host != rc.Host || rc.Stalls.Describe(id) != "" { // the StallWatcher reports that
 		return
 	}
 	if _, err := rc.report(ctx, c, cluster.Stopping, detail); err != nil {

@@ -49,6 +49,7 @@ type Reconciler struct {
 	Limits    *monitor.LimitWatcher
 	Turns     *pace.Queue
 	Takeover  Takeover
+	Stalls    *StallWatcher
 	Spec      worker.SpecFunc
 	Timing    config.Timing
 	Log       *slog.Logger

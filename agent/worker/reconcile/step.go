@@ -24,6 +24,17 @@ const (
 	destroyTimeout = 10 * time.Second
 )
 
+// gracePeriod returns how long a stop waits for the shutdown of a container.
+func gracePeriod(c *cluster.Container) time.Duration {
+	switch {
+	case c.Desired == cluster.WantDestroyed:
+		return destroyTimeout
+	case c.GraceMS > 0:
+		return time.Duration(c.GraceMS) * time.Millisecond
+	}
+	return stopTimeout
+}
+
 // step performs one transition of a container. more reports whether another step is due immediately.
 func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 	if rc.Locks.ShuttingDown() {
@@ -79,6 +90,11 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 			modes |= lock.Disks
 		}
 		if err := rc.Locks.Revoke(ctx, id, modes); err != nil {
+			return false, err
+		}
+	}
+	if a.State == cluster.Stopped {
+		if err := rc.Stalls.checkReleased(c); err != nil {
 			return false, err
 		}
 	}
@@ -413,17 +429,10 @@ func (rc *Reconciler) stop(ctx context.Context, c *cluster.Container) error {
 	} else if now == nil { // a copy that failed over must not run its shutdown
 		return fmt.Errorf("cannot stop %s: this host no longer owns it", c.Ref())
 	}
-	timeout := stopTimeout
-	if c.GraceMS > 0 {
-		timeout = time.Duration(c.GraceMS) * time.Millisecond
-	}
-	if c.Desired == cluster.WantDestroyed {
-		timeout = destroyTimeout
-	}
 	graceCtx, done, forced := rc.kills.beginStop(ctx, c.ID)
 	defer done()
 	if !forced {
-		err := rc.Scripted.Stop(graceCtx, c, timeout)
+		err := rc.Scripted.Stop(graceCtx, c, gracePeriod(c))
 		if err == nil || graceCtx.Err() == nil || ctx.Err() != nil {
 			return err
 		}

@@ -114,18 +114,27 @@ func (w *watchedImage) check() runtime.DiskFault {
 
 // stalled returns for how long the device has had requests in flight and has completed none.
 func (w *watchedImage) stalled() time.Duration {
-	const reads, writes, inFlight = 0, 4, 8 // see block/stat.rst in the kernel's documentation
-	stat := strings.Fields(readWord("/sys/block", w.device, "stat"))
-	if len(stat) <= inFlight || stat[inFlight] == "0" {
+	completed, busy := countRequests(w.device)
+	if !busy {
 		w.completed = ""
 		return 0
 	}
-	if completed := stat[reads] + " " + stat[writes]; completed != w.completed {
+	if completed != w.completed {
 		w.completed = completed
 		w.progress = time.Now()
 		return 0
 	}
 	return time.Since(w.progress)
+}
+
+// countRequests returns the counts of a device's completed requests, and whether others are in flight.
+func countRequests(device string) (completed string, busy bool) {
+	const reads, writes, inFlight = 0, 4, 8 // see block/stat.rst in the kernel's documentation
+	stat := strings.Fields(readWord("/sys/block", device, "stat"))
+	if len(stat) <= inFlight {
+		return "", false
+	}
+	return stat[reads] + " " + stat[writes], stat[inFlight] != "0"
 }
 
 // probeImage changes the time of the image's root directory, which no container sees, and writes all cached data. It

@@ -36,7 +36,20 @@ func holder(before, now []Blocked) string {
 	return ""
 }
 
-func noProgress(what string, waited time.Duration, holder string) error {
+type causeKey struct{}
+
+// WithCause returns a context in which ErrNoProgress also names a fault of the host. For a container, cause returns a
+// clause, or "" if the host has no fault.
+func WithCause(ctx context.Context, cause func(id int) string) context.Context {
+	return context.WithValue(ctx, causeKey{}, cause)
+}
+
+func noProgress(ctx context.Context, id int, what string, waited time.Duration, holder string) error {
+	if find, ok := ctx.Value(causeKey{}).(func(int) string); ok {
+		if cause := find(id); cause != "" {
+			return fmt.Errorf("%s %w, and %s", what, ErrNoProgress, cause)
+		}
+	}
 	if holder == "" {
 		return fmt.Errorf("%s %w for %s, and no process of the container is blocked; check the disks and the "+
 			"network of the hosts", what, ErrNoProgress, waited)
@@ -70,7 +83,7 @@ func Insist(ctx context.Context, g Guests, id int, what string, attempt func(con
 		by := holder(before, now)
 		held := by != "" && limit >= heldAttempt
 		if held || limit == finalAttempt {
-			return noProgress(what, totalAttempts, holder(now, now))
+			return noProgress(ctx, id, what, totalAttempts, holder(now, now))
 		}
 		before = now
 	}
@@ -137,7 +150,7 @@ func (w *watch) run(ctx context.Context) error {
 		}
 		now := w.guests.Blocked(w.id)
 		if by := holder(before, now); by != "" || idle >= idleLimit {
-			return noProgress("the operation", idle, by)
+			return noProgress(ctx, w.id, "the operation", idle, by)
 		}
 		before = now
 	}

@@ -99,3 +99,16 @@ func TestInsist(t *testing.T) {
 		})
 	}
 }
+
+func TestErrorNamesTheFaultOfTheHost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx := WithCause(t.Context(), func(int) string { return "a disk is stalled" })
+		err := Insist(ctx, &guest{blocked: true}, 1, "the kill", func(ctx context.Context) error {
+			<-ctx.Done()
+			return ctx.Err()
+		})
+		if !errors.Is(err, ErrNoProgress) || !strings.Contains(err.Error(), "a disk is stalled") {
+			t.Errorf("got %v", err)
+		}
+	})
+}

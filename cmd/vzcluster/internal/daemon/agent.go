@@ -319,7 +319,7 @@ func hostDeps(
 		Fencer: e.Fencer, Data: e.Directories, Network: c.Network, Flows: nics.Flows(), Floating: nics.Floating(),
 		Layers: copies, Disks: layers, DiskStats: layers, Volumes: roots.Volumes(),
 		DiskHealth: &storage.Health{Images: disks}, StrayDisks: disks.Strays, Pools: pools,
-		Shared:   storage.Shared{Images: disks},
+		DiskStalls: &storage.Stalls{Images: disks}, Shared: storage.Shared{Images: disks},
 		SetSpare: disks.Spare.Set, Images: thin, TemplateRoot: images.Path, Volatile: oci.Volatile(),
 		DHCP: nics.DHCP(), Sleeper: e.Sleeper, Memory: cgroups, Pressure: cgroups, Guests: cgroups, Cloner: e.Cloner,
 		Sniff: func(id, index int) (worker.Sniffer, error) { return sniffer.Open(id, index) },

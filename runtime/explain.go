@@ -9,16 +9,16 @@ import (
 	"syscall"
 )
 
-// IsDiskFull reports whether err was caused by a full disk. It also checks the text, because child processes report
-// errors only as text. It excludes the ENOSPC that the kernel returns for inotify watches, namespaces, keys and cgroups
-// without CPUs.
+// IsDiskFull reports whether err was caused by a full disk or a reached quota, as of a ZFS dataset. It also checks the
+// text, because child processes report errors only as text. It excludes the ENOSPC that the kernel returns for inotify
+// watches, namespaces, keys and cgroups without CPUs.
 func IsDiskFull(err error) bool {
 	if err == nil {
 		return false
 	}
 	// The files and steps of a checkpoint are named after what they save, such as cgroups.
 	file, isFile := errors.AsType[*fs.PathError](err)
-	if isFile && strings.HasSuffix(file.Path, ".img") && errors.Is(file, syscall.ENOSPC) {
+	if isFile && strings.HasSuffix(file.Path, ".img") && IsNoSpace(file) {
 		return true
 	}
 
@@ -27,8 +27,13 @@ func IsDiskFull(err error) bool {
 		func(table string) bool { return strings.Contains(text, table) }) {
 		return false
 	}
-	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) ||
-		strings.Contains(text, syscall.ENOSPC.Error())
+	saysSo := strings.Contains(text, syscall.ENOSPC.Error()) || strings.Contains(text, syscall.EDQUOT.Error())
+	return IsNoSpace(err) || saysSo
+}
+
+// IsNoSpace reports whether err matches ENOSPC or EDQUOT. A ZFS dataset that has reached its quota returns the latter.
+func IsNoSpace(err error) bool {
+	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
 // ErrContainerDiskFull marks a failure caused by the container's disk limit rather than by the host's disk.

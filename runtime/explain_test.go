@@ -51,3 +51,11 @@ func TestExplain(t *testing.T) {
 		}
 	}
 }
+
+func TestReachedQuotaIsAFullDisk(t *testing.T) {
+	for _, err := range []error{fmt.Errorf("write: %w", unix.EDQUOT), errors.New("mkfs.ext4: Disk quota exceeded")} {
+		if !IsDiskFull(err) {
+			t.Errorf("%v is no full disk", err)
+		}
+	}
+}

@@ -17,8 +17,9 @@ func SnapshotDir(s Snapshots, id int, name string) string {
 }
 
 // DiskUsage returns the disk space that a directory tree occupies, in bytes. A block that its files share counts once.
+// The files must not be in use.
 func DiskUsage(dir string) (int64, error) {
-	n, err := blockcopy.Occupied(dir)
+	n, err := blockcopy.OccupiedAtRest(dir)
 	if err != nil {
 		return 0, fmt.Errorf("failed to measure disk usage: %w", err)
 	}

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -63,7 +64,13 @@ func hasFreeBlocks(fd int) bool {
 }
 
 // isDiskFull reports whether a write failed for lack of disk space.
-func isDiskFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }
+func isDiskFull(err error) bool {
+	// Bolt keeps only the text of an error in the growth of its file.
+	endsIn := func(errno unix.Errno) bool {
+		return errors.Is(err, errno) || strings.HasSuffix(err.Error(), errno.Error())
+	}
+	return err != nil && slices.ContainsFunc([]unix.Errno{unix.ENOSPC, unix.EDQUOT}, endsIn)
+}
 
 const noCOW = 0x00800000 // FS_NOCOW_FL
 

@@ -126,3 +126,12 @@ func TestFullDiskWhenTheLeaderIsLost(t *testing.T) {
 	mustApply(t, leaderOf(t, other), tokenCommand("b"))
 	eventually(t, "the one without space follows", func() bool { return hasToken(stores[full], "b") })
 }
+
+func TestQuotaInTheTextOfBoltIsAFullDisk(t *testing.T) {
+	d := diskWatch{pending: map[*int]struct{}{}}
+	failure := errors.New("file resize error: truncate raft.db: disk quota exceeded")
+	_ = d.write(&d.logErr, func() error { return failure })
+	if _, err := d.status(); !errors.Is(err, unix.ENOSPC) {
+		t.Errorf("got %v", err)
+	}
+}

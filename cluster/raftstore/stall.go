@@ -70,6 +70,9 @@ func (d *diskWatch) write(result *error, write func() error) error {
 	defer d.mu.Unlock()
 	delete(d.pending, age)
 	*result = err
+	if isDiskFull(err) {
+		*result = fmt.Errorf("%w: %w", unix.ENOSPC, err)
+	}
 	return err
 }
 

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"os"
 	"path"
+	"path/filepath"
 	"slices"
 
 	"github.com/vzcluster/vzcluster/runtime/files/fstree"
@@ -65,8 +66,8 @@ func (p *pendingACLs) keep(name string, acls *tarfile.ACLs) error {
 	return nil
 }
 
-// apply sets the recorded ACLs in the tree.
-func (p *pendingACLs) apply(tree fstree.Confined) error {
+// apply sets the recorded ACLs in the tree. If its file system has none, as ZFS by default, they go to the spool.
+func (p *pendingACLs) apply(tree fstree.Confined, large *spool) error {
 	root, err := os.OpenRoot(tree.Dir.Name())
 	if err != nil {
 		return err
@@ -81,7 +82,11 @@ func (p *pendingACLs) apply(tree fstree.Confined) error {
 		}
 		if err == nil {
 			x, invalid := p.byName[name].Xattrs(ids)
-			err = errors.Join(invalid, e.SetXattrs(x), e.Close())
+			err = e.SetXattrs(x)
+			if errors.Is(err, fstree.ErrNoACLs) && large != nil {
+				err = large.add(e, filepath.Join(tree.Dir.Name(), name), x)
+			}
+			err = errors.Join(invalid, err, e.Close())
 		}
 		if err != nil {
 			return fmt.Errorf("entry %q: %w", name, err)

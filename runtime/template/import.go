@@ -17,7 +17,7 @@ import (
 	"sync/atomic"
 
 	"github.com/klauspost/compress/zstd"
-	"golang.org/x/sys/unix"
+	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 )
 
 // ErrDigest means that an archive or a bundle does not have the expected digest.
@@ -106,11 +106,9 @@ func (s *Store) importArchive(ctx context.Context, r io.Reader, want string, o I
 	if err := pack(ctx, tmp, large); err != nil {
 		return info, err
 	}
-	var st unix.Stat_t
-	if err := unix.Stat(filepath.Join(tmp, imageFile), &st); err != nil {
-		return info, os.NewSyscallError("stat", err)
+	if info.Unpacked, err = blockcopy.OccupiedAtRest(filepath.Join(tmp, imageFile)); err != nil {
+		return info, err
 	}
-	info.Unpacked = st.Blocks * 512
 	if info.Bundle, err = writeManifest(tmp, info); err != nil {
 		return info, err
 	}

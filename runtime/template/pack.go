@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
 	"github.com/vzcluster/vzcluster/runtime/files/fstree"
 	"github.com/vzcluster/vzcluster/runtime/rootfs/idmap"
@@ -126,6 +127,7 @@ func format(ctx context.Context, source, image string, large *spool) error {
 		if err == nil {
 			err = unix.Lstat(path, &st)
 		}
+		blockcopy.Settle(path, &st)
 		// The host's file system may compress, so a file counts with its size, up to a bound for sparse files.
 		files = files + 1
 		bytes = bytes + max(st.Blocks*512, min(st.Size, st.Blocks*512*64)) + 3*blockSize

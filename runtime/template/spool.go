@@ -6,10 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/files/fstree"
 	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
 )
 
@@ -22,7 +24,7 @@ const (
 )
 
 // spool holds the large extended attributes of a temporary tree, whose file system may allow only 4 KiB for each file.
-// A nil spool sets all attributes directly.
+// It also holds the ACLs if that file system has none. A nil spool sets all attributes directly.
 type spool struct {
 	dir    string   // where the file is created when it is first needed
 	file   *os.File // has no name
@@ -31,10 +33,29 @@ type spool struct {
 }
 
 // take returns the attributes to set on a file: x, or the position at which it has stored them for get.
-func (s *spool) take(x tarfile.Xattrs) (_ tarfile.Xattrs, err error) {
+func (s *spool) take(x tarfile.Xattrs) (tarfile.Xattrs, error) {
 	if s == nil || x.Size() <= maxDirect {
 		return x, nil
 	}
+	return s.store(x)
+}
+
+// add stores further attributes for a file, which has the given path.
+func (s *spool) add(file *fstree.Entry, path string, x tarfile.Xattrs) error {
+	earlier, err := s.get(path)
+	if err != nil {
+		return err
+	}
+	maps.Copy(x, earlier)
+	position, err := s.store(x)
+	if err != nil {
+		return err
+	}
+	return file.SetXattrs(position)
+}
+
+// store returns the attribute that says where it has stored x.
+func (s *spool) store(x tarfile.Xattrs) (_ tarfile.Xattrs, err error) {
 	if s.file == nil {
 		if s.file, err = os.CreateTemp(s.dir, "attributes"); err != nil {
 			return nil, err

@@ -90,7 +90,7 @@ func newReader(r io.Reader) *tarfile.Reader {
 
 // finish sets the attributes that had to wait for the last entry.
 func (u *unpacker) finish() error {
-	if err := u.acls.apply(u.root); err != nil {
+	if err := u.acls.apply(u.root, u.large); err != nil {
 		return err
 	}
 	return u.out.Finish()
@@ -131,7 +131,7 @@ func (u *unpacker) write(name string, h *tar.Header, r *tarfile.Reader) error {
 		err = u.out.Write(h, r.Extract)
 	}
 	switch {
-	case errors.Is(err, unix.ENOSPC):
+	case runtime.IsNoSpace(err):
 		return fmt.Errorf("the disk is full: %w", err)
 	case errors.Is(err, unix.ELOOP), errors.Is(err, unix.ENOTDIR), errors.Is(err, unix.EXDEV):
 		return fmt.Errorf("the archive writes %q through a link or a file", name)

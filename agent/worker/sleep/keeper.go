@@ -303,7 +303,7 @@ func (k *Manager) report(c *cluster.Container) {
 		class, _ := checkpoint.CPUClass.Read(k.MemoryDir(c.ID)) // the scheduler can do without it
 		r.CPUClass = class.Name()
 		if r.Woke == nil && k.Store.State().Level() >= (state.ReserveSleep{}).Since() {
-			r.Bytes, _ = blockcopy.Occupied(k.MemoryDir(c.ID)) // without it, the reservation counts
+			r.Bytes, _ = blockcopy.OccupiedAtRest(k.MemoryDir(c.ID)) // without it, the reservation counts
 		}
 		if _, err := k.Store.Commit(ctx, r); err != nil {
 			k.Log.Debug("failed to report the sleep of a container", "container", c.ID, "error", err)

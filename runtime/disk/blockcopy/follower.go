@@ -108,7 +108,7 @@ func (f *Follower) flushOrSalvage(ctx context.Context) error {
 	defer stall.LiftIO(ctx)()
 	for _, d := range f.disks {
 		err := d.Flush()
-		rejected := errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.ENOSPC)
+		rejected := errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EROFS) || runtime.IsNoSpace(err)
 		if err != nil && !(rejected && f.Salvage) {
 			return err
 		}

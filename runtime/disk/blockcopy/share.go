@@ -53,7 +53,28 @@ func Sharing(dir string) string {
 // Occupied returns the bytes that files and directory trees take on their file system. It counts a block that they
 // share once, and no block beyond the end of a file on XFS or Btrfs. After an error it has counted the other files.
 // For a link to a disk it counts the disk; of a block device, only the blocks that its file system uses.
-func Occupied(paths ...string) (bytes int64, err error) {
+func Occupied(paths ...string) (bytes int64, err error) { return occupied(paths, false) }
+
+// OccupiedAtRest is Occupied for files that nothing writes to any more. It also counts their latest writes; see Settle.
+func OccupiedAtRest(paths ...string) (bytes int64, err error) { return occupied(paths, true) }
+
+// Settle updates the status of a file whose count of blocks may lag. ZFS counts a write only at the end of its
+// transaction group, also after fsync. A search for a hole waits for that, and makes writers of the file wait too.
+func Settle(path string, st *unix.Stat_t) {
+	if st.Mode&unix.S_IFMT != unix.S_IFREG || st.Blocks*512 >= st.Size {
+		return
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return
+	}
+	defer f.Close()
+	if _, err := f.Seek(0, unix.SEEK_HOLE); err == nil {
+		_ = unix.Fstat(int(f.Fd()), st) // the earlier status stays
+	}
+}
+
+func occupied(paths []string, atRest bool) (bytes int64, err error) {
 	var shared runtime.Extents // of the device
 	count := func(path string, e fs.DirEntry, failed error) error {
 		var st unix.Stat_t
@@ -66,6 +87,9 @@ func Occupied(paths ...string) (bytes int64, err error) {
 		if failed != nil {
 			err = errors.Join(err, failed)
 			return nil
+		}
+		if atRest {
+			Settle(path, &st)
 		}
 		own := st.Blocks * 512
 		if st.Mode&unix.S_IFMT == unix.S_IFBLK {

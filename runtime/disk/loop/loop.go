@@ -83,9 +83,10 @@ func tryAttach(image string, o Options) (*os.File, error) {
 	} else if err != nil {
 		return nil, err
 	}
+	config := unix.LoopConfig{Fd: uint32(f.Fd()), Info: unix.LoopInfo64{Flags: unix.LO_FLAGS_AUTOCLEAR}}
 	// Direct I/O keeps the data out of the page cache of the image, where it would be a second copy.
-	config := unix.LoopConfig{
-		Fd: uint32(f.Fd()), Info: unix.LoopInfo64{Flags: unix.LO_FLAGS_AUTOCLEAR | unix.LO_FLAGS_DIRECT_IO},
+	if AllowsDirectIO(f) {
+		config.Info.Flags |= unix.LO_FLAGS_DIRECT_IO
 	}
 	if o.ReadOnly {
 		config.Info.Flags |= unix.LO_FLAGS_READ_ONLY
@@ -102,6 +103,33 @@ func tryAttach(image string, o Options) (*os.File, error) {
 		return nil, err
 	}
 	return dev, nil
+}
+
+// AllowsDirectIO reports whether a loop device may ask for direct I/O on an image, which must not be empty.
+//
+// The kernel takes the alignment from the block device below the image. Without one, it assumes that 512 bytes will do.
+// ZFS accepts O_DIRECT and then refuses such requests, so only a trial tells.
+func AllowsDirectIO(image *os.File) bool {
+	const sector = 512
+	direct, err := os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", image.Fd()), os.O_RDONLY|unix.O_DIRECT, 0)
+	if err != nil {
+		return false
+	}
+	defer direct.Close()
+	var st unix.Stat_t
+	if unix.Fstat(int(direct.Fd()), &st) != nil {
+		return false
+	}
+	if unix.Major(st.Dev) != 0 || st.Mode&unix.S_IFMT == unix.S_IFBLK {
+		return true
+	}
+	page, err := unix.Mmap(-1, 0, os.Getpagesize(), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
+	if err != nil {
+		return false
+	}
+	defer unix.Munmap(page)
+	_, err = direct.ReadAt(page[:sector], sector)
+	return !errors.Is(err, unix.EINVAL)
 }
 
 // Find returns the open device of an image, or nil if the image has none.

@@ -104,6 +104,9 @@ func (d *disk) Flush() error {
 		return nil
 	}
 	if err := unix.Syncfs(int(d.root.Fd())); err != nil {
+		if errors.Is(err, unix.EIO) && hostFull(d.Name()) { // a loop device turns EDQUOT into EIO
+			err = errors.Join(err, unix.ENOSPC)
+		}
 		return fmt.Errorf("failed to write the cached data of %s: %w", d.Name(), err)
 	}
 	return nil

@@ -2,9 +2,7 @@ package storage
 
 import (
 	"cmp"
-	"errors"
 	"sync/atomic"
-	"syscall"
 
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -29,7 +27,7 @@ func (s Images) WithSpace(image string, do func() error) error {
 	for {
 		err := do()
 		spare := s.Spare.get()
-		if spare == nil || !errors.Is(err, syscall.ENOSPC) {
+		if spare == nil || !runtime.IsNoSpace(err) {
 			return err
 		}
 		info, _ := s.Stat(image) // a new image has no pool yet

@@ -56,6 +56,9 @@ func MostlyHoles(st *unix.Stat_t) bool { return st.Size > 4*st.Blocks*512+256<<1
 // ErrNotRegular is returned by Entry.Open for a directory, link or special file.
 var ErrNotRegular = errors.New("not a regular file")
 
+// ErrNoACLs is the error for an ACL that the file system cannot hold.
+var ErrNoACLs = errors.New("it has an ACL, and the destination's file system does not support ACLs")
+
 // Open opens the file at a trusted path, and gives the entry a name.
 func Open(path, name string) (*Entry, error) { return openAt(nil, path, name) }
 
@@ -283,7 +286,7 @@ func (e *Entry) SetXattrs(x tarfile.Xattrs) error {
 			return fmt.Errorf("%w: %q (%d bytes) exceeds what the file system allows for one file; remove it or others",
 				tarfile.ErrXattr, name, len(value))
 		case err == unix.EOPNOTSUPP && isACL:
-			return errors.New("it has an ACL, and the destination's file system does not support ACLs")
+			return ErrNoACLs
 		case err != nil:
 			return fmt.Errorf("failed to set the extended attribute %q: %w", name, err)
 		}

@@ -49,7 +49,7 @@ func (p Pool) describe(thin bool) string {
 		found += "; the space of deleted files is not returned, because the file system cannot punch holes"
 	}
 	if p.NoDirectIO {
-		found += "; files are cached twice, because the file system has no direct I/O"
+		found += "; files are cached twice, because the file system has no direct I/O for loop devices"
 	}
 	return found
 }

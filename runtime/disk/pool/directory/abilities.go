@@ -7,6 +7,8 @@ import (
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/disk/loop"
 )
 
 // Abilities says what a file system can do for images.
@@ -33,10 +35,8 @@ func Try(dir string) (Abilities, error) {
 	if _, err := f.Write(bytes.Repeat([]byte{1}, size)); err != nil {
 		return Abilities{}, err
 	}
-	can := Abilities{Reserves: canReserve(dir), Clones: clone(f, other) == nil}
+	can := Abilities{Reserves: canReserve(dir), Clones: clone(f, other) == nil, DirectIO: loop.AllowsDirectIO(f)}
 	can.Holes = Fallocate(f, unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, 0, size) == nil
-	_, err = unix.FcntlInt(f.Fd(), unix.F_SETFL, unix.O_DIRECT)
-	can.DirectIO = err == nil
 	return can, nil
 }
 

@@ -63,6 +63,9 @@ func benchmarks() []benchmark {
 		{name: "leader-loss", set: "ha", runs: 20, run: leaderLoss},
 		{name: "shared", set: "shared", runs: 3, disks: true, run: sharedStorage},
 		{name: "ceph", set: "ceph", runs: 3, disks: true, run: cephStorage},
+		{name: "ceph-writer", set: "ceph", runs: 5, run: cephWriter},
+		{name: "ceph-failover", set: "ceph", runs: 6, run: cephFailover{"ceph-failover", false}.compare},
+		{name: "ceph-failover-3-disks", set: "ceph", runs: 6, run: cephFailover{"ceph-failover-3-disks", true}.compare},
 		{name: "backup", set: "backup", runs: 5, disks: true, run: backup},
 		{name: "clones", set: "clones", runs: 3, run: clones},
 		{name: "wake", set: "sleep", runs: 50, run: wake},
@@ -109,7 +112,7 @@ func main() {
 		"directory with the openb and dlrm traces, as CSV files for vzcluster simulate")
 	flag.StringVar(&o.binary, "binary", filepath.Join("bin", "vzcluster"), "vzcluster binary to measure")
 	flag.StringVar(&o.baseline, "baseline", "",
-		"vzcluster binary that the sets clones, downtime, servers, storage and scale and the cases write-wait-* "+
+		"vzcluster binary that the sets ceph, clones, downtime, servers, storage and scale and the cases write-wait-* "+
 			"compare with (default: none)")
 	flag.StringVar(&o.baselineCRIU, "baseline-criu", "",
 		"CRIU that the -baseline binary runs with (default: the installed one)")

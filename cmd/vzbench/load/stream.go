@@ -2,10 +2,12 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"crypto/rand"
 	"encoding/binary"
 	"fmt"
 	"io"
+	mathrand "math/rand/v2"
 	"net"
 	"net/url"
 	"os"
@@ -43,7 +45,8 @@ func store(r io.Reader, acks io.Writer) error {
 	}
 }
 
-// writeBlocks is the client of store.
+// writeBlocks is the client of store. It sends a random seed and then the output of ChaCha8 for that seed, so the
+// stored blocks can be checked.
 func writeBlocks(address string, out io.Writer) error {
 	c, err := net.Dial("tcp4", address)
 	if err != nil {
@@ -53,10 +56,13 @@ func writeBlocks(address string, out io.Writer) error {
 	if _, err := fmt.Fprintln(c, "store"); err != nil {
 		return err
 	}
+	var seed [32]byte
+	_, _ = rand.Read(seed[:]) // never fails
+	stream := io.MultiReader(bytes.NewReader(seed[:]), mathrand.NewChaCha8(seed))
 	block := make([]byte, blockSize)
 	for n, due := uint64(1), time.Now(); ; n, due = n+1, due.Add(blockPeriod) {
 		time.Sleep(time.Until(due))
-		_, _ = rand.Read(block) // never fails
+		_, _ = io.ReadFull(stream, block) // never fails
 		if _, err := c.Write(block); err != nil {
 			return err
 		}

@@ -252,6 +252,8 @@ type Disks interface {
 	MarkImage(image string) error
 	VerifyImage(image string) (runtime.Integrity, error)
 	RemoveImages(path string) error
+	// RenameImage is Rename of runtime.Storage.
+	RenameImage(from, to string) error
 }
 
 // Snapshots locates the directory that holds a container's snapshots and saved memory, and migrates with it.

@@ -246,7 +246,7 @@ func (k *Keeper) promote(ctx context.Context, c *cluster.Container) error {
 		if err := k.Memory.Take(ctx, c); err != nil {
 			return err
 		}
-		if err := k.Shared.FinishTakeover(ctx, c); err != nil {
+		if err := k.Shared.FinishTakeover(ctx, c, cp.Image); err != nil {
 			return err
 		}
 	}

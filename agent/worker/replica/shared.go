@@ -80,6 +80,12 @@ func (k *Keeper) labelShared(ctx context.Context, id int, old, now label) (label
 			return old, err
 		}
 	}
+	// A takeover that was never finished has left its clones. They lack what the container has written elsewhere since.
+	if old.Shared && old.Generation < now.Generation {
+		if err := k.copyOf(id).Empty(); err != nil {
+			return old, err
+		}
+	}
 	now.Shared = true
 	return now, k.copyOf(id).SetLabel(now)
 }

@@ -15,11 +15,14 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // Registrar works on the shared disks of one host. All fields but Shared must be set.
@@ -181,11 +184,11 @@ func (r *Registrar) CheckTakeover(ctx context.Context, c *cluster.Container) err
 	refs.Snapshots = nil
 	checked := make(chan error, 1) // a file server that is down blocks the calls
 	go func() {
-		var err error
+		var all errgroup.Group
 		for _, ref := range refs.All() {
-			err = errors.Join(err, r.Shared.Check(ctx, ref))
+			all.Go(func() error { return r.Shared.Check(ctx, ref) })
 		}
-		checked <- err
+		checked <- all.Wait()
 	}()
 	select {
 	case err := <-checked:
@@ -198,6 +201,9 @@ func (r *Registrar) CheckTakeover(ctx context.Context, c *cluster.Container) err
 // Seize clones the layer and the volumes of a container that this host has taken over, as they are at one instant.
 // Image returns the path for the clone of a volume, or of the layer for "". Seize returns those arguments, the layer
 // first. It returns none if there is no data, or if this host has published its own disks already.
+//
+// It clones the snapshots at the same time, so that all disks share the waits for the storage. Image also returns the
+// path for each of those, from its reference.
 func (r *Registrar) Seize(
 	ctx context.Context, c *cluster.Container, image func(volume string) string,
 ) (volumes []string, _ error) {
@@ -217,27 +223,53 @@ func (r *Registrar) Seize(
 	if len(clones) == 0 {
 		return nil, nil
 	}
-	return volumes, r.Shared.Seize(ctx, clones)
+	early := map[string]string{}
+	for _, ref := range r.snapshotRefs(c) {
+		early[image(ref)] = ref
+	}
+	snapshotsCloned := wait.Async(func() error { return r.Shared.Seize(ctx, early) })
+	err := r.Shared.Seize(ctx, clones)
+	_ = snapshotsCloned() // FinishTakeover repeats what has failed
+	return volumes, err
 }
 
-// FinishTakeover clones the snapshots of a container whose other disks are in place, and publishes them all.
-func (r *Registrar) FinishTakeover(ctx context.Context, c *cluster.Container) error {
+// snapshotRefs returns the recorded disks of a container's snapshots, by the names of their images.
+func (r *Registrar) snapshotRefs(c *cluster.Container) map[string]string {
 	recorded := r.Store.State().DiskRefs(c).Snapshots
-	own, _ := r.Refs(c.ID, nil) // without a layer, there are no snapshots
-	lacking := map[string]string{}
+	refs := map[string]string{}
 	for _, snap := range c.Snapshots {
 		for _, name := range append(snap.Images(), snap.MemoryImage()) {
-			if own.Snapshots[name] == "" && recorded[name] != "" {
-				lacking[name] = recorded[name]
+			if recorded[name] != "" {
+				refs[name] = recorded[name]
 			}
 		}
 	}
+	return refs
+}
+
+// FinishTakeover gives a container whose other disks are in place the clones of its snapshots, and publishes them all.
+// Image is the argument of Seize.
+func (r *Registrar) FinishTakeover(ctx context.Context, c *cluster.Container, image func(string) string) error {
+	own, _ := r.Refs(c.ID, nil) // without a layer, there are no snapshots
+	lacking := r.snapshotRefs(c)
+	maps.DeleteFunc(lacking, func(name, _ string) bool { return own.Snapshots[name] != "" })
 	clones, err := r.snapshotClones(c.ID, lacking)
-	if err == nil && len(clones) > 0 {
-		err = r.Shared.Seize(ctx, clones) // the former host may have them attached
-	}
 	if err != nil {
 		return err
+	}
+	for to, ref := range clones {
+		if _, err := os.Lstat(image(ref)); err != nil {
+			continue
+		}
+		if err := r.Disks.RenameImage(image(ref), to); err != nil {
+			return err
+		}
+		delete(clones, to)
+	}
+	if len(clones) > 0 {
+		if err := r.Shared.Seize(ctx, clones); err != nil { // the former host may have them attached
+			return err
+		}
 	}
 	return r.Publish(ctx, c)
 }

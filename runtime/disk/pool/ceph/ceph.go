@@ -17,6 +17,7 @@ import (
 	"strings"
 	"sync"
 
+	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/disk/pool"
@@ -37,6 +38,8 @@ type Pool struct {
 	mappings   mappings
 	inserting  sync.RWMutex // held for reading while a base has no clone yet
 	gauge      gauge
+	fenced     sync.Map // the IDs that Fence has cut off, until they are cloned or removed
+	spent      sync.Map // the snapshots that Shorten is to remove
 }
 
 // New implements pool.Kind.
@@ -134,7 +137,7 @@ func (p *Pool) Create(ctx context.Context, id string, size int64, _ bool) error 
 	if err := p.rbd(ctx, "create", "--size", sizeArg(size), "--image-feature", features, p.image(id)); err != nil {
 		return p.explain(ctx, markerID, err)
 	}
-	return p.withDevice(ctx, id, func(string) error { return nil }) // programs use its path
+	return p.explain(ctx, id, p.mappings.add(ctx, id)) // programs use its path
 }
 
 // Clone implements pool.Pool.
@@ -142,22 +145,25 @@ func (p *Pool) Clone(ctx context.Context, from, to string) error {
 	return p.explain(ctx, from, p.clone(ctx, from, to, longDepth))
 }
 
-// cloneImage makes clones of one instant. Ceph keeps the snapshot below them for as long as they need it.
-func (p *Pool) cloneImage(ctx context.Context, from string, clones ...string) error {
-	snapshot := p.image(from) + "@" + rand.Text()
+// snapshot takes a snapshot of a disk. The caller removes it with dropSnapshot.
+func (p *Pool) snapshot(ctx context.Context, id string) (name string, _ error) {
+	name = p.image(id) + "@" + rand.Text()
 	// The command takes the lock of the image. If it were killed, the container would wait until its watch times out.
-	if err := p.rbd(context.WithoutCancel(ctx), "snap", "create", "--no-progress", snapshot); err != nil {
-		return err
-	}
-	defer p.rbd(context.WithoutCancel(ctx), "snap", "rm", "--no-progress", snapshot) // otherwise Remove does that
-	for _, to := range clones {
-		err := p.rbd(ctx, "clone", "--rbd-default-clone-format", "2", "--image-feature", features,
-			snapshot, p.image(to))
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	// It breaks the lock of a dead client, and must not shorten the entry that Fence has made for that one.
+	return name, p.rbd(context.WithoutCancel(ctx), "snap", "create", "--no-progress",
+		"--rbd-blocklist-expire-seconds", blockSeconds, name)
+}
+
+// dropSnapshot removes a snapshot, which Ceph keeps for as long as its clones need it. If that fails or is never
+// called, the snapshot goes with its disk.
+func (p *Pool) dropSnapshot(ctx context.Context, name string) {
+	_ = p.rbd(context.WithoutCancel(ctx), "snap", "rm", "--no-progress", "--rbd-blocklist-expire-seconds", blockSeconds,
+		name)
+}
+
+// cloneSnapshot creates the image with an ID from a snapshot.
+func (p *Pool) cloneSnapshot(ctx context.Context, snapshot, id string) error {
+	return p.rbd(ctx, "clone", "--rbd-default-clone-format", "2", "--image-feature", features, snapshot, p.image(id))
 }
 
 // Exists implements pool.Fencer.
@@ -172,35 +178,46 @@ const blockSeconds = "157680000"
 // Fence implements pool.Fencer. It puts the clients of an image on Ceph's blocklist. Each mapping is a client of its
 // own, so the other disks of that host are not affected.
 func (p *Pool) Fence(ctx context.Context, id string) error {
-	var locks []struct{ ID, Locker string }
-	if err := p.query(ctx, &locks, "rbd", "lock", "ls", p.image(id)); err != nil {
+	var locks []struct{ ID, Locker, Address string }
+	var status struct{ Watchers []struct{ Address string } }
+	var queries errgroup.Group
+	queries.Go(func() error { return p.query(ctx, &locks, "rbd", "lock", "ls", p.image(id)) })
+	queries.Go(func() error { return p.query(ctx, &status, "rbd", "status", p.image(id)) })
+	if err := queries.Wait(); err != nil {
 		return p.explain(ctx, id, err)
 	}
 	refused := func(err error) error {
 		return fmt.Errorf("failed to cut the former host off from %s; give client.%s the capability "+
 			"\"mon 'profile rbd'\": %w", p.image(id), p.user, err)
 	}
+	clients := map[string]bool{}        // the addresses that are not on the blocklist yet
+	for _, w := range status.Watchers { // it could take the lock, and a dead one would delay the snapshot
+		clients[w.Address] = true
+	}
 	for _, l := range locks {
 		err := p.rbd(ctx, "lock", "rm", "--rbd-blocklist-on-break-lock", "true",
 			"--rbd-blocklist-expire-seconds", blockSeconds, p.image(id), l.ID, l.Locker)
-		if err != nil && !failedWith(err, unix.ENOENT) {
+		switch {
+		case err == nil:
+			delete(clients, l.Address)
+		case failedWith(err, unix.ENOENT): // it has given up the lock meanwhile
+			clients[l.Address] = true
+		default:
 			return refused(err)
 		}
 	}
-	var status struct{ Watchers []struct{ Address string } }
-	if err := p.query(ctx, &status, "rbd", "status", p.image(id)); err != nil {
-		return p.explain(ctx, id, err)
-	}
-	for _, w := range status.Watchers { // it could take the lock again, and a dead one would delay the snapshot
-		if _, err := p.run(ctx, "ceph", "osd", "blocklist", "add", w.Address, blockSeconds); err != nil {
+	for address := range clients {
+		if _, err := p.run(ctx, "ceph", "osd", "blocklist", "add", address, blockSeconds); err != nil {
 			return refused(err)
 		}
 	}
+	p.fenced.Store(id, true)
 	return nil
 }
 
 // Remove implements pool.Pool. An image that has clones goes to Ceph's trash, and Ceph deletes it with the last one.
 func (p *Pool) Remove(ctx context.Context, id string) error {
+	p.fenced.Delete(id)
 	ids, err := p.ids(ctx)
 	if err != nil {
 		return err

@@ -8,6 +8,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // Every migration puts a clone on top of a disk. A read of old data passes through all of them, and the kernel maps no
@@ -84,37 +88,66 @@ func (c client) setChain(ctx context.Context, image string, inherited, now chain
 	return c.rbd(ctx, "image-meta", "set", image, depthKey, strconv.Itoa(now.depth))
 }
 
-// clone clones a disk, and inserts a base if the clone would have the depth long.
+// clone clones a disk and maps the clone. It inserts a base if the clone would have the depth long.
+//
+// A failover and a migration wait for it, and each program takes at least 0.1 s. So only the snapshot, the clone and
+// the mapping follow each other, and the other programs run beside them.
 func (p *Pool) clone(ctx context.Context, from, to string, long int) error {
-	stored, now, err := p.chainOf(ctx, p.image(from))
+	var stored, now chain
+	chainRead := wait.Async(func() (err error) {
+		stored, now, err = p.chainOf(ctx, p.image(from))
+		return err
+	})
+	snapshot, err := p.snapshot(ctx, from)
 	if err != nil {
 		return err
 	}
-	now.depth++
-	needsBase := now.depth >= long && now.depth < maxDepth-1 && now.base == ""
-	if needsBase {
-		now = chain{depth: now.depth + 1, base: p.prefix + to + baseSuffix, baseDepth: now.depth}
-		err = p.cloneWithBase(ctx, from, to)
+	if err = chainRead(); err == nil {
+		now, err = p.extend(ctx, snapshot, to, now, long)
+	}
+	var rest errgroup.Group
+	_, isFenced := p.fenced.LoadAndDelete(from)
+	if isFenced { // nothing writes to it, so its snapshot takes no space
+		p.spent.Store(snapshot, true)
 	} else {
-		err = p.cloneImage(ctx, from, to)
+		rest.Go(func() error { p.dropSnapshot(ctx, snapshot); return nil })
 	}
-	if err == nil && now.depth >= maxDepth {
-		now = chain{}
-		err = p.flatten(ctx, p.image(to))
+	if err == nil {
+		// This must not wait until after the boot. A crash would leave a depth that is too low in all later clones.
+		rest.Go(func() error { return p.setChain(ctx, p.image(to), stored, now) })
+		rest.Go(func() error { return p.mappings.add(ctx, to) })
 	}
-	if err != nil {
-		return err
-	}
-	return p.setChain(ctx, p.image(to), stored, now)
+	return errors.Join(err, rest.Wait())
 }
 
-func (p *Pool) cloneWithBase(ctx context.Context, from, to string) error {
+// extend clones a snapshot of a disk that has a chain, and returns the chain of the clone.
+func (p *Pool) extend(ctx context.Context, snapshot, to string, c chain, long int) (chain, error) {
+	c.depth++
+	needsBase := c.depth >= long && c.depth < maxDepth-1 && c.base == ""
+	if needsBase {
+		c = chain{depth: c.depth + 1, base: p.prefix + to + baseSuffix, baseDepth: c.depth}
+		return c, p.cloneWithBase(ctx, snapshot, to)
+	}
+	if err := p.cloneSnapshot(ctx, snapshot, to); err != nil || c.depth < maxDepth {
+		return c, err
+	}
+	return chain{}, p.flatten(ctx, p.image(to))
+}
+
+func (p *Pool) cloneWithBase(ctx context.Context, snapshot, to string) error {
 	p.inserting.RLock()
 	defer p.inserting.RUnlock()
-	if err := p.cloneImage(ctx, from, to+pinSuffix, to+baseSuffix); err != nil {
+	for _, suffix := range []string{pinSuffix, baseSuffix} {
+		if err := p.cloneSnapshot(ctx, snapshot, to+suffix); err != nil {
+			return err
+		}
+	}
+	ofBase, err := p.snapshot(ctx, to+baseSuffix)
+	if err != nil {
 		return err
 	}
-	return p.cloneImage(ctx, to+baseSuffix, to)
+	defer p.dropSnapshot(ctx, ofBase)
+	return p.cloneSnapshot(ctx, ofBase, to)
 }
 
 func (c client) flatten(ctx context.Context, image string) error {
@@ -130,6 +163,10 @@ func (p *Pool) HandOver(ctx context.Context, from, to string) error {
 
 // Shorten implements pool.Chained.
 func (p *Pool) Shorten(ctx context.Context, prefixes ...string) error {
+	for snapshot := range p.spent.Range {
+		p.spent.Delete(snapshot)
+		p.dropSnapshot(ctx, snapshot.(string))
+	}
 	p.inserting.Lock()
 	names, err := p.names(ctx)
 	p.inserting.Unlock()

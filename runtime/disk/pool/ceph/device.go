@@ -110,14 +110,28 @@ func (m *mappings) ensure(ctx context.Context, id string) (string, error) {
 		return "", err
 	}
 	device, err := m.ask(ctx, id)
-	if err == nil && device == "" {
-		var out []byte
-		// With noshare, an entry in the blocklist stops one disk, and not all of this host.
-		out, err = m.run(ctx, "rbd", "device", "map", "--options", "noshare", m.pool+"/"+m.prefix+id)
-		device = strings.TrimSpace(string(out))
-	}
 	if err != nil {
 		return "", err
+	}
+	return m.register(ctx, id, device)
+}
+
+// add maps a disk that was just created, and so has no device yet.
+func (m *mappings) add(ctx context.Context, id string) error {
+	defer m.lock(id)()
+	_, err := m.register(ctx, id, "")
+	return err
+}
+
+// register gives a locked disk the link to its device, and returns that device. For "" it maps the disk first.
+func (m *mappings) register(ctx context.Context, id, device string) (string, error) {
+	if device == "" {
+		// With noshare, an entry in the blocklist stops one disk, and not all of this host.
+		out, err := m.run(ctx, "rbd", "device", "map", "--options", "noshare", m.pool+"/"+m.prefix+id)
+		if err != nil {
+			return "", err
+		}
+		device = strings.TrimSpace(string(out))
 	}
 	sequence := sequenceOf(device)
 	if sequence == "" {

@@ -49,6 +49,7 @@ type Runtime struct {
 	DiskHealth DiskHealth
 	DiskStalls DiskStalls
 	Pools      *pool.Set
+	PoolTrials PoolTrials // nil: storage pools are not proved
 	Data       ownership.Engine
 	Guests     stall.Guests // nil: operations are not watched
 	// Shared is nil if the host cannot use shared storage pools.
@@ -386,4 +387,10 @@ type DiskStats interface {
 	DiskFull(id int) error
 	// ClassifyDiskFull marks a disk-full error if the container's own disk caused it. Call it before any cleanup.
 	ClassifyDiskFull(id int, err error) error
+}
+
+// PoolTrials proves storage pools with a small disk; see storage.Trials.
+type PoolTrials interface {
+	Prove(context.Context, pool.Definition) error
+	Clean(context.Context, pool.Definition) error
 }

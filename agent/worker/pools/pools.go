@@ -24,19 +24,21 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
-// Keeper manages the storage pools of one host. All exported fields must be set.
+// Keeper manages the storage pools of one host. All other exported fields than Trials must be set.
 type Keeper struct {
 	Host    string
 	DataDir string
 	Thin    bool // the host reserves no space for images
 	Store   *store.Store
 	Pools   *pool.Set
+	Trials  worker.PoolTrials // may be nil
 	Timing  config.Timing
 	Log     *slog.Logger
 	// Reclaim gives up one cached copy that has a disk in a storage pool, and reports whether it could.
@@ -82,6 +84,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	configured := wait.NewBell()
 	checks.Go(func() { k.watch(ctx, configured) })
 	checks.Go(func() { k.shortenChains(ctx) })
+	checks.Go(func() { k.cleanTrial(ctx, pool.Definition{Name: cluster.LocalStorage}) })
 	for {
 		changed := k.Store.Changed()
 		k.Configure()
@@ -150,6 +153,9 @@ func (k *Keeper) list(ctx context.Context, d pool.Definition) (pool.Listing, err
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
 		defer cancel()
 		listing, err := k.Pools.List(ctx, d)
+		if _, found := listing.Disks[d.TrialID()]; found {
+			k.cleanTrial(ctx, d)
+		}
 		if k.Thin && d.Kind == pool.KindDir {
 			listing.Reserves = false
 		}
@@ -162,6 +168,16 @@ func (k *Keeper) list(ctx context.Context, d pool.Definition) (pool.Listing, err
 		return pool.Listing{}, fmt.Errorf("%s has not answered for %s; check its disk", d.Source, limit)
 	case <-ctx.Done():
 		return pool.Listing{}, ctx.Err()
+	}
+}
+
+// cleanTrial deletes the disk of a trial that a crash has interrupted. It leaves that of a running trial.
+func (k *Keeper) cleanTrial(ctx context.Context, d pool.Definition) {
+	if k.Trials == nil {
+		return
+	}
+	if err := k.Trials.Clean(ctx, d); err != nil {
+		k.Log.Debug("failed to delete a trial disk", "pool", d.Name, "error", err)
 	}
 }
 
@@ -202,6 +218,11 @@ func (k *Keeper) setUp(r *http.Request, p cluster.StoragePool) (any, error) {
 		return nil, api.Errorf(api.CodeNotFound, "", "%v", err)
 	} else if err != nil {
 		return nil, err
+	}
+	if k.Trials != nil {
+		if err := k.Trials.Prove(r.Context(), d); err != nil {
+			return nil, api.Errorf(api.CodeConflict, "", "%v", err)
+		}
 	}
 	listing, err := k.list(r.Context(), d)
 	return peer.StorageSetUp{

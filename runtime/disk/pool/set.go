@@ -46,6 +46,9 @@ func (d Definition) Prefix() string {
 	return hex.EncodeToString(sum[:6])
 }
 
+// TrialID is the ID of the disk with which this host proves the pool. That disk never holds data.
+func (d Definition) TrialID() string { return d.Prefix() + "trial" }
+
 // ErrAbsent reports that a host does not have the directory or the volume group of a Definition.
 var ErrAbsent = errors.New("this host does not have it")
 
@@ -191,22 +194,31 @@ func within(path, dir string) bool {
 	return false
 }
 
+// Of returns the pool of a definition, which need not be configured.
+func (s *Set) Of(d Definition) (Managed, error) {
+	members, err := s.build(d)
+	if err != nil {
+		return nil, err
+	}
+	return members[0].pool, nil
+}
+
 // TearDown calls Managed.TearDown for a pool, which need not be configured.
 func (s *Set) TearDown(ctx context.Context, d Definition) error {
-	members, err := s.build(d)
+	p, err := s.Of(d)
 	if err != nil {
 		return err
 	}
-	return members[0].pool.TearDown(ctx)
+	return p.TearDown(ctx)
 }
 
 // List calls Pool.List for a pool, which need not be configured.
 func (s *Set) List(ctx context.Context, d Definition) (Listing, error) {
-	members, err := s.build(d)
+	p, err := s.Of(d)
 	if err != nil {
 		return Listing{}, err
 	}
-	return members[0].pool.List(ctx)
+	return p.List(ctx)
 }
 
 // Shorten calls Chained.Shorten for the chains that some hosts have made. It does nothing for other kinds of pools.

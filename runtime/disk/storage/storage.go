@@ -68,13 +68,16 @@ func (s Images) create(image string, limit runtime.Space) error {
 	if err := checkMinimum(limit); err != nil {
 		return err
 	}
-	return s.replace(image, func(p place) error {
-		size := newLayout(limit).size(limit)
-		if err := p.pool.Create(context.Background(), p.ID, size, s.reserves(limit)); err != nil {
-			return err
-		}
-		return format(p.path(), size, limit)
-	})
+	return s.replace(image, func(p place) error { return p.createEmpty(limit, s.reserves(limit)) })
+}
+
+// createEmpty creates the disk with an empty file system.
+func (p place) createEmpty(limit runtime.Space, reserve bool) error {
+	size := newLayout(limit).size(limit)
+	if err := p.pool.Create(context.Background(), p.ID, size, reserve); err != nil {
+		return err
+	}
+	return format(p.path(), size, limit)
 }
 
 // Mount implements runtime.Storage.

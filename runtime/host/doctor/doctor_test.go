@@ -340,3 +340,12 @@ func TestStorageIsCalledReservedOnlyAfterATrial(t *testing.T) {
 		}
 	}
 }
+
+func TestFailedTrialDiskIsAMissingRequirement(t *testing.T) {
+	p := Pool{Failure: "failed to mount"}
+	for _, f := range []Finding{storage(Config{}, Facts{DataDir: p}), storagePool(Config{}, p)} {
+		if f.OK || f.Warning || f.Found != p.Failure {
+			t.Errorf("got %+v", f)
+		}
+	}
+}

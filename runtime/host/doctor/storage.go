@@ -26,6 +26,7 @@ type Storage struct {
 type Pool struct {
 	Name, Source string
 	Error        string // why it could not be tried, with the remedy
+	Failure      string // why a trial disk could not be created, mounted or written
 	Warning      string // with the remedy
 	Risk         string // a setting that makes it unsafe; the remedy follows a semicolon
 	Unreserved   bool   // it cannot reserve space
@@ -57,6 +58,9 @@ func (p Pool) describe(thin bool) string {
 func storagePool(c Config, p Pool) Finding {
 	name := "storage pool " + p.Name
 	switch {
+	case p.Failure != "":
+		return bad(name, p.Failure, "the containers and volumes in this storage pool",
+			"repair "+p.Source+"; 'dmesg' may show the cause")
 	case p.Error != "":
 		return warn(name, p.Error, "the containers and volumes in this storage pool",
 			"make "+p.Source+" available on this host")
@@ -109,6 +113,9 @@ func storage(c Config, f Facts) Finding {
 	case f.NoLoop:
 		return bad(name, "/dev/loop-control is missing", "containers and templates: they are disk images",
 			"modprobe loop")
+	case f.DataDir.Failure != "":
+		return bad(name, f.DataDir.Failure, "containers: their disks are images in the data directory",
+			"repair the file system of "+c.DataDir+", or choose another data_dir; 'dmesg' may show the cause")
 	case f.Shortfall.CopyOnWrite > 0:
 		return unreserved(f.Shortfall.CopyOnWrite, ", because btrfs copies their disk images on write",
 			"restart the containers that were here before data_dir was moved; a start rewrites their images")
@@ -119,6 +126,8 @@ func storage(c Config, f Facts) Finding {
 		return unreserved(f.Shortfall.Shared, ", because their disk images share blocks with a copy or a snapshot",
 			"keep that much disk space free; on XFS the agent gives them blocks of their own within minutes; "+
 				"on Btrfs, take no snapshots or reflinked copies of data_dir")
+	case f.DataDir.Warning != "":
+		return warn(name, f.DataDir.Warning, "new disks", "free or add space in "+c.DataDir)
 	}
 	found := "ext4 images; " + f.DataDir.describe(c.Storage.Thin)
 	if f.Caps&(1<<capSysResource) == 0 {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent"
 	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/changes"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool/ceph"
@@ -35,18 +36,37 @@ func openImages(cfg config.Config, pools *pool.Set, log *slog.Logger) storage.Im
 	return storage.Images{Thin: cfg.Storage.Thin, Catalog: catalog, Spare: &storage.Spare{}, Log: log}
 }
 
+func poolTrials(cfg config.Config, pools *pool.Set) storage.Trials {
+	return storage.Trials{Pools: pools, LocalDir: cfg.ContainersDir(), LockDir: cfg.RunDir, Thin: cfg.Storage.Thin}
+}
+
+// prove adds the result of a trial disk to what is known about a storage pool that is available.
+func prove(trials storage.Trials, d pool.Definition, found *doctor.Pool) {
+	ctx, cancel := context.WithTimeout(context.Background(), trialTimeout)
+	defer cancel()
+	if err := trials.Prove(ctx, d); runtime.IsDiskFull(err) {
+		found.Warning = err.Error()
+	} else if err != nil {
+		found.Failure = err.Error()
+	}
+}
+
+// trialTimeout bounds doctor's wait for one trial disk.
+const trialTimeout = time.Minute
+
 // poolTimeout bounds doctor's wait for the commands of one storage pool.
 const poolTimeout = 10 * time.Second
 
 // tryPools finds out what the data directory and the other storage pools can do.
 func tryPools(cfg config.Config) (dataDir doctor.Pool, others []doctor.Pool) {
 	dataDir = tryDirectory(storage.NearestExisting(cfg.ContainersDir()))
+	prove(poolTrials(cfg, nil), pool.Definition{Name: runtime.LocalPool}, &dataDir)
 	pools, err := openPools(cfg, nil)
 	if err != nil {
 		return dataDir, []doctor.Pool{{Name: "definitions", Source: cfg.DataDir, Error: err.Error()}}
 	}
 	for _, d := range pools.Definitions() {
-		found := tryPool(pools, d)
+		found := tryPool(poolTrials(cfg, pools), d)
 		found.Name = d.Name
 		found.Source = d.Source
 		others = append(others, found)
@@ -54,21 +74,23 @@ func tryPools(cfg config.Config) (dataDir doctor.Pool, others []doctor.Pool) {
 	return dataDir, others
 }
 
-func tryPool(pools *pool.Set, d pool.Definition) doctor.Pool {
+func tryPool(trials storage.Trials, d pool.Definition) doctor.Pool {
 	ctx, cancel := context.WithTimeout(context.Background(), poolTimeout)
 	defer cancel()
 	var listing pool.Listing
-	p, err := pools.Get(d.Name)
+	p, err := trials.Pools.Get(d.Name)
 	if err == nil {
 		listing, err = p.List(ctx)
 	}
-	switch {
-	case err != nil:
+	if err != nil {
 		return doctor.Pool{Error: err.Error()}
-	case d.Kind == pool.KindDir:
-		return tryDirectory(filepath.Dir(p.Path("any")))
 	}
-	return doctor.Pool{Warning: listing.Warning, Unreserved: !listing.Reserves, Clones: listing.Clones}
+	found := doctor.Pool{Warning: listing.Warning, Unreserved: !listing.Reserves, Clones: listing.Clones}
+	if d.Kind == pool.KindDir {
+		found = tryDirectory(filepath.Dir(p.Path("any")))
+	}
+	prove(trials, d, &found)
+	return found
 }
 
 func tryDirectory(dir string) doctor.Pool {

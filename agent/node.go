@@ -92,6 +92,7 @@ type node struct {
 	origin     *origin.Service
 	pacer      *pace.Pacer
 	pools      *pools.Keeper
+	localPool  *pools.Local
 	renewer    *lease.Renewer
 	enforcer   *lease.Enforcer
 	standby    *lease.Standby
@@ -167,7 +168,11 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 	}
 	opened = append(opened, n.peers.Gossip)
 	n.finder = peer.NewFinder(n.peers, n.store, 5*a.deps.Timing.Retry)
-	n.health = &health.Monitor{Host: a.cfg.Name, Store: n.store, Peers: n.peers, Timing: a.deps.Timing, Log: a.log}
+	n.localPool = &pools.Local{Trials: a.deps.Runtime.PoolTrials, Interval: a.deps.Timing.Measure / 3}
+	n.health = &health.Monitor{
+		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Timing: a.deps.Timing, Log: a.log,
+		StorageFault: n.localPool.Fault,
+	}
 	n.certs = &certs.Updater{
 		Dir: a.identityDir(), Addresses: []string{a.cfg.Advertise}, GossipKeys: host.Disk.GossipKeys,
 		Store: n.store, Peers: n.peers, Timing: a.deps.Timing, Log: a.log,
@@ -291,6 +296,7 @@ func (a *Agent) runNode(n *node, key string) {
 	a.spawn("network checks", afterReplay(n.networks.Run))
 	a.spawn("disk checks", afterReplay(n.disks.Run))
 	a.spawn("stalled disks", afterReplay(n.reconciler.Stalls.Run))
+	a.spawn("local storage pool", n.localPool.Run)
 	a.spawn("storage pools", afterReplay(n.pools.Run))
 	a.spawn("sleep", n.sleep.Run)
 	a.spawn("usage", n.usage.Run)

@@ -183,7 +183,7 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 	n.pools = &pools.Keeper{
 		Host: host, DataDir: a.cfg.DataDir, Store: st, Pools: rt.Pools, Timing: a.deps.Timing, Log: log,
 		Thin: a.cfg.Storage.Thin, Reclaim: func(pool string) bool { return n.cache.Reclaim(pool) },
-		Trials: rt.PoolTrials,
+		Trials: rt.PoolTrials, ForgetRemoved: rt.ForgetRemovedPools,
 	}
 	n.spec = func(c *cluster.Container) (runtime.Spec, error) {
 		n.pools.Configure() // c may be in a storage pool that has just been created

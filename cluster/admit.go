@@ -57,6 +57,9 @@ func Admit(site Candidate, r *Rules, need Resources) string {
 	if why := site.Host.StorageViolation(need.Pools); why != "" {
 		return why
 	}
+	if name := site.Host.FullStorage(need.Pools); name != "" {
+		return "storage pool " + name + " is nearly full"
+	}
 	if site.Free.Fits(need) {
 		return ""
 	}

@@ -13,6 +13,9 @@ import (
 // LocalStorage is the name of the storage pool in the data directory, which every host has. Records store it as "".
 const LocalStorage = "local"
 
+// LocalFault begins the reason why a host is unhealthy if LocalStorage cannot be written.
+const LocalFault = "storage pool " + LocalStorage + " has a fault: "
+
 // StorageName returns the name of a storage pool, given its stored form.
 func StorageName(stored string) string { return cmp.Or(stored, LocalStorage) }
 
@@ -40,7 +43,7 @@ func (k StorageKind) Since() Level { return 3 }
 // StoragePool is a place for the disks of containers and volumes. Host.Storage says which hosts have it.
 type StoragePool struct {
 	Name    string      `json:"name" since:"3"`
-	ID      string      `json:"id" since:"3"` // tells it from an earlier storage pool of the same name
+	ID      string      `json:"id" since:"3"` // tells it from a storage pool of that name elsewhere
 	Kind    StorageKind `json:"kind" since:"3"`
 	Source  string      `json:"source" since:"3"`           // the directory, VG[/THINPOOL], or the pool of Ceph
 	Shared  bool        `json:"shared,omitempty" since:"3"` // all of its hosts see the same disks
@@ -100,12 +103,14 @@ func (p *StoragePool) Overlaps(o *StoragePool) bool {
 type HostStorage struct {
 	Name      string `json:"name" since:"3"`
 	Size      int64  `json:"size" since:"3"`
-	Capacity  int64  `json:"capacity" since:"3"`           // what disks may reserve, without overcommit
-	Available int64  `json:"available" since:"3"`          // what disks can still take
-	Reserves  bool   `json:"reserves,omitempty" since:"3"` // it can reserve the space of a disk
-	Clones    bool   `json:"clones,omitempty" since:"3"`   // its snapshots are instant
-	Fault     string `json:"fault,omitempty" since:"3"`    // why it cannot be used; the sizes are then older
-	Warning   string `json:"warning,omitempty" since:"3"`  // what will make writes fail if it lasts
+	Capacity  int64  `json:"capacity" since:"3"`            // what disks may reserve, without overcommit
+	Available int64  `json:"available" since:"3"`           // what disks can still take
+	Reserves  bool   `json:"reserves,omitempty" since:"3"`  // it can reserve the space of a disk
+	Clones    bool   `json:"clones,omitempty" since:"3"`    // its snapshots are instant
+	Fault     string `json:"fault,omitempty" since:"3"`     // why it cannot be used; the sizes are then older
+	Warning   string `json:"warning,omitempty" since:"3"`   // what will make writes fail if it lasts
+	ReadOnly  bool   `json:"read_only,omitempty" since:"3"` // the Fault is that it cannot be written
+	Full      bool   `json:"full,omitempty" since:"3"`      // it takes no further disks; never set if it is shared
 }
 
 // Problem describes the fault or the warning, or returns "".
@@ -135,6 +140,25 @@ func (h *Host) StorageViolation(need PoolSpace) string {
 			return "storage pool " + name + " is missing"
 		case own.Fault != "":
 			return "storage pool " + name + " has a fault"
+		}
+	}
+	return ""
+}
+
+// FullStorage returns the first of these storage pools that takes no further disks on the host, or "".
+func (h *Host) FullStorage(need PoolSpace) string {
+	return h.firstStorage(need, func(own *HostStorage) bool { return own.Full })
+}
+
+// ReadOnlyStorage returns the first of these storage pools that the host can only read, or "".
+func (h *Host) ReadOnlyStorage(need PoolSpace) string {
+	return h.firstStorage(need, func(own *HostStorage) bool { return own.ReadOnly })
+}
+
+func (h *Host) firstStorage(need PoolSpace, matches func(*HostStorage) bool) string {
+	for name := range need.All() {
+		if own := h.StorageNamed(name); own != nil && matches(own) {
+			return name
 		}
 	}
 	return ""

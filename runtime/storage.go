@@ -191,7 +191,8 @@ type Storage interface {
 	// Usage measures an image without mounting it.
 	Usage(image string) (DiskUsage, error)
 	// Read opens an image for copying while it may be in use. The contents of files below the excluded directories,
-	// which are relative to the image's root, are not reported as changes.
+	// which are relative to the image's root, are not reported as changes. In a read-only storage pool,
+	// Flush fails while the image is mounted.
 	Read(image string, exclude ...string) (DiskReader, error)
 	// ReadIdle opens an image that is not being written, without mounting it.
 	ReadIdle(image string) (DiskReader, error)
@@ -317,6 +318,8 @@ type RawImage struct {
 	// Beside creates another image in the same storage pool. It is nil in LocalPool.
 	Beside func(image string, size int64) (RawImage, error)
 	Record CopyRecord // may be nil
+	// NeedSpace fails unless the storage pool can take more bytes of the image. It is nil if that need not be asked.
+	NeedSpace func(bytes int64) error
 }
 
 // LayerCopy copies a private layer and volumes to other images of the same host, in passes.

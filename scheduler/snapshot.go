@@ -45,7 +45,7 @@ func (h HostView) Free() cluster.Resources { return h.Capacity.Sub(h.Reserved) }
 const (
 	down      = "down"
 	unhealthy = "unhealthy"
-	diskFull  = "out of disk space"
+	diskFull  = "out of disk space or unable to write to storage pool local"
 	faulty    = "affected by a network fault"
 )
 

@@ -818,7 +818,7 @@ func Routes() []RouteInfo {
 			StoragePoolRequest{},
 			StoragePool{},
 		},
-		{RouteStoragePoolDelete, "Remove a storage pool (?host=HOST&force=1)", ByLeader, ClusterAdmin, nil, nil},
+		{RouteStoragePoolDelete, "Remove a storage pool (?host=HOST, ?force=1)", ByLeader, ClusterAdmin, nil, nil},
 		{RouteVolumes, "List volumes", ByLeader, ProjectViewer, nil, []Volume{}},
 		{RouteVolumeCreate, "Create a volume", ByLeader, ProjectOperator, VolumeRequest{}, Volume{}},
 		{RouteVolumeDelete, "Delete a volume", ByLeader, ProjectOperator, nil, nil},
@@ -910,7 +910,7 @@ func Routes() []RouteInfo {
 
 		{RoutePeerApply, "Commit a command on the leader", ByMember, PeersOnly, nil, nil},
 		{RoutePeerRead, "Read a container on the leader, after a barrier", ByMember, PeersOnly, nil, nil},
-		{RoutePeerFind, "Find a container on the leader (?ct=CT&in=PROJECT)", ByMember, PeersOnly, nil, nil},
+		{RoutePeerFind, "Find a container on the leader (?ct=CT, ?in=PROJECT)", ByMember, PeersOnly, nil, nil},
 		{RoutePeerCredential, "Read an API token and its user on the leader", ByMember, PeersOnly, nil, nil},
 		{
 			RoutePeerLastKnown, "Get the caller's containers from the host's replica", ByMember, HostCertificate,

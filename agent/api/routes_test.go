@@ -41,3 +41,14 @@ func TestRoutesListsEveryConstant(t *testing.T) {
 		t.Errorf("found %d constants, but Routes lists %d", len(constants), len(listed))
 	}
 }
+
+// A summary that says ?a=1&b=2 would declare only a, and the route would refuse b.
+func TestSummariesDeclareEachParameterThatTheyName(t *testing.T) {
+	named := regexp.MustCompile(`\w=\w`)
+	for _, r := range api.Routes() {
+		if len(named.FindAllString(r.Summary, -1)) != len(r.Parameters()) {
+			t.Errorf("%s declares only %v; write each parameter of %q as ?NAME=VALUE", r.Route, r.Parameters(),
+				r.Summary)
+		}
+	}
+}

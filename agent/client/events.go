@@ -50,6 +50,7 @@ const resumeDelay = 500 * time.Millisecond
 // FollowEvents passes each past and future event that q selects to h, once and in the order of the IDs. Once it has
 // been connected, it reconnects until ctx is done or the agent denies the request. It always returns an error.
 func (c *Client) FollowEvents(ctx context.Context, q api.EventQuery, h EventHandler) error {
+	q.Limit = 0 // a stream has no pages, and its route refuses the parameter
 	for connected := false; ; {
 		attempt, cancel := context.WithCancel(ctx)
 		idle := time.AfterFunc(3*api.StreamHeartbeat, cancel)

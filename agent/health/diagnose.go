@@ -27,6 +27,7 @@ type observation struct {
 	now                time.Time // by the host's clock
 	validFrom, validTo time.Time // of the host's certificate
 	leads              bool
+	storageFault       string // why the data directory cannot be written
 	leader             string // according to raft, or else to gossip; "" if there is none or this host leads
 	pingErr            error  // of the last call to the leader
 	leaderCommitted    uint64 // the leader's commit index at the last successful call
@@ -87,6 +88,9 @@ func (d *diagnosis) next(o observation) gossip.Health {
 		report.Reason = fmt.Sprintf("it cannot connect to the leader %s%s; check the firewall for the agent's TCP port",
 			o.leader, errno(o.pingErr))
 		report.Outbound = true
+	case o.storageFault != "":
+		report.Reason = o.storageFault
+		report.Follows = true
 	case o.Full:
 		report.Reason = "its disk is full: the space reserved for the cluster state is running out"
 		report.Follows = true

@@ -28,6 +28,8 @@ type Monitor struct {
 	Peers  *peer.Client
 	Timing config.Timing
 	Log    *slog.Logger
+	// StorageFault returns why the data directory cannot be written, or "". It must not block.
+	StorageFault func() string
 
 	ping      atomic.Pointer[ping]
 	diagnosed atomic.Pointer[time.Time] // when Run last began a diagnosis
@@ -86,7 +88,7 @@ func (m *Monitor) Stuck() bool {
 }
 
 func (m *Monitor) observe() observation {
-	o := observation{Progress: m.Store.Progress(), now: time.Now(), leader: m.leader()}
+	o := observation{Progress: m.Store.Progress(), now: time.Now(), leader: m.leader(), storageFault: m.StorageFault()}
 	o.validFrom, o.validTo = m.Peers.Credentials.Validity()
 	if o.leader == m.Host {
 		o.leader = ""

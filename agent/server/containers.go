@@ -247,7 +247,7 @@ func (ca *containerAPI) handleContainer(r *http.Request) (any, error) {
 		return nil, err
 	}
 	v := ca.views.observed(r.Context(), []api.Container{ca.views.container(ca.Store.State(), c)})[0]
-	if r.URL.Query().Get("dropped") == "1" && v.State == cluster.Running {
+	if rpc.Flag(r, "dropped") && v.State == cluster.Running {
 		stats := ca.statsOf(r.Context(), c)
 		v.Dropped = stats.Dropped
 		v.RelaxedUnits = stats.RelaxedUnits

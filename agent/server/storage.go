@@ -3,6 +3,8 @@ package server
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"net/http"
@@ -15,7 +17,6 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/rpc"
-	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
@@ -64,9 +65,10 @@ func (sa *storageAPI) describeLocal(s *state.State) api.StoragePool {
 	uses := sa.Placement.Usage.ByHost(s)
 	for _, h := range s.Workers() {
 		fill := uses[h.Name].Disk
+		_, fault, _ := strings.Cut(sa.Peers.Fault(h.Name).Reason, cluster.LocalFault)
 		v.Hosts = append(v.Hosts, api.StorageHost{
 			Host: h.Name, Alive: sa.Peers.Alive(h.Name), Capacity: s.Policy().Offer(h).Disk,
-			Reserved: s.Reserved(h.Name).Disk, Available: max(fill.Size-fill.Used, 0),
+			Reserved: s.Reserved(h.Name).Disk, Available: max(fill.Size-fill.Used, 0), Fault: fault,
 		})
 	}
 	return v
@@ -90,7 +92,7 @@ func (sa *storageAPI) describe(s *state.State, p *cluster.StoragePool) api.Stora
 // newPool returns the record for a request, which is the existing one if only hosts are added.
 func newPool(s *state.State, req api.StoragePoolRequest) (cluster.StoragePool, error) {
 	p := cluster.StoragePool{
-		Name: req.Name, ID: store.NewID(), Kind: cluster.StorageDir, Source: req.Dir, Created: time.Now().UTC(),
+		Name: req.Name, Kind: cluster.StorageDir, Source: req.Dir, Created: time.Now().UTC(),
 	}
 	if !req.HasOneSource() {
 		return p, api.Errorf(api.CodeUsage, "", "a storage pool needs a directory, a volume group or a pool of Ceph")
@@ -104,6 +106,9 @@ func newPool(s *state.State, req api.StoragePoolRequest) (cluster.StoragePool, e
 		p.Kind = cluster.StorageCeph
 		p.Source = req.Ceph
 	}
+	// A lost storage pool that is created again gets its former ID, so it finds its mark and its disks if they return.
+	id := sha256.Sum256(fmt.Appendf(nil, "%s %s %t %s", p.Name, p.Kind, p.Shared, p.Source))
+	p.ID = hex.EncodeToString(id[:6])
 	old := s.StoragePool(p.Name)
 	if old != nil && old.Source == p.Source && old.Kind == p.Kind && old.Shared == p.Shared {
 		p = *old
@@ -244,7 +249,7 @@ func (sa *storageAPI) remove(r *http.Request) (any, error) {
 			empty = append(empty, h.Name)
 		case errors.Is(err, cluster.ErrConflict):
 			return nil, err
-		case r.URL.Query().Get("force") != "1":
+		case !rpc.Flag(r, "force"):
 			return nil, api.Errorf(api.CodeConflict, "if its disk is gone for good, use --force",
 				"cannot check that storage pool %s is empty on %s: %s", p.Name, h.Name, rpc.ToAPI(err).Message)
 		}

@@ -2,6 +2,7 @@ package server_test
 
 import (
 	"net/http"
+	"net/url"
 	"os"
 	"strings"
 	"testing"
@@ -78,6 +79,19 @@ func TestLifeOfStoragePool(t *testing.T) {
 	admin.Want(http.StatusOK, remove, "")
 	wantEmpty(t, first.Path("ssd"))
 	wantEmpty(t, second.Path("ssd"))
+}
+
+func TestLostStoragePoolIsRemovedAndCreatedAgain(t *testing.T) {
+	t.Parallel()
+	hc := newHostingCase(t)
+	const fast = `{"name":"fast","dir":"/ssd"}`
+	disk := hc.leader.Path("ssd")
+	agenttest.Must(t, os.Mkdir(disk, 0o700))
+	hc.admin.Want(http.StatusOK, api.RouteStoragePoolCreate, fast)
+	agenttest.Must(t, os.Rename(disk, disk+".lost"))
+	hc.admin.Want(http.StatusOK, api.RouteStoragePoolDelete.With("fast").Query(url.Values{"force": {"true"}}), "")
+	agenttest.Must(t, os.Rename(disk+".lost", disk))
+	hc.admin.Want(http.StatusOK, api.RouteStoragePoolCreate, fast)
 }
 
 func TestProjectsStayInTheirStoragePools(t *testing.T) {

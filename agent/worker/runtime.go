@@ -35,6 +35,9 @@ type Runtime struct {
 	Images       runtime.Storage // for temporary images, which reserve no space
 	// StrayDisks finishes the deletions in storage pools, and returns the disks without an owner. It may be nil.
 	StrayDisks func(context.Context) ([]runtime.StrayDisk, error)
+	// ForgetRemovedPools must precede the set-up of a storage pool; see storage.Catalog.ForgetRemoved. It may be nil.
+	ForgetRemovedPools func(name string) error
+
 	Snapshots  Snapshots
 	Volumes    Volumes
 	Network    runtime.HostNetwork
@@ -392,5 +395,6 @@ type DiskStats interface {
 // PoolTrials proves storage pools with a small disk; see storage.Trials.
 type PoolTrials interface {
 	Prove(context.Context, pool.Definition) error
+	Probe(context.Context, pool.Definition) error
 	Clean(context.Context, pool.Definition) error
 }

@@ -33,16 +33,24 @@ func ErrNoStorage(name string) error {
 }
 
 // CheckStorage checks that a project may create disks in a storage pool, which may be in its stored form. It fails with
-// ErrQuota or ErrNotFound. The former does not tell whether the storage pool exists. A shared one that is nearly full
-// causes ErrNoFit, because it reserves no space for the disks that it has.
+// ErrQuota or ErrNotFound. The former does not tell whether the storage pool exists. One that is nearly full on all of
+// its hosts causes ErrNoFit. So does a shared one with a warning, because it reserves no space for its disks.
 func (s *State) CheckStorage(project, name string) error {
-	if err := s.checkMayUseStorage(project, name); err != nil || !s.IsShared(name) {
+	if err := s.checkMayUseStorage(project, name); err != nil || s.storagePools[name] == nil {
 		return err
 	}
+	why := ""
 	for _, h := range s.hostList() {
-		if own := h.StorageNamed(name); own != nil && own.Warning != "" {
-			return cluster.Refuse(cluster.ErrNoFit, "storage pool %s takes no new disks: %s", name, own.Warning)
+		switch own := h.StorageNamed(name); {
+		case own == nil:
+		case own.Full, own.Warning != "" && s.IsShared(name):
+			why = own.Warning
+		case !s.IsShared(name):
+			return nil
 		}
+	}
+	if why != "" {
+		return cluster.Refuse(cluster.ErrNoFit, "storage pool %s takes no new disks: %s", name, why)
 	}
 	return nil
 }

@@ -27,6 +27,10 @@ func inFast(id int, host string, disk int64) CreateContainer {
 func TestStorageRefusals(t *testing.T) {
 	fast, db := addFast("h1", "h2"), inFast(101, "h1", 10*gib)
 	fault := ReportStorage{Host: "h2", ID: "1", Storage: cluster.HostStorage{Name: "fast", Fault: "x"}}
+	full := func(host string) Command {
+		own := cluster.HostStorage{Name: "fast", Capacity: 15 * gib, Full: true, Warning: "little is free"}
+		return ReportStorage{Host: host, ID: "1", Storage: own}
+	}
 	volume := AddVolume{cluster.Volume{Name: "data", Source: "data.1", Size: 6 * gib, Storage: "fast"}}
 	mount := func(id int, readOnly bool) Command {
 		return SetContainer{ID: id, MountAdd: []cluster.Mount{{Volume: "data", Path: "/srv", ReadOnly: readOnly}}}
@@ -43,6 +47,8 @@ func TestStorageRefusals(t *testing.T) {
 		{"no limit", []Command{fast}, inFast(101, "h3", 0), cluster.ErrNoFit, "storage pool fast is missing"},
 		{"migration", []Command{fast, db}, begin("m", 101, "h1", "h3", 1), cluster.ErrNoFit, "is missing"},
 		{"fault", []Command{fast, db, fault}, begin("m", 101, "h1", "h2", 1), cluster.ErrNoFit, "has a fault"},
+		{"nearly full", []Command{fast, full("h1")}, db, cluster.ErrNoFit, "storage pool fast is nearly full"},
+		{"full everywhere", []Command{fast, full("h1"), full("h2")}, volume, cluster.ErrNoFit, "takes no new disks"},
 		{"standby", []Command{fast, db, protect}, inFast(102, "h2", 6*gib), cluster.ErrNoFit, "5G free"},
 		{"volume", []Command{fast, db, volume}, mount(101, false), cluster.ErrNoFit, "storage pool fast: needs 6G"},
 		{"reader", []Command{fast, create(101, "h3"), volume}, mount(101, true), cluster.ErrNoFit, "is missing"},

@@ -123,7 +123,9 @@ func (p *Preflight) Requirements(s runtime.Spec, volumes ...string) (n runtime.R
 // deviceFiles calls visit for each device file in a container's private layer.
 func (p *Preflight) deviceFiles(id int, visit func(path, device string)) error {
 	top, err := p.disks.OpenLayer(id)
-	if err != nil {
+	if errors.Is(err, unix.EROFS) { // it must be able to leave a read-only storage pool, where it cannot be mounted
+		return nil
+	} else if err != nil {
 		return err
 	}
 	defer top.Close()

@@ -253,7 +253,7 @@ func (l *Layers) ReserveLayer(spec runtime.Spec, volumes ...string) error {
 		if !spec.OnNextLayer {
 			return l.reserve(image, limit)
 		}
-		if err := l.storage.Unreserve(image); err != nil {
+		if err := l.storage.Unreserve(image); err != nil && !errors.Is(err, unix.EROFS) {
 			return err
 		}
 		return l.reserve(next, limit)

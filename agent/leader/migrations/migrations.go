@@ -95,6 +95,10 @@ func (mc *Controller) Check(ctx context.Context, ct string, req api.MigrateReque
 	if err != nil {
 		return api.PreflightResult{}, err
 	}
+	req, restartWarnings, err := mc.leaveReadOnly(c, req)
+	if err != nil {
+		return api.PreflightResult{}, err
+	}
 	mode := cluster.ModeOffline
 	if c.State == cluster.Running && req.Mode != cluster.ModeOffline && req.Mode != cluster.ModeNearLive {
 		mode = cluster.ModeLive
@@ -110,6 +114,7 @@ func (mc *Controller) Check(ctx context.Context, ct string, req api.MigrateReque
 	}
 	v, err := mc.check(ctx, c, to, req.Storage, mode)
 	v.Cost = moves[0].Cost
+	v.Warnings = append(v.Warnings, restartWarnings...)
 	if err != nil || c.State != cluster.Running || req.MaxDowntimeMS == 0 {
 		return v, err
 	}
@@ -155,6 +160,10 @@ func (mc *Controller) Migrate(ctx context.Context, ct string, req api.MigrateReq
 		return nil, api.Errorf(api.CodeConflict, "try again when it is running or stopped", "%s is %s", c.Ref(),
 			c.State)
 	}
+	req, restartWarnings, err := mc.leaveReadOnly(c, req)
+	if err != nil {
+		return nil, err
+	}
 	check := mc.checkOnce(ctx, c, to, req.Storage)
 	if req.Mode, err = mc.chooseMode(c, check, req, inactive); err != nil {
 		return nil, err
@@ -178,7 +187,38 @@ func (mc *Controller) Migrate(ctx context.Context, ct string, req api.MigrateReq
 	if err != nil {
 		return nil, err
 	}
-	return &api.Operation{Operation: *op, Warnings: checked.Warnings}, nil
+	return &api.Operation{Operation: *op, Warnings: append(checked.Warnings, restartWarnings...)}, nil
+}
+
+// ReadOnlyStorage returns a storage pool with a disk of c that its host can only read, or "". The cached writes of c
+// cannot be saved then, so it can leave only in mode offline. It would be stopped at its next write anyway.
+func (mc *Controller) ReadOnlyStorage(c *cluster.Container) string {
+	if strings.HasPrefix(mc.Peers.Fault(c.Host).Reason, cluster.LocalFault) {
+		return cluster.LocalStorage
+	}
+	if h := mc.Store.State().Host(c.Host); h != nil {
+		return h.ReadOnlyStorage(c.Need().Pools)
+	}
+	return ""
+}
+
+// leaveReadOnly selects mode offline for a container that runs on a read-only storage pool, and returns a warning. It
+// refuses a request that rules out a restart.
+func (mc *Controller) leaveReadOnly(
+	c *cluster.Container, req api.MigrateRequest,
+) (_ api.MigrateRequest, warnings []string, _ error) {
+	name := mc.ReadOnlyStorage(c)
+	if name == "" || c.State != cluster.Running {
+		return req, nil, nil
+	}
+	why := fmt.Sprintf("storage pool %s is read-only on %s", name, c.Host)
+	wantsLive := !req.LeaderChoosesMode() && cluster.IsLiveMode(req.Mode)
+	if wantsLive || req.MaxDowntimeMS > 0 {
+		return req, nil, api.Errorf(api.CodeRefused, "use --offline, without --max-downtime",
+			"%s cannot be migrated live: %s", c.Ref(), why)
+	}
+	req.Mode = cluster.ModeOffline
+	return req, []string{why + ", so the container is restarted, and loses the writes that it has not synced"}, nil
 }
 
 // isInactive reports whether c is in a state in which it migrates without running processes.

@@ -239,6 +239,8 @@ func (ex *Executor) migrate(ctx context.Context, plan *cluster.Operation, i int)
 		mode := cluster.ModeLive
 		if ct = ex.Migrations.HoldSleep(ctx, ct); ct.State != cluster.Running {
 			mode = cluster.ModeOffline
+		} else if !plan.Automatic && ex.Migrations.ReadOnlyStorage(ct) != "" {
+			mode = cluster.ModeOffline
 		} else if move.Mode != "" {
 			mode = move.Mode
 		}

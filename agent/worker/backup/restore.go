@@ -192,6 +192,9 @@ func (rs *Repositories) fill(ctx context.Context, from source, m *manifest, disk
 	if files.Template, err = rs.Runtime.TemplateRoot(m.Template.Digest); err != nil {
 		return err
 	}
+	if err := rs.checkSpace(disks); err != nil {
+		return err
+	}
 	if files.Dir, err = rs.newWorkDir(); err != nil {
 		return err
 	}
@@ -223,6 +226,25 @@ func (rs *Repositories) fill(ctx context.Context, from source, m *manifest, disk
 		err = d.check(filepath.Join(files.Dir, d.Dir), err)
 	}
 	return err
+}
+
+// checkSpace refuses disks whose files would fill a storage pool. Their images reserve nothing while they are filled.
+func (rs *Repositories) checkSpace(disks []newDisk) error {
+	need := map[string]int64{}
+	for _, d := range disks {
+		name := cluster.StorageName(d.pool)
+		need[name] += d.Bytes
+		free, err := rs.Runtime.Images.In(name).Available(filepath.Dir(d.image))
+		if err != nil {
+			return err
+		}
+		if need[name] > free {
+			return runtime.UnsupportedError(fmt.Sprintf("storage pool %s is too full: no space is left on the disk of "+
+				"this host: the files need %s and %s is available; free some space, or choose another --storage",
+				name, cluster.Bytes(need[name]), cluster.Bytes(free)))
+		}
+	}
+	return nil
 }
 
 // mountNew creates an empty image and mounts it for untrusted files. The limit is in bytes and reserves no space; 0:

@@ -92,5 +92,5 @@ func (mh *Host) freeIn(ctx context.Context, name string) (int64, error) {
 		return 0, err
 	}
 	listing, err := pool.List(ctx)
-	return listing.Available, err
+	return listing.Usable(), err
 }

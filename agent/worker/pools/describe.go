@@ -1,8 +1,10 @@
 package pools
 
 import (
+	"errors"
 	"fmt"
 	"strings"
+	"syscall"
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool"
@@ -11,8 +13,6 @@ import (
 const (
 	// capacityPercent leaves a part of a storage pool to snapshots and temporary copies, as in the data directory.
 	capacityPercent = 90
-	// lowPercent is the free share below which a storage pool has a warning. Reservations alone do not reach it.
-	lowPercent = 5
 	// changePercent is the share of a storage pool by which its space must change before the log gets an entry.
 	changePercent = 1
 )
@@ -22,21 +22,34 @@ func describe(was cluster.HostStorage, shared bool, l pool.Listing, err error) c
 	if err != nil {
 		was.Fault = cluster.Shorten(strings.TrimPrefix(err.Error(), pool.Unavailable(was.Name, "").Error()))
 		was.Warning = ""
+		was.Full = false
+		was.ReadOnly = errors.Is(err, syscall.EROFS)
 		return was
 	}
 	usable := min(l.Size, l.Available+taken(l)) // other programs may use a part, and clones share their blocks
 	if shared {                                 // the listing lacks the disks of the other hosts
 		usable = l.Size
 	}
-	low := l.Available < l.Size/100*lowPercent
-	if low && l.Warning == "" {
+	if l.NearlyFull() && l.Warning == "" {
 		l.Warning = fmt.Sprintf("less than %d%% of it is free; enlarge it, or delete snapshots or move containers",
-			lowPercent)
+			pool.LowPercent)
 	}
 	return cluster.HostStorage{
 		Name: was.Name, Size: l.Size, Capacity: usable / 100 * capacityPercent, Available: l.Available,
-		Reserves: l.Reserves, Clones: l.Clones, Warning: cluster.Shorten(l.Warning),
+		Reserves: l.Reserves, Clones: l.Clones, Warning: cluster.Shorten(l.Warning), Full: l.NearlyFull() && !shared,
 	}
+}
+
+// unwritable returns the fault for a failed write. It leaves out the names of scratch files, since each new text would
+// be reported again.
+func unwritable(err error) error {
+	if errors.Is(err, pool.ErrUnavailable) {
+		return err
+	}
+	if errno, ok := errors.AsType[syscall.Errno](err); ok {
+		err = errno
+	}
+	return fmt.Errorf("it cannot be written (%w); repair its disk, or migrate its containers", err)
 }
 
 // taken returns the bytes of all disks.

@@ -2,6 +2,9 @@ package pools
 
 import (
 	"errors"
+	"os"
+	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -17,7 +20,7 @@ func TestDescribe(t *testing.T) {
 	if was.Capacity != 7200 || was.Warning != "" {
 		t.Errorf("got %+v", was)
 	}
-	if full := measure(400, 30_000); full.Capacity != 9000 || full.Warning == "" {
+	if full := measure(400, 30_000); full.Capacity != 9000 || full.Warning == "" || !full.Full {
 		t.Errorf("a nearly full storage pool with clones is %+v", full)
 	}
 	faulty := describe(was, false, pool.Listing{}, errors.New("not mounted"))
@@ -26,5 +29,15 @@ func TestDescribe(t *testing.T) {
 	}
 	if worthReporting(was, measure(5950, 2050)) {
 		t.Error("a small change is reported")
+	}
+}
+
+func TestOnlyAReadOnlyPoolIsReportedAsSuch(t *testing.T) {
+	for errno, want := range map[syscall.Errno]bool{syscall.EROFS: true, syscall.EPERM: false} {
+		err := unwritable(&os.PathError{Op: "open", Path: "/mnt/.trial123", Err: errno})
+		got := describe(cluster.HostStorage{Name: "fast"}, false, pool.Listing{}, err)
+		if got.ReadOnly != want || got.Fault == "" || strings.Contains(got.Fault, "trial") {
+			t.Errorf("%v gives %+v", errno, got)
+		}
 	}
 }

@@ -31,7 +31,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
-// Keeper manages the storage pools of one host. All other exported fields than Trials must be set.
+// Keeper manages the storage pools of one host. Its exported fields must be set, unless they may be nil.
 type Keeper struct {
 	Host    string
 	DataDir string
@@ -43,6 +43,8 @@ type Keeper struct {
 	Log     *slog.Logger
 	// Reclaim gives up one cached copy that has a disk in a storage pool, and reports whether it could.
 	Reclaim func(pool string) bool
+	// ForgetRemoved is called before a storage pool is set up; see worker.Runtime. It may be nil.
+	ForgetRemoved func(name string) error
 
 	configuring sync.Mutex         // keeps an older state from overwriting a newer one
 	probes      singleflight.Group // by ID, so that a disk that hangs blocks only one goroutine
@@ -84,7 +86,6 @@ func (k *Keeper) Run(ctx context.Context) error {
 	configured := wait.NewBell()
 	checks.Go(func() { k.watch(ctx, configured) })
 	checks.Go(func() { k.shortenChains(ctx) })
-	checks.Go(func() { k.cleanTrial(ctx, pool.Definition{Name: cluster.LocalStorage}) })
 	for {
 		changed := k.Store.Changed()
 		k.Configure()
@@ -152,10 +153,7 @@ func (k *Keeper) list(ctx context.Context, d pool.Definition) (pool.Listing, err
 	answer := k.probes.DoChan(d.ID, func() (any, error) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
 		defer cancel()
-		listing, err := k.Pools.List(ctx, d)
-		if _, found := listing.Disks[d.TrialID()]; found {
-			k.cleanTrial(ctx, d)
-		}
+		listing, err := k.measure(ctx, d)
 		if k.Thin && d.Kind == pool.KindDir {
 			listing.Reserves = false
 		}
@@ -171,14 +169,25 @@ func (k *Keeper) list(ctx context.Context, d pool.Definition) (pool.Listing, err
 	}
 }
 
-// cleanTrial deletes the disk of a trial that a crash has interrupted. It leaves that of a running trial.
-func (k *Keeper) cleanTrial(ctx context.Context, d pool.Definition) {
-	if k.Trials == nil {
-		return
+// measure lists a storage pool, and fails unless it can be written. It deletes the disk of an interrupted trial.
+func (k *Keeper) measure(ctx context.Context, d pool.Definition) (pool.Listing, error) {
+	listing, err := k.Pools.List(ctx, d)
+	if err != nil || k.Trials == nil {
+		return listing, err
 	}
-	if err := k.Trials.Clean(ctx, d); err != nil {
-		k.Log.Debug("failed to delete a trial disk", "pool", d.Name, "error", err)
+	if listing.ReadOnly {
+		return listing, unwritable(unix.EROFS)
 	}
+	if _, found := listing.Disks[d.TrialID()]; found {
+		_ = k.Trials.Clean(ctx, d) // it fails while the trial runs
+	}
+	switch err := k.Trials.Probe(ctx, d); {
+	case errors.Is(err, unix.ENOSPC): // it may lack inodes, or have a quota that statfs does not show
+		listing.Available = 0
+	case err != nil:
+		return listing, unwritable(err)
+	}
+	return listing, nil
 }
 
 // report fails without a quorum. The next check tries again.
@@ -207,6 +216,11 @@ func (k *Keeper) setUp(r *http.Request, p cluster.StoragePool) (any, error) {
 		return nil, err
 	}
 	d := k.definition(k.Store.State(), &p)
+	if k.ForgetRemoved != nil {
+		if err := k.ForgetRemoved(p.Name); err != nil {
+			return nil, err
+		}
+	}
 	var err error
 	if r.URL.Query().Get("join") != "1" {
 		err = k.Pools.SetUp(r.Context(), d)

@@ -20,6 +20,8 @@ type Receiver struct {
 	maps   []receiverMap    // by image
 	undo   *undoLog         // nil unless AllowUndo was called
 	base   runtime.RawImage // of the file that is received, in a tree; not owned
+
+	unchecked int64 // bytes that were written since the last call of NeedSpace
 }
 
 // NewReceiver returns a Receiver that owns the images. They have the order and the sizes of the sender's disks.
@@ -114,7 +116,7 @@ func dataOf(image runtime.RawImage) (runtime.Extents, error) {
 
 // Receive applies one pass and returns the number of data bytes in it. It reads nothing beyond the end of the pass.
 func (r *Receiver) Receive(ctx context.Context, in io.Reader) (received int64, err error) {
-	pass, err := r.Read(ctx, in, r.Write)
+	pass, err := r.Read(ctx, in, r.writeWithinSpace)
 	if err == nil {
 		err = r.CheckSeals()
 	}
@@ -122,6 +124,22 @@ func (r *Receiver) Receive(ctx context.Context, in io.Reader) (received int64, e
 		err = r.Adopt(pass)
 	}
 	return pass.Bytes, err
+}
+
+// spaceStep is the bytes that an image gets for each look at the space of its storage pool.
+const spaceStep = 4 << 20
+
+// writeWithinSpace is a Write that ends a copy before it takes the space that running containers need.
+func (r *Receiver) writeWithinSpace(disk int, offset int64, data []byte) error {
+	need := r.images[disk].NeedSpace
+	r.unchecked += int64(len(data))
+	if need != nil && r.unchecked >= spaceStep {
+		r.unchecked = 0
+		if err := need(spaceStep); err != nil {
+			return err
+		}
+	}
+	return r.Write(disk, offset, data)
 }
 
 // Received describes a pass that Read has read.

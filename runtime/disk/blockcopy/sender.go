@@ -20,6 +20,12 @@ const (
 	idleTimeout = time.Minute
 )
 
+// ErrUnflushed is the error of DiskReader.Flush for a mounted disk that can no longer be written. Only the last pass of
+// Send fails with it, and only after unmountWait, because the mounts of a container outlast its processes.
+var ErrUnflushed = errors.New("the cached writes of the container cannot be saved")
+
+const unmountWait = 5 * time.Second
+
 // Sender sends a set of disks to one Receiver. After an error it no longer knows what the receiver has and must be
 // closed. It is not safe for concurrent use.
 type Sender struct {
@@ -174,7 +180,13 @@ func (s *Sender) Send(ctx context.Context, w io.Writer, last bool) (int64, error
 	if last { // it waits for the writes in progress
 		defer stall.LiftIO(ctx)()
 	}
-	if err := s.flush(ctx); err != nil {
+	err := s.flush(ctx)
+	for deadline := time.Now().Add(unmountWait); last && errors.Is(err, ErrUnflushed) && time.Now().Before(deadline); {
+		time.Sleep(10 * time.Millisecond)
+		err = s.flush(ctx)
+	}
+	mayFollow := !last && errors.Is(err, ErrUnflushed)
+	if err != nil && !mayFollow {
 		return 0, err
 	}
 

@@ -268,7 +268,7 @@ func (r treeReceiver) receivePooled(
 
 // receiveFile fills the empty file of an entry.
 func (r treeReceiver) receiveFile(ctx context.Context, e entry, f runtime.RawImage) (err error) {
-	one := NewReceiver([]int64{e.Size}, runtime.RawImage{File: f.File})
+	one := NewReceiver([]int64{e.Size}, runtime.RawImage{File: f.File, NeedSpace: f.NeedSpace})
 	switch {
 	case r.pooled[e.Base.Path].File != nil:
 		one.base = r.pooled[e.Base.Path]

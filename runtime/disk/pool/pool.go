@@ -110,4 +110,23 @@ type Listing struct {
 	Reserves  bool             // Create and Resize can reserve space
 	Clones    bool             // Clone is supported
 	Warning   string           // a condition that will make writes fail if it lasts, with the remedy; usually empty
+	ReadOnly  bool             // the pool knows that it accepts no new disks
+}
+
+// LowPercent is the share of a pool that stays free for the writes to its disks. Reservations alone do not reach it.
+const LowPercent = 5
+
+// NearlyFull reports whether less than LowPercent of the pool is available.
+func (l Listing) NearlyFull() bool { return l.Available < l.Size/100*LowPercent }
+
+// Usable returns the bytes that new disks, copies and growth may take. A pool that reserves nothing must not become
+// nearly full through them, because every write to its disks needs space.
+func (l Listing) Usable() int64 {
+	switch {
+	case l.NearlyFull():
+		return 0
+	case l.Reserves:
+		return l.Available
+	}
+	return l.Available - l.Size/100*LowPercent
 }

@@ -27,7 +27,7 @@ const (
 // Definition says where a storage pool lies on this host.
 type Definition struct {
 	Name    string `json:"name"`
-	ID      string `json:"id"`      // unique in the cluster, and never used again
+	ID      string `json:"id"`      // unique in the cluster
 	Kind    string `json:"kind"`    // KindDir, KindLVM or KindCeph
 	Source  string `json:"source"`  // the user's directory, VG[/THINPOOL], or the pool of Ceph
 	Cluster string `json:"cluster"` // the ID of the cluster
@@ -82,6 +82,9 @@ type Set struct {
 	changing sync.Mutex // held during Configure, so that readers do not wait for its write
 	mu       sync.Mutex
 	members  []member // replaced, never changed
+
+	// Suspects has the names of the pools in which a disk could not be created, until a trial succeeds.
+	Suspects sync.Map
 }
 
 type member struct {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -244,7 +245,8 @@ func (c *Catalog) Sweep(ctx context.Context) (found []string, err error) {
 		}
 	}
 	for _, d := range c.pools.Definitions() {
-		if _, done := c.searched.Load(d.ID); !done {
+		mayBeExchanged := d.Kind == pool.KindDir && !d.Shared // a mount can bring other disks at any time
+		if _, done := c.searched.Load(d.ID); !done || mayBeExchanged {
 			report(c.search(ctx, d))
 		}
 	}
@@ -262,20 +264,55 @@ func (c *Catalog) search(ctx context.Context, d pool.Definition) error {
 	if err != nil {
 		return err
 	}
+	maps.DeleteFunc(listing.Disks, func(id string, _ int64) bool {
+		_, known := c.known.Load(id)
+		return known || idOf(id) != id
+	})
+	if len(listing.Disks) > 0 {
+		err = c.keepFound(p, listing.Disks)
+	}
+	if err == nil {
+		c.searched.Store(d.ID, true)
+	}
+	return err
+}
+
+func (c *Catalog) keepFound(p pool.Pool, disks map[string]int64) error {
 	used, err := c.used() // a person may have brought entries back since the start
 	if err != nil {
 		return err
 	}
-	for id := range listing.Disks {
-		if _, known := c.known.Load(id); known || used[id] || idOf(id) != id {
-			continue
-		}
-		if err := c.link(foundDir, p.Path(id)); err != nil {
+	for id := range disks {
+		if used[id] {
+			c.known.Store(id, true)
+		} else if err := c.link(foundDir, p.Path(id)); err != nil {
 			return err
 		}
 	}
-	c.searched.Store(d.ID, true)
 	return nil
+}
+
+// ForgetRemoved gives up the deletions in the pools that this host no longer has. Call it before the named pool is set
+// up. The disks of a lost pool then become orphans, because their owners were destroyed only to remove the pool.
+func (c *Catalog) ForgetRemoved(name string) error {
+	notes, err := c.list(notesDir)
+	if err != nil {
+		return err
+	}
+	for _, note := range notes {
+		target, _ := targetOf(note) // it may be deleted meanwhile
+		ref, unknown := c.pools.Find(target)
+		removed := unknown != nil || ref.Pool == name // the host may not have applied the removal yet
+		if !removed || target == "" {
+			continue
+		}
+		if err := ignoreMissing(os.Remove(note)); err != nil {
+			return err
+		}
+		c.known.Delete(idOf(target))
+	}
+	c.searched.Clear()
+	return atomicfile.Sync(NearestExisting(filepath.Join(c.dirs[0], notesDir)))
 }
 
 func ignoreMissing(err error) error {

@@ -34,9 +34,17 @@ func (idleDisk) Flush() error { return nil }
 
 // ReadIdle implements runtime.Storage.
 func (s Images) ReadIdle(image string) (runtime.DiskReader, error) {
-	p, err := s.locate(image)
+	d, err := s.readIdle(image)
 	if err != nil {
 		return nil, err
+	}
+	return d, nil
+}
+
+func (s Images) readIdle(image string) (idleDisk, error) {
+	p, err := s.locate(image)
+	if err != nil {
+		return idleDisk{}, err
 	}
 	open := p.openDirect
 	if p.isFile() {
@@ -44,7 +52,7 @@ func (s Images) ReadIdle(image string) (runtime.DiskReader, error) {
 	}
 	d, err := open()
 	if err != nil {
-		return nil, err
+		return idleDisk{}, err
 	}
 	return idleDisk{blockcopy.NewFile(d.File, d.Size, func() (runtime.Extents, error) { return dataOf(d) }), p}, nil
 }
@@ -67,7 +75,42 @@ func (s Images) Copy(
 	if err != nil {
 		return from, image, err
 	}
-	return s.share(from, to, use), image, nil
+	if shared, ok := s.share(from, to, use).(*sharedDisk); ok {
+		return shared, image, nil
+	}
+	if err := s.admitCopy(from, to); err != nil {
+		return from, runtime.RawImage{}, errors.Join(err, image.Close(), s.Remove(to))
+	}
+	return from, image, nil
+}
+
+// admitCopy refuses a full copy whose new image could not get the space for the files of a disk.
+func (s Images) admitCopy(from runtime.DiskReader, to string) error {
+	disk, ok := from.(located)
+	if !ok {
+		return nil
+	}
+	target, err := s.locate(to)
+	if err != nil || target.hasAllSpace() {
+		return err
+	}
+	d, err := disk.place().openDirect()
+	if err != nil {
+		return err
+	}
+	defer d.Close()
+	used, _ := disk.place().used(d) // a disk that cannot be measured is still copied
+	return s.WithSpace(to, func() error { return s.admit(to, used.Bytes) })
+}
+
+// hasAllSpace reports whether a disk needs no further space of its pool.
+func (p place) hasAllSpace() bool {
+	d, err := p.open(false)
+	if err != nil {
+		return false
+	}
+	defer d.Close()
+	return d.Reserved
 }
 
 // clones reports whether a disk is copied by Pool.Clone. On XFS and Btrfs, share does that part by part instead.
@@ -90,7 +133,10 @@ func (s Images) clone(
 	from runtime.DiskReader, original place, to string,
 ) (runtime.DiskReader, runtime.RawImage, error) {
 	var before runtime.Changes
-	err := from.Flush()
+	err := s.WithSpace(to, func() error { return s.admit(to, 0) })
+	if err == nil {
+		err = from.Flush()
+	}
 	if err == nil {
 		before, err = from.Changes()
 	}

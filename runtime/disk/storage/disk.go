@@ -40,7 +40,10 @@ func (s Images) Read(image string, exclude ...string) (_ runtime.DiskReader, err
 			d.Close()
 		}
 	}()
-	if d.root, err = s.openRoot(image); err != nil {
+	d.root, err = s.openRoot(image)
+	if errors.Is(err, unix.EROFS) {
+		return s.readUnmounted(image)
+	} else if err != nil {
 		return nil, err
 	}
 	if d.at, err = s.locate(image); err != nil {

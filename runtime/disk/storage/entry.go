@@ -130,7 +130,11 @@ func (s Images) replace(image string, create func(place) error) error {
 		target = p.path()
 	}
 	build := func(next string) error {
-		if err := create(p); err != nil || target == "" {
+		err := create(p)
+		if err != nil && !p.isFile() && !errors.Is(err, errors.ErrUnsupported) {
+			s.pools().Suspects.Store(p.Pool, true)
+		}
+		if err != nil || target == "" {
 			return err
 		}
 		return os.Symlink(target, next)

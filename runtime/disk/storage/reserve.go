@@ -104,7 +104,18 @@ func (s Images) free(dir string) (int64, error) {
 		return 0, err
 	}
 	listing, err := p.List(context.Background())
-	return listing.Available, err
+	return listing.Usable(), err
+}
+
+// admit fails with ENOSPC unless the chosen pool can take more bytes of an image, and the least that any disk
+// needs. Whatever adds or enlarges a disk calls it, except a shrink and the hand-over of a shared disk.
+func (s Images) admit(image string, bytes int64) error {
+	bytes = max(bytes, directory.MinFree)
+	free, err := s.free(filepath.Dir(image))
+	if err == nil && bytes > free {
+		return directory.NoSpace(bytes, free)
+	}
+	return err
 }
 
 // Occupancy implements runtime.Storage.

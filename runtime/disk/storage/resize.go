@@ -66,10 +66,21 @@ func (s Images) CheckResize(image string, limit runtime.Space) error {
 	if err != nil {
 		return err
 	}
-	if r.to > r.from && s.reserves(limit) {
-		return s.WithSpace(image, func() error { return r.disk.needSpace(r.to - r.from) })
+	if err := s.WithSpace(image, r.admitGrowth); err != nil {
+		return err
 	}
 	return r.checkUse()
+}
+
+// admitGrowth refuses to enlarge a disk in a pool that lacks the space, or is nearly full.
+func (r resize) admitGrowth() error {
+	switch {
+	case r.to <= r.from:
+		return nil
+	case r.reserves(r.limit) && directory.IsReserved(r.disk.path()):
+		return r.admit(r.image, r.to-r.from)
+	}
+	return r.admit(r.image, 0)
 }
 
 // Resize implements runtime.Storage. A mounted file system grows at once. A smaller limit is enforced at once too, but
@@ -80,6 +91,9 @@ func (s Images) Resize(image string, limit runtime.Space, live bool) error {
 
 func (s Images) resize(image string, limit runtime.Space, live bool) error {
 	r, err := s.planResize(image, limit)
+	if err == nil {
+		err = r.admitGrowth()
+	}
 	switch {
 	case err != nil:
 		return err

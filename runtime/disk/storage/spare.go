@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool/directory"
 )
 
 // Spare connects Images to the data that gives way to them. A nil or new Spare has none.
@@ -26,13 +27,13 @@ func (s *Spare) get() runtime.SpareSpace {
 func (s Images) WithSpace(image string, do func() error) error {
 	for {
 		err := do()
-		spare := s.Spare.get()
-		if spare == nil || !runtime.IsNoSpace(err) {
+		if !runtime.IsNoSpace(err) {
 			return err
 		}
 		info, _ := s.Stat(image) // a new image has no pool yet
-		if !spare.Reclaim(cmp.Or(s.chosen, info.Pool, runtime.LocalPool)) {
-			return err
+		name := cmp.Or(s.chosen, info.Pool, runtime.LocalPool)
+		if spare := s.Spare.get(); spare == nil || !spare.Reclaim(name) {
+			return directory.InPool(name, err)
 		}
 	}
 }

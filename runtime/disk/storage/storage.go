@@ -68,6 +68,9 @@ func (s Images) create(image string, limit runtime.Space) error {
 	if err := checkMinimum(limit); err != nil {
 		return err
 	}
+	if err := s.admit(image, 0); err != nil {
+		return err
+	}
 	return s.replace(image, func(p place) error { return p.createEmpty(limit, s.reserves(limit)) })
 }
 
@@ -214,8 +217,9 @@ func (p place) used(d *pool.Disk) (u runtime.Space, err error) {
 	}
 	defer dev.Close()
 	root, err := loop.OpenRoot(dev, mountOptions(d.Reserved))
-	if err != nil {
-		return u, fmt.Errorf("failed to measure %s: %w", d.Name(), err)
+	if err != nil { // it has become read-only, or its pool has
+		sb, err := readSuperblock(d)
+		return sb.used, err
 	}
 	defer root.Close()
 	var st unix.Statfs_t
@@ -273,6 +277,11 @@ func (s Images) write(image string, size int64, limit runtime.Space) (runtime.Ra
 	raw.Data = func() (runtime.Extents, error) { return dataOf(d) }
 	raw.Record = changes.Copy{Store: s.Changes, Image: d.File}
 	raw.Blank = created && !p.isFile()
+	if p.isFile() && !directory.IsReserved(p.path()) {
+		raw.NeedSpace = func(bytes int64) error {
+			return s.in(p.Pool).WithSpace(image, func() error { return p.needSpace(bytes) })
+		}
+	}
 	if p.Pool != runtime.LocalPool {
 		raw.Beside = func(other string, size int64) (runtime.RawImage, error) {
 			return s.in(p.Pool).Write(other, size, runtime.Space{})
@@ -291,6 +300,9 @@ func (s Images) findOrCreate(image string, size int64, limit runtime.Space) (p p
 		if _, err := s.Stat(image); !errors.Is(err, fs.ErrNotExist) {
 			return p, false, err
 		}
+	}
+	if err := s.admit(image, 0); err != nil {
+		return p, false, err
 	}
 	err = s.replace(image, func(p place) error {
 		return p.pool.Create(context.Background(), p.ID, size, s.reserves(limit))

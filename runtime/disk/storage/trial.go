@@ -49,6 +49,31 @@ func (t Trials) Prove(ctx context.Context, d pool.Definition) error {
 	return nil
 }
 
+// Probe returns an error if a pool cannot be written. It is cheap enough for every few seconds. A pool of block devices
+// has no cheap write, so it is proved only after it has failed to create a disk. A directory other than that of
+// runtime.LocalPool fails with ENOSPC if it is full.
+func (t Trials) Probe(ctx context.Context, d pool.Definition) error {
+	if d.Name == runtime.LocalPool {
+		return directory.CheckWritable(NearestExisting(t.LocalDir))
+	}
+	p, err := t.Pools.Of(d)
+	if err != nil {
+		return err
+	}
+	if files, ok := pool.Unwrap(p).(directory.Pool); ok {
+		return files.Probe()
+	}
+	if _, suspect := t.Pools.Suspects.Load(d.Name); !suspect {
+		return nil
+	}
+	err = t.Prove(ctx, d)
+	if err == nil || errors.Is(err, unix.ENOSPC) {
+		t.Pools.Suspects.Delete(d.Name)
+		return nil
+	}
+	return err
+}
+
 // Clean deletes the disk that an interrupted trial has left, if any. It fails while a trial runs.
 func (t Trials) Clean(ctx context.Context, d pool.Definition) error {
 	return t.withPlace(ctx, d, func(place) error { return nil })

@@ -319,7 +319,7 @@ func hostDeps(
 		Fencer: e.Fencer, Data: e.Directories, Network: c.Network, Flows: nics.Flows(), Floating: nics.Floating(),
 		Layers: copies, Disks: layers, DiskStats: layers, Volumes: roots.Volumes(),
 		DiskHealth: &storage.Health{Images: disks}, StrayDisks: disks.Strays, Pools: pools,
-		PoolTrials: poolTrials(cfg, pools),
+		PoolTrials: poolTrials(cfg, pools), ForgetRemovedPools: disks.Catalog.ForgetRemoved,
 		DiskStalls: &storage.Stalls{Images: disks}, Shared: storage.Shared{Images: disks},
 		SetSpare: disks.Spare.Set, Images: thin, TemplateRoot: images.Path, Volatile: oci.Volatile(),
 		DHCP: nics.DHCP(), Sleeper: e.Sleeper, Memory: cgroups, Pressure: cgroups, Guests: cgroups, Cloner: e.Cloner,

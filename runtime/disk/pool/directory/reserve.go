@@ -136,9 +136,22 @@ func NeedSpace(image string, bytes int64) error {
 	}
 	free, err := Available(filepath.Dir(image))
 	if err == nil && bytes > free {
-		return noSpace{runtime.UnsupportedError(fmt.Sprintf("no space is left on the disk of this host: "+
-			"the container's disk needs %s more and %s is available; "+
-			"free some space, or choose a smaller size", Amount(bytes), Amount(free)))}
+		return NoSpace(bytes, free)
+	}
+	return err
+}
+
+// NoSpace returns the error for a disk that needs more bytes than are free. It matches ENOSPC.
+func NoSpace(bytes, free int64) error {
+	return noSpace{runtime.UnsupportedError(fmt.Sprintf("no space is left on the disk of this host: "+
+		"the container's disk needs %s more and %s is available; "+
+		"free some space, or choose a smaller size", Amount(bytes), Amount(free)))}
+}
+
+// InPool adds the name of a storage pool to an error of NoSpace. It returns other errors unchanged.
+func InPool(name string, err error) error {
+	if full, ok := errors.AsType[noSpace](err); ok {
+		return noSpace{runtime.UnsupportedError("storage pool "+name+" is too full: ") + full.UnsupportedError}
 	}
 	return err
 }

@@ -198,6 +198,7 @@ func (p *Pool) List(ctx context.Context) (pool.Listing, error) {
 	if p.thin != "" {
 		l = pool.Listing{Disks: l.Disks, Size: s.thin.Size, Available: s.thin.Size - s.thin.taken(), Clones: true}
 		l.Warning = s.thin.fullness(p.thinPath(), warnPercent)
+		l.ReadOnly = s.thin.Health == "metadata_read_only" || s.thin.Health == "failed"
 	}
 	if p.needSpace(s, 0) != nil {
 		l.Available = 0

@@ -1,0 +1,44 @@
+package pools
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
+)
+
+// Local watches the storage pool in the data directory. Its fault is that of the host, because every disk has an entry
+// there. The fault is not committed, since the replicated log may lie on the same disk.
+type Local struct {
+	Trials   worker.PoolTrials // nil: it has no faults
+	Interval time.Duration
+
+	fault atomic.Value // string
+}
+
+// Run watches until ctx is done.
+func (l *Local) Run(ctx context.Context) error {
+	if l.Trials == nil {
+		return nil
+	}
+	d := pool.Definition{Name: cluster.LocalStorage}
+	_ = l.Trials.Clean(ctx, d) // otherwise the next trial does that
+	wait.Every(ctx.Done(), l.Interval, func() {
+		fault := ""
+		if err := l.Trials.Probe(ctx, d); err != nil {
+			fault = cluster.LocalFault + unwritable(err).Error()
+		}
+		l.fault.Store(fault)
+	})
+	return nil
+}
+
+// Fault returns why the storage pool could not be written at the last check, or "". It does not access the disk.
+func (l *Local) Fault() string {
+	fault, _ := l.fault.Load().(string)
+	return fault
+}

@@ -70,6 +70,11 @@ func (dw *DiskWatcher) Run(ctx context.Context) error {
 }
 
 func (dw *DiskWatcher) report(ctx context.Context, c *cluster.Container, fault runtime.DiskFault) {
+	op := dw.Store.State().Operation(c.Operation)
+	isLeaving := op != nil && op.Kind.MovesDisks() && op.Mode == cluster.ModeOffline
+	if isLeaving && fault.ReadOnly { // the move stops it, and starts it on other disks
+		return
+	}
 	lag := max(0, dw.Unsynced(c)-fault.Stalled)
 	standbyHelps := lag <= c.MaxLag() && dw.Follows(c.HA.Standby)
 	if dw.Store.State().UsesSharedStorage(c) { // the standby's host has the same outage

@@ -35,6 +35,9 @@ type Runtime struct {
 	Images       runtime.Storage // for temporary images, which reserve no space
 	// StrayDisks finishes the deletions in storage pools, and returns the disks without an owner. It may be nil.
 	StrayDisks func(context.Context) ([]runtime.StrayDisk, error)
+	// ForgetRemovedPools must precede the set-up of a storage pool; see storage.Catalog.ForgetRemoved. It may be nil.
+	ForgetRemovedPools func(name string) error
+
 	Snapshots  Snapshots
 	Volumes    Volumes
 	Network    runtime.HostNetwork
@@ -49,6 +52,7 @@ type Runtime struct {
 	DiskHealth DiskHealth
 	DiskStalls DiskStalls
 	Pools      *pool.Set
+	PoolTrials PoolTrials // nil: storage pools are not proved
 	Data       ownership.Engine
 	Guests     stall.Guests // nil: operations are not watched
 	// Shared is nil if the host cannot use shared storage pools.
@@ -388,4 +392,11 @@ type DiskStats interface {
 	DiskFull(id int) error
 	// ClassifyDiskFull marks a disk-full error if the container's own disk caused it. Call it before any cleanup.
 	ClassifyDiskFull(id int, err error) error
+}
+
+// PoolTrials proves storage pools with a small disk; see storage.Trials.
+type PoolTrials interface {
+	Prove(context.Context, pool.Definition) error
+	Probe(context.Context, pool.Definition) error
+	Clean(context.Context, pool.Definition) error
 }

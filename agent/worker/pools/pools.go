@@ -24,23 +24,27 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
-// Keeper manages the storage pools of one host. All exported fields must be set.
+// Keeper manages the storage pools of one host. Its exported fields must be set, unless they may be nil.
 type Keeper struct {
 	Host    string
 	DataDir string
 	Thin    bool // the host reserves no space for images
 	Store   *store.Store
 	Pools   *pool.Set
+	Trials  worker.PoolTrials // may be nil
 	Timing  config.Timing
 	Log     *slog.Logger
 	// Reclaim gives up one cached copy that has a disk in a storage pool, and reports whether it could.
 	Reclaim func(pool string) bool
+	// ForgetRemoved is called before a storage pool is set up; see worker.Runtime. It may be nil.
+	ForgetRemoved func(name string) error
 
 	configuring sync.Mutex         // keeps an older state from overwriting a newer one
 	probes      singleflight.Group // by ID, so that a disk that hangs blocks only one goroutine
@@ -149,7 +153,7 @@ func (k *Keeper) list(ctx context.Context, d pool.Definition) (pool.Listing, err
 	answer := k.probes.DoChan(d.ID, func() (any, error) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
 		defer cancel()
-		listing, err := k.Pools.List(ctx, d)
+		listing, err := k.measure(ctx, d)
 		if k.Thin && d.Kind == pool.KindDir {
 			listing.Reserves = false
 		}
@@ -163,6 +167,27 @@ func (k *Keeper) list(ctx context.Context, d pool.Definition) (pool.Listing, err
 	case <-ctx.Done():
 		return pool.Listing{}, ctx.Err()
 	}
+}
+
+// measure lists a storage pool, and fails unless it can be written. It deletes the disk of an interrupted trial.
+func (k *Keeper) measure(ctx context.Context, d pool.Definition) (pool.Listing, error) {
+	listing, err := k.Pools.List(ctx, d)
+	if err != nil || k.Trials == nil {
+		return listing, err
+	}
+	if listing.ReadOnly {
+		return listing, unwritable(unix.EROFS)
+	}
+	if _, found := listing.Disks[d.TrialID()]; found {
+		_ = k.Trials.Clean(ctx, d) // it fails while the trial runs
+	}
+	switch err := k.Trials.Probe(ctx, d); {
+	case errors.Is(err, unix.ENOSPC): // it may lack inodes, or have a quota that statfs does not show
+		listing.Available = 0
+	case err != nil:
+		return listing, unwritable(err)
+	}
+	return listing, nil
 }
 
 // report fails without a quorum. The next check tries again.
@@ -191,6 +216,11 @@ func (k *Keeper) setUp(r *http.Request, p cluster.StoragePool) (any, error) {
 		return nil, err
 	}
 	d := k.definition(k.Store.State(), &p)
+	if k.ForgetRemoved != nil {
+		if err := k.ForgetRemoved(p.Name); err != nil {
+			return nil, err
+		}
+	}
 	var err error
 	if r.URL.Query().Get("join") != "1" {
 		err = k.Pools.SetUp(r.Context(), d)
@@ -202,6 +232,11 @@ func (k *Keeper) setUp(r *http.Request, p cluster.StoragePool) (any, error) {
 		return nil, api.Errorf(api.CodeNotFound, "", "%v", err)
 	} else if err != nil {
 		return nil, err
+	}
+	if k.Trials != nil {
+		if err := k.Trials.Prove(r.Context(), d); err != nil {
+			return nil, api.Errorf(api.CodeConflict, "", "%v", err)
+		}
 	}
 	listing, err := k.list(r.Context(), d)
 	return peer.StorageSetUp{

@@ -35,6 +35,8 @@ type Candidate struct {
 	Free   Resources // unreserved capacity
 	OnHost Tally     // of the container's group, without the container itself
 	InZone Tally
+	// HasDisks means that the host has the container's disks or their standby copy, so its pools need no more space.
+	HasDisks bool
 }
 
 // ForRelief returns the candidate for a container that leaves a host that runs short. Reservations of CPU and memory do
@@ -57,7 +59,7 @@ func Admit(site Candidate, r *Rules, need Resources) string {
 	if why := site.Host.StorageViolation(need.Pools); why != "" {
 		return why
 	}
-	if name := site.Host.FullStorage(need.Pools); name != "" {
+	if name := site.Host.FullStorage(need.Pools); name != "" && !site.HasDisks {
 		return "storage pool " + name + " is nearly full"
 	}
 	if site.Free.Fits(need) {

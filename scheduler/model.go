@@ -368,6 +368,7 @@ func (m *Model) Check(item, host int) string {
 	site := m.candidate(it.Rules, host)
 	if it.hasStandbyOn(host) {
 		site.Free = site.Free.Add(it.Need.Sub(it.addedTo(host)))
+		site.HasDisks = true
 	}
 	if m.relieving {
 		site = site.ForRelief()

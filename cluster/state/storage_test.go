@@ -95,3 +95,10 @@ func TestRestoreChoosesStoragePools(t *testing.T) {
 		}
 	}
 }
+
+func TestNearlyFullPoolTakesTheContainerOfItsStandby(t *testing.T) {
+	protect := SetContainer{ID: 101, Values: cluster.Values{"rpo": cluster.Millis(1000)}, Standby: new("h2")}
+	own := cluster.HostStorage{Name: "fast", Capacity: 15 * gib, Full: true, Warning: "little is free"}
+	s := must(t, must(t, NewState(), threeHosts()...), addFast("h1", "h2"), inFast(101, "h1", 10*gib), protect)
+	must(t, s, ReportStorage{Host: "h2", ID: "1", Storage: own}, begin("m", 101, "h1", "h2", 1))
+}

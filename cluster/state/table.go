@@ -113,11 +113,13 @@ func (s *State) zone(host string) string {
 // candidate describes a host for Admit, without counting the container against itself.
 func (s *State) candidate(h *cluster.Host, c *cluster.Container) cluster.Candidate {
 	onHost, inZone := s.groupTallies(c, h)
-	free := s.Free(h.Name)
+	site := cluster.Candidate{Host: h, Free: s.Free(h.Name), OnHost: onHost, InZone: inZone}
 	if own := s.claim(s.containers.get(c.ID)); own.holds(h.Name) {
-		free = free.Add(own.c.Need())
+		reserved := own.c.Need()
+		site.Free = site.Free.Add(reserved)
+		site.HasDisks = reserved.Pools == c.Need().Pools
 	}
-	return cluster.Candidate{Host: h, Free: free, OnHost: onHost, InZone: inZone}
+	return site
 }
 
 // Forbids returns the rule that keeps a container off another host, or "". It does not check capacity.

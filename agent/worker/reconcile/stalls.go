@@ -61,11 +61,24 @@ func (sw *StallWatcher) disksOf(c *cluster.Container) []hostDisk {
 // them if something else has the disk open, and another host may take the disks of a stopped container.
 func (sw *StallWatcher) checkReleased(c *cluster.Container) error {
 	for _, d := range sw.disksOf(c) {
-		if sw.Stalls.Busy(d.image) {
+		if sw.Stalls.Busy(d.image) && !sw.hasOtherUser(d) {
 			return fmt.Errorf("%s of %s is still being written", d.what, c.Ref())
 		}
 	}
 	return nil
+}
+
+// hasOtherUser reports whether another running container mounts a disk. No other host can take such a volume.
+func (sw *StallWatcher) hasOtherUser(d hostDisk) bool {
+	for _, c := range sw.Store.State().On(sw.Host) {
+		if c.ID == d.user.ID || c.State != cluster.Running {
+			continue
+		}
+		if slices.Contains(sw.Disks.ImagePaths(c.ID, c.ReplicatedVolumes()), d.image) {
+			return true
+		}
+	}
+	return false
 }
 
 // isStopping reports whether the stop of a container is due or has begun.

@@ -109,7 +109,8 @@ func (f *Follower) flushOrSalvage(ctx context.Context) error {
 	for _, d := range f.disks {
 		err := d.Flush()
 		rejected := errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EROFS) || runtime.IsNoSpace(err)
-		if err != nil && !(rejected && f.Salvage) {
+		salvageable := rejected || errors.Is(err, ErrUnflushed)
+		if err != nil && !(salvageable && f.Salvage) {
 			return err
 		}
 	}

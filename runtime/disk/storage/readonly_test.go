@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -83,6 +84,10 @@ func TestDiskLeavesAReadOnlyPoolOnceItIsUnmounted(t *testing.T) {
 	must(t, c.Pass(t.Context(), false))
 	if _, err := c.From.Send(t.Context(), io.Discard, true); !errors.Is(err, blockcopy.ErrUnflushed) {
 		t.Errorf("a disk that may have cached writes is copied: %v", err)
+	}
+	lastSync := &blockcopy.Follower{Sender: c.From, Salvage: true}
+	if _, err := lastSync.Follow(t.Context(), io.Discard, time.Second); err != nil {
+		t.Errorf("a standby does not get what is on the disk: %v", err)
 	}
 	must(t, h.Unmount(o.dir))
 	must(t, c.Pass(t.Context(), true), c.To.Sync(), c.Close())

@@ -209,8 +209,10 @@ type Storage interface {
 	// ChangeMap returns the map of an image, which may be in use. It returns the zero map if nothing is known.
 	ChangeMap(image string) ChangeMap
 	// Mark records how far the file system of an image has come. The image may be in use. It loses the mark when it is
-	// renamed, replaced or opened with Write.
+	// renamed or replaced.
 	Mark(image string) error
+	// Unmark must precede the Write of an image that is to get the data of another one (idempotent).
+	Unmark(image string) error
 	// Verify compares an image with its mark and with its Seal. It neither mounts nor writes the image.
 	Verify(image string) (Integrity, error)
 	// Remove deletes an image (idempotent). If its pool is not available, the disk is deleted later.

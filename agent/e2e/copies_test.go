@@ -52,6 +52,9 @@ func TestCopyOfTheStandbyOutlastsARestoredPool(t *testing.T) {
 		return nil
 	})
 	restore()
+	if r := k.try("migrate", "db", "--storage", "local"); r.code == 0 {
+		t.Fatalf("the restored disks were moved: %v", r)
+	}
 	k.try("start", "db") // it fails on the owner
 	k.waitFor("it runs on its standby", failoverTimeout, func() error {
 		if c := k.show("db"); c.Host != "host2" || c.State != cluster.Running {

@@ -142,6 +142,13 @@ func (g *Guard) isRolledBack(disk cluster.Stamp) (bool, error) {
 	return integrity == runtime.RolledBack, err
 }
 
+// hasStaleVersion reports whether a disk is rolled back and still has its version.
+func (g *Guard) hasStaleVersion(disk cluster.Stamp) bool {
+	defer g.branches.lock(g.Store, disk).Unlock()
+	rolledBack, _ := g.isRolledBack(disk) // a disk that cannot be read gets no mark either
+	return rolledBack && g.Store.version(disk) != ""
+}
+
 // disksOf returns the stamps of a container's layer and managed volumes in a state, without versions.
 func disksOf(s *state.State, c *cluster.Container) []cluster.Stamp {
 	disks := []cluster.Stamp{s.ContainerStamp(c)}
@@ -166,6 +173,9 @@ func (g *Guard) Advance(c *cluster.Container, hasData bool) []cluster.Stamp {
 	}
 	disks := disksOf(g.Cluster.State(), c)
 	for i, disk := range disks {
+		if g.hasStaleVersion(disk) { // a new mark would hide that; Prepare decides about it
+			continue
+		}
 		var err error
 		if disks[i].Version, err = g.branches.advance(g.Store, disk, count, g.mark); err != nil {
 			g.Log.Warn("failed to advance the version of a disk", "container", c.ID, "error", err)

@@ -57,6 +57,11 @@ func (l *Layers) WriteDisks(spec runtime.Spec, volumes []string, sizes []int64) 
 	if err := l.roots.Create(spec.ID); err != nil {
 		return nil, err
 	}
+	for _, image := range l.ImagePaths(spec.ID, volumes) {
+		if err := l.storage.Unmark(image); err != nil {
+			return nil, err
+		}
+	}
 	image := l.roots.path(spec.ID, runtime.LayerImage)
 	layer, err := l.storage.In(spec.Storage).Write(image, sizes[0], spec.Limits.Disk)
 	if err != nil {

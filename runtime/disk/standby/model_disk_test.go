@@ -91,7 +91,6 @@ func (all hostImages) WriteImage(path, _ string, size int64, _ runtime.Space) (r
 		all[path] = &image{}
 	}
 	m := all[path]
-	m.marked = false
 	m.untracked = false
 	resize := func(size int64) error {
 		info, err := f.Stat()

@@ -134,6 +134,9 @@ func (s Images) replace(image string, create func(place) error) error {
 		if err != nil && !p.isFile() && !errors.Is(err, errors.ErrUnsupported) {
 			s.pools().Suspects.Store(p.Pool, true)
 		}
+		if err == nil {
+			err = removeMarks(image)
+		}
 		if err != nil || target == "" {
 			return err
 		}
@@ -141,9 +144,6 @@ func (s Images) replace(image string, create func(place) error) error {
 	}
 	return s.Catalog.deleteUnlessLinked(image, target, func() error {
 		return s.releasing(image, func() error {
-			if err := removeMarks(image); err != nil {
-				return err
-			}
 			if err := directory.Replace(image, build); err != nil {
 				return err
 			}

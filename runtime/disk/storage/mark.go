@@ -108,6 +108,9 @@ func (s Images) Mark(image string) error {
 	})
 }
 
+// Unmark implements runtime.Storage.
+func (Images) Unmark(image string) error { return removeMarks(image) }
+
 // Verify implements runtime.Storage.
 func (s Images) Verify(image string) (found runtime.Integrity, err error) {
 	err = s.withUnshared(image, func(d *pool.Disk) error {

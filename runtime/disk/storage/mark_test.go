@@ -107,12 +107,7 @@ func TestDiskThatTheAgentReplacesHasNoMark(t *testing.T) {
 	for name, replace := range map[string]func(){
 		"a switch to a snapshot": func() { must(t, h.Rename(snapshot, h.image)) },
 		"a new disk":             func() { must(t, h.Remove(h.image), h.Create(h.image, movedLimit)) },
-		"an incoming copy": func() {
-			raw, err := h.Write(h.image, mustSize(t, h.image), movedLimit)
-			must(t, err)
-			must(t, raw.Close())
-			restore()
-		},
+		"an incoming copy":       func() { must(t, h.Unmark(h.image)); restore() },
 	} {
 		h.start()
 		h.commit(1)
@@ -133,4 +128,27 @@ func TestAnotherFileSystemIsNotTheMarkedOne(t *testing.T) {
 	must(t, h.Create(h.image, movedLimit), h.Mark(h.image))
 	must(t, run("cp", "--sparse=always", former.image, h.image))
 	h.wantRolledBack(true, "after a restore from before a reinstall")
+}
+
+// An operation that is refused for a restored disk still runs its undo steps.
+func TestDiskThatStaysKeepsItsMark(t *testing.T) {
+	h := newEmptyOwner(t)
+	restore := h.backUp()
+	h.commit(1)
+	h.stop()
+	must(t, h.Mark(h.image))
+	restore()
+
+	raw, err := h.Write(h.image, mustSize(t, h.image), movedLimit)
+	must(t, err)
+	must(t, raw.Close())
+	h.wantRolledBack(true, "after a reservation")
+	if h.Rename(filepath.Join(h.dir, "missing.img"), h.image) == nil {
+		t.Fatal("a missing image was renamed")
+	}
+	h.wantRolledBack(true, "after a rename has failed")
+	if h.replace(h.image, func(place) error { return unix.ENOSPC }) == nil {
+		t.Fatal("the image was replaced")
+	}
+	h.wantRolledBack(true, "after a replacement has failed")
 }

@@ -246,9 +246,6 @@ func (s Images) write(image string, size int64, limit runtime.Space) (runtime.Ra
 	if err != nil {
 		return runtime.RawImage{}, err
 	}
-	if err := removeMarks(image); err != nil {
-		return runtime.RawImage{}, err
-	}
 	s.Thin = s.Thin || p.shared
 	if s.reserves(limit) {
 		if err := p.stopCopyOnWrite(); err != nil { // Shortfall reports it
@@ -316,6 +313,9 @@ func (s Images) findOrCreate(image string, size int64, limit runtime.Space) (p p
 // Rename implements runtime.Storage.
 func (s Images) Rename(from, to string) error {
 	return s.releasing(to, func() error {
+		if _, err := os.Lstat(from); err != nil { // the other image stays, and needs its mark
+			return err
+		}
 		if err := removeMarks(from, to); err != nil {
 			return err
 		}

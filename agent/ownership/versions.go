@@ -174,6 +174,7 @@ func (g *Guard) Advance(c *cluster.Container, hasData bool) []cluster.Stamp {
 	disks := disksOf(g.Cluster.State(), c)
 	for i, disk := range disks {
 		if g.hasStaleVersion(disk) { // a new mark would hide that; Prepare decides about it
+			disks[i].Version = g.Store.version(disk)
 			continue
 		}
 		var err error

@@ -120,6 +120,10 @@ func TestLostCopyOfADeadOwner(t *testing.T) {
 	r.WantText(images, "synced")
 }
 
+func waitForFinalSync(r agenttest.Replicated) {
+	agenttest.WaitUntil(r.T, "the final sync", func() bool { st, _ := r.Copy().Status(); return st.Final != "" })
+}
+
 // The version stays in the data directory, and only the image of one disk goes back.
 func TestRestoredPoolDoesNotOverwriteTheStandby(t *testing.T) {
 	t.Parallel()
@@ -148,6 +152,7 @@ func TestRestoredPoolCoversNoOtherCopy(t *testing.T) {
 	r := agenttest.NewPair(t)
 	r.Owner.Act("web", "stop", api.ActionRequest{})
 	r.Sync("new")
+	waitForFinalSync(r)
 	r.Owner.Engine.Integrity.Store(r.Images(r.Owner)[0], runtime.RolledBack)
 	_, err := r.Standby.Set(t.Context(), "web", api.SetRequest{"ha": false})
 	agenttest.Must(t, err)
@@ -172,7 +177,7 @@ func TestLastSyncRepairsTheAlteredStandbyOfAStoppedContainer(t *testing.T) {
 	t.Parallel()
 	r := agenttest.NewPair(t)
 	r.Owner.Act("web", "stop", api.ActionRequest{})
-	agenttest.WaitUntil(t, "the final sync", func() bool { st, _ := r.Copy().Status(); return st.Final != "" })
+	waitForFinalSync(r)
 	images := r.Images(r.Standby)
 	r.WriteImages(r.Copies()[:1], "damaged")
 	r.Standby.Engine.Integrity.Store(r.Copies()[0], runtime.Changed)

@@ -142,7 +142,7 @@ func (c Copy) Open(ctx context.Context, disks []DiskInfo, seed func(volume strin
 	return w, nil
 }
 
-// protect gives the open images of a complete copy current marks and seals, so that the next change by another program shows.
+// protect renews the marks and seals of a complete copy, so that the next change by another program shows.
 func (w *Writer) protect(s state, st Status) error {
 	if st.Unproven || st.Altered {
 		s.Final = "" // the new seals must not spare the comparison

@@ -38,7 +38,10 @@ var movedLimit = limit(96)
 
 const (
 	movedData = 64 * mib
-	fewBytes  = movedData / 4 // a copy that uses the maps reads less than this
+
+	// A copy that uses the maps reads less than this. The oldest copy in these tests lacks 16 regions of data and a few
+	// of metadata, and the sample adds 2 MiB. A full comparison reads at least movedData.
+	fewBytes = movedData / 2
 )
 
 func newDiskHost(t *testing.T) *diskHost {

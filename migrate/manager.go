@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -35,11 +36,16 @@ type Agent interface {
 // Manager runs this host's side of all migrations, including those that a previous agent left unfinished. It works on
 // one operation per container at a time.
 type Manager struct {
+	// Cluster is told which ended migrations this host no longer needs. If it is nil, the cluster keeps them all.
+	Cluster Cluster
+
 	name   string
 	agent  Agent
 	source *Source
 	target *Target
 	log    *slog.Logger
+
+	settling atomic.Bool // a commit of settle is under way
 
 	mu       sync.Mutex
 	claimed  map[string]func() // unlocks the container, by operation in progress
@@ -95,6 +101,7 @@ func (mgr *Manager) Run(ctx context.Context) error {
 				mgr.removeFiles(ctx, op)
 			}
 		}
+		mgr.settle(ctx, state)
 		select {
 		case <-ctx.Done():
 			return nil

@@ -219,6 +219,8 @@ func hostCommand(s *state.State, host string, c state.Command) (result any, allo
 		return &cluster.Operation{}, party(c.Operation)
 	case state.EndBackup:
 		return &cluster.Operation{}, party(c.Operation)
+	case state.SettleOperations:
+		return &struct{}{}, c.Host == host
 	case state.EndTask:
 		return &cluster.Operation{}, party(c.Operation)
 	}

@@ -108,13 +108,16 @@ func (s *Store) Replayed() bool {
 	return true
 }
 
-// WaitOperation blocks until an operation has ended or ctx is done. It returns the operation as last seen, or nil if
-// it is unknown.
+// WaitOperation blocks until an operation has ended or ctx is done, and returns it as last seen. It fails with
+// cluster.ErrNotFound if the replica does not have the operation.
 func (s *Store) WaitOperation(ctx context.Context, id string) (op *cluster.Operation, err error) {
 	err = s.WaitFor(ctx, func(state *state.State) bool {
 		op = state.Operation(id)
 		return op == nil || op.Final()
 	})
+	if op == nil {
+		return nil, state.ErrNoOperation(id)
+	}
 	return op, err
 }
 

@@ -63,7 +63,7 @@ func (c YieldTurn) apply(s *State) (any, error) {
 	}
 	op := editOperation(old)
 	op.Backup.Serial = s.Backups().nextSerial()
-	put(s, &s.operations, op.ID, op)
+	s.putOperation(op)
 	return nil, nil
 }
 
@@ -127,10 +127,8 @@ func (b Backups) record(op *cluster.Operation) {
 	job := op.Backup
 	if op.Final() {
 		job.Restore = nil
-		b.s.finishOperation(op)
-	} else {
-		put(b.s, &b.s.operations, op.ID, op)
 	}
+	b.s.putOperation(op)
 	if parent := b.s.operations[op.Parent]; parent != nil {
 		b.setItem(parent, job.Item, op.Ended, cluster.BackupItem{
 			Name: job.Name, Container: op.Container, Backup: job.ID, Operation: op.ID, Status: op.Status,
@@ -162,7 +160,7 @@ func (b Backups) record(op *cluster.Operation) {
 func (b Backups) setItem(parent *cluster.Operation, index int, at time.Time, item cluster.BackupItem) {
 	op := editOperation(parent)
 	op.Backup.Items[index] = item
-	put(b.s, &b.s.operations, op.ID, op)
+	b.s.putOperation(op)
 	if !op.Final() {
 		b.settle(editOperation(op), at)
 	}

@@ -110,7 +110,7 @@ func TestFailoverEndsACapture(t *testing.T) {
 }
 
 func TestResultOfManyBackupsIsKept(t *testing.T) {
-	const count = maxFinishedOperations + 5
+	const count = maxEndedOperations + 5
 	many := backupOp("many", cluster.OpBackupMany, cluster.BackupJob{Items: make([]cluster.BackupItem, count)})
 	s := must(t, NewState(), append(threeHosts(), addTarget(), BeginBackup{many})...)
 	for i := range count {

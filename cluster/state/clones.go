@@ -69,7 +69,7 @@ func (c BeginClones) apply(s *State) (any, error) {
 		}
 		op.Container = task.Clone
 		op.Generation = s.containers.get(task.Clone).Generation
-		put(s, &s.operations, op.ID, op)
+		s.putOperation(op)
 		all = append(all, op)
 	}
 	return all, nil

@@ -220,6 +220,7 @@ func everyCommand() []Command {
 		WithdrawMemory{101, "h1", 1},
 		DropNameless{digest("a")},
 		ChangeProject{101, "acme", "inner"},
+		SettleOperations{"h1", []string{"m"}},
 		BeginClones{Source: 101, Snapshot: "s", Items: []NewClone{{"o", "copy", "h2", "why"}}, At: at(1)},
 		Reassign{101, "h1", 1, "h2", true, at(1)},
 	}

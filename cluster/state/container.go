@@ -279,7 +279,7 @@ func (c ReportContainer) apply(s *State) (any, error) {
 		count = count && !op.Restarted
 		now := *op
 		now.Restarted = true
-		put(s, &s.operations, op.ID, &now)
+		s.putOperation(&now)
 	}
 
 	lost := old.Lost

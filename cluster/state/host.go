@@ -449,7 +449,7 @@ func (c RemoveHost) apply(s *State) (any, error) {
 		done.Ended = c.At
 		done.Error = "host " + c.Name + " was removed before it cleaned up"
 		s.unlock(&done, func(*cluster.Container) {})
-		s.finishOperation(&done)
+		s.putOperation(&done)
 	}
 	var kept []*cluster.Volume
 	if c.Force && len(s.hosts) > 1 {
@@ -459,6 +459,7 @@ func (c RemoveHost) apply(s *State) (any, error) {
 			}
 			s.remove(ct)
 		}
+		s.failTasksOn(c.Name, c.At)
 		s.loseVolumes(c.Name)
 	}
 	if err := s.checkLeaving(h); err != nil {

@@ -10,9 +10,6 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// maxFinishedOperations limits the finished operations that the state keeps.
-const maxFinishedOperations = 200
-
 // BeginMigration locks a container, reserves capacity on the target, and returns the *Operation. It fails with ErrStale
 // if From or Generation is not the owner's.
 type BeginMigration struct {
@@ -59,31 +56,9 @@ func (c BeginMigration) apply(s *State) (any, error) {
 	op.Volumes = s.MigratingVolumes(old)
 	ct := *old
 	ct.Operation = op.ID
-	put(s, &s.operations, op.ID, &op)
+	s.putOperation(&op)
 	s.putContainer(&ct)
 	return &op, nil
-}
-
-// checkNewOperation validates the common fields of a new operation and resets its status.
-func (s *State) checkNewOperation(op *cluster.Operation, kinds ...cluster.OperationKind) error {
-	if op.ID == "" {
-		return cluster.Refuse(cluster.ErrInvalid, "an operation needs an id")
-	}
-	if s.operations[op.ID] != nil {
-		return cluster.Refuse(cluster.ErrConflict, "operation %q already exists; choose another id", op.ID)
-	}
-	if op.Kind == "" && len(kinds) == 1 {
-		op.Kind = kinds[0]
-	}
-	for _, k := range kinds {
-		if op.Kind == k {
-			op.Status = cluster.OpRunning
-			op.Error = ""
-			op.Result = nil
-			return nil
-		}
-	}
-	return cluster.Refuse(cluster.ErrInvalid, "an operation of kind %q cannot be started by this command", op.Kind)
 }
 
 // CommitMigration makes the target the owner, increments the generation, and returns the *Container. It is idempotent,
@@ -137,7 +112,7 @@ func (c CommitMigration) apply(s *State) (any, error) {
 		return nil, err
 	}
 	s.putContainer(&ct)
-	put(s, &s.operations, op.ID, &op)
+	s.putOperation(&op)
 	return &ct, nil
 }
 
@@ -177,7 +152,7 @@ func (c AbortMigration) apply(s *State) (any, error) {
 			At: c.At, What: cluster.EventStayed, From: op.From, To: op.To, Why: c.Reason, Operation: op.ID,
 		})
 	})
-	s.finishOperation(&op)
+	s.putOperation(&op)
 	return &op, nil
 }
 
@@ -224,44 +199,6 @@ func (c FinishMigration) apply(s *State) (any, error) {
 	})
 	// Every container keeps this record, so only the operation has the times of the steps.
 	s.moves.put(uint32Key(uint32(op.Container)), result.WithoutSteps())
-	s.finishOperation(&op)
+	s.putOperation(&op)
 	return &op, nil
-}
-
-// unlock releases the container of an operation and applies change to it.
-func (s *State) unlock(op *cluster.Operation, change func(*cluster.Container)) {
-	old := s.containers.get(op.Container)
-	if old == nil || old.Operation != op.ID {
-		return
-	}
-	ct := *old
-	ct.Operation = ""
-	change(&ct)
-	s.putContainer(&ct)
-}
-
-// finishOperation stores a finished operation and drops the oldest beyond maxFinishedOperations.
-func (s *State) finishOperation(op *cluster.Operation) {
-	put(s, &s.operations, op.ID, op)
-	if op.IsPlan() {
-		s.settleSteps(op.ID)
-	} else {
-		s.settleSteps(op.Parent)
-	}
-	// An operation on backups can outlast hundreds of others, and its user has yet to read the result.
-	age := func(o *cluster.Operation) time.Time {
-		if o.Backup != nil {
-			return o.Ended
-		}
-		return o.Started
-	}
-	all := s.Operations()
-	slices.SortStableFunc(all, func(a, b *cluster.Operation) int { return age(a).Compare(age(b)) })
-	var final []string
-	for _, o := range all {
-		if o.Final() {
-			final = append(final, o.ID)
-		}
-	}
-	drop(s, &s.operations, final[:max(0, len(final)-maxFinishedOperations)]...)
 }

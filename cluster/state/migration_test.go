@@ -1,7 +1,6 @@
 package state
 
 import (
-	"fmt"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -175,30 +174,6 @@ func TestMigrationRefusals(t *testing.T) {
 		{"finish before commit", running, FinishMigration{Operation: "m"}, cluster.ErrStale, "not committed"},
 		{"finish after abort", aborted, FinishMigration{Operation: "m"}, cluster.ErrStale, "aborted"},
 	})
-}
-
-func TestOldOperationsAreDropped(t *testing.T) {
-	s := must(t, must(t, NewState(), threeHosts()...), create(101, "h1"))
-	s = must(t, s, begin("kept", 101, "h1", "h2", 1), CommitMigration{"kept"},
-		FinishMigration{Operation: "kept", Result: cluster.MoveResult{To: "h2"}, At: at(5)})
-	s = must(t, s, BeginPlan{
-		cluster.Operation{ID: "active", Kind: cluster.OpDrain, Plan: cluster.Plan{Host: "h3"}, Started: at(0)},
-	})
-	for i := range maxFinishedOperations {
-		id := fmt.Sprintf("m%d", i)
-		b := begin(id, 101, "h2", "h1", 2)
-		b.Operation.Started = at(10 + i)
-		s = must(t, s, b, AbortMigration{Operation: id, At: at(10 + i)})
-	}
-	if s.Operation("kept") != nil || s.Operation("m0") == nil || len(s.Operations()) != maxFinishedOperations+1 {
-		t.Errorf("%d operations are kept, the oldest ended one: %v", len(s.Operations()), s.Operation("kept"))
-	}
-	if s.Operation("active") == nil {
-		t.Error("an operation that is in progress was dropped")
-	}
-	if s.LastMove(101) == nil {
-		t.Error("the last migration was dropped with its operation")
-	}
 }
 
 func TestPlan(t *testing.T) {

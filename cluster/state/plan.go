@@ -1,7 +1,6 @@
 package state
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -37,7 +36,7 @@ func (c BeginPlan) apply(s *State) (any, error) {
 		return nil, err
 	}
 	op.Steps = slices.Clone(op.Steps)
-	put(s, &s.operations, op.ID, &op)
+	s.putOperation(&op)
 	s.pruneProposals()
 	return &op, nil
 }
@@ -150,7 +149,7 @@ func (c SetPlan) apply(s *State) (any, error) {
 		return nil, cluster.Refuse(cluster.ErrConflict, "the %s %s is %s and cannot become %s", old.Kind, old.ID,
 			old.Status, c.Status)
 	}
-	put(s, &s.operations, op.ID, &op)
+	s.putOperation(&op)
 	return &op, nil
 }
 
@@ -194,7 +193,7 @@ func (c StepPlan) apply(s *State) (any, error) {
 	if *step == old.Steps[c.Step] {
 		return old, nil
 	}
-	put(s, &s.operations, op.ID, &op)
+	s.putOperation(&op)
 	return &op, nil
 }
 
@@ -222,7 +221,7 @@ func (c ExtendPlan) apply(s *State) (any, error) {
 		round := *c.Maintenance
 		op.Maintenance = &round
 	}
-	put(s, &s.operations, op.ID, &op)
+	s.putOperation(&op)
 	return &op, nil
 }
 
@@ -230,7 +229,7 @@ func (c ExtendPlan) apply(s *State) (any, error) {
 // stopped, and its executor records nothing after the end.
 func (s *State) settleSteps(id string) {
 	old := s.operations[id]
-	if old == nil || !old.Final() {
+	if old == nil || !old.IsPlan() || !old.Final() {
 		return
 	}
 	plan := *old
@@ -256,7 +255,7 @@ func (s *State) settleSteps(id string) {
 			step.Status = cluster.StepFailed
 		}
 	}
-	put(s, &s.operations, id, &plan)
+	s.putOperation(&plan)
 }
 
 // EndPlan gives a plan a final status, withdraws its unstarted steps, and returns the *Operation. It is idempotent.
@@ -294,6 +293,6 @@ func (c EndPlan) apply(s *State) (any, error) {
 			step.Reason = "the plan finished before this step started"
 		}
 	}
-	s.finishOperation(&op)
-	return cmp.Or(s.operations[op.ID], &op), nil // an old plan may have been dropped at once
+	s.putOperation(&op)
+	return s.operations[op.ID], nil
 }

@@ -53,6 +53,8 @@ type snapshot struct {
 	StoragePools []*cluster.StoragePool `json:"storage_pools,omitempty" since:"3"`
 	Disks        []*diskRecord          `json:"disks,omitempty" since:"3"`
 
+	Endings []ending `json:"endings,omitempty" since:"3"`
+
 	Floating     []*cluster.Floating `json:"floating,omitempty"`
 	FloatingTerm uint64              `json:"floating_term,omitempty"`
 
@@ -100,6 +102,8 @@ func (s *State) Snapshot(w io.Writer) error {
 
 		StoragePools: s.StoragePools(),
 		Disks:        s.diskRecords(),
+
+		Endings: s.endings,
 
 		Floating:     s.FloatingAddresses(),
 		FloatingTerm: s.floatingTerm,
@@ -175,6 +179,7 @@ func ReadState(r io.Reader) (*State, error) {
 	s.generation = snap.Generation
 	s.tombstones = snap.Tombstones
 	s.abandoned = snap.Abandoned
+	s.endings = slices.DeleteFunc(snap.Endings, func(e ending) bool { return s.operations[e.Operation] == nil })
 	s.trashClock = snap.TrashClock
 	s.floatingTerm = snap.FloatingTerm
 	s.receipts = slices.DeleteFunc(snap.Receipts, func(r *cluster.Receipt) bool { return r == nil })

@@ -56,6 +56,7 @@ type State struct {
 	abandoned  []abandonedCopy    // the latest of each container or volume on each host
 	trashClock int64              // in units of TrashTick
 	receipts   []*cluster.Receipt // oldest first
+	endings    []ending           // oldest first
 
 	books books
 
@@ -258,16 +259,6 @@ func (s *State) Templates() []*cluster.Template {
 	})
 }
 
-// Operation returns an operation, or nil if it is unknown or finished long ago.
-func (s *State) Operation(id string) *cluster.Operation { return s.operations[id] }
-
-// Operations returns all operations, sorted by start time.
-func (s *State) Operations() []*cluster.Operation {
-	return slices.SortedFunc(maps.Values(s.operations), func(a, b *cluster.Operation) int {
-		return cmp.Or(a.Started.Compare(b.Started), cmp.Compare(a.ID, b.ID))
-	})
-}
-
 // ActiveMigration returns the running or committed migration that locks the container, or nil.
 func (s *State) ActiveMigration(ct int) *cluster.Operation {
 	if op := s.lockingOperation(ct); op != nil && op.Kind == cluster.OpMigrate {
@@ -380,16 +371,4 @@ func (s *State) mustContainer(id int) (*cluster.Container, error) {
 		return c, nil
 	}
 	return nil, cluster.Refuse(cluster.ErrNotFound, "container %d not found; 'vzcluster ls' shows the containers", id)
-}
-
-func (s *State) mustOperation(id string, kinds ...cluster.OperationKind) (*cluster.Operation, error) {
-	if o := s.operations[id]; o != nil {
-		for _, k := range kinds {
-			if o.Kind == k {
-				return o, nil
-			}
-		}
-		return nil, cluster.Refuse(cluster.ErrInvalid, "operation %s is a %s", id, o.Kind)
-	}
-	return nil, cluster.Refuse(cluster.ErrNotFound, "operation %q not found", id)
 }

@@ -61,7 +61,7 @@ func (c BeginTask) apply(s *State) (any, error) {
 	ct := *old
 	ct.Operation = op.ID
 	ct.NextRootLogin = c.RootLogin
-	put(s, &s.operations, op.ID, &op)
+	s.putOperation(&op)
 	s.putContainer(&ct)
 	return &op, nil
 }
@@ -266,7 +266,7 @@ func (c EndTask) apply(s *State) (any, error) {
 		}
 		s.putContainer(&ct)
 	}
-	s.finishOperation(&op)
+	s.putOperation(&op)
 	s.endScheduledTask(&op)
 	for _, d := range digests {
 		s.dropUnused(d)
@@ -350,4 +350,13 @@ func (s *State) checkSwitch(old *cluster.Container, t *cluster.Task) (growth int
 		err = p.Admit(s.Usage(ct.Project), after.Usage(ct.Project).Plus(old.Usage(), -1).Plus(ct.Usage(), 1))
 	}
 	return more.AllDisk(), err
+}
+
+// failTasksOn ends the tasks of a host whose containers have been removed.
+func (s *State) failTasksOn(host string, at time.Time) {
+	for _, op := range s.Operations() {
+		if slices.Contains(cluster.TaskKinds(), op.Kind) && op.From == host {
+			_, _ = EndTask{Operation: op.ID, Error: "host " + host + " was removed", At: at}.apply(s) // it exists
+		}
+	}
 }

@@ -210,7 +210,7 @@ func (c *Controller) Export(ctx context.Context, ref string, w io.Writer) error 
 		return c.abort(ctx, op, err)
 	}
 	ended, err := c.Store.WaitOperation(ctx, op.ID)
-	if err == nil && ended != nil && ended.Error != "" {
+	if err == nil && ended.Error != "" {
 		err = errors.New(ended.Error)
 	}
 	return err

@@ -308,6 +308,8 @@ func (cc *Controller) WaitForTask(ctx context.Context, op *cluster.Operation) er
 	}
 	ended, err := cc.Store.WaitOperation(ctx, op.ID)
 	switch {
+	case errors.Is(err, cluster.ErrNotFound):
+		return err
 	case err != nil:
 		late := api.Errorf(api.CodeTimeout, "the operation continues; see 'vzcluster operation show "+op.ID+"'",
 			"the %s of %s has not finished yet", op.Kind, ref)

@@ -272,10 +272,10 @@ func (ex *Executor) migrate(ctx context.Context, plan *cluster.Operation, i int)
 	}
 	op, err := ex.Store.WaitOperation(ctx, migration)
 	switch {
+	case errors.Is(err, cluster.ErrNotFound):
+		return stepResult{status: cluster.StepFailed, reason: err.Error()}
 	case err != nil:
 		return stepResult{err: err}
-	case op == nil:
-		return stepResult{status: cluster.StepFailed, reason: "the migration record no longer exists"}
 	case op.Refused: // not a failure: it is blocked or would exceed the downtime limit
 		return withdrawn("%s", op.Error)
 	case op.Status != cluster.OpDone:

@@ -143,7 +143,7 @@ func (m *move) migrate(ctx context.Context, how method, targets []string) error 
 	}
 
 	ended, err := m.Store.WaitOperation(ctx, op.ID)
-	if err != nil || ended == nil {
+	if err != nil {
 		return err
 	}
 	if ended.Status != cluster.OpDone {

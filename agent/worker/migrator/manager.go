@@ -91,6 +91,7 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 		FetchSize:       func(c *cluster.Container) int64 { return h.Templates.FetchSize(c.Digest) },
 	}
 	mv.migrations = migrate.NewManager(h, source, target)
+	mv.migrations.Cluster = h.Store
 	return mv, mv
 }
 

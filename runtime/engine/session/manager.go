@@ -164,7 +164,12 @@ func (m *Manager) start(ctx context.Context, id, init int, o runtime.ExecOptions
 	}()
 	command, err := awaitReady(ctx, conn)
 	// If only failed is set, runc was killed after it had done its work.
-	if failed := <-started; failed != nil && err != nil {
+	failed := <-started
+	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return nil, fmt.Errorf("it did not start within %s, because the container or its host is too busy; try again",
+			startTimeout)
+	}
+	if failed != nil && err != nil {
 		return nil, failed
 	}
 	if err != nil {

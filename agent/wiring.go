@@ -128,6 +128,7 @@ func (a *Agent) wireLeader(n *node) {
 		scheduled := &snapshots.Duty{
 			Store: st, Log: log, Alive: peers.Alive, Dead: voters.Dead, Size: changer.SnapshotSize,
 		}
+		cloner := &clones.Duty{Maker: n.services.Clones, Dead: voters.Dead}
 		rescuer := &rescue.Duty{Controller: migrator, Timing: timing, Record: n.events.Record}
 		relief := &overcommit.Relief{Controller: migrator, Power: switcher, Record: n.events.Record}
 		demands := &overcommit.Demands{Store: st, Placement: placer, Interval: 2 * timing.Measure}
@@ -140,7 +141,7 @@ func (a *Agent) wireLeader(n *node) {
 			},
 			{
 				Name: "act on expiries",
-				Tick: (&expiry.Duty{Store: st, Record: n.events.Record, InUse: n.services.Clones.Uses}).Tick,
+				Tick: (&expiry.Duty{Store: st, Record: n.events.Record, Alive: peers.Alive}).Tick,
 			},
 			{Name: "choose voters", Tick: voters.Tick},
 			{Name: "rotate the CA and the gossip key", Tick: rotation.Tick},
@@ -155,6 +156,7 @@ func (a *Agent) wireLeader(n *node) {
 			{Name: "relieve hosts that run short", Tick: relief.Tick, Wait: relief.Wait},
 			{Name: "store the demands of containers", Tick: demands.Tick},
 			{Name: "execute plans", Tick: executor.Tick, Wait: executor.Wait},
+			{Name: "make clones", Tick: cloner.Tick, Wait: cloner.Wait},
 			{Name: "run backups", Tick: backups.Tick, Wait: backups.Wait},
 			{Name: "take scheduled snapshots", Tick: scheduled.Tick, Wait: scheduled.Wait},
 			{Name: "send notifications", Tick: notifications.Tick, Wait: notifications.Wait},
@@ -204,6 +206,10 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 	n.guard = &ownership.Guard{
 		Host: host, Store: ownership.Store{Dir: a.cfg.ContainersDir()}, Engine: rt.Data, Cluster: st, Log: log,
 		Removed: n.applied.Remove, OrphansChanged: sweep.Ring, Publish: n.shared.Publish, Marks: rt.Disks,
+		HasMemory: func(id int) bool {
+			saved, _ := rt.Suspender.Suspension(id) // the resume reports memory that cannot be read
+			return saved == runtime.Suspended
+		},
 	}
 	n.cache = &cache.Cache{
 		Host: host, Store: st, Guard: n.guard, Log: log, Disks: rt.Disks,

@@ -27,7 +27,7 @@ func (k OperationKind) MovesDisks() bool { return k == OpMigrate || k == OpMoveS
 
 // Since implements Leveled.
 func (k OperationKind) Since() Level {
-	if k == OpMoveStorage {
+	if k == OpMoveStorage || k == OpClones {
 		return 3
 	}
 	return FirstLevel

@@ -1,7 +1,5 @@
 package cluster
 
-import "slices"
-
 // The kinds of task. A task is an operation that a container's host runs alone while the container is locked.
 const (
 	OpSnapshot     OperationKind = "snapshot"      // save the layer and volumes, and optionally the memory
@@ -12,13 +10,12 @@ const (
 	OpMoveStorage  OperationKind = "storage-move"  // move the disks to another storage pool of the same host
 )
 
+// OpClones makes several clones of a snapshot. The leader runs it, with steps of the kinds OpSnapshot and OpClone.
+const OpClones OperationKind = "clones"
+
+// TaskKinds lists the tasks that have no other payload than a Task.
 func TaskKinds() []OperationKind {
 	return []OperationKind{OpSnapshot, OpSwitch, OpDropSnapshot, OpClone, OpReinstall, OpMoveStorage}
-}
-
-// Local reports whether the operation is a task, which the container's host runs alone.
-func (k OperationKind) Local() bool {
-	return slices.Contains(TaskKinds(), k) || k == OpBackup || k == OpRestore
 }
 
 // ProcessesEnded ends the error of a failed switch or reinstall after which the container cannot continue to run.

@@ -61,7 +61,8 @@ type Engine struct {
 	Stalled     int               // the CTID whose private layer does not respond; 0: none
 
 	// Fault is called at the steps "copy", "check", "reserve", "restore", "exchange", "exchanged", "volumes" and
-	// "replaced" of a switch to a snapshot, and at "freeze", "suspend" and "stop". It returns the step's error.
+	// "replaced" of a switch to a snapshot, and at "clear", "pass", "freeze", "suspend" and "stop". It
+	// returns the step's error.
 	Fault func(ctx context.Context, step string) error
 	// OnStart is called before a container starts, while the engine is locked.
 	OnStart func(id int)
@@ -99,7 +100,7 @@ func (e *Engine) Runtime() worker.Runtime {
 		Setup: e.Setup, Lifecycle: e, Inspector: e, Updater: e, Suspender: e, Checkpointer: e, RootFS: e, Execer: e,
 		Layers: e, Disks: e, Snapshots: e, Volumes: e, Network: e, Flows: &noFlows{e}, Fencer: &e.fence,
 		Floating: fakeFloating{}, Stats: e, DiskStats: e, DiskHealth: fakeHealth{e}, Data: e, Sleeper: &e.sleeper,
-		Memory: fakeMemory{e}, Pressure: fakeMemory{e}, DiskStalls: fakeStalls{e},
+		Memory: fakeMemory{e}, Pressure: fakeMemory{e}, DiskStalls: fakeStalls{e}, Images: fakeImages{},
 	}
 }
 

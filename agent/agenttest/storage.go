@@ -94,7 +94,12 @@ func (e *Engine) ReserveLayer(runtime.Spec, ...string) error {
 	return e.at(context.Background(), "reserve")
 }
 
-func (e *Engine) ClearImages(_ context.Context, images string) error { return os.RemoveAll(images) }
+func (e *Engine) ClearImages(ctx context.Context, images string) error {
+	if err := e.at(ctx, "clear"); err != nil {
+		return err
+	}
+	return os.RemoveAll(images)
+}
 
 func (e *Engine) Layer(id int) (string, error) {
 	dir := filepath.Join(e.Dir, fmt.Sprint(id), "layer")
@@ -116,6 +121,12 @@ func (c fakeCopy) Pass(context.Context, bool) (err error) {
 func (fakeCopy) Finish() error { return nil }
 func (fakeCopy) Close() error  { return nil }
 
+// fakeImages is the part of a runtime.Storage that a move between storage pools uses for snapshots.
+type fakeImages struct{ runtime.Storage }
+
+func (fakeImages) Rename(from, to string) error { return replaceDir(from, to) }
+func (fakeImages) Remove(image string) error    { return os.RemoveAll(image) }
+
 // VolumeFiles returns the directory that stands for the image of a volume.
 func (e *Engine) VolumeFiles(source string) string {
 	return filepath.Join(e.Dir, "volumes", source, "files")
@@ -130,7 +141,20 @@ func (e *Engine) CopyLayer(
 		c[v.Image] = e.VolumeFiles(v.Source)
 		err = errors.Join(err, os.MkdirAll(e.VolumeFiles(v.Source), 0o755))
 	}
-	return c, err
+	return layerCopy{c, e}, err
+}
+
+// layerCopy is a fakeCopy whose passes are steps of an engine.
+type layerCopy struct {
+	fakeCopy
+	engine *Engine
+}
+
+func (c layerCopy) Pass(ctx context.Context, last bool) error {
+	if err := c.engine.at(ctx, "pass"); err != nil {
+		return err
+	}
+	return c.fakeCopy.Pass(ctx, last)
 }
 
 func (e *Engine) CopyImage(ctx context.Context, from, to, _ string) error {

@@ -63,8 +63,8 @@ const (
 // Idempotent reports whether the route accepts an idempotency key.
 func (r Route) Idempotent() bool {
 	return slices.Contains([]Route{
-		RouteCreate, RouteCreateMany, RouteImport, RouteClone, RouteSnapshotCreate, RouteVolumeCreate,
-		RouteNetworkCreate,
+		RouteCreate, RouteCreateMany, RouteImport, RouteClone, RouteClones, RouteSnapshotCreate,
+		RouteVolumeCreate, RouteNetworkCreate,
 	}, r)
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/operation"
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
@@ -37,7 +38,7 @@ func (t *TrashCollector) Tick(ctx context.Context, now time.Time) error {
 		s := t.Store.State() // a user may have restored it since the list was made
 		c := s.Container(listed.ID)
 		expired := c != nil && s.TrashExpired(c, t.Retention)
-		if !expired || c.Desired == cluster.WantDestroyed || c.Operation != "" {
+		if !expired || c.Desired == cluster.WantDestroyed || s.Obstacle(operation.Removal(c.ID)) != nil {
 			continue
 		}
 		if _, err := t.Store.Commit(ctx, state.SetDesired{ID: c.ID, Desired: cluster.WantDestroyed}); err != nil {

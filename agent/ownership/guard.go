@@ -77,6 +77,8 @@ type Guard struct {
 	Removed func(id int) error
 	// OrphansChanged is called when an orphan was added or removed. It must not block.
 	OrphansChanged func()
+	// HasMemory reports whether a container has saved memory on this host. It may be nil.
+	HasMemory func(id int) bool
 	// Publish records the disks that a container has in shared storage pools. It may be nil.
 	Publish func(ctx context.Context, c *cluster.Container) error
 

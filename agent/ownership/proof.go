@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // ErrAwaitsProof means that a copy stays where it is, because its owner has not proven that it has a newer one. The
@@ -89,7 +90,8 @@ func (e *OutdatedError) Error() string {
 }
 
 // forgetRolledBack takes the version from each disk that is rolled back, so that it covers no other copy. It returns an
-// *OutdatedError instead if the standby has kept up with the writes that the disk has lost.
+// *OutdatedError instead if the standby has kept up with the writes that the disk has lost, and a
+// runtime.ResumeError if saved memory depends on them.
 func (g *Guard) forgetRolledBack(c *cluster.Container) error {
 	for _, disk := range disksOf(g.Cluster.State(), c) {
 		branch := g.branches.lock(g.Store, disk)
@@ -100,6 +102,12 @@ func (g *Guard) forgetRolledBack(c *cluster.Container) error {
 		}
 		if c.HA.Leased() && !c.HA.Stale {
 			return &OutdatedError{c}
+		}
+		if g.HasMemory != nil && g.HasMemory(c.ID) {
+			return runtime.ResumeError{
+				Err:    errors.New("its disks are older than that memory, as after a restore from a backup"),
+				Remedy: "put the newer disks back, or discard the memory with 'vzcluster stop --force " + c.Key() + "'",
+			}
 		}
 		g.Log.Warn("found a disk that is older than its version, as after a restore from a backup",
 			"image", g.Store.imagePath(disk))

@@ -121,6 +121,16 @@ func (g *Guard) mark(disk cluster.Stamp) {
 	}
 }
 
+// MarkSaved records how far the disks of a container have come when its memory was saved. Prepare then refuses older
+// disks for that memory.
+func (g *Guard) MarkSaved(c *cluster.Container) {
+	for _, disk := range disksOf(g.Cluster.State(), c) {
+		branch := g.branches.lock(g.Store, disk)
+		g.mark(disk)
+		branch.Unlock()
+	}
+}
+
 // markArrived marks the disks that a committed migration has brought, before their records are updated. The former host
 // keeps a cached copy, which a restored disk must not cover.
 func (g *Guard) markArrived(s *state.State, c *cluster.Container) {

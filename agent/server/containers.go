@@ -148,11 +148,15 @@ func (ca *containerAPI) handleClones(r *http.Request, req api.ClonesRequest) (an
 	if err != nil {
 		return nil, err
 	}
+	return newClones(ca.Store.State(), made, notes), nil
+}
+
+func newClones(s *state.State, made []*cluster.Container, notes []string) []api.Created {
 	return api.ConvertAll(made, func(c *cluster.Container) api.Created {
-		created := newCreated(ca.Store.State(), c)
+		created := newCreated(s, c)
 		created.Notes = append(created.Notes, notes...)
 		return created
-	}), nil
+	})
 }
 
 func (ca *containerAPI) handleSwitch(r *http.Request, req api.SwitchRequest) (any, error) {

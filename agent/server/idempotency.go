@@ -96,6 +96,11 @@ func (rt *retries) replay(r *http.Request, receipt *cluster.Receipt) (any, error
 		return api.NewVolume(receipt.Volume), nil
 	case receipt.Network != nil:
 		return api.NewNetwork(receipt.Network), nil
+	case api.Route(r.Pattern) == api.RouteClones:
+		ctx, cancel := context.WithTimeout(r.Context(), api.TaskRequest{}.Timeout())
+		defer cancel()
+		made, notes, err := rt.Clones.Await(ctx, receipt.Operation)
+		return newClones(rt.Store.State(), made, notes), err
 	}
 	batch := api.Route(r.Pattern) == api.RouteCreateMany
 	if !batch {

@@ -12,6 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/operation"
 )
 
 // operationAPI serves the routes of plans and other operations.
@@ -54,7 +55,8 @@ func (oa *operationAPI) handleStop(r *http.Request) (any, error) {
 	s := oa.Store.State()
 	op := s.Operation(id)
 	if c := s.FindIn(rpc.CallerOf(ctx).Project, id); op == nil && c != nil {
-		if op = s.Operation(c.Operation); op == nil {
+		op = s.Obstacle(operation.Removal(c.ID))
+		if op == nil {
 			return api.Operation{}, oa.Containers.Stopper().StopSaving(ctx, c, stoppedByUser)
 		}
 	}

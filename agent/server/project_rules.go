@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/operation"
 	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
@@ -125,8 +126,9 @@ func (pa *projectAPI) endOperations(ctx context.Context, all []*cluster.Containe
 	defer cancel()
 	var ending sync.WaitGroup
 	for _, c := range all {
-		if c.Desired == cluster.WantRunning && c.Operation != "" {
-			ending.Go(func() { _ = pa.Containers.Stopper().Unlock(ctx, c.ID, "its project was suspended", false) })
+		holds := operation.Change(c.ID)
+		if c.Desired == cluster.WantRunning && pa.Store.State().Obstacle(holds) != nil {
+			ending.Go(func() { _ = pa.Containers.Stopper().Clear(ctx, holds, "its project was suspended", false) })
 		}
 	}
 	ending.Wait()

@@ -231,6 +231,7 @@ func hostCommand(s *state.State, host string, c state.Command) (result any, allo
 func awaitedByFollowers(c state.Command) bool {
 	switch c.(type) {
 	case state.CreateContainers, state.SetContainer, state.SetDesired, state.TrashContainer, state.RestoreContainer,
+		state.BeginClones, state.EndCloneJob,
 		state.BeginTask, state.BeginMigration, state.AbortMigration, state.AdoptOrphan,
 		state.BeginBackup, state.EndBackup, state.BeginRestore, state.FinishRestore, state.AddBackupTarget,
 		state.AddVolume, state.ResizeVolume, state.ReleaseVolumes, state.DropVolume,

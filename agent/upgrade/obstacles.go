@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/operation"
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
@@ -68,7 +69,7 @@ func interrupts(op *cluster.Operation, host string, down func(host string) bool)
 	switch {
 	case op.Final() || op.From == "":
 		return false
-	case op.Kind == cluster.OpMigrate: // it cannot end while its other host is down
+	case operation.KindOf(op).RunsOn == operation.BothHosts: // it cannot end while its other host is down
 		sends := op.From == host && !down(op.To)
 		receives := op.To == host && !down(op.From)
 		return sends || receives

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/operation"
 )
 
 // Active returns the operations on backups that have not ended, in the order in which they began.
@@ -93,14 +94,15 @@ func (b Backups) prepare(given *cluster.Operation, kinds ...cluster.OperationKin
 	if err := b.s.checkNewOperation(op, kinds...); err != nil {
 		return nil, err
 	}
-	if op.Backup.Target != "" || !op.Kind.Local() {
+	isTask := operation.KindOf(op).RunsOn == operation.Owner
+	if op.Backup.Target != "" || !isTask {
 		t, err := b.ChooseTarget(op.Backup.Target)
 		if err != nil {
 			return nil, err
 		}
 		op.Backup.Target = t.Name
 	}
-	if op.Kind.Local() {
+	if isTask {
 		op.Task = &cluster.Task{}
 	}
 	op.Backup.Serial = b.nextSerial()
@@ -236,7 +238,7 @@ func (b Backups) lock(op *cluster.Operation) error {
 				"a backup of %s is in progress (operation %s); try again when it has finished", old.Ref(), o.ID)
 		}
 	}
-	if err := b.s.checkUnlocked(old); err != nil {
+	if err := b.s.checkMayBegin(old, op); err != nil {
 		return err
 	}
 	if err := b.s.checkNotRestarting(op.From); err != nil {

@@ -22,6 +22,9 @@ type BeginClones struct {
 	// Memory continues the processes of the snapshot in the clones, which restart the services in Restart.
 	Memory  bool     `json:"memory,omitempty" since:"3"`
 	Restart []string `json:"restart,omitempty" since:"3"`
+	// Parent is the operation of kind OpClones that they are the steps of. Its CloneJob gets the Notes.
+	Parent string   `json:"parent,omitempty" since:"3"`
+	Notes  []string `json:"notes,omitempty" since:"3"`
 }
 
 // NewClone is one clone of a BeginClones.
@@ -67,12 +70,16 @@ func (c BeginClones) apply(s *State) (any, error) {
 		if err := s.beginClone(from, op, as, c.IP); err != nil {
 			return nil, err
 		}
+		op.Parent = c.Parent
 		op.Container = task.Clone
 		op.Generation = s.containers.get(task.Clone).Generation
 		s.putOperation(op)
 		all = append(all, op)
 	}
-	return all, nil
+	if c.Parent == "" {
+		return all, nil
+	}
+	return all, s.recordSteps(c, all)
 }
 
 func (c BeginClones) checkMemory(from *cluster.Container) error {
@@ -88,17 +95,6 @@ func (c BeginClones) checkMemory(from *cluster.Container) error {
 			snap.Name, from.Ref())
 	}
 	return nil
-}
-
-// IsBeingCloned reports whether a clone still fetches the disks of a snapshot.
-func (s *State) IsBeingCloned(c *cluster.Container, snapshot string) bool {
-	for _, op := range s.operations {
-		readsIt := op.Kind == cluster.OpClone && op.Task.Source == c.ID && op.Task.Snapshot == snapshot
-		if clone := s.containers.get(op.Container); readsIt && clone != nil && clone.Operation == op.ID {
-			return true
-		}
-	}
-	return false
 }
 
 // ShapeOfClone returns a clone with the disks and storage pools that BeginClones would give it, for the scheduler. It

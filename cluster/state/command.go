@@ -45,7 +45,7 @@ func FreesSpace(c Command) bool {
 		EndBackup, FinishRestore, SkipBackupItem, ReportData, ReportDiskFault, TickTrash, RevokeAPIToken, DropUser,
 		ReportCertificate, AdvanceRotation, SetPassword, DropOIDC, ReportDelivery, DropNotificationTarget,
 		ClaimFloating, ReportDHCP, DropSnapshotSchedule, SkipScheduledSnapshot, ReportRestart, ReportHostNetwork,
-		ReportStorage, ReportDisks, ReleaseDisk, WithdrawMemory, SettleOperations:
+		ReportStorage, ReportDisks, ReleaseDisk, WithdrawMemory, SettleOperations, EndCloneJob:
 		return true
 	case SetDesired:
 		return c.Desired == cluster.WantStopped || c.Desired == cluster.WantDestroyed
@@ -207,6 +207,8 @@ var commandTypes = map[Kind]reflect.Type{
 	222: reflect.TypeFor[ChangeProject](),
 
 	280: reflect.TypeFor[SettleOperations](),
+	281: reflect.TypeFor[BeginCloneJob](),
+	282: reflect.TypeFor[EndCloneJob](),
 }
 
 // kindOf returns a command's kind, or 0 if it is missing from commandTypes.

@@ -40,7 +40,7 @@ func everyCommand() []Command {
 		AddTemplateCopy{digest("a"), "h1"},
 		DropTemplate{Name: "deb"},
 		create(101, "h1"),
-		SetDesired{101, cluster.WantRunning, true, 7},
+		SetDesired{101, cluster.WantRunning, true, 7, at(1)},
 		SetContainer{ID: 101, Values: merged(cluster.ValuesOf(limits), cluster.Values{"name": name})},
 		ReportContainer{
 			101, "h1", math.MaxUint64, cluster.Running, "fine", true, true, true, true, "m", 2, "failed", gib, gib,
@@ -221,6 +221,8 @@ func everyCommand() []Command {
 		DropNameless{digest("a")},
 		ChangeProject{101, "acme", "inner"},
 		SettleOperations{"h1", []string{"m"}},
+		BeginCloneJob{cluster.Operation{ID: "j", Kind: cluster.OpClones}, CloneJob{Count: 2}},
+		EndCloneJob{"j", "why", "failed", "try again", at(1)},
 		BeginClones{Source: 101, Snapshot: "s", Items: []NewClone{{"o", "copy", "h2", "why"}}, At: at(1)},
 		Reassign{101, "h1", 1, "h2", true, at(1)},
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/operation"
 )
 
 // chooseID validates the requested CTID, or assigns the next free one.
@@ -115,28 +116,6 @@ func (s *State) checkAdmits(host string, c *cluster.Container, relief bool) erro
 	return nil
 }
 
-// unlocked returns a container, or an error if an operation locks it.
-func (s *State) unlocked(id int) (*cluster.Container, error) {
-	ct, err := s.mustContainer(id)
-	if err != nil {
-		return nil, err
-	}
-	return ct, s.checkUnlocked(ct)
-}
-
-// checkUnlocked returns ErrLocked if an operation locks the container.
-func (s *State) checkUnlocked(c *cluster.Container) error {
-	if c.Operation == "" {
-		return nil
-	}
-	if op := s.operations[c.Operation]; op != nil && op.Kind.Local() {
-		return cluster.Refuse(cluster.ErrLocked,
-			"a %s of %s is in progress (operation %s); try again when it has finished", op.Kind, c.Ref(), c.Operation)
-	}
-	return cluster.Refuse(cluster.ErrLocked, "%s is being migrated (operation %s); try again when it has finished",
-		c.Ref(), c.Operation)
-}
-
 // SetDesired sets a container's desired state and returns the *Container. A change or a Restart (only with WantRunning)
 // increments the epoch. A change fails with ErrConflict if the container is being destroyed, and with ErrLocked during
 // an operation.
@@ -145,9 +124,19 @@ type SetDesired struct {
 	Desired cluster.Desired `json:"desired"`
 	Restart bool            `json:"restart"`
 	GraceMS int64           `json:"grace_ms,omitempty"` // stop timeout before it is killed; 0: the default
+	// TrashAt, if it is set, also moves the container to the trash, so that no interruption can come between the two.
+	TrashAt time.Time `json:"trash_at,omitzero" since:"3"`
 }
 
 func (c SetDesired) apply(s *State) (any, error) {
+	ct, err := c.set(s)
+	if err != nil || c.TrashAt.IsZero() {
+		return ct, err
+	}
+	return TrashContainer{ID: c.ID, At: c.TrashAt}.apply(s)
+}
+
+func (c SetDesired) set(s *State) (*cluster.Container, error) {
 	old, err := s.mustContainer(c.ID)
 	if err != nil {
 		return nil, err
@@ -175,7 +164,11 @@ func (c SetDesired) apply(s *State) (any, error) {
 	case c.Desired == cluster.WantSuspended && old.Desired != cluster.WantRunning:
 		return nil, cluster.Refuse(cluster.ErrConflict, "cannot suspend %s: it is not running", old.Ref())
 	}
-	if err := s.checkUnlocked(old); err != nil {
+	holds := operation.Change(old.ID)
+	if c.Desired == cluster.WantDestroyed {
+		holds = operation.Removal(old.ID)
+	}
+	if err := s.checkFree(old, holds, ""); err != nil {
 		return nil, err
 	}
 

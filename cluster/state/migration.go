@@ -40,7 +40,7 @@ func (c BeginMigration) apply(s *State) (any, error) {
 	if old.Desired == cluster.WantDestroyed {
 		return nil, cluster.Refuse(cluster.ErrConflict, "%s is being destroyed; it cannot be migrated", old.Ref())
 	}
-	if err := s.checkUnlocked(old); err != nil {
+	if err := s.checkMayBegin(old, &op); err != nil {
 		return nil, err
 	}
 	if op.To == op.From {

@@ -139,7 +139,9 @@ func (s *State) forgetOperations(last *cluster.Operation) {
 	if len(forgotten) == 0 {
 		return
 	}
-	drop(s, &s.operations, slices.Collect(maps.Keys(forgotten))...)
+	ids := slices.Collect(maps.Keys(forgotten))
+	drop(s, &s.operations, ids...)
+	drop(s, &s.cloneJobs, ids...)
 	s.endings = slices.DeleteFunc(slices.Clone(s.endings), func(e ending) bool { return forgotten[e.Operation] })
 }
 

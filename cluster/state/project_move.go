@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/operation"
 )
 
 // ChangeProject gives a stopped container, with its snapshots and the volumes that it mounts, to another project, and
@@ -21,8 +22,11 @@ type ChangeProject struct {
 func (ChangeProject) Since() cluster.Level { return 3 }
 
 func (c ChangeProject) apply(s *State) (any, error) {
-	old, err := s.unlocked(c.ID)
+	old, err := s.mustContainer(c.ID)
 	if err != nil {
+		return nil, err
+	}
+	if err := s.checkFree(old, operation.Removal(old.ID), ""); err != nil {
 		return nil, err
 	}
 	if c.Project == "" || s.Project(c.Project) == nil {

@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/operation"
 )
 
 // checkInvariants checks what must be true of every state that commands can lead to.
@@ -170,7 +171,7 @@ func checkLock(
 	o := s.operations[c.Operation]
 	switch {
 	case o != nil && o.Kind == cluster.OpClone && o.Task.Clone == c.ID && !o.Final():
-	case o != nil && o.Kind.Local():
+	case o != nil && operation.KindOf(o).RunsOn == operation.Owner:
 		if o.Final() || o.Container != c.ID || c.Host != o.From || c.Generation != o.Generation {
 			t.Errorf("container %d (%s, %d) is locked by %+v", c.ID, c.Host, c.Generation, o)
 		}

@@ -74,7 +74,7 @@ func (s *State) HasDiskQuota(project string) bool {
 // recordsFact reports whether a command may raise the usage beyond a quota, because it records what a host already has.
 func recordsFact(c Command) bool {
 	switch c := c.(type) {
-	case EndTask, EndBackup, FinishRestore, ReportContainer, SuspendProject:
+	case EndTask, EndCloneJob, EndBackup, FinishRestore, ReportContainer, SuspendProject:
 		return true
 	case BeginClusterRestore: // a project may have been above its quota
 		return true

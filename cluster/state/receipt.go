@@ -76,6 +76,7 @@ type CreateOnce struct {
 	Volume  *AddVolume             `json:"volume,omitempty"`
 	Network *AddNetwork            `json:"network,omitempty"`
 	Task    *BeginTask             `json:"task,omitempty"`
+	Clones  *BeginCloneJob         `json:"clones,omitempty" since:"3"`
 }
 
 // Once returns a CreateOnce that holds c. It returns c if k is nil or if CreateOnce cannot hold c.
@@ -90,6 +91,8 @@ func Once(c Command, k *cluster.IdempotencyKey) Command {
 		return CreateOnce{Key: *k, Network: &c}
 	case BeginTask:
 		return CreateOnce{Key: *k, Task: &c}
+	case BeginCloneJob:
+		return CreateOnce{Key: *k, Clones: &c}
 	}
 	return c
 }
@@ -103,6 +106,8 @@ func (c CreateOnce) Unwrap() Command {
 		return *c.Network
 	case c.Task != nil:
 		return *c.Task
+	case c.Clones != nil:
+		return *c.Clones
 	}
 	return nil
 }

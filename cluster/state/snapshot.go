@@ -53,7 +53,8 @@ type snapshot struct {
 	StoragePools []*cluster.StoragePool `json:"storage_pools,omitempty" since:"3"`
 	Disks        []*diskRecord          `json:"disks,omitempty" since:"3"`
 
-	Endings []ending `json:"endings,omitempty" since:"3"`
+	Endings   []ending    `json:"endings,omitempty" since:"3"`
+	CloneJobs []*CloneJob `json:"clone_jobs,omitempty" since:"3"`
 
 	Floating     []*cluster.Floating `json:"floating,omitempty"`
 	FloatingTerm uint64              `json:"floating_term,omitempty"`
@@ -104,6 +105,9 @@ func (s *State) Snapshot(w io.Writer) error {
 		Disks:        s.diskRecords(),
 
 		Endings: s.endings,
+		CloneJobs: slices.SortedFunc(maps.Values(s.cloneJobs), func(a, b *CloneJob) int {
+			return strings.Compare(a.Operation, b.Operation)
+		}),
 
 		Floating:     s.FloatingAddresses(),
 		FloatingTerm: s.floatingTerm,
@@ -143,6 +147,7 @@ func ReadState(r io.Reader) (*State, error) {
 	fill(s.templates, snap.Templates, func(t *cluster.Template) string { return t.Key() })
 	fill(s.replaced, snap.Replaced, func(t *cluster.Template) string { return replacedKey(t) })
 	fill(s.operations, snap.Operations, func(o *cluster.Operation) string { return o.ID })
+	fill(s.cloneJobs, snap.CloneJobs, func(j *CloneJob) string { return j.Operation })
 	// putContainer derives fields of a container from these.
 	fill(s.projects, snap.Projects, func(p *cluster.Project) string { return p.Name })
 	s.policy = snap.Policy

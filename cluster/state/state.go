@@ -22,6 +22,7 @@ type State struct {
 	templates  map[string]*cluster.Template // by qualified name
 	replaced   map[string]*cluster.Template // by project and digest: replaced under their name, but still in use
 	operations map[string]*cluster.Operation
+	cloneJobs  map[string]*CloneJob // by operation
 	tokens     map[string]*cluster.Token
 	moves      tree[*cluster.MoveResult] // by CTID: the last finished migration
 	policy     cluster.Policy
@@ -80,6 +81,7 @@ func NewState() *State {
 		templates:  map[string]*cluster.Template{},
 		replaced:   map[string]*cluster.Template{},
 		operations: map[string]*cluster.Operation{},
+		cloneJobs:  map[string]*CloneJob{},
 		tokens:     map[string]*cluster.Token{},
 		users:      map[string]*cluster.User{},
 		apiTokens:  map[string]*cluster.APIToken{},
@@ -257,34 +259,6 @@ func (s *State) Templates() []*cluster.Template {
 	return slices.SortedFunc(maps.Values(s.templates), func(a, b *cluster.Template) int {
 		return cmp.Or(cmp.Compare(a.Project, b.Project), cmp.Compare(a.Name, b.Name))
 	})
-}
-
-// ActiveMigration returns the running or committed migration that locks the container, or nil.
-func (s *State) ActiveMigration(ct int) *cluster.Operation {
-	if op := s.lockingOperation(ct); op != nil && op.Kind == cluster.OpMigrate {
-		return op
-	}
-	return nil
-}
-
-// ActiveTask returns the task to run on the container, or nil. A new clone is locked by the task of its source, and has
-// none itself.
-func (s *State) ActiveTask(ct int) *cluster.Operation {
-	op := s.lockingOperation(ct)
-	if op == nil {
-		return nil
-	}
-	if op.Kind.Local() && op.Container == ct && op.Status == cluster.OpRunning {
-		return op
-	}
-	return nil
-}
-
-func (s *State) lockingOperation(ct int) *cluster.Operation {
-	if c := s.containers.get(ct); c != nil {
-		return s.operations[c.Operation]
-	}
-	return nil
 }
 
 // LastMove returns the measurements of the container's last finished migration, or nil.

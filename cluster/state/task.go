@@ -34,8 +34,11 @@ func (c BeginTask) apply(s *State) (any, error) {
 	if err := checkHasFiles(old, op.Kind); err != nil {
 		return nil, err
 	}
-	if err := s.checkUnlocked(old); err != nil {
+	if err := s.checkMayBegin(old, &op); err != nil {
 		return nil, err
+	}
+	if parent := s.operations[op.Parent]; parent != nil && parent.Final() {
+		return nil, cluster.Refuse(cluster.ErrStale, "operation %s has ended", parent.ID)
 	}
 	if err := s.checkNotRestarting(op.From); err != nil {
 		return nil, err
@@ -107,10 +110,6 @@ func (s *State) checkTask(ct *cluster.Container, kind cluster.OperationKind, t *
 		if snap == nil {
 			return cluster.Refuse(cluster.ErrNotFound,
 				"%s has no snapshot %q; 'vzcluster snapshot ls %s' lists its snapshots", ct.Ref(), t.Snapshot, ct.Key())
-		}
-		if kind == cluster.OpDropSnapshot && s.IsBeingCloned(ct, snap.Name) {
-			return cluster.Refuse(cluster.ErrLocked, "snapshot %q of %s is being cloned; try again afterwards",
-				snap.Name, ct.Ref())
 		}
 		if t.Schedule != "" && t.Schedule != snap.Schedule {
 			return cluster.Refuse(cluster.ErrStale, "schedule %s did not take snapshot %q of %s", t.Schedule, snap.Name,

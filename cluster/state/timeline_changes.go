@@ -162,13 +162,15 @@ func operationEvents(old, op *cluster.Operation, ct *cluster.Container) []cluste
 	switch {
 	case op.Backup != nil:
 		return backupEvents(op)
-	case op.Kind != cluster.OpMigrate && !op.Kind.Local():
+	case op.IsPlan():
 		e = planEvent(op)
 	case ct == nil:
 		return nil
 	case op.Kind == cluster.OpMigrate:
 		e = migrationEvent(op, ct)
 	case !op.Final():
+		return nil
+	case op.Status == cluster.OpDone && op.Kind == cluster.OpClones: // each clone has its own event
 		return nil
 	case op.Status == cluster.OpDone && op.Task != nil && op.Task.Schedule != "": // it would push out other events
 		return nil

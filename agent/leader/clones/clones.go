@@ -1,5 +1,6 @@
 // Package clones makes clones of a container on the hosts that the scheduler chooses. They all begin with one snapshot.
-// If its layer is large, that becomes a template, so that the clones share its files.
+// If its layer is large, that becomes a template, so that the clones share its files. A request is an operation of kind
+// OpClones, so it survives its client and its leader.
 //
 // The one rule for callers: only the leader may call it.
 package clones
@@ -7,12 +8,8 @@ package clones
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
-	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -21,100 +18,143 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/operation"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
 
-// Maker makes clones. All exported fields must be set.
+// Maker admits requests for clones, and waits for their results. Duty carries them out. All fields must be set.
 type Maker struct {
 	*containers.Controller
 	Placement *placement.Service
-
-	late      atomic.Int32 // the jobs that have outlasted their requests
-	snapshots sync.Map     // the names of the temporary snapshots of the jobs
 }
 
-// Uses reports whether a job needs the temporary snapshot of a name.
-func (m *Maker) Uses(snapshot string) bool {
-	_, used := m.snapshots.Load(snapshot)
-	return used
-}
+// maxCount bounds the operations of one request.
+const maxCount = 100
 
-const (
-	// maxCount bounds the operations of one request, whose results the state keeps only for a while.
-	maxCount = 100
-	// snapshotLife is the time after which the temporary snapshot of a request is deleted in any case.
-	snapshotLife = 6 * time.Hour
-)
-
-// job is one request.
+// job is an operation of kind OpClones, as one leader works on it.
 type job struct {
 	*Maker
-	source *cluster.Container
-	req    api.ClonesRequest
+	state.CloneJob
+	source *cluster.Container // as this leader found it first
 	begin  state.BeginClones
-	copied string   // why they get no template after all, as the end of a sentence
-	notes  []string // for the user
+	copied string // why they get no template after all, as the end of a sentence
 	saved  scheduler.Processes
 }
 
-// Make creates the clones of a container, and waits until they are in their desired states. After an error, the clones
-// that have their disks stay, and the others are destroyed. The work continues after a timeout.
+func newJob(m *Maker, op *cluster.Operation, stored state.CloneJob, source *cluster.Container) *job {
+	begin := state.BeginClones{
+		Parent: op.ID, Source: op.Container, Snapshot: op.Task.Snapshot, Memory: op.Task.Memory,
+		Restart: op.Task.Restart, Clone: stored.Clone, IP: stored.IP, At: stored.Clone.Created,
+	}
+	return &job{Maker: m, CloneJob: stored, source: source, begin: begin}
+}
+
+// Make creates the clones of a container, and returns like Await. After an error, the clones that have their disks
+// stay, and the others are destroyed. The work continues after a timeout.
 func (m *Maker) Make(
 	ctx context.Context, ct string, req api.ClonesRequest,
 ) (_ []*cluster.Container, notes []string, _ error) {
-	j, err := m.newJob(ctx, ct, req)
+	j, err := m.admit(ctx, ct, req)
 	if err != nil {
 		return nil, nil, err
 	}
-	made, err := j.outlast(ctx, j.run)
-	if err != nil {
+	if err := j.check(ctx); err != nil {
 		return nil, nil, err
 	}
-	return made, append(j.notes, j.lostAddresses(made[0])...), nil
+	source := j.source
+	task := &cluster.Task{Snapshot: j.begin.Snapshot, Memory: req.Memory, Restart: req.Restart}
+	op := cluster.Operation{
+		ID: store.NewID(), Kind: cluster.OpClones, Container: source.ID, Generation: source.Generation,
+		From: source.Host, Task: task, Started: j.Clone.Created,
+	}
+	if j.TakesSnapshot {
+		task.Snapshot = "clone-" + op.ID
+	}
+	if _, err := m.Store.Commit(ctx, state.BeginCloneJob{Operation: op, Job: j.CloneJob}); err != nil {
+		return nil, nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, req.Clone.Timeout())
+	defer cancel()
+	return m.Await(ctx, op.ID)
 }
 
-func (j *job) run(ctx context.Context) ([]*cluster.Container, error) {
-	needsTemplate := !j.req.Memory && j.needsTemplate(ctx)
-	if needsTemplate && slices.Contains(j.source.Features, cluster.FeatureNesting) {
-		return nil, api.Errorf(api.CodeRefused, "restore a backup of it into that project",
+// check refuses what would fail later, before anything is copied. It decides whether to try a template.
+func (j *job) check(ctx context.Context) error {
+	j.TriesTemplate = !j.begin.Memory && j.needsTemplate(ctx)
+	if j.TriesTemplate && slices.Contains(j.source.Features, cluster.FeatureNesting) {
+		return api.Errorf(api.CodeRefused, "restore a backup of it into that project",
 			"a clone in another project would lose the nested containers of %s", j.source.Ref())
 	}
-	if err := j.place(j.dryRun(needsTemplate)); err != nil { // before anything is copied
-		return nil, err
-	}
-	if j.begin.Snapshot == "" {
-		if err := j.checkProcesses(ctx); err != nil {
-			return nil, err
-		}
-		j.begin.Snapshot = "clone-" + store.NewID()
-		j.snapshots.Store(j.begin.Snapshot, true)
-		defer j.dropSnapshot(ctx)
-		if err := j.takeSnapshot(ctx); err != nil {
-			return nil, err
-		}
-	}
-	if err := j.checkSavedMemory(ctx); err != nil {
-		return nil, err
-	}
-	if needsTemplate {
-		if err := j.makeTemplate(ctx); err != nil {
-			return nil, err
-		}
-	}
-	var operations []*cluster.Operation
-	err := j.place(func() (err error) {
-		operations, err = store.CommitAs[[]*cluster.Operation](ctx, j.Store, j.begin)
+	if err := j.place(j.dryRun); err != nil {
 		return err
-	})
-	if err != nil {
-		j.dropTemplate(ctx)
-		return nil, err
 	}
-	return j.await(ctx, operations)
+	if err := j.CheckGivesWay(ctx, j.source); err != nil {
+		return err
+	}
+	return j.checkProcesses(ctx)
 }
 
-func (m *Maker) newJob(ctx context.Context, ct string, req api.ClonesRequest) (*job, error) {
+// Await waits for the end of an operation of kind OpClones, and until its clones are in their desired states. It
+// returns them, with notes for the user.
+func (m *Maker) Await(ctx context.Context, id string) (made []*cluster.Container, notes []string, _ error) {
+	op, err := m.Store.WaitOperation(ctx, id)
+	stored := m.Store.State().CloneJob(id)
+	if stored == nil {
+		return nil, nil, state.ErrNoOperation(id)
+	}
+	if err != nil {
+		late := api.Errorf(api.CodeTimeout, "the operation continues; see 'vzcluster operation show "+id+"'",
+			"the clones of container %d are not ready yet", op.Container)
+		late.Operation = id
+		return nil, nil, late
+	}
+	if stored.TakesSnapshot {
+		defer m.awaitDeletion(ctx, op)
+	}
+	if op.Status != cluster.OpDone {
+		code := cmp.Or(api.Code(stored.Code), api.CodeFailed)
+		return nil, nil, api.Errorf(code, stored.Hint, "%s", op.Error)
+	}
+
+	var failures []error
+	for _, clone := range stored.Made {
+		c, err := m.Wait(ctx, clone, containers.Reached(stored.Clone.Desired))
+		if err == nil {
+			requested := stored.Clone
+			requested.ID = clone
+			err = containers.CheckSame(&requested, c) // a repeated request may come much later
+		}
+		if err != nil {
+			failures = append(failures, err)
+		}
+		made = append(made, c)
+	}
+	if err := summarize(failures, len(made)); err != nil {
+		return nil, nil, err
+	}
+	source := m.Store.State().Container(op.Container)
+	return made, slices.Concat(stored.Notes, lostAddresses(op, source, made[0])), nil
+}
+
+// deletionWait is how long a request waits for the deletion of its temporary snapshot.
+const deletionWait = 30 * time.Second
+
+// awaitDeletion lets the user's next command find the original unlocked, and without the temporary snapshot.
+func (m *Maker) awaitDeletion(ctx context.Context, op *cluster.Operation) {
+	ctx, cancel := context.WithTimeout(ctx, deletionWait)
+	defer cancel()
+	_, _ = m.Wait(ctx, op.Container, func(c *cluster.Container) (bool, error) {
+		if c == nil || c.Snapshot(op.Task.Snapshot) == nil {
+			return true, nil
+		}
+		other := m.Store.State().Obstacle(operation.Change(c.ID))
+		return other != nil && other.Kind != cluster.OpDropSnapshot, nil
+	})
+}
+
+// admit checks a request, and returns its job, which has no operation yet.
+func (m *Maker) admit(ctx context.Context, ct string, req api.ClonesRequest) (*job, error) {
 	c, err := m.Store.Find(ctx, ct)
 	if err != nil {
 		return nil, err
@@ -157,11 +197,11 @@ func (m *Maker) newJob(ctx context.Context, ct string, req api.ClonesRequest) (*
 			return nil, err
 		}
 	}
-	begin := state.BeginClones{
-		Source: c.ID, Snapshot: req.Clone.Snapshot, Clone: as, IP: req.Clone.IP, At: as.Created, Memory: req.Memory,
-		Restart: req.Restart,
+	task := &cluster.Task{Snapshot: req.Clone.Snapshot, Memory: req.Memory, Restart: req.Restart}
+	stored := state.CloneJob{
+		Clone: as, IP: req.Clone.IP, Count: req.Count, Host: req.Host, TakesSnapshot: task.Snapshot == "",
 	}
-	return &job{Maker: m, source: c, req: req, begin: begin}, nil
+	return newJob(m, &cluster.Operation{Container: c.ID, Task: task}, stored, c), nil
 }
 
 // leaveProject takes from a clone what belongs to the project of its original.
@@ -180,32 +220,23 @@ func leaveProject(s *state.State, source *cluster.Container, req api.ClonesReque
 	return nil
 }
 
-// checkSameSource returns an error unless now is the container that a request was admitted to. A job can wait for
-// hours. Meanwhile the container may move to another project, and a container of any project may get its CTID.
-func checkSameSource(admitted, now *cluster.Container) error {
-	if now == nil || !now.Created.Equal(admitted.Created) || now.Project != admitted.Project {
-		return api.Errorf(api.CodeConflict, "", "%s was destroyed or moved to another project", admitted.Ref())
-	}
-	return nil
-}
-
 // place gives the clones their names and hosts, and calls commit.
 func (j *job) place(commit func() error) error {
 	s := j.Store.State()
 	source := s.Container(j.source.ID)
-	if err := checkSameSource(j.source, source); err != nil {
+	if err := containers.CheckSame(j.source, source); err != nil {
 		return err
 	}
 	shape, pin := s.ShapeOfClone(source, j.begin.Snapshot, j.begin.Clone)
-	pin = cmp.Or(j.req.Host, pin)
-	return j.Placement.PlaceSeveral(shape, j.saved, pin, j.req.Count, func(all []scheduler.Decision) error {
+	pin = cmp.Or(j.Host, pin)
+	return j.Placement.PlaceSeveral(shape, j.saved, pin, j.Count, func(all []scheduler.Decision) error {
 		j.begin.Items = nil
 		for i, d := range all {
 			item := state.NewClone{
-				Operation: store.NewID(), Name: j.req.Clone.Name, Host: d.Host,
+				Operation: store.NewID(), Name: j.Clone.Name, Host: d.Host,
 				Why: "a clone of " + j.source.Ref() + j.copied + "; " + d.Why,
 			}
-			if j.req.Count > 1 && item.Name != "" {
+			if j.Count > 1 && item.Name != "" {
 				item.Name = fmt.Sprint(item.Name, "-", i+1)
 			}
 			j.begin.Items = append(j.begin.Items, item)
@@ -214,73 +245,19 @@ func (j *job) place(commit func() error) error {
 	})
 }
 
-// dryRun returns a commit for place that changes nothing.
-func (j *job) dryRun(needsTemplate bool) func() error {
-	return func() error {
-		s := j.Store.State()
-		begin := j.begin
-		if needsTemplate { // any one that the project may use stands in
-			t := cluster.Template{
-				Name: j.templateName(), Project: begin.Clone.Project, Digest: j.source.Digest, Nameless: true,
-			}
-			next, _, err := s.Apply(state.PutTemplate{Template: t})
-			if err != nil {
-				return err
-			}
-			s = next
-			begin.Digest = t.Digest
+// dryRun is a commit for place that changes nothing.
+func (j *job) dryRun() error {
+	s := j.Store.State()
+	begin := j.begin
+	if j.TriesTemplate { // any one that the project may use stands in
+		t := cluster.Template{Name: j.templateName(), Project: j.Clone.Project, Digest: j.source.Digest, Nameless: true}
+		next, _, err := s.Apply(state.PutTemplate{Template: t})
+		if err != nil {
+			return err
 		}
-		_, _, err := s.Apply(begin)
-		return err
+		s = next
+		begin.Digest = t.Digest
 	}
-}
-
-func (j *job) takeSnapshot(ctx context.Context) error {
-	task := cluster.Task{
-		Snapshot: j.begin.Snapshot, Text: "temporary, for clones", Memory: j.req.Memory,
-		Bytes: j.SnapshotSize(ctx, j.source, j.req.Memory), Expires: cluster.MomentOf(time.Now().Add(snapshotLife)),
-	}
-	return j.QueueTask(ctx, j.source.ID, cluster.OpSnapshot, task)
-}
-
-// dropSnapshot deletes the temporary snapshot when no clone needs it any more. It goes on in the background if the
-// request has ended.
-func (j *job) dropSnapshot(request context.Context) {
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		defer j.snapshots.Delete(j.begin.Snapshot)
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(request), snapshotLife)
-		defer cancel()
-		err := j.QueueTask(ctx, j.source.ID, cluster.OpDropSnapshot, cluster.Task{Snapshot: j.begin.Snapshot})
-		if err != nil && !errors.Is(err, cluster.ErrNotFound) {
-			j.Log.Warn("failed to delete a temporary snapshot", "container", j.source.ID, "error", err)
-		}
-	}()
-	select {
-	case <-done:
-	case <-request.Done():
-	}
-}
-
-func (j *job) await(ctx context.Context, operations []*cluster.Operation) (clones []*cluster.Container, err error) {
-	failures := 0
-	for _, op := range operations {
-		failed := j.WaitForTask(ctx, op)
-		var c *cluster.Container
-		if failed == nil {
-			c, failed = j.Wait(ctx, op.Container, containers.Reached(j.begin.Clone.Desired))
-		}
-		if failed != nil {
-			failures++
-			err = cmp.Or(err, failed)
-			continue
-		}
-		clones = append(clones, c)
-	}
-	if err != nil && len(operations) > 1 {
-		err = api.Errorf(api.CodeOf(err), "see 'vzcluster ls' for the others", "%d of %d clones are not ready: %s",
-			failures, len(operations), api.OneLine(strings.TrimSuffix(err.Error(), "; nothing was changed")))
-	}
-	return clones, err
+	_, _, err := s.Apply(begin)
+	return err
 }

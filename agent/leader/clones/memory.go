@@ -28,7 +28,7 @@ func checkMemoryRequest(req api.ClonesRequest) error {
 
 // checkProcesses refuses processes that cannot be saved, before they are frozen.
 func (j *job) checkProcesses(ctx context.Context) error {
-	if !j.req.Memory || j.source.State != cluster.Running {
+	if !j.begin.Memory || !j.TakesSnapshot || j.source.State != cluster.Running {
 		return nil
 	}
 	return j.CheckCheckpoint(ctx, j.source, "cloned with its memory", false)
@@ -37,12 +37,12 @@ func (j *job) checkProcesses(ctx context.Context) error {
 // checkSavedMemory asks the original's host whether the processes of the snapshot can continue in clones. It also
 // collects what they require of a host, and the notes for the user.
 func (j *job) checkSavedMemory(ctx context.Context) error {
-	if !j.req.Memory {
+	if !j.begin.Memory {
 		return nil
 	}
 	source := cmp.Or(j.Store.State().Container(j.source.ID), j.source)
 	request := peer.RestorableRequest{
-		Snapshot: j.begin.Snapshot, RAM: j.begin.Clone.Limits.RAM, Clone: true, Restart: j.req.Restart,
+		Snapshot: j.begin.Snapshot, RAM: j.begin.Clone.Limits.RAM, Clone: true, Restart: j.begin.Restart,
 	}
 	var reply peer.RestorableReply
 	if err := j.Peers.Call(ctx, source.Host, api.RoutePeerRestorable.With(source.ID), request, &reply); err != nil {
@@ -52,20 +52,21 @@ func (j *job) checkSavedMemory(ctx context.Context) error {
 		j.saved.CPUClass = host.CPUClass
 	}
 	j.saved.KernelNeeds = cluster.NewKernelFeatures(reply.KernelNeeds)
-	j.notes = reply.Notes
+	j.begin.Notes = reply.Notes
 	if layer, _ := j.Measure(ctx, source); layer >= costlyLayer {
-		j.notes = append(j.notes, fmt.Sprintf("the private layer of %s has %s, and each clone gets a copy; to share "+
-			"those files, run 'vzcluster template create', and clone a container of that template", source.Name,
-			cluster.Bytes(layer&^(1<<20-1))))
+		note := fmt.Sprintf("the private layer of %s has %s, and each clone gets a copy; to share those files, "+
+			"run 'vzcluster template create', and clone a container of that template", source.Name,
+			cluster.Bytes(layer&^(1<<20-1)))
+		j.begin.Notes = append(j.begin.Notes, note)
 	}
 	return nil
 }
 
 // lostAddresses returns a note if a clone with memory has no counterpart for an address of its original.
-func (j *job) lostAddresses(clone *cluster.Container) []string {
-	if !j.req.Memory || len(clone.Addresses) >= len(j.source.Addresses) {
+func lostAddresses(op *cluster.Operation, source, clone *cluster.Container) []string {
+	if !op.Task.Memory || source == nil || len(clone.Addresses) >= len(source.Addresses) {
 		return nil
 	}
-	return []string{"a clone has fewer addresses than " + j.source.Name + ", so a socket that is bound to one of the " +
+	return []string{"a clone has fewer addresses than " + source.Name + ", so a socket that is bound to one of the " +
 		"others gets no traffic; restart its service"}
 }

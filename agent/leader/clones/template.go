@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/leader/containers"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
@@ -22,7 +23,7 @@ const largeLayer = 32 << 20
 // baseTemplate returns the template below the layer that is cloned, or nil if the user's project may not use it.
 func (j *job) baseTemplate(user *cluster.Container) *cluster.Template {
 	digest := j.source.Digest
-	if snap := j.source.Snapshot(j.req.Clone.Snapshot); snap != nil {
+	if snap := j.source.Snapshot(j.begin.Snapshot); snap != nil {
 		digest = snap.Digest
 	}
 	return j.Store.State().TemplateOf(user, digest)
@@ -36,10 +37,10 @@ func (j *job) needsTemplate(ctx context.Context) bool {
 	}
 	// A template would lose the nested containers, and the state of cloud-init.
 	losesFiles := slices.Contains(j.source.Features, cluster.FeatureNesting) || t.CloudInit
-	if j.req.Count == 1 || losesFiles {
+	if j.Count == 1 || losesFiles {
 		return false
 	}
-	if j.req.Clone.Snapshot != "" { // only its host can measure that layer
+	if j.begin.Snapshot != "" { // only its host can measure that layer
 		return true
 	}
 	layer, _ := j.Measure(ctx, j.source)
@@ -82,7 +83,7 @@ func (j *job) requestTemplate(ctx context.Context, route api.Route) (made api.Te
 	request := api.TemplateCreateRequest{Name: name, Snapshot: j.begin.Snapshot, Nameless: true}
 	for {
 		source := j.Store.State().Container(j.source.ID)
-		if err := checkSameSource(j.source, source); err != nil {
+		if err := containers.CheckSame(j.source, source); err != nil {
 			return made, err
 		}
 		err = j.Peers.Call(ctx, source.Host, route, request, &made)

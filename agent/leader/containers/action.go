@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/operation"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
@@ -107,17 +108,21 @@ func (cc *Controller) act(
 	startsFailed := want == cluster.WantRunning && c.State == cluster.Failed
 	restart := action == "restart" || startsFailed
 	set := state.SetDesired{ID: c.ID, Desired: want, Restart: restart, GraceMS: time.Duration(req.Grace).Milliseconds()}
-	now, err := cc.Stopper().commit(request, ctx, c.ID, set, req.Force && stops(want))
+	endsLife := action == "stop" && c.Remove && !req.Keep && c.Desired != cluster.WantStopped
+	if endsLife {
+		set.TrashAt = time.Now().UTC()
+	}
+	holds := operation.Change(c.ID)
+	if want == cluster.WantDestroyed {
+		holds = operation.Removal(c.ID)
+	}
+	now, err := cc.Stopper().commit(request, ctx, holds, set, req.Force && stops(want))
 	if err != nil {
 		return nil, err
 	}
 	now, err = cc.waitUnlessStalled(ctx, now, want, restart, req.Force)
 	if err == nil && want == cluster.WantSuspended {
 		waitForPool(ctx, cc.Store, c.ID)
-	}
-	endsLife := action == "stop" && c.Remove && !req.Keep && c.Desired != cluster.WantStopped
-	if err == nil && endsLife {
-		return cc.trash(ctx, now, req)
 	}
 	return now, err
 }
@@ -279,7 +284,7 @@ func (cc *Controller) trash(
 	ctx context.Context, c *cluster.Container, req api.ActionRequest,
 ) (*cluster.Container, error) {
 	trash := state.TrashContainer{ID: c.ID, At: time.Now().UTC()}
-	now, err := cc.Stopper().commit(ctx, ctx, c.ID, trash, req.Force)
+	now, err := cc.Stopper().commit(ctx, ctx, operation.Change(c.ID), trash, req.Force)
 	if err != nil {
 		return nil, err
 	}

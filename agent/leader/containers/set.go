@@ -140,6 +140,13 @@ func (cc *Controller) applyLimits(ctx context.Context, old, c *cluster.Container
 	}
 	err := cc.Peers.Call(wait, c.Host, api.RoutePeerSync.With(c.ID),
 		peer.SyncRequest{Epoch: c.Epoch, Limits: &c.Limits}, nil)
+	if err == nil && c.Limits.RAM < old.Limits.RAM { // it may have fallen asleep with more memory meanwhile
+		err = cc.Peers.Call(wait, c.Host, api.RoutePeerRestorable.With(c.ID),
+			peer.RestorableRequest{RAM: c.Limits.RAM, NewLimit: true}, nil)
+		if api.CodeOf(err) != api.CodeRefused {
+			return nil
+		}
+	}
 	switch {
 	case err == nil:
 		return nil

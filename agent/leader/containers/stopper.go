@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -11,6 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/operation"
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
@@ -37,6 +39,8 @@ func (st Stopper) stop(
 	case op.Backup != nil:
 		end := state.EndBackup{Operation: op.ID, Error: req.Reason, At: now}
 		ended, err = store.CommitAs[*cluster.Operation](ctx, st.Store, end)
+	case op.Kind == cluster.OpClones:
+		ended, err = st.stopClones(ctx, op, req.Reason)
 	default:
 		ended, err = st.stopTask(ctx, op, req)
 	}
@@ -49,6 +53,19 @@ func (st Stopper) stop(
 			"operation %s has passed its commit and can no longer be stopped", op.ID)
 	}
 	return ended, nil
+}
+
+// stopClones interrupts the steps of an operation of kind OpClones, and ends it.
+func (st Stopper) stopClones(ctx context.Context, op *cluster.Operation, reason string) (*cluster.Operation, error) {
+	var steps sync.WaitGroup
+	for _, step := range st.Store.State().Operations() {
+		if step.Parent == op.ID && !step.Final() {
+			steps.Go(func() { _, _ = st.Stop(ctx, step, reason) }) // the end discards the clones of hosts that are down
+		}
+	}
+	steps.Wait()
+	end := state.EndCloneJob{Operation: op.ID, Error: reason, At: time.Now().UTC()}
+	return store.CommitAs[*cluster.Operation](ctx, st.Store, end)
 }
 
 // interruptInterval is how often a host is asked again. It may not have begun the task yet, or its agent may restart.
@@ -90,23 +107,26 @@ func (st Stopper) StopSaving(ctx context.Context, c *cluster.Container, reason s
 	return err
 }
 
-// Unlock ends the operation that locks a container, or waits for its end if it is committed. With kill, the
-// container's processes may be killed for that.
-func (st Stopper) Unlock(ctx context.Context, id int, reason string, kill bool) error {
+// Clear ends an operation that conflicts with some holds on one container, or waits for its end if it is committed.
+// With kill, the container's processes may be killed for that.
+func (st Stopper) Clear(ctx context.Context, holds []operation.Hold, reason string, kill bool) error {
 	s := st.Store.State()
-	c := s.Container(id)
-	if c == nil || c.Operation == "" {
+	c := s.Container(holds[0].Container)
+	op := s.Obstacle(holds)
+	if c == nil || op == nil {
 		return nil
 	}
-	op := s.Operation(c.Operation)
-	if op == nil || !mayStop(rpc.CallerOf(ctx), op) {
+	if rpc.CallerOf(ctx).Confined && isOfOperator(s, op) {
 		return api.Errorf(api.CodeConflict, "try again when it has finished",
-			"%s is locked by operation %s, which only an operator of the cluster can stop", c.Ref(), c.Operation)
+			"%s is locked by operation %s, which only an operator of the cluster can stop", c.Ref(), op.ID)
 	}
 	req := peer.InterruptRequest{Operation: op.ID, Reason: reason}
-	req.Kill = kill && op.Container == id // not the original of a clone
+	req.Kill = kill && op.Container == c.ID // not the original of a clone
 	_, err := st.stop(ctx, op, req)
-	if api.CodeOf(err) != api.CodeConflict || err == nil || st.Peers.Down(ctx, op.From) {
+	if api.CodeOf(err) != api.CodeConflict {
+		return err
+	}
+	if op.From != "" && st.Peers.Down(ctx, op.From) {
 		return err
 	}
 	if _, late := st.Store.WaitOperation(ctx, op.ID); late != nil {
@@ -115,28 +135,26 @@ func (st Stopper) Unlock(ctx context.Context, id int, reason string, kill bool) 
 	return nil
 }
 
-// mayStop reports whether a caller who may stop a container may also end its operation. The users of a project cannot
-// end migrations, or the steps of schedules and of other operations, because operators start those.
-func mayStop(caller rpc.Caller, op *cluster.Operation) bool {
+// isOfOperator reports whether only an operator may end an operation, because operators or schedules begin its like.
+func isOfOperator(s *state.State, op *cluster.Operation) bool {
 	scheduled := op.Task != nil && op.Task.Schedule != ""
-	ofOperator := op.Kind.MovesDisks() || op.Parent != "" || scheduled
-	return !caller.Confined || !ofOperator
+	return scheduled || operation.KindOf(op).ByOperator || operation.KindOf(s.Operation(op.Parent)).ByOperator
 }
 
 // forcedStop is the error of the operations that a forced stop ends.
 const forcedStop = "a forced stop of the container ended it"
 
-// commit commits a command that a lock refuses. With force, it ends the operations that hold the lock.
+// commit commits a command that needs some holds. With force, it ends the operations that conflict with them.
 // The timeout of the request, which ctx has, does not apply to the commit itself.
 func (st Stopper) commit(
-	request, ctx context.Context, id int, c state.Command, force bool,
+	request, ctx context.Context, holds []operation.Hold, c state.Command, force bool,
 ) (*cluster.Container, error) {
 	for {
 		now, err := store.CommitAs[*cluster.Container](request, st.Store, c)
 		if !force || !errors.Is(err, cluster.ErrLocked) {
 			return now, err
 		}
-		if failed := st.Unlock(ctx, id, forcedStop, true); failed != nil || ctx.Err() != nil {
+		if failed := st.Clear(ctx, holds, forcedStop, true); failed != nil || ctx.Err() != nil {
 			return nil, cmp.Or(failed, err)
 		}
 	}
@@ -145,8 +163,7 @@ func (st Stopper) commit(
 // PlanWaitsFor reports whether a running drain or maintenance has had to put off the migration of a container, and
 // still has to do it. The container's tasks then give way.
 func PlanWaitsFor(plan *cluster.Operation, container int) bool {
-	emptiesHosts := plan.Kind == cluster.OpDrain || plan.Kind == cluster.OpMaintain
-	if !emptiesHosts || plan.Status != cluster.OpRunning {
+	if !operation.KindOf(plan).Evacuates || plan.Status != cluster.OpRunning {
 		return false
 	}
 	putOff := false

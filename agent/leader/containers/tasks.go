@@ -15,6 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/operation"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
@@ -36,7 +37,7 @@ func (cc *Controller) Snapshot(ctx context.Context, ct string, req api.SnapshotR
 	task := cluster.Task{
 		Snapshot: req.Name, Text: req.Text, Memory: req.Memory, Bytes: cc.SnapshotSize(ctx, c, req.Memory),
 	}
-	now, err := cc.runTask(ctx, c, cluster.OpSnapshot, task, state.BeginTask{}, req.Wait)
+	now, err := cc.runTask(ctx, c, NewTask(cluster.OpSnapshot, task), req.Wait)
 	if err == nil && req.Memory {
 		waitForPool(ctx, cc.Store, c.ID)
 	}
@@ -58,7 +59,7 @@ func (cc *Controller) Switch(
 		}
 	}
 	task := cluster.Task{Snapshot: name, DiscardMemory: req.DiscardMemory, SkipVolumes: req.SkipVolumes}
-	c, err = cc.runTask(ctx, c, cluster.OpSwitch, task, state.BeginTask{}, req.Wait)
+	c, err = cc.runTask(ctx, c, NewTask(cluster.OpSwitch, task), req.Wait)
 	return c, notes, err
 }
 
@@ -68,7 +69,7 @@ func (cc *Controller) DeleteSnapshot(ctx context.Context, ct, name string) (*clu
 	if err != nil {
 		return nil, err
 	}
-	return cc.runTask(ctx, c, cluster.OpDropSnapshot, cluster.Task{Snapshot: name}, state.BeginTask{}, 0)
+	return cc.runTask(ctx, c, NewTask(cluster.OpDropSnapshot, cluster.Task{Snapshot: name}), 0)
 }
 
 // Clone creates a copy of a container on the same host and returns the copy. It waits for other operations.
@@ -77,56 +78,60 @@ func (cc *Controller) Clone(ctx context.Context, ct string, req api.CloneRequest
 	if err != nil {
 		return nil, err
 	}
+	requested := time.Now().UTC()
 	queued, cancel := context.WithTimeout(ctx, req.Timeout())
 	defer cancel()
-	for {
-		changed := cc.Store.Changed()
-		as, err := CloneOf(cc.Store.State(), c, req)
-		if err != nil {
-			return nil, err
-		}
-		clone, err := cc.runTask(ctx, c, cluster.OpClone, cluster.Task{Snapshot: req.Snapshot},
-			state.BeginTask{Clone: as, IP: req.IP}, req.Wait)
-		if !errors.Is(err, cluster.ErrLocked) || !mayRetry(queued, changed) {
-			return clone, err
-		}
-		if c, err = cc.waitUnlocked(queued, c.ID); err != nil {
-			return nil, err
-		}
-	}
-}
-
-// waitUnlocked returns a container when it has no operation.
-func (cc *Controller) waitUnlocked(ctx context.Context, id int) (c *cluster.Container, _ error) {
-	err := cc.Store.WaitFor(ctx, func(s *state.State) bool {
-		c = s.Container(id)
-		return c == nil || c.Operation == ""
+	op, err := cc.QueueTask(queued, c, func(original *cluster.Container) (begin state.BeginTask, err error) {
+		begin = NewTask(cluster.OpClone, cluster.Task{Snapshot: req.Snapshot})
+		begin.IP = req.IP
+		begin.Clone, err = CloneOf(cc.Store.State(), original, req)
+		begin.Clone.Created = requested // an expiry that passes during the wait still applies
+		return begin, err
 	})
-	switch {
-	case c == nil:
-		return nil, cluster.Refuse(cluster.ErrNotFound, "container %d no longer exists", id)
-	case err != nil:
-		return nil, api.Errorf(api.CodeTimeout, "try again", "%s is still busy with operation %s", c.Ref(), c.Operation)
+	if err != nil {
+		return nil, err
 	}
-	return c, nil
+	return cc.finishTask(ctx, c, op, req.Wait)
 }
 
-// QueueTask runs a task when the other operations of a container have ended, and waits for its end.
-func (cc *Controller) QueueTask(ctx context.Context, id int, kind cluster.OperationKind, task cluster.Task) error {
+// QueueTask begins a task when no other operation locks a container, and returns it. Describe gets the container's
+// record of that time.
+func (cc *Controller) QueueTask(
+	ctx context.Context, admitted *cluster.Container, describe func(*cluster.Container) (state.BeginTask, error),
+) (*cluster.Operation, error) {
 	for {
-		changed := cc.Store.Changed()
-		c, err := cc.waitUnlocked(ctx, id)
+		var obstacle *cluster.Operation
+		err := cc.Store.WaitFor(ctx, func(s *state.State) bool {
+			obstacle = s.Obstacle(operation.Change(admitted.ID))
+			return obstacle == nil
+		})
 		if err != nil {
-			return err
+			return nil, api.Errorf(api.CodeTimeout, "try again", "%s is still busy with operation %s", admitted.Ref(),
+				obstacle.ID)
 		}
-		op, err := cc.beginTask(ctx, c, kind, task, state.BeginTask{})
-		if err == nil {
-			return cc.WaitForTask(ctx, op)
+		changed := cc.Store.Changed()
+		c := cc.Store.State().Container(admitted.ID)
+		if err := CheckSame(admitted, c); err != nil {
+			return nil, err
 		}
+		begin, err := describe(c)
+		if err != nil {
+			return nil, err
+		}
+		op, err := cc.BeginTask(ctx, c, begin)
 		if !errors.Is(err, cluster.ErrLocked) || !mayRetry(ctx, changed) {
-			return err
+			return op, err
 		}
 	}
+}
+
+// CheckSame returns an error unless now is the container that a request was admitted to. A request can wait for hours.
+// Meanwhile the container may move to another project, and a container of any project may get its CTID.
+func CheckSame(admitted, now *cluster.Container) error {
+	if now == nil || !now.Created.Equal(admitted.Created) || now.Project != admitted.Project {
+		return api.Errorf(api.CodeConflict, "", "%s was destroyed or moved to another project", admitted.Ref())
+	}
+	return nil
 }
 
 // mayRetry waits for a change of the state, and reports false if ctx ends first. It also waits a little after the
@@ -215,7 +220,9 @@ func (cc *Controller) Reinstall(ctx context.Context, ct string, req api.Reinstal
 	if err != nil {
 		return nil, err
 	}
-	return cc.runTask(ctx, c, cluster.OpReinstall, task, state.BeginTask{RootLogin: login}, req.Wait)
+	begin := NewTask(cluster.OpReinstall, task)
+	begin.RootLogin = login
+	return cc.runTask(ctx, c, begin, req.Wait)
 }
 
 // CheckHasFiles refuses a template of imported containers, from which no container can be installed.
@@ -227,50 +234,67 @@ func CheckHasFiles(template string) error {
 	return nil
 }
 
-func (cc *Controller) beginTask(
-	ctx context.Context, c *cluster.Container, kind cluster.OperationKind, task cluster.Task, begin state.BeginTask,
+// NewTask returns the command for a task with a new ID. Controller.BeginTask adds its container.
+func NewTask(kind cluster.OperationKind, task cluster.Task) state.BeginTask {
+	return state.BeginTask{Operation: cluster.Operation{ID: store.NewID(), Kind: kind, Task: &task}}
+}
+
+// BeginTask begins a task on a container, and does not wait for it.
+func (cc *Controller) BeginTask(
+	ctx context.Context, c *cluster.Container, begin state.BeginTask,
 ) (*cluster.Operation, error) {
 	if cc.Peers.Down(ctx, c.Host) {
-		return nil, api.Errorf(api.CodeConflict, "try again when "+c.Host+" is back", "%s, the host of %s, is down",
-			c.Host, c.Ref())
+		return nil, errNoAnswer(c)
 	}
-	waits := func(plan *cluster.Operation) bool { return PlanWaitsFor(plan, c.ID) }
-	if rpc.CallerOf(ctx).Confined && slices.ContainsFunc(cc.Store.State().Operations(), waits) {
-		return nil, api.Errorf(api.CodeConflict, "try again afterwards", "%s is about to be migrated", c.Ref())
+	if err := cc.CheckGivesWay(ctx, c); err != nil {
+		return nil, err
 	}
-	begin.Operation = cluster.Operation{
-		ID: store.NewID(), Kind: kind, Container: c.ID, Generation: c.Generation, From: c.Host, Task: &task,
-		Started: time.Now().UTC(),
-	}
+	begin.Operation.Container = c.ID
+	begin.Operation.Generation = c.Generation
+	begin.Operation.From = c.Host
+	begin.Operation.Started = time.Now().UTC()
 	return store.CommitAs[*cluster.Operation](ctx, cc.Store, begin)
 }
 
-// runTask starts a task, waits for it to finish, and then waits until the container is in its desired state.
+// CheckGivesWay refuses a new operation of a project's user while a drain waits for the container.
+func (cc *Controller) CheckGivesWay(ctx context.Context, c *cluster.Container) error {
+	waits := func(plan *cluster.Operation) bool { return PlanWaitsFor(plan, c.ID) }
+	if rpc.CallerOf(ctx).Confined && slices.ContainsFunc(cc.Store.State().Operations(), waits) {
+		return api.Errorf(api.CodeConflict, "try again afterwards", "%s is about to be migrated", c.Ref())
+	}
+	return nil
+}
+
+// runTask begins a task, and calls finishTask.
 func (cc *Controller) runTask(
-	ctx context.Context, c *cluster.Container, kind cluster.OperationKind, task cluster.Task, begin state.BeginTask,
-	wait api.Duration,
+	ctx context.Context, c *cluster.Container, begin state.BeginTask, wait api.Duration,
 ) (*cluster.Container, error) {
-	op, err := cc.beginTask(ctx, c, kind, task, begin)
+	op, err := cc.BeginTask(ctx, c, begin)
 	if err != nil {
 		return nil, err
 	}
+	return cc.finishTask(ctx, c, op, wait)
+}
+
+// finishTask waits for the end of a task, and then until its container or clone is in its desired state.
+func (cc *Controller) finishTask(
+	ctx context.Context, c *cluster.Container, op *cluster.Operation, wait api.Duration,
+) (*cluster.Container, error) {
 	ctx, cancel := context.WithTimeout(ctx, api.TaskRequest{Wait: wait}.Timeout())
 	defer cancel()
 	if err := cc.AwaitTask(ctx, op); err != nil {
-		if api.CodeOf(err) == api.CodeFailed && kind == cluster.OpSwitch {
+		if api.CodeOf(err) == api.CodeFailed && op.Kind == cluster.OpSwitch {
 			cc.awaitRecovery(ctx, c)
 		}
 		return nil, err
 	}
-	id := c.ID
-	if kind == cluster.OpClone {
-		id = op.Task.Clone
-	}
-	now := cc.Store.State().Container(id)
-	if now == nil {
-		return nil, rpc.NotFound("container", c.Name, "vzcluster ls")
-	}
-	if now, err = cc.Wait(ctx, id, Reached(now.Desired)); err != nil {
+	now, err := cc.Wait(ctx, cmp.Or(op.Task.Clone, c.ID), func(now *cluster.Container) (bool, error) {
+		if now == nil {
+			return true, rpc.NotFound("container", c.Name, "vzcluster ls")
+		}
+		return Reached(now.Desired)(now) // the task has succeeded, even if another request stops the container
+	})
+	if err != nil {
 		return nil, err
 	}
 	return now, nil

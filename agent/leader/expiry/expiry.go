@@ -1,5 +1,5 @@
 // Package expiry is the leader's duty to move containers to the trash when they expire, and to delete the temporary
-// snapshots and templates that a former leader has left.
+// snapshots and templates that no operation needs any more.
 //
 // The one rule for callers: use a new Duty for each term.
 package expiry
@@ -11,6 +11,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/operation"
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
@@ -21,8 +22,7 @@ const Warning = time.Hour
 type Duty struct {
 	Store  *store.Store
 	Record func(cluster.TimelineEvent)
-	// InUse reports whether a request that this agent serves needs the temporary snapshot of a name.
-	InUse func(snapshot string) bool
+	Alive  func(host string) bool
 
 	checked time.Time
 	warned  map[int]cluster.Moment // by CTID
@@ -75,27 +75,29 @@ func (d *Duty) due(s *state.State, now time.Time) (commands []state.Command, exp
 		if c.Expires.HasPassed(now.Add(Warning)) {
 			expiring = append(expiring, c)
 		}
-		if c.Operation != "" {
+		if s.Obstacle(operation.Change(c.ID)) != nil {
 			continue
 		}
 		if c.Expires.HasPassed(now) {
 			commands = append(commands, state.TrashContainer{ID: c.ID, At: now, Expired: true})
 			continue
 		}
-		for _, snap := range c.Snapshots {
-			if d.isLeft(snap, now) && !s.IsBeingCloned(c, snap.Name) {
-				commands = append(commands, state.BeginTask{Operation: cluster.Operation{
-					ID: store.NewID(), Kind: cluster.OpDropSnapshot, Container: c.ID, Generation: c.Generation,
-					From: c.Host, Task: &cluster.Task{Snapshot: snap.Name}, Started: now,
-				}})
-				break
-			}
+		if snap := leftSnapshot(s, c); snap != "" && d.Alive(c.Host) { // the task would tie it to a host that is down
+			commands = append(commands, state.BeginTask{Operation: cluster.Operation{
+				ID: store.NewID(), Kind: cluster.OpDropSnapshot, Container: c.ID, Generation: c.Generation,
+				From: c.Host, Task: &cluster.Task{Snapshot: snap}, Started: now,
+			}})
 		}
 	}
 	return commands, expiring
 }
 
-// isLeft reports whether a snapshot is temporary, and its request has ended or has taken too long.
-func (d *Duty) isLeft(snap cluster.Snapshot, now time.Time) bool {
-	return snap.Expires != "" && (snap.Expires.HasPassed(now) || !d.InUse(snap.Name))
+// leftSnapshot returns the name of a temporary snapshot of a container that no operation holds, or "".
+func leftSnapshot(s *state.State, c *cluster.Container) string {
+	for _, snap := range c.Snapshots {
+		if snap.Expires != "" && s.Obstacle(operation.SnapshotChange(c.ID, snap.Name)) == nil {
+			return snap.Name
+		}
+	}
+	return ""
 }

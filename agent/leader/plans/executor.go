@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/config"
-	"github.com/vzcluster/vzcluster/agent/leader/containers"
 	"github.com/vzcluster/vzcluster/agent/leader/migrations"
 	"github.com/vzcluster/vzcluster/agent/leader/placement"
 	"github.com/vzcluster/vzcluster/agent/leader/power"
@@ -20,6 +19,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/operation"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
@@ -173,24 +173,25 @@ func withdrawn(format string, args ...any) stepResult {
 
 // obsoleteStep returns why a step must be withdrawn, or "".
 func (ex *Executor) obsoleteStep(plan *cluster.Operation, move cluster.Move, ct *cluster.Container) string {
+	evacuates := operation.KindOf(plan).Evacuates
 	switch {
 	case plan.Kind == cluster.OpPreempt && ex.obsoletePreemption(plan) != "":
 		return ex.obsoletePreemption(plan)
 	case ct == nil:
 		return "the container no longer exists"
-	// These also migrate the trash.
-	case ct.Desired == cluster.WantDestroyed,
-		ct.InTrash() && plan.Kind != cluster.OpDrain && plan.Kind != cluster.OpMaintain:
+	case ct.Desired == cluster.WantDestroyed, ct.InTrash() && !evacuates:
 		return "the container is being destroyed"
 	case ct.Host != move.From:
 		return "the container is on " + ct.Host + " now"
-	case ct.Operation != "":
+	case ex.Store.State().Obstacle(operation.Move(ct.ID)) != nil:
 		return "another operation is in progress on the container"
+	case ct.Desired == cluster.WantRunning && isInTransition(ct): // a migration would restart it
+		return "the container is " + string(ct.State)
 	case peer.WaitsForDisk(ct):
 		return "it " + ct.Detail
 	case plan.Automatic && ct.Rules.Stay:
 		return "the container is excluded from automatic migration"
-	case plan.Kind != cluster.OpDrain && plan.Kind != cluster.OpMaintain && !ct.Rules.Window.Open(time.Now()):
+	case !evacuates && !ct.Rules.Window.Open(time.Now()):
 		return "the container may be migrated " + ct.Rules.Window.String() + " only"
 	case !ex.Peers.Follows(move.From):
 		return move.From + ", the source host, is " + ex.Peers.Condition(move.From)
@@ -216,22 +217,18 @@ func sameClass(s *state.State, move cluster.Move) bool {
 func (ex *Executor) migrate(ctx context.Context, plan *cluster.Operation, i int) stepResult {
 	move := plan.Steps[i]
 	ex.waitForHosts(ctx, plan.ID, move.From, move.To)
-	// A schedule can lock any container at any time, but only while its disks are captured. A step that is
-	// repeated also waits for any other task.
-	if err := ex.Store.WaitFor(ctx, func(s *state.State) bool {
-		task := s.ActiveTask(move.Container)
-		awaited := task != nil && (task.Kind == cluster.OpBackup || containers.PlanWaitsFor(plan, move.Container))
-		return !awaited || !ex.isRunning(plan.ID)
-	}); err != nil {
+	if err := ex.waitForContainer(ctx, plan, move); err != nil {
 		return stepResult{err: err}
 	}
-	ex.waitForStop(ctx, plan.ID, move.Container)
 	s := ex.Store.State()
 	migration := cluster.StepMigration(plan.ID, i)
 	if move.Operation == "" && s.Operation(migration) == nil {
 		ct := s.Container(move.Container)
-		if ct != nil && ct.Host == move.To {
-			return stepResult{status: cluster.StepDone} // already migrated by another operation
+		hasArrived := ct != nil && ct.Host == move.To
+		hasLeft := ct == nil || ct.Host != move.From
+		isDrained := plan.Kind == cluster.OpDrain && hasLeft
+		if hasArrived || isDrained { // another operation has done that
+			return stepResult{status: cluster.StepDone}
 		}
 		if why := ex.obsoleteStep(plan, move, ct); why != "" {
 			return withdrawn("%s", why)

@@ -53,7 +53,7 @@ func (pl *Planner) Drain(
 		if pl.Store.State().CheckRunsContainers(host) != nil {
 			return scheduler.Plan{Why: host + " is a witness and has no containers"}
 		}
-		return scheduler.Drain(ignoreTasks(pl.Store.State(), snap), host)
+		return scheduler.Drain(asSettled(snap), host)
 	})
 }
 
@@ -164,11 +164,20 @@ func allowOffline(snap scheduler.Snapshot) map[int]string {
 	return blocked
 }
 
-// ignoreTasks marks the containers that a task locks as migratable in snap, and returns snap. A drain waits for them.
-func ignoreTasks(s *state.State, snap scheduler.Snapshot) scheduler.Snapshot {
-	for i, c := range snap.Containers {
-		if s.ActiveTask(c.ID) != nil {
-			snap.Containers[i].Operation = ""
+// asSettled shows each container in snap as it will be after its operation, start, stop or deletion, for which a drain
+// waits. A container that has failed migrates like a stopped one. It returns snap.
+func asSettled(snap scheduler.Snapshot) scheduler.Snapshot {
+	for i := range snap.Containers {
+		c := &snap.Containers[i]
+		c.Operation = ""
+		switch {
+		case isInTransition(c) && c.Desired == cluster.WantRunning:
+			c.State = cluster.Running
+		case isInTransition(c), c.State == cluster.Failed:
+			c.State = cluster.Stopped
+		}
+		if c.Desired == cluster.WantDestroyed {
+			c.Desired = cluster.WantStopped
 		}
 	}
 	return snap
@@ -185,7 +194,7 @@ func (pl *Planner) planDrain(
 		if offline {
 			blocked = allowOffline(snap)
 		}
-		plan = scheduler.Drain(ignoreTasks(pl.Store.State(), snap), host)
+		plan = scheduler.Drain(asSettled(snap), host)
 		markOffline(plan.Moves, blocked)
 		back = snap.Returns(plan.Moves)
 		return plan.Moves
@@ -258,6 +267,9 @@ func (pl *Planner) begin(
 	// For the syncs that an earlier drain began.
 	waits := op.Kind == cluster.OpDrain && len(pl.Store.State().ReplacedOn(op.Host)) > 0
 	if op.Kind == cluster.OpDrain && pl.Store.State().FloatingOn(op.Host) != nil {
+		waits = true
+	}
+	if op.Kind == cluster.OpDrain && pl.Store.State().MigrationOf(op.Host) != nil { // it may bring a container
 		waits = true
 	}
 	drainsNow := op.Kind == cluster.OpDrain && !req.DryRun && !req.Save

@@ -2,10 +2,13 @@ package plans
 
 import (
 	"context"
+	"slices"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/leader/containers"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/operation"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
@@ -98,18 +101,53 @@ func (ex *Executor) waitForHosts(ctx context.Context, plan string, hosts ...stri
 	}
 }
 
-// stopTimeout is how long a step waits for a container that is being stopped.
-const stopTimeout = time.Minute
+// transitionTimeout is how long a step waits for a container that is being started, stopped or deleted.
+const transitionTimeout = time.Minute
 
-// waitForStop lets a stop of a container come first, because a migration would delay it.
-func (ex *Executor) waitForStop(ctx context.Context, plan string, id int) {
-	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
-	defer cancel()
-	_ = ex.Store.WaitFor(ctx, func(s *state.State) bool { // after the timeout, the step goes on
-		c := s.Container(id)
-		if c == nil || c.Desired != cluster.WantStopped || peer.WaitsForDisk(c) || !ex.isRunning(plan) {
+// isInTransition reports whether the host of a container is about to start, stop or delete it, and is not stuck.
+func isInTransition(c *cluster.Container) bool {
+	switch {
+	case c.State == cluster.Stopping && c.Detail != "": // its host says what holds it up
+		return false
+	case c.Desired == cluster.WantDestroyed:
+		return true
+	case c.State == cluster.Pending:
+		return !c.AwaitsImport()
+	}
+	return slices.Contains([]cluster.ContainerState{cluster.Starting, cluster.Stopping, cluster.Migrating}, c.State)
+}
+
+// waitForContainer waits for what must end before a step migrates its container. A first attempt waits only for what is
+// short, so that it does not delay the other steps. A plan that empties a host then tries again, and waits for all.
+func (ex *Executor) waitForContainer(ctx context.Context, plan *cluster.Operation, move cluster.Move) error {
+	id := move.Container
+	isRepeated := containers.PlanWaitsFor(plan, id)
+	err := ex.Store.WaitFor(ctx, func(s *state.State) bool {
+		obstacle := s.Obstacle(operation.Move(id))
+		if obstacle == nil || obstacle.Parent == plan.ID || !ex.isRunning(plan.ID) {
 			return true
 		}
-		return c.State != cluster.Running && c.State != cluster.Stopping
+		if c := s.Container(id); c == nil || c.Host != move.From { // the obstacle may wait for a target that is down
+			return true
+		}
+		return !isRepeated && !operation.KindOf(obstacle).Routine
 	})
+	if err != nil {
+		return err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, transitionTimeout)
+	defer cancel()
+	_ = ex.Store.WaitFor(ctx, func(s *state.State) bool { // after the timeout, the step is withdrawn
+		c := s.Container(id)
+		if c == nil || s.Obstacle(operation.Move(id)) != nil || !ex.isRunning(plan.ID) {
+			return true
+		}
+		if c.Desired == cluster.WantStopped && c.State == cluster.Running { // a migration would delay its stop
+			return peer.WaitsForDisk(c)
+		}
+		isAwaited := operation.KindOf(plan).Evacuates || c.Desired == cluster.WantStopped
+		return !isAwaited || !isInTransition(c)
+	})
+	return nil
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/operation"
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
@@ -100,7 +101,9 @@ func due(
 			busy[op.From] = true
 		}
 	}
-	ready := func(c *cluster.Container) bool { return !busy[c.Host] && c.Operation == "" && alive(c.Host) }
+	ready := func(c *cluster.Container) bool {
+		return !busy[c.Host] && s.Obstacle(operation.Change(c.ID)) == nil && alive(c.Host)
+	}
 	begin := func(c *cluster.Container, kind cluster.OperationKind, t cluster.Task) {
 		busy[c.Host] = true
 		tasks = append(tasks, cluster.Operation{

@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/operation"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -38,7 +39,7 @@ func (ca *ContainerAPI) handleMount(r *http.Request) (any, error) {
 		if snap == nil {
 			return nil, rpc.NotFound("snapshot", req.Snapshot, "vzcluster snapshot ls "+c.Name)
 		}
-		if ca.Store.State().IsBeingCloned(c, snap.Name) { // a mount replays its journal
+		if ca.Store.State().Obstacle(operation.SnapshotChange(c.ID, snap.Name)) != nil {
 			return nil, api.Errorf(api.CodeConflict, "try again afterwards", "snapshot %s is being cloned", snap.Name)
 		}
 		digest = snap.Digest

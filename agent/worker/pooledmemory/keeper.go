@@ -23,6 +23,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/operation"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
@@ -299,7 +300,7 @@ func (k *Keeper) moveSnapshot(ctx context.Context, c *cluster.Container, snap cl
 	if !isIdle || now.Snapshot(snap.Name) == nil || !now.Snapshot(snap.Name).Created.Equal(snap.Created) {
 		return errBusy
 	}
-	if k.Store.State().IsBeingCloned(now, snap.Name) { // a clone may be reading the checkpoint
+	if k.Store.State().Obstacle(operation.SnapshotChange(c.ID, snap.Name)) != nil { // a clone may be reading it
 		return errBusy
 	}
 	if unfinished != "" {

@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/operation"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
@@ -112,6 +113,7 @@ func (ss *SleepSteps) Sleep(ctx context.Context, id int, idle func(runtime.Activ
 		if record == nil {
 			return errors.Join(err, unknown)
 		}
+		rc.Guard.MarkSaved(c)
 		rc.Log.Debug("a container fell asleep", "container", id)
 		a.Asleep = asleep(c, record)
 		return errors.Join(err, rc.Applied.Record(id, a))
@@ -247,7 +249,7 @@ func (ss *SleepSteps) Wake(ctx context.Context, id int, cause string, since time
 		if c.Desired != cluster.WantRunning || !sameRun || l.Applied.Fault != "" {
 			return worker.ErrBusy
 		}
-		if c.Operation != "" && !givesWay(rc.Store.State().ActiveTask(id)) {
+		if rc.Store.State().Obstacle(operation.Wake(id)) != nil {
 			return worker.ErrBusy
 		}
 		if err := ss.checkOwner(ctx, c, l); err != nil {
@@ -257,18 +259,10 @@ func (ss *SleepSteps) Wake(ctx context.Context, id int, cause string, since time
 	})
 }
 
-// givesWay reports whether a task, which may be nil, can be interrupted and run again after a wake.
-func givesWay(task *cluster.Operation) bool {
-	if task == nil {
-		return false
-	}
-	return task.Kind == cluster.OpBackup || task.Kind == cluster.OpSnapshot
-}
-
 // runTask runs the task of a container. If the container sleeps, a wake interrupts the copy of its disks, which may
 // take minutes.
 func (ss *SleepSteps) runTask(ctx context.Context, c *cluster.Container, l observedState) error {
-	if l.Sleep == nil || !givesWay(ss.rc.Store.State().ActiveTask(c.ID)) {
+	if l.Sleep == nil || ss.rc.Store.State().Obstacle(operation.Wake(c.ID)) != nil {
 		return ss.rc.runTask(ctx, c)
 	}
 	ctx, cancel := context.WithCancel(ctx)

@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/operation"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
@@ -184,13 +185,7 @@ func keepsDisks(do verb, task *cluster.Operation) bool {
 	case doStop, doFail, doReportFault, doHandleExit, doHalt, doSuspend, doCleanUp, doDropMemory:
 		return true
 	case doTask:
-		if task == nil {
-			return false
-		}
-		if task.Kind == cluster.OpMoveStorage { // it ends the syncs itself, after the copy
-			return true
-		}
-		return task.Kind == cluster.OpSnapshot || task.Kind == cluster.OpDropSnapshot || task.Kind == cluster.OpBackup
+		return task != nil && !operation.Conflicts(operation.HoldsOf(task), operation.Sync(task.Container))
 	}
 	return false
 }

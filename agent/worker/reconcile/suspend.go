@@ -29,6 +29,7 @@ func (rc *Reconciler) suspend(ctx context.Context, c *cluster.Container) error {
 		})
 	}
 	if err == nil {
+		rc.Guard.MarkSaved(c)
 		rc.Log.Info("suspended a container", "container", c.ID)
 		return nil
 	}

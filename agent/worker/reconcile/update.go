@@ -20,14 +20,23 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
-// handleSync waits until this host has applied the requested change.
+// handleSync waits until this host has applied the requested change, or has no processes to apply it to. The next start
+// or wake then applies it.
 func (rc *Reconciler) handleSync(r *http.Request, req peer.SyncRequest) (any, error) {
 	id, err := rpc.CTID(r)
 	if err != nil {
 		return nil, err
 	}
+	if _, err := rc.Store.Owned(r.Context(), id); err != nil {
+		latest, unknown := rc.Store.Read(r.Context(), id)
+		if unknown == nil && latest.Host != rc.Host { // its new host applies its record
+			return nil, nil
+		}
+		return nil, err
+	}
 	for {
 		changed := rc.Applied.Changed()
+		committed := rc.Store.Changed()
 		a := rc.Applied.Get(id).State
 		hasLimits := req.Limits == nil || a.Limits == *req.Limits
 		hasNetwork := req.Network == "" || a.Network == req.Network
@@ -45,12 +54,28 @@ func (rc *Reconciler) handleSync(r *http.Request, req peer.SyncRequest) (any, er
 			}
 			return nil, nil
 		}
+		if isOvertaken(rc.Host, rc.Store.State().Container(id), a, req) {
+			return nil, nil
+		}
 		select {
 		case <-changed:
+		case <-committed:
 		case <-r.Context().Done():
 			return nil, r.Context().Err()
 		}
 	}
+}
+
+// isOvertaken reports whether a host will not apply a change to running processes. The record c may be nil.
+func isOvertaken(host string, c *cluster.Container, a applied.State, req peer.SyncRequest) bool {
+	if c == nil || c.Host != host {
+		return true
+	}
+	if c.Epoch > req.Epoch && c.Desired != cluster.WantRunning {
+		return true
+	}
+	hasNoProcesses := a.Asleep != nil || a.Failed != ""
+	return a.Epoch >= req.Epoch && hasNoProcesses
 }
 
 // updateLimits applies changed limits. It records a failure for handleSync.

@@ -186,3 +186,23 @@ func TestLastSyncRepairsTheAlteredStandbyOfAStoppedContainer(t *testing.T) {
 	r.WantText(images, "old")
 	r.Standby.WantEvent(cluster.TypeStorageMismatch, "is compared")
 }
+
+func TestSavedMemoryDoesNotRunOnRestoredDisks(t *testing.T) {
+	t.Parallel()
+	h, c := agenttest.OneHost(t)
+	layer := h.Engine.ImagePaths(c.ID, nil)[0]
+	h.Engine.Integrity.Store(layer, runtime.Unproven) // a mark removes that
+	h.Act("web", "suspend", api.ActionRequest{})
+	if _, isUnmarked := h.Engine.Integrity.Load(layer); isUnmarked {
+		t.Error("the suspend has not marked the disk")
+	}
+	h.Engine.Integrity.Store(layer, runtime.RolledBack)
+	h.WantRejected("web", "resume", api.ActionRequest{}, api.CodeFailed, "older than that memory", "stop --force web")
+	h.Act("web", "stop", api.ActionRequest{Force: true})
+	h.Act("web", "start", api.ActionRequest{})
+
+	h.Act("web", "sleep", api.ActionRequest{})
+	h.Engine.Integrity.Store(layer, runtime.RolledBack)
+	h.Engine.SendPacket(c.ID, "hello")
+	h.WaitForState("web", cluster.Running, 1)
+}

@@ -116,17 +116,18 @@ func rules() []rule {
 	const cliDir = "cmd/vzcluster/internal"
 	shared := []string{
 		"agent/api", "agent/config", "agent/rpc", "agent/peer", "agent/store", "cluster", "cluster/state",
-		"cluster/lease", "cluster/billing", "scheduler", "runtime",
+		"cluster/lease", "cluster/billing", "cluster/operation", "scheduler", "runtime",
 	}
 	belowCmd := []string{"agent/...", "cluster/...", "migrate/...", "runtime/...", "scheduler/..."}
 	client := []string{"agent/api", "agent/client", "cluster", "cluster/setting", "cluster/userdata"}
 	commands := slices.Clip(append(client, cliDir+"/...", "cmd/internal/..."))
 	return []rule{
 		{"cluster", nil, "every client links the records, so they know nothing of the state or a host"},
+		{"cluster/operation", []string{"cluster"}, "the state asks this table"},
 		{"cluster/billing", []string{"cluster"}, "the usage records are a part of the state"},
 		{
 			"cluster/state",
-			[]string{"cluster", "cluster/billing"},
+			[]string{"cluster", "cluster/billing", "cluster/operation"},
 			"replaying the log depends on nothing but the records",
 		},
 		{"cluster/setting", []string{"cluster"}, "every client links the table, so it knows nothing of the state"},

@@ -91,7 +91,7 @@ func operationTarget(o api.Operation) string {
 		return fmt.Sprintf("%d %s -> %s", o.Container, o.From, Destination(o.From, o.To, o.Storage))
 	case cluster.OpClone:
 		return fmt.Sprintf("%d to %d", cmp.Or(o.Task.Source, o.Container), o.Task.Clone)
-	case cluster.OpSnapshot, cluster.OpSwitch, cluster.OpDropSnapshot, cluster.OpReinstall:
+	case cluster.OpSnapshot, cluster.OpSwitch, cluster.OpDropSnapshot, cluster.OpReinstall, cluster.OpClones:
 		return strings.TrimSpace(fmt.Sprintf("%d %s", o.Container, o.Task.Snapshot))
 	case cluster.OpDrain:
 		return fmt.Sprintf("%s, %s", o.Host, Migrations(len(o.Steps)))

@@ -1,0 +1,187 @@
+package crossing_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/agenttest"
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
+)
+
+// TestCases has the meetings that need more than the table says.
+func TestCases(t *testing.T) {
+	t.Parallel()
+	st := newStage(t, 3)
+	for name, test := range map[string]func(*subject){
+		"a queued clone keeps its expiry":                   queuedCloneKeepsItsExpiry,
+		"an interrupted stop still removes":                 interruptedStopRemoves,
+		"a limit is set while the container falls asleep":   limitIsSetDuringASleep,
+		"clones delete their temporary snapshot":            clonesDeleteTheirSnapshot,
+		"clones outlast their request and their leader":     clonesOutlastTheirLeader,
+		"stopped clones leave nothing":                      stoppedClonesLeaveNothing,
+		"a forced deletion of the original ends its clones": forcedDeletionEndsClones,
+		"a drain waits for a start":                         drainWaitsForAStart,
+		"a drain moves a container that has failed":         drainMovesAFailedContainer,
+	} {
+		passed := t.Run(name, func(t *testing.T) {
+			s := st.newSubject(t)
+			test(s)
+			s.settle()
+		})
+		if !passed {
+			return
+		}
+		st.castHosts()
+	}
+}
+
+func queuedCloneKeepsItsExpiry(s *subject) {
+	release, snapshot := s.hold(activity{run: takeSnapshot}, "freeze")
+	expires := time.Now().Add(2 * time.Second)
+	time.AfterFunc(time.Until(expires), release)
+	clone, _ := s.client().Clone(s.t.Context(), s.name, api.CloneRequest{Expires: cluster.MomentOf(expires)})
+	agenttest.Must(s.t, <-snapshot)
+	agenttest.WaitUntil(s.t, "the clone is in the trash", func() bool {
+		c := s.state().Container(clone.ID)
+		return c != nil && c.InTrash()
+	})
+}
+
+func interruptedStopRemoves(s *subject) {
+	_, err := s.client().Set(s.t.Context(), s.name, api.SetRequest{"rm": true})
+	agenttest.Must(s.t, err)
+	request, interrupt := context.WithCancel(s.t.Context())
+	release, stopped := s.hold(activity{run: func(context.Context, *subject) error { return stop(request, s) }}, "stop")
+	interrupt()
+	<-stopped
+	release()
+	agenttest.WaitUntil(s.t, "it is in the trash", func() bool { return s.record().InTrash() })
+}
+
+func limitIsSetDuringASleep(s *subject) {
+	sleep := func(ctx context.Context, s *subject) error {
+		_, err := s.client().Action(ctx, s.name, "sleep", api.ActionRequest{})
+		return err
+	}
+	release, asleep := s.hold(activity{run: sleep}, "suspend")
+	set := s.start(activity{run: setLimit})
+	agenttest.WaitUntil(s.t, "the limit is recorded", func() bool { return s.record().Limits.RAM == 2*memory })
+	release()
+	agenttest.Must(s.t, errors.Join(<-asleep, <-set, <-s.start(activity{run: wake})))
+	if ram := s.owner.Engine.Limits(s.id).RAM; ram != 2*memory {
+		s.t.Errorf("after the wake, the limit is %d", ram)
+	}
+}
+
+// cloneTwice makes two clones of the current state, and waits for them at most for some time.
+func cloneTwice(wait time.Duration) activity {
+	return activity{run: func(ctx context.Context, s *subject) error {
+		request := api.ClonesRequest{Count: 2, Host: s.owner.Config.Name}
+		request.Clone.Wait = api.Duration(wait)
+		_, err := s.client().Clones(ctx, s.name, request)
+		return err
+	}}
+}
+
+// wantLeft waits until there are some containers, and the original has no temporary snapshot.
+func (s *subject) wantLeft(containers int) {
+	s.t.Helper()
+	agenttest.WaitUntil(s.t, "only complete clones are left", func() bool {
+		return s.state().Count() == containers && len(s.record().Snapshots) == 2 && s.record().Operation == ""
+	})
+}
+
+func clonesDeleteTheirSnapshot(s *subject) {
+	agenttest.Must(s.t, <-s.start(cloneTwice(0)))
+	if c := s.record(); s.state().Count() != 3 || len(c.Snapshots) != 2 || c.Operation != "" {
+		s.t.Errorf("there are %d containers, and the original is %+v", s.state().Count(), c)
+	}
+}
+
+func clonesOutlastTheirLeader(s *subject) {
+	release, result := s.hold(cloneTwice(time.Second), "freeze")
+	agenttest.WantError(s.t, <-result, api.CodeTimeout, "the operation continues")
+	disturbances["the leader changes"](s, release)
+	release()
+	s.wantLeft(3)
+}
+
+func stoppedClonesLeaveNothing(s *subject) {
+	_, result := s.hold(cloneTwice(0), "freeze")
+	for _, op := range s.state().CloneJobsInProgress() {
+		_, err := s.client().StopOperation(s.t.Context(), op.ID)
+		agenttest.Must(s.t, err)
+	}
+	agenttest.WantError(s.t, <-result, api.CodeFailed, "a user stopped it")
+	s.wantLeft(1)
+}
+
+func forcedDeletionEndsClones(s *subject) {
+	_, result := s.hold(activity{run: cloneBase}, "copy")
+	_, err := s.client().Action(s.t.Context(), s.name, "destroy", api.ActionRequest{Now: true, Force: true})
+	agenttest.Must(s.t, err)
+	agenttest.WantError(s.t, <-result, api.CodeFailed, "forced stop")
+	agenttest.WaitUntil(s.t, "no container is left", func() bool { return s.state().Count() == 0 })
+}
+
+// report commits a state of the container, as its host would.
+func (s *subject) report(now cluster.ContainerState) {
+	c := s.record()
+	_, err := s.leader.Node().Store.Commit(s.t.Context(),
+		state.ReportContainer{ID: c.ID, Host: c.Host, Generation: c.Generation, State: now})
+	agenttest.Must(s.t, err)
+}
+
+func drainWaitsForAStart(s *subject) {
+	restart := func(ctx context.Context, s *subject) error {
+		_, err := s.client().Action(ctx, s.name, "restart", api.ActionRequest{})
+		return err
+	}
+	release, restarted := s.hold(activity{run: restart}, "stop")
+	s.report(cluster.Starting)
+	op, err := s.client().Drain(s.t.Context(), s.owner.Config.Name, api.PlanRequest{})
+	agenttest.Must(s.t, err)
+	release()
+	agenttest.Must(s.t, errors.Join(<-restarted, finish(s.t.Context(), s, op, nil)))
+	if move := s.state().LastMove(s.id); move == nil || move.Mode != cluster.ModeLive {
+		s.t.Errorf("its last migration is %+v", move)
+	}
+}
+
+func drainMovesAFailedContainer(s *subject) {
+	s.leader.Act(s.name, "stop", api.ActionRequest{})
+	s.owner.Engine.With(func(e *agenttest.Engine) { e.StartErr = errors.New("no init") })
+	defer s.owner.Engine.With(func(e *agenttest.Engine) { e.StartErr = nil })
+	s.leader.WantRejected(s.name, "start", api.ActionRequest{}, api.CodeFailed, "no init")
+	agenttest.Must(s.t, <-s.start(activity{run: drain}))
+	if s.record().Host == s.owner.Config.Name {
+		s.t.Error("it has stayed")
+	}
+}
+
+// The deletion would be a task on that host, which forbids a start on another one.
+func TestLeftSnapshotWaitsForItsHost(t *testing.T) {
+	t.Parallel()
+	s := newStage(t, 2).newSubject(t)
+	c := s.record()
+	s.owner.Stop()
+	agenttest.WaitUntil(t, "the owner is down", func() bool { return !s.leader.Node().Peers.Alive(c.Host) })
+	task := &cluster.Task{Snapshot: "left", Expires: cluster.MomentOf(time.Now())}
+	op := cluster.Operation{
+		ID: "left", Kind: cluster.OpSnapshot, Container: c.ID, From: c.Host, Generation: c.Generation, Task: task,
+	}
+	for _, command := range []state.Command{state.BeginTask{Operation: op}, state.EndTask{Operation: op.ID}} {
+		_, err := s.leader.Node().Store.Commit(t.Context(), command)
+		agenttest.Must(t, err)
+	}
+	agenttest.Must(t, s.expiryDuty().Tick(t.Context(), time.Now()))
+	if id := s.record().Operation; id != "" {
+		t.Errorf("operation %s has begun on a host that is down", id)
+	}
+	s.owner.Start()
+	s.wantLeft(1)
+}

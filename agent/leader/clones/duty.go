@@ -1,0 +1,184 @@
+package clones
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/leader/containers"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/operation"
+	"github.com/vzcluster/vzcluster/cluster/state"
+)
+
+// jobLimit bounds the time that one leader spends on a job, most of which may be the wait for other operations.
+const jobLimit = 6 * time.Hour
+
+// Duty carries out the operations of kind OpClones, also those of a former leader. All exported fields must be set.
+type Duty struct {
+	*Maker
+	Dead func(host string) bool // reports whether a host has been down for so long that no step waits for it
+
+	claimed sync.Map // the IDs of the operations that have a goroutine, as keys
+	running sync.WaitGroup
+}
+
+// Wait implements leader.Duty.
+func (d *Duty) Wait() { d.running.Wait() }
+
+// Tick implements leader.Duty.
+func (d *Duty) Tick(ctx context.Context, _ time.Time) error {
+	s := d.Store.State()
+	for _, op := range s.CloneJobsInProgress() {
+		if _, taken := d.claimed.LoadOrStore(op.ID, nil); taken {
+			continue
+		}
+		d.running.Go(func() {
+			defer d.claimed.Delete(op.ID)
+			if err := d.carryOut(ctx, op.ID); err != nil && ctx.Err() == nil {
+				d.Log.Warn("failed to end an operation; will retry", "operation", op.ID, "error", err)
+			}
+		})
+	}
+	return nil
+}
+
+// carryOut runs the remaining steps of an operation, and ends it. After an error, a later call continues.
+func (d *Duty) carryOut(term context.Context, id string) error {
+	s := d.Store.State()
+	op := s.Operation(id)
+	if op == nil || op.Final() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(term, jobLimit)
+	defer cancel()
+	go func() { // a user may stop it
+		_, _ = d.Store.WaitOperation(ctx, id)
+		cancel()
+	}()
+
+	j := newJob(d.Maker, op, *s.CloneJob(id), s.Container(op.Container))
+	failure := d.runSteps(ctx, j)
+	if term.Err() != nil {
+		return term.Err()
+	}
+	end := state.EndCloneJob{Operation: id, At: time.Now().UTC()}
+	if failure != nil {
+		e := rpc.ToAPI(failure)
+		end.Error = e.Message
+		end.Code = string(e.Code)
+		end.Hint = e.Hint
+	}
+	if _, err := d.Store.Commit(term, end); err != nil {
+		return err
+	}
+	if failure != nil {
+		j.dropTemplate(term)
+	}
+	if source := d.Store.State().Container(op.Container); j.TakesSnapshot && source != nil {
+		task := cluster.Task{Snapshot: j.begin.Snapshot}
+		_, _ = d.BeginTask(term, source, containers.NewTask(cluster.OpDropSnapshot, task)) // or package expiry does
+	}
+	return nil
+}
+
+// runSteps skips the steps that the state shows as done.
+func (d *Duty) runSteps(ctx context.Context, j *job) error {
+	if len(j.Steps) > 0 {
+		return d.awaitClones(ctx, j.Steps)
+	}
+	if j.source == nil {
+		return api.Errorf(api.CodeConflict, "", "container %d no longer exists", j.begin.Source)
+	}
+	if err := d.provideSnapshot(ctx, j); err != nil {
+		return err
+	}
+	if err := j.checkSavedMemory(ctx); err != nil {
+		return err
+	}
+	if j.TriesTemplate {
+		if err := j.makeTemplate(ctx); err != nil {
+			return err
+		}
+	}
+	err := j.place(func() error {
+		_, err := d.Store.Commit(ctx, j.begin)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return d.awaitClones(ctx, d.Store.State().CloneJob(j.Operation).Steps)
+}
+
+// provideSnapshot returns once the snapshot of a job exists, and stays on its host.
+func (d *Duty) provideSnapshot(ctx context.Context, j *job) error {
+	if !j.TakesSnapshot {
+		holds := operation.HoldsOf(d.Store.State().Operation(j.Operation))
+		return d.Store.WaitFor(ctx, func(s *state.State) bool { return s.Obstacle(holds) == nil })
+	}
+	id := j.Operation + "-snapshot"
+	if d.Store.State().Operation(id) == nil {
+		_, err := d.QueueTask(ctx, j.source, func(source *cluster.Container) (state.BeginTask, error) {
+			begin := containers.NewTask(cluster.OpSnapshot, cluster.Task{
+				Snapshot: j.begin.Snapshot, Text: "temporary, for clones", Memory: j.begin.Memory,
+				Bytes: d.SnapshotSize(ctx, source, j.begin.Memory), Expires: cluster.MomentOf(time.Now().Add(jobLimit)),
+			})
+			begin.Operation.ID = id
+			begin.Operation.Parent = j.Operation
+			return begin, nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return d.awaitStep(ctx, id)
+}
+
+// awaitStep waits for the end of a task, and returns its error. It gives up if the task's host is dead.
+func (d *Duty) awaitStep(ctx context.Context, id string) error {
+	const deathCheck = time.Second // a host dies without a change of the state
+	for {
+		waiting, cancel := context.WithTimeout(ctx, deathCheck)
+		step, err := d.Store.WaitOperation(waiting, id)
+		cancel()
+		switch {
+		case errors.Is(err, cluster.ErrNotFound):
+			return err
+		case step.Final():
+			return d.WaitForTask(ctx, step)
+		case ctx.Err() != nil:
+			return fmt.Errorf("the %s in operation %s has not ended: %w", step.Kind, id, ctx.Err())
+		case d.Dead(step.From):
+			return api.Errorf(api.CodeConflict, "try again", "%s went down during the %s", step.From, step.Kind)
+		}
+	}
+}
+
+func (d *Duty) awaitClones(ctx context.Context, steps []string) error {
+	var failures []error
+	for _, id := range steps {
+		if err := d.awaitStep(ctx, id); err != nil {
+			failures = append(failures, err)
+		}
+	}
+	return summarize(failures, len(steps))
+}
+
+// summarize returns one error for the failures among some clones, or nil.
+func summarize(failures []error, clones int) error {
+	switch {
+	case len(failures) == 0:
+		return nil
+	case clones == 1:
+		return failures[0]
+	}
+	first := strings.TrimSuffix(failures[0].Error(), "; nothing was changed")
+	return api.Errorf(api.CodeOf(failures[0]), "see 'vzcluster ls' for the others", "%d of %d clones are not ready: %s",
+		len(failures), clones, api.OneLine(first))
+}

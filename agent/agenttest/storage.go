@@ -9,6 +9,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/spec"
+	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -262,6 +263,12 @@ func (e *Engine) receive(s *state.State, op *cluster.Operation, from *Engine) (e
 		err = errors.Join(err, ownership.Store{Dir: e.Dir}.Write(r))
 	}
 	err = errors.Join(err, e.CreateData(runtime.Spec{ID: c.ID, Mounts: spec.Mounts(c)}))
+	for _, snap := range c.Snapshots {
+		saved := worker.SnapshotDir(from, c.ID, snap.Name)
+		if missing, _ := absent(saved); missing == "" {
+			err = errors.Join(err, e.CopyImage(context.Background(), saved, worker.SnapshotDir(e, c.ID, snap.Name), ""))
+		}
+	}
 	for i, image := range from.ImagePaths(c.ID, op.Volumes) {
 		if version, absent := os.ReadFile(filepath.Join(filepath.Dir(image), "version")); absent == nil {
 			err = errors.Join(err,

@@ -159,9 +159,11 @@ func clone(ctx context.Context, s *subject) error {
 
 // cloneBase makes one clone beside the original, because the fake kernel has no images that it could send.
 func cloneBase(ctx context.Context, s *subject) error {
-	_, err := s.client().Clones(ctx, s.name, api.ClonesRequest{
-		Clone: api.CloneRequest{Name: s.newName(), Snapshot: "base"}, Host: s.owner.Config.Name,
-	})
+	request := api.ClonesRequest{Clone: api.CloneRequest{Name: s.newName(), Snapshot: "base"}, Host: s.record().Host}
+	if migration := s.state().ActiveMigration(s.id); migration != nil {
+		request.Host = migration.To
+	}
+	_, err := s.client().Clones(ctx, s.name, request)
 	return err
 }
 

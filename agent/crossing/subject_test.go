@@ -142,7 +142,7 @@ func (st *stage) newSubject(t *testing.T) *subject {
 func (s *subject) record() *cluster.Container { return s.state().Container(s.id) }
 
 func replicate(s *subject) {
-	_, err := s.client().Set(s.t.Context(), s.name, api.SetRequest{"rpo": cluster.Millis(1000)})
+	_, err := s.client().Set(s.t.Context(), s.name, api.SetRequest{"ha": true, "rpo": cluster.Millis(1000)})
 	agenttest.Must(s.t, err)
 	agenttest.WaitUntil(s.t, "the standby is ready", func() bool { return s.record().HA.Ready })
 }

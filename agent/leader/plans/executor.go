@@ -224,11 +224,8 @@ func (ex *Executor) migrate(ctx context.Context, plan *cluster.Operation, i int)
 	migration := cluster.StepMigration(plan.ID, i)
 	if move.Operation == "" && s.Operation(migration) == nil {
 		ct := s.Container(move.Container)
-		hasArrived := ct != nil && ct.Host == move.To
-		hasLeft := ct == nil || ct.Host != move.From
-		isDrained := plan.Kind == cluster.OpDrain && hasLeft
-		if hasArrived || isDrained { // another operation has done that
-			return stepResult{status: cluster.StepDone}
+		if ct != nil && ct.Host == move.To {
+			return stepResult{status: cluster.StepDone} // already migrated by another operation
 		}
 		if why := ex.obsoleteStep(plan, move, ct); why != "" {
 			return withdrawn("%s", why)

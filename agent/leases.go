@@ -67,13 +67,9 @@ func (a *Agent) failoverRetention() time.Duration {
 
 // paceTransfers makes the handlers that move templates, archives and files take turns.
 func paceTransfers(q *pace.Queue, all []rpc.Handlers) []rpc.Handlers {
-	for _, route := range []api.Route{
-		api.RouteTemplatePut, api.RoutePeerBlob, api.RoutePeerBackupExport, api.RoutePeerBackupImport,
-		api.RoutePeerRootPut, api.RoutePeerFiles, api.RoutePeerFilesPut, api.RoutePeerTemplateCreate,
-		api.RoutePeerSnapshotImage, api.RoutePeerSnapshotMemory,
-	} {
-		for _, handlers := range all {
-			if h := handlers[route]; h != nil {
+	for _, handlers := range all {
+		for route, h := range handlers {
+			if route.Has(api.Paced) {
 				handlers[route] = q.Handler(h)
 			}
 		}

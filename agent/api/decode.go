@@ -36,14 +36,3 @@ func invalidRequest(err error, key string) error {
 	return Errorf(CodeUsage, "/v1/openapi.json describes the fields", "invalid request: %s",
 		strings.TrimPrefix(err.Error(), "json: "))
 }
-
-// Tolerant reports whether a route between agents ignores unknown fields. These calls must work between any two
-// versions, so a new field of their requests may only be a hint.
-func (r Route) Tolerant() bool {
-	switch r {
-	case RouteEnroll, RoutePeerAddresses, RoutePeerLeaseGrant, RoutePeerFloatingGrant, RoutePeerUsageReport,
-		RoutePeerCheckTarget, RoutePeerKernelReport:
-		return true
-	}
-	return false
-}

@@ -1,1043 +1,651 @@
 package api
 
-import (
-	"fmt"
-	"net/url"
-	"strings"
+import "github.com/vzcluster/vzcluster/cluster"
 
-	"github.com/vzcluster/vzcluster/cluster"
-)
-
-// Route is an HTTP method and a path, in the pattern syntax of http.ServeMux. The placeholder {ct} is a CTID or a
-// container name.
-type Route string
-
-// With replaces the placeholders with args, in order, and escapes them. It panics if there are too many args.
-func (r Route) With(args ...any) Route {
-	s := string(r)
-	for _, arg := range args {
-		before, rest, ok := strings.Cut(s, "{")
-		if !ok {
-			panic("api: too many arguments for route " + string(r))
-		}
-		_, after, _ := strings.Cut(rest, "}")
-		s = before + url.PathEscape(fmt.Sprint(arg)) + after
-	}
-	return Route(s)
-}
-
-// Query appends q as the query string, unless q is empty. Call it at most once.
-func (r Route) Query(q url.Values) Route {
-	if len(q) == 0 {
-		return r
-	}
-	return r + Route("?"+q.Encode())
-}
-
-// Method returns the HTTP method.
-func (r Route) Method() string {
-	method, _, _ := strings.Cut(string(r), " ")
-	return method
-}
-
-// Path returns the escaped path, including the query string.
-func (r Route) Path() string {
-	_, path, _ := strings.Cut(string(r), " ")
-	return path
-}
+// This file has one row for each route. The comment of a row continues its summary, also in the client's method.
 
 // Cluster membership and status.
-const (
-	RouteInit           Route = "POST /v1/init"
-	RouteInitProposal   Route = "POST /v1/init/proposal"
-	RouteJoin           Route = "POST /v1/join-cluster"
-	RouteRecover        Route = "POST /v1/recover"
-	RouteRejoin         Route = "POST /v1/rejoin"
-	RouteShutdown       Route = "POST /v1/shutdown"
-	RouteUpgradePrepare Route = "POST /v1/upgrade/prepare"
-	RouteUpgradeCancel  Route = "POST /v1/upgrade/cancel"
-	RouteDoctor         Route = "GET /v1/doctor"
-	RouteStatus         Route = "GET /v1/status"
-	RouteOpenAPI        Route = "GET /v1/openapi.json"
-	RouteEnroll         Route = "POST /v1/enroll"
-	RouteTokens         Route = "GET /v1/tokens"
-	RouteTokenCreate    Route = "POST /v1/tokens"
-	RouteTokenRevoke    Route = "DELETE /v1/tokens/{id}"
-	RouteSettings       Route = "GET /v1/settings"
-	RouteSettingsUpdate Route = "PUT /v1/settings"
+var (
+	RouteInit = route("POST /v1/init", "Create a cluster with this host as its first member",
+		ByStandalone, SocketOnly, InitRequest{}, Status{}, method("Init"))
+	// It changes nothing.
+	RouteInitProposal = route("POST /v1/init/proposal", "Get the network that a new cluster would have",
+		ByStandalone, SocketOnly, InitRequest{}, NetworkProposal{}, method("ProposeNetwork"))
+	RouteJoin = route("POST /v1/join-cluster", "Join this host to a cluster",
+		ByStandalone, SocketOnly, JoinRequest{}, Status{}, Secret, method("Join"))
+	// The request may ask only for the plan. After a recovery, the agent restarts.
+	RouteRecover = route("POST /v1/recover", "Start a new cluster epoch with the reachable hosts",
+		ByMember, SocketOnly, RecoverRequest{}, RecoverPlan{}, method("Recover"))
+	// The agent restarts afterwards.
+	RouteRejoin = route("POST /v1/rejoin", "Enter the cluster epoch that has fenced this host",
+		ByMember, SocketOnly, nil, nil, method("Rejoin"))
+	RouteShutdown = route("POST /v1/shutdown", "Suspend or stop the containers of this host before it shuts down",
+		ByStandalone, SocketOnly, ShutdownRequest{}, ShutdownReply{}, method("Shutdown"))
+	// Repeat it until the reply has nothing to wait for.
+	RouteUpgradePrepare = route("POST /v1/upgrade/prepare",
+		"Hold back new operations on this host, and list what a restart would interrupt",
+		ByStandalone, SocketOnly, UpgradeRequest{}, UpgradeReply{}, method("PrepareUpgrade"))
+	RouteUpgradeCancel = route("POST /v1/upgrade/cancel", "Let operations begin on this host again",
+		ByStandalone, SocketOnly, nil, nil, method("CancelUpgrade"))
+	RouteDoctor = route("GET /v1/doctor", "Check the requirements of this host",
+		ByStandalone, ClusterViewer, nil, []Finding{}, method("Doctor"))
+	RouteStatus = route("GET /v1/status", "Get the status of the cluster",
+		ByStandalone, ProjectViewer, nil, Status{}, method("Status"))
+	RouteOpenAPI = route("GET /v1/openapi.json", "Get the OpenAPI document of this API",
+		ByMember, Public, nil, MediaJSON)
+	RouteEnroll = route("POST /v1/enroll", "Exchange a join token for a host certificate",
+		ByLeader, TokenHolder, EnrollRequest{}, EnrollReply{}, Tolerant, Secret)
+	// The response has no secrets.
+	RouteTokens = route("GET /v1/tokens", "List join tokens",
+		ByLeader, ClusterAdmin, nil, []Token{}, method("Tokens"))
+	RouteTokenCreate = route("POST /v1/tokens", "Create a join token",
+		ByLeader, ClusterAdmin, TokenRequest{}, TokenReply{}, Creates)
+	RouteTokenRevoke = route("DELETE /v1/tokens/{id}", "Revoke a join token",
+		ByLeader, ClusterAdmin, nil, nil, method("RevokeToken"))
 )
 
 // The cluster's CA, and the certificate for users and browsers.
-const (
-	RouteCertificates         Route = "GET /v1/certificates"
-	RouteCA                   Route = "GET /v1/certificates/ca"
-	RouteCertificatesRotate   Route = "POST /v1/certificates/rotate"
-	RouteCertificateInstall   Route = "PUT /v1/certificates/installed"
-	RouteCertificateUninstall Route = "DELETE /v1/certificates/installed"
+var (
+	RouteCertificates = route("GET /v1/certificates", "Get the CA and the certificate of each host",
+		ByLeader, ClusterViewer, nil, CertificateStatus{}, method("Certificates"))
+	RouteCA = route("GET /v1/certificates/ca", "Get the CA certificate",
+		ByLeader, ProjectViewer, nil, Certificate{}, method("CA"))
+	// The response waits for the hosts that are up. A remote client needs its CA for the next connection.
+	RouteCertificatesRotate = route("POST /v1/certificates/rotate", "Replace the CA and the gossip key",
+		ByLeader, ClusterAdmin, nil, CertificateStatus{}, method("RotateCertificates"))
+	// All hosts present it to those who connect to one of its names.
+	RouteCertificateInstall = route("PUT /v1/certificates/installed", "Install a certificate for users and browsers",
+		ByLeader, ClusterAdmin, InstallCertificateRequest{}, CertificateStatus{}, method("InstallCertificate"))
+	RouteCertificateUninstall = route("DELETE /v1/certificates/installed", "Remove the installed certificate",
+		ByLeader, ClusterAdmin, nil, nil, method("UninstallCertificate"))
+)
+
+// The cluster's settings.
+var (
+	RouteSettings = route("GET /v1/settings", "Get the cluster settings",
+		ByLeader, ClusterViewer, nil, Settings{}, method("Settings"))
+	RouteSettingsUpdate = route("PUT /v1/settings", "Replace the cluster settings",
+		ByLeader, ClusterAdmin, Settings{}, Settings{}, method("UpdateSettings"))
 )
 
 // Users and API tokens.
-const (
-	RouteWhoAmI         Route = "GET /v1/whoami"
-	RouteUsers          Route = "GET /v1/users"
-	RouteUserCreate     Route = "POST /v1/users"
-	RouteUserSet        Route = "PATCH /v1/users/{name}"
-	RouteUserDelete     Route = "DELETE /v1/users/{name}"
-	RouteAPITokens      Route = "GET /v1/api-tokens"
-	RouteAPITokenCreate Route = "POST /v1/users/{name}/tokens"
-	RouteAPITokenRevoke Route = "DELETE /v1/api-tokens/{id}"
+var (
+	RouteWhoAmI = route("GET /v1/whoami", "Get the caller's user, role and project",
+		ByMember, ProjectViewer, nil, Identity{}, method("WhoAmI"))
+	RouteUsers = route("GET /v1/users", "List users",
+		ByLeader, ClusterAdmin, nil, []User{}, method("Users"))
+	// The user has no API token yet.
+	RouteUserCreate = route("POST /v1/users", "Create a user",
+		ByLeader, ClusterAdmin, UserRequest{}, User{}, Creates, method("CreateUser"))
+	RouteUserSet = route("PATCH /v1/users/{name}", "Change the role or the project of a user",
+		ByLeader, ClusterAdmin, UserSetRequest{}, User{}, method("SetUser"))
+	RouteUserDelete = route("DELETE /v1/users/{name}", "Delete a user; this revokes the user's API tokens",
+		ByLeader, ClusterAdmin, nil, nil, method("DeleteUser"))
+	RouteAPITokens = route("GET /v1/api-tokens", "List API tokens and sessions (?user=NAME)",
+		ByLeader, ClusterAdmin, nil, []APIToken{})
+	RouteAPITokenCreate = route("POST /v1/users/{name}/tokens", "Create an API token",
+		ByLeader, ClusterAdmin, APITokenRequest{}, APIToken{})
+	RouteAPITokenRevoke = route("DELETE /v1/api-tokens/{id}", "Revoke an API token or a session",
+		ByLeader, ClusterAdmin, nil, nil, action("revoke a token"), method("RevokeAPIToken"))
 )
 
 // Logins.
-const (
-	RouteLoginLinkCreate Route = "POST /v1/login-links"
-	RouteSessionCreate   Route = "POST /v1/sessions"
-	RouteSessionEnd      Route = "DELETE /v1/sessions/current"
-	RouteLoginMethods    Route = "GET /v1/sessions/methods"
-	RoutePasswordLogin   Route = "POST /v1/sessions/password"
-	RouteOIDCStart       Route = "POST /v1/sessions/oidc/start"
-	RouteOIDCLogin       Route = "POST /v1/sessions/oidc"
+var (
+	RouteLoginLinkCreate = route("POST /v1/login-links", "Create a login link; it works once",
+		ByLeader, ProjectViewer, LoginLinkRequest{}, LoginLink{}, LoggedAsChange, method("LoginLink"))
+	RouteSessionCreate = route("POST /v1/sessions", "Log in with a login link; the response is a session",
+		ByLeader, TokenHolder, SessionRequest{}, Session{}, LogsIn, Secret)
+	RouteSessionEnd = route("DELETE /v1/sessions/current", "End the caller's session; an API token stays valid",
+		ByLeader, ProjectViewer, nil, nil, method("LogOut"))
+	RouteLoginMethods = route("GET /v1/sessions/methods", "Get the ways to log in",
+		ByMember, Public, nil, LoginMethods{})
+	// It needs no API token. The error has CodeTOTPRequired if the request lacks only the TOTP code.
+	RoutePasswordLogin = route("POST /v1/sessions/password", "Log in with a password",
+		ByLeader, TokenHolder, PasswordLogin{}, Session{}, LogsIn, Secret, method("LogIn"))
+	RouteOIDCStart = route("POST /v1/sessions/oidc/start", "Get the identity provider's login page",
+		ByLeader, Public, OIDCStartRequest{}, OIDCStart{}, method("StartOIDCLogin"))
+	RouteOIDCLogin = route("POST /v1/sessions/oidc", "Log in through the identity provider",
+		ByLeader, TokenHolder, OIDCLogin{}, Session{}, LogsIn, Secret, method("FinishOIDCLogin"))
 )
 
 // Passwords, TOTP, the caller's own API tokens, and the identity provider.
-const (
-	RouteAccount            Route = "GET /v1/account"
-	RouteAccountPassword    Route = "POST /v1/account/password"
-	RouteAccountTOTPSeed    Route = "POST /v1/account/totp/seed"
-	RouteAccountTOTP        Route = "POST /v1/account/totp"
-	RouteAccountTokenCreate Route = "POST /v1/account/tokens"
-	RouteAccountTokenRevoke Route = "DELETE /v1/account/tokens/{id}"
-	RouteUserPassword       Route = "POST /v1/users/{name}/password"
-	RouteUserPasswordDelete Route = "DELETE /v1/users/{name}/password"
-	RouteUserTOTPDelete     Route = "DELETE /v1/users/{name}/totp"
-	RouteOIDC               Route = "GET /v1/oidc"
-	RouteOIDCSet            Route = "PUT /v1/oidc"
-	RouteOIDCDelete         Route = "DELETE /v1/oidc"
-	RouteOIDCGroupSet       Route = "PUT /v1/oidc/groups/{name}"
-	RouteOIDCGroupDelete    Route = "DELETE /v1/oidc/groups/{name}"
+var (
+	RouteAccount = route("GET /v1/account", "Get the caller's own user and API tokens",
+		ByLeader, ProjectViewer, nil, Account{}, method("Account"))
+	RouteAccountPassword = route("POST /v1/account/password",
+		"Change one's own password; this ends one's other sessions",
+		ByLeader, ProjectViewer, PasswordChange{}, PasswordChanged{}, Secret, LoggedAsChange, method("ChangePassword"))
+	RouteAccountTOTPSeed = route("POST /v1/account/totp/seed", "Generate a TOTP seed; nothing is stored",
+		ByLeader, ProjectViewer, nil, TOTPSeed{}, method("NewTOTPSeed"))
+	// This ends the user's other sessions.
+	RouteAccountTOTP = route("POST /v1/account/totp", "Turn one's own TOTP on or off",
+		ByLeader, ProjectViewer, TOTPRequest{}, nil, Secret, LoggedAsChange, method("SetTOTP"))
+	RouteAccountTokenCreate = route("POST /v1/account/tokens", "Create one's own API token",
+		ByLeader, ProjectViewer, APITokenRequest{}, APIToken{}, Creates, LoggedAsChange)
+	RouteAccountTokenRevoke = route("DELETE /v1/account/tokens/{id}", "Revoke one's own API token or session",
+		ByLeader, ProjectViewer, nil, nil, LoggedAsChange, action("revoke a token"), method("RevokeOwnToken"))
+	RouteUserPassword = route("POST /v1/users/{name}/password", "Set the password of a user",
+		ByLeader, ClusterAdmin, PasswordRequest{}, nil, Secret)
+	// This ends the user's sessions.
+	RouteUserPasswordDelete = route("DELETE /v1/users/{name}/password", "Remove the password and TOTP of a user",
+		ByLeader, ClusterAdmin, nil, nil, method("RemovePassword"))
+	// This ends the user's sessions.
+	RouteUserTOTPDelete = route("DELETE /v1/users/{name}/totp", "Turn off TOTP for a user",
+		ByLeader, ClusterAdmin, nil, nil, method("RemoveTOTP"))
+	// The error has CodeNotFound if there is none.
+	RouteOIDC = route("GET /v1/oidc", "Get the identity provider",
+		ByLeader, ClusterAdmin, nil, OIDC{}, method("OIDC"))
+	RouteOIDCSet = route("PUT /v1/oidc", "Add or change the identity provider",
+		ByLeader, ClusterAdmin, OIDCRequest{}, OIDC{}, Secret, method("SetOIDC"))
+	RouteOIDCDelete = route("DELETE /v1/oidc", "Remove the identity provider; this deletes its users",
+		ByLeader, ClusterAdmin, nil, nil, method("RemoveOIDC"))
+	RouteOIDCGroupSet = route("PUT /v1/oidc/groups/{name}", "Map a group of the identity provider",
+		ByLeader, ClusterAdmin, GroupRequest{}, OIDC{}, method("MapGroup"))
+	RouteOIDCGroupDelete = route("DELETE /v1/oidc/groups/{name}",
+		"Remove the mapping of a group; this deletes the users who then have no role",
+		ByLeader, ClusterAdmin, nil, nil, method("UnmapGroup"))
 )
 
 // Hosts.
-const (
-	RouteHosts             Route = "GET /v1/hosts"
-	RouteHostState         Route = "PUT /v1/hosts/{host}/state"
-	RouteHostSet           Route = "PATCH /v1/hosts/{host}"
-	RouteHostPower         Route = "POST /v1/hosts/{host}/power"
-	RouteHostRemove        Route = "DELETE /v1/hosts/{host}"
-	RouteHostRemovePreview Route = "GET /v1/hosts/{host}/loss"
-	RouteReconnect         Route = "POST /v1/reconnect"
-	RouteWhatIf            Route = "GET /v1/hosts/{host}/whatif"
+var (
+	// They are sorted by name.
+	RouteHosts = route("GET /v1/hosts", "List hosts",
+		ByLeader, ClusterViewer, nil, []Host{}, method("Hosts"))
+	RouteHostState = route("PUT /v1/hosts/{host}/state", "Cordon or activate a host",
+		ByLeader, ClusterOperator, HostStateRequest{}, Host{}, action("change the state of a host"))
+	RouteHostSet = route("PATCH /v1/hosts/{host}", "Change the settings of a host",
+		ByLeader, ClusterAdmin, HostSetRequest{}, Host{}, method("SetHost"))
+	RouteHostPower = route("POST /v1/hosts/{host}/power", "Power a host off or on",
+		ByLeader, ClusterAdmin, PowerRequest{}, Host{})
+	RouteHostRemove = route("DELETE /v1/hosts/{host}", "Remove a dead host and its containers",
+		ByLeader, ClusterAdmin, nil, RemovedHost{}, method("RemoveHost"))
+	RouteHostRemovePreview = route("GET /v1/hosts/{host}/loss", "List what removing a host would delete",
+		ByLeader, ClusterViewer, nil, RemovedHost{}, method("PreviewRemoveHost"))
+	RouteReconnect = route("POST /v1/reconnect", "Exchange addresses with the host at an address",
+		ByMember, ClusterAdmin, ReconnectRequest{}, ReconnectReply{})
+	RouteWhatIf = route("GET /v1/hosts/{host}/whatif", "Predict the effect of losing a host",
+		ByLeader, ClusterViewer, nil, WhatIfReply{}, method("WhatIf"))
 )
 
 // Plans and operations.
-const (
-	RouteDrain         Route = "POST /v1/hosts/{host}/drain"
-	RouteLeave         Route = "POST /v1/hosts/{host}/leave"
-	RouteConsolidate   Route = "POST /v1/consolidate"
-	RouteSavings       Route = "GET /v1/savings"
-	RouteRebalance     Route = "POST /v1/rebalance"
-	RouteMaintain      Route = "POST /v1/maintain"
-	RoutePlanAction    Route = "POST /v1/plans/{id}/{action}"
-	RouteOperations    Route = "GET /v1/operations"
-	RouteOperation     Route = "GET /v1/operations/{id}"
-	RouteOperationLog  Route = "GET /v1/operations/{id}/log"
-	RouteOperationStop Route = "POST /v1/operations/{id}/stop"
+var (
+	// With DryRun, the response is only the plan.
+	RouteDrain = route("POST /v1/hosts/{host}/drain", "Migrate all containers off a host",
+		ByLeader, ClusterOperator, PlanRequest{}, Operation{}, method("Drain"))
+	// With DryRun, the response is only the plan.
+	RouteLeave = route("POST /v1/hosts/{host}/leave", "Drain a host and remove it from the cluster",
+		ByLeader, ClusterAdmin, PlanRequest{}, Operation{}, method("Leave"))
+	// With DryRun, the response is only the plan.
+	RouteConsolidate = route("POST /v1/consolidate", "Pack containers onto fewer hosts",
+		ByLeader, ClusterOperator, PlanRequest{}, Operation{}, method("Consolidate"))
+	// It can take seconds in a large cluster.
+	RouteSavings = route("GET /v1/savings", "Predict what reserving by demand would save",
+		ByLeader, ClusterViewer, nil, Savings{}, method("Savings"))
+	// With DryRun, the response is only the plan.
+	RouteRebalance = route("POST /v1/rebalance", "Even out the load of the hosts",
+		ByLeader, ClusterOperator, PlanRequest{}, Operation{}, method("Rebalance"))
+	// It drains each host in turn, runs a hook on it and refills it.
+	RouteMaintain = route("POST /v1/maintain", "Start rolling maintenance",
+		ByLeader, ClusterAdmin, PlanRequest{}, Operation{}, method("Maintain"))
+	RoutePlanAction = route("POST /v1/plans/{id}/{action}", "Approve, reject, pause, resume or stop a plan",
+		ByLeader, ClusterOperator, nil, Operation{}, method("ActOnPlan"))
+	// They are sorted by start time.
+	RouteOperations = route("GET /v1/operations", "List operations",
+		ByLeader, ProjectViewer, nil, []Operation{}, method("Operations"))
+	RouteOperation = route("GET /v1/operations/{id}", "Get an operation (?wait=SECONDS, ?progress=1)",
+		ByLeader, ProjectViewer, nil, Operation{})
+	RouteOperationLog = route("GET /v1/operations/{id}/log", "Get the CRIU logs of a failed migration",
+		ByLeader, ClusterOperator, nil, MediaText)
+	// The running migrations of a plan finish. The ID may name a container; the result is then zero for a suspend or a
+	// sleep.
+	RouteOperationStop = route("POST /v1/operations/{id}/stop",
+		"Stop an operation before its commit; ?now=1 also stops the migrations of a plan",
+		ByLeader, ClusterOperator, nil, Operation{}, action("stop an operation"), method("StopOperation"))
 )
 
 // Containers.
-const (
-	RoutePlace             Route = "POST /v1/place"
-	RouteDryRun            Route = "POST /v1/dry-run"
-	RouteCapacity          Route = "POST /v1/capacity"
-	RouteContainerSettings Route = "GET /v1/container-settings"
-	RouteContainers        Route = "GET /v1/containers"
-	RouteList              Route = "GET /v1/list"
-	RouteCreate            Route = "POST /v1/containers"
-	RouteCreateMany        Route = "POST /v1/batch"
-	RouteImport            Route = "POST /v1/imports"
-	RouteContainer         Route = "GET /v1/containers/{ct}"
-	RouteSettingTexts      Route = "GET /v1/containers/{ct}/settings"
-	RouteSet               Route = "PATCH /v1/containers/{ct}"
-	RouteDestroy           Route = "DELETE /v1/containers/{ct}"
-	RouteAction            Route = "POST /v1/containers/{ct}/{action}"
-	RouteMigrate           Route = "POST /v1/containers/{ct}/migrate"
-	RouteClones            Route = "POST /v1/containers/{ct}/clones"
-	RouteTemplateCreate    Route = "POST /v1/containers/{ct}/template"
-	RouteTemplateOf        Route = "GET /v1/containers/{ct}/template"
-	RouteClone             Route = "POST /v1/containers/{ct}/clone"
-	RouteFailover          Route = "POST /v1/containers/{ct}/failover"
-	RouteReinstall         Route = "POST /v1/containers/{ct}/reinstall"
-	RouteScript            Route = "PUT /v1/containers/{ct}/scripts/{when}"
-	RouteSnapshotCreate    Route = "POST /v1/containers/{ct}/snapshots"
-	RouteSnapshotSwitch    Route = "POST /v1/containers/{ct}/snapshots/{name}/switch"
-	RouteSnapshotDelete    Route = "DELETE /v1/containers/{ct}/snapshots/{name}"
-	RouteTrash             Route = "GET /v1/trash"
-	RouteTrashRestore      Route = "POST /v1/trash/{ct}/restore"
-
-	RouteSnapshotSchedules      Route = "GET /v1/snapshot-schedules"
-	RouteSnapshotScheduleAdd    Route = "POST /v1/snapshot-schedules"
-	RouteSnapshotScheduleDelete Route = "DELETE /v1/snapshot-schedules/{name}"
+var (
+	RoutePlace = route("POST /v1/place", "Explain where a container would be placed",
+		ByLeader, ClusterViewer, CreateRequest{}, PlaceReply{}, method("Place"))
+	RouteCapacity = route("POST /v1/capacity", "Count how many more such containers fit",
+		ByLeader, ClusterViewer, CreateRequest{}, CapacityReply{}, method("Capacity"))
+	RouteContainerSettings = route("GET /v1/container-settings", "List the settings that a container can have",
+		ByMember, ProjectViewer, nil, []Setting{})
+	// They are sorted by CTID.
+	RouteContainers = route("GET /v1/containers", "List containers",
+		ByLeader, ProjectViewer, nil, []Container{}, method("Containers"))
+	RouteList = route("GET /v1/list", "List container summaries",
+		ByLeader, ProjectViewer, nil, []ContainerSummary{}, method("List"))
+	// The error is the one that a step would cause after other steps.
+	RouteDryRun = route("POST /v1/dry-run", "Check whether a creation would succeed, and change nothing",
+		ByLeader, ProjectOperator, DryRunRequest{}, nil, LoggedAsRead, method("DryRun"))
+	// It also starts the container if Start is set. The response follows the commit, and does not wait for the start.
+	RouteCreate = route("POST /v1/containers", "Create a container",
+		ByLeader, ProjectOperator, CreateRequest{}, Container{}, Creates, Idempotent, method("Create"))
+	// The response follows the commit.
+	RouteCreateMany = route("POST /v1/batch", "Create several containers; all are created or none",
+		ByLeader, ProjectOperator, CreateManyRequest{}, []Created{}, Creates, Idempotent, method("CreateMany"))
+	RouteImport = route("POST /v1/imports",
+		"Create a stopped container without files; the template is imported-systemd, imported-sysv or imported",
+		ByLeader, ProjectOperator, CreateRequest{}, Container{}, Idempotent, method("BeginImport"))
+	RouteContainer = route("GET /v1/containers/{ct}", "Get a container (?dropped=1)",
+		ByLeader, ProjectViewer, nil, Container{}, method("Container"))
+	RouteSettingTexts = route("GET /v1/containers/{ct}/settings", "Get the settings of a container in their text form",
+		ByLeader, ProjectViewer, nil, []SettingText{})
+	RouteSet = route("PATCH /v1/containers/{ct}", "Change a container",
+		ByLeader, ProjectOperator, SetRequest{}, Container{}, method("Set"))
+	RouteDestroy = route("DELETE /v1/containers/{ct}", "Destroy a container (?force=1, ?now=1)",
+		ByLeader, ProjectOperator, nil, nil)
+	// The response waits for the outcome.
+	RouteAction = route("POST /v1/containers/{ct}/{action}",
+		"Start, stop, restart, suspend, resume or destroy a container, or put it to sleep",
+		ByLeader, ProjectUser, ActionRequest{}, Container{}, method("Action"))
+	RouteMigrate = route("POST /v1/containers/{ct}/migrate",
+		"Migrate a container; with check_only, return the preflight result",
+		ByLeader, ClusterOperator, MigrateRequest{}, Operation{})
+	RouteClone = route("POST /v1/containers/{ct}/clone", "Clone a container; the response is the clone",
+		ByLeader, ProjectOperator, CloneRequest{}, Container{}, Creates, Idempotent, RunsTask, method("Clone"))
+	RouteClones = route("POST /v1/containers/{ct}/clones", "Make several clones of a container",
+		ByLeader, ProjectOperator, ClonesRequest{}, []Created{}, Creates, Idempotent, method("Clones"))
+	RouteTemplateOf = route("GET /v1/containers/{ct}/template", "Get a container's template, also without a name",
+		ByLeader, ProjectViewer, nil, Template{}, method("TemplateOf"))
+	RouteTemplateCreate = route("POST /v1/containers/{ct}/template", "Make a template of a container's files",
+		ByMember, ProjectOperator, TemplateCreateRequest{}, Template{}, method("CreateTemplate"))
+	// The response waits until the container has reached its desired state there.
+	RouteFailover = route("POST /v1/containers/{ct}/failover", "Fail a container over to its standby",
+		ByLeader, ClusterOperator, FailoverRequest{}, Container{}, method("Failover"))
+	RouteReinstall = route("POST /v1/containers/{ct}/reinstall", "Reinstall a container from a template",
+		ByLeader, ProjectOperator, ReinstallRequest{}, Container{}, RunsTask, Enters, method("Reinstall"))
+	RouteScript = route("PUT /v1/containers/{ct}/scripts/{when}", "Set an action script; empty text deletes it",
+		ByLeader, RootOnly, cluster.Script{}, Container{}, Secret, method("SetScript"))
+	RouteSnapshotCreate = route("POST /v1/containers/{ct}/snapshots", "Create a snapshot",
+		ByLeader, ProjectOperator, SnapshotRequest{}, Container{}, Creates, Idempotent, RunsTask, method("Snapshot"))
+	RouteSnapshotSwitch = route("POST /v1/containers/{ct}/snapshots/{name}/switch", "Restore a snapshot",
+		ByLeader, ProjectUser, SwitchRequest{}, Container{}, RunsTask, Enters, method("SwitchSnapshot"))
+	RouteSnapshotDelete = route("DELETE /v1/containers/{ct}/snapshots/{name}", "Delete a snapshot",
+		ByLeader, ProjectOperator, nil, Container{}, RunsTask, method("DeleteSnapshot"))
+	RouteSnapshotSchedules = route("GET /v1/snapshot-schedules", "List snapshot schedules",
+		ByLeader, ProjectViewer, nil, []Schedule{}, method("SnapshotSchedules"))
+	RouteSnapshotScheduleAdd = route("POST /v1/snapshot-schedules", "Create a snapshot schedule",
+		ByLeader, ClusterAdmin, ScheduleRequest{}, Schedule{}, Creates, method("AddSnapshotSchedule"))
+	RouteSnapshotScheduleDelete = route("DELETE /v1/snapshot-schedules/{name}",
+		"Remove a snapshot schedule; its snapshots stay",
+		ByLeader, ClusterAdmin, nil, nil, method("DeleteSnapshotSchedule"))
+	RouteTrash = route("GET /v1/trash", "List the containers in the trash",
+		ByLeader, ProjectViewer, nil, []Container{}, method("Trash"))
+	RouteTrashRestore = route("POST /v1/trash/{ct}/restore", "Restore a container from the trash",
+		ByLeader, ProjectOperator, RestoreRequest{}, Container{}, method("Restore"))
 )
 
 // Processes and files in containers.
-const (
-	RouteExec         Route = "GET /v1/containers/{ct}/exec"
-	RouteLogs         Route = "GET /v1/containers/{ct}/logs"
-	RouteFiles        Route = "GET /v1/containers/{ct}/files"
-	RouteFilesPut     Route = "PUT /v1/containers/{ct}/files"
-	RouteRootPut      Route = "PUT /v1/containers/{ct}/root"
-	RouteCustomize    Route = "POST /v1/containers/{ct}/inside"
-	RouteMount        Route = "POST /v1/containers/{ct}/mount"
-	RouteUnmount      Route = "POST /v1/containers/{ct}/umount"
-	RouteProcesses    Route = "GET /v1/containers/{ct}/processes"
-	RouteChanges      Route = "GET /v1/containers/{ct}/changes"
-	RouteCapture      Route = "GET /v1/containers/{ct}/capture"
-	RouteProcessOwner Route = "GET /v1/pids/{pid}"
+var (
+	RouteExec = route("GET /v1/containers/{ct}/exec", "Run a command over a WebSocket; see Exec",
+		ByMember, ProjectUser, nil, nil, LoggedAsAccess, action("run a command in a container"))
+	RouteLogs = route("GET /v1/containers/{ct}/logs",
+		"Get the boot log or the output of the application (?follow=1, ?tail=LINES, ?offset=BYTES, ?raw=1)",
+		ByMember, ProjectViewer, nil, MediaText)
+	RouteFiles = route("GET /v1/containers/{ct}/files",
+		"Download files; the trailer X-Vz-Error reports a late error (?path=PATH)",
+		ByMember, ProjectUser, nil, MediaTar, LoggedAsAccess)
+	RouteFilesPut = route("PUT /v1/containers/{ct}/files", "Upload files (?path=PATH, ?rename=1, ?root=1)",
+		ByMember, ProjectUser, MediaTar, FilesReply{}, LoggedAsAccess)
+	RouteRootPut = route("PUT /v1/containers/{ct}/root",
+		"Upload the root file system of a container without files; the archive may be compressed",
+		ByMember, ProjectOperator, MediaTar, RootReply{})
+	// The container may be running or stopped.
+	RouteCustomize = route("POST /v1/containers/{ct}/inside", "Set passwords, SSH keys or the time zone",
+		ByMember, ProjectUser, CustomizeRequest{}, nil, Secret, method("Customize"))
+	RouteMount = route("POST /v1/containers/{ct}/mount",
+		"Mount the root file system or a snapshot; the mount is on the container's host",
+		ByMember, ClusterAdmin, MountRequest{}, MountReply{})
+	RouteUnmount = route("POST /v1/containers/{ct}/umount", "Unmount the root file system or a snapshot",
+		ByMember, ClusterAdmin, MountRequest{}, nil)
+	RouteChanges = route("GET /v1/containers/{ct}/changes",
+		"List the changed files of a container (?path=PATH, ?since=SNAPSHOT, ?snapshot=SNAPSHOT)",
+		ByMember, ProjectUser, nil, Changes{}, LoggedAsAccess)
+	RouteCapture = route("GET /v1/containers/{ct}/capture",
+		"Capture the traffic of a container; a line has at, length and data (base64), or lost (?interface=NAME)",
+		ByMember, ProjectUser, nil, MediaJSONLines, LoggedAsAccess)
+	RouteProcesses = route("GET /v1/containers/{ct}/processes", "List the processes of a container",
+		ByMember, ProjectViewer, nil, []Process{}, method("Processes"))
+	RouteProcessOwner = route("GET /v1/pids/{pid}", "Find the container of a process on this host",
+		ByMember, ClusterViewer, nil, ProcessOwner{})
 )
 
 // Resource usage.
-const (
-	RouteStats         Route = "GET /v1/stats"
-	RouteUsageHistory  Route = "GET /v1/containers/{ct}/usage"
-	RouteHostUsage     Route = "GET /v1/hosts/{host}/usage"
-	RouteUsage         Route = "GET /v1/usage"
-	RouteUsageMonths   Route = "GET /v1/usage/months"
-	RouteDisk          Route = "GET /v1/disk"
-	RouteEvents        Route = "GET /v1/events"
-	RouteEventStream   Route = "GET /v1/events/stream"
-	RouteBeancounters  Route = "GET /v1/containers/{ct}/beans"
-	RouteFirewallDrops Route = "GET /v1/containers/{ct}/firewall/drops"
+var (
+	// They are sorted by CTID. Containers on hosts that do not answer are omitted.
+	RouteStats = route("GET /v1/stats", "Get the usage of running containers (?ct=CT, ?host=HOST)",
+		ByMember, ProjectViewer, nil, []Stats{}, method("Stats"))
+	RouteHostUsage = route("GET /v1/hosts/{host}/usage", "Get the total usage of a host's containers over the last day",
+		ByMember, ClusterViewer, nil, UsageHistory{})
+	RouteUsageHistory = route("GET /v1/containers/{ct}/usage", "Get the usage of a container over the last day",
+		ByMember, ProjectViewer, nil, UsageHistory{}, method("UsageHistory"))
+	RouteUsage = route("GET /v1/usage", "Get the usage records of a month (?month=MONTH)",
+		ByLeader, ProjectViewer, nil, UsageReport{}, AnyProject)
+	RouteUsageMonths = route("GET /v1/usage/months", "List the usage totals of each month",
+		ByLeader, ProjectViewer, nil, []MonthRecord{}, AnyProject)
+	RouteDisk = route("GET /v1/disk", "Get the disk usage of containers (?ct=CT)",
+		ByMember, ProjectViewer, nil, []Disk{})
+	RouteEvents = route("GET /v1/events",
+		"List events (?ct=CT, ?since=TIME, ?type=TYPES, ?user=NAME, ?after=ID, ?before=ID, ?limit=N)",
+		ByLeader, ProjectViewer, nil, EventPage{})
+	RouteEventStream = route("GET /v1/events/stream",
+		"Follow events; Last-Event-ID resumes (?ct=CT, ?since=TIME, ?type=TYPES, ?user=NAME, ?after=ID)",
+		ByMember, ProjectViewer, nil, MediaEventStream)
+	// They show its resource usage, and how often it hit each limit.
+	RouteBeancounters = route("GET /v1/containers/{ct}/beans", "Get the user beancounters of a container",
+		ByMember, ProjectViewer, nil, []Beancounter{}, method("Beancounters"))
+	RouteFirewallDrops = route("GET /v1/containers/{ct}/firewall/drops", "Get what the firewall has dropped",
+		ByMember, ProjectViewer, nil, FirewallDrops{}, method("FirewallDrops"))
 )
 
 // Monitoring. The first two paths have no version, because monitoring systems expect them there.
-const (
-	RouteMetrics     Route = "GET /metrics"
-	RouteHealth      Route = "GET /healthz"
-	RouteDiagnostics Route = "GET /v1/hosts/{host}/diagnostics"
-	RouteReach       Route = "GET /v1/hosts/{host}/reach/{target}/{port}"
+var (
+	RouteMetrics = route("GET /metrics", "Get the Prometheus metrics of this host; it also works without a leader",
+		ByMember, ClusterViewer, nil, MediaText)
+	RouteHealth = route("GET /healthz", "Check that this host is healthy and has a leader; the status is 503 otherwise",
+		ByStandalone, Public, nil, MediaText)
+	RouteDiagnostics = route("GET /v1/hosts/{host}/diagnostics",
+		"Get the log, configuration and metrics of a host's agent", ByMember, ClusterAdmin, nil, Diagnostics{})
+	RouteReach = route("GET /v1/hosts/{host}/reach/{target}/{port}",
+		"Connect from a host to a published TCP port or the agent of a target host",
+		ByMember, ClusterAdmin, nil, Reach{})
 )
 
 // Notifications.
-const (
-	RouteNotificationTargets      Route = "GET /v1/notification-targets"
-	RouteNotificationTargetAdd    Route = "POST /v1/notification-targets"
-	RouteNotificationTargetDelete Route = "DELETE /v1/notification-targets/{name}"
-	RouteNotificationTest         Route = "POST /v1/notification-targets/{name}/test"
-
-	RoutePeerNotificationTest Route = "POST /v1/local/notification-test"
-	RoutePeerNotified         Route = "GET /v1/local/notified"
-	RoutePeerDiskUsage        Route = "GET /v1/local/disk-usage"
+var (
+	// They are sorted by name.
+	RouteNotificationTargets = route("GET /v1/notification-targets", "List notification targets",
+		ByLeader, ClusterAdmin, nil, []NotificationTarget{}, method("NotificationTargets"))
+	// It sends nothing.
+	RouteNotificationTargetAdd = route("POST /v1/notification-targets",
+		"Add a notification target, or replace its settings",
+		ByLeader, ClusterAdmin, NotificationTargetRequest{}, NotificationTarget{}, Creates, Secret,
+		method("AddNotificationTarget"))
+	RouteNotificationTargetDelete = route("DELETE /v1/notification-targets/{name}", "Remove a notification target",
+		ByLeader, ClusterAdmin, nil, nil, method("DeleteNotificationTarget"))
+	RouteNotificationTest = route("POST /v1/notification-targets/{name}/test", "Send a test notification",
+		ByLeader, ClusterAdmin, NotificationTest{}, NotificationTest{}, action("test a notification target"))
+	RoutePeerNotificationTest = peerRoute("POST /v1/local/notification-test", "Send a test notification from the host")
+	RoutePeerNotified         = peerRoute("GET /v1/local/notified",
+		"List the targets that the host has told of a lost quorum")
+	RoutePeerDiskUsage = peerRoute("GET /v1/local/disk-usage",
+		"Get how full the host's disk and private layers are")
 )
 
 // Templates.
-const (
-	RouteTemplates      Route = "GET /v1/templates"
-	RouteTemplate       Route = "GET /v1/templates/{name}"
-	RouteTemplatePut    Route = "PUT /v1/templates/{name}"
-	RouteTemplateDelete Route = "DELETE /v1/templates/{name}"
-	RouteTemplateGC     Route = "POST /v1/templates/gc"
-	RouteTemplateBuild  Route = "POST /v1/templates/{name}/build"
-	RouteRecipes        Route = "GET /v1/template-recipes"
+var (
+	// They are sorted by name.
+	RouteTemplates = route("GET /v1/templates", "List templates",
+		ByLeader, ProjectViewer, nil, []Template{}, method("Templates"))
+	RouteTemplate = route("GET /v1/templates/{name}", "Get a template",
+		ByLeader, ProjectViewer, nil, Template{}, method("Template"))
+	RouteTemplatePut = route("PUT /v1/templates/{name}",
+		"Upload a template; the archive may be compressed (?init=COMMAND)",
+		ByMember, ProjectAdmin, MediaTar, Template{}, Paced)
+	RouteTemplateBuild = route("POST /v1/templates/{name}/build",
+		"Build a template from its recipe; the host needs access to a package mirror",
+		ByMember, ClusterAdmin, nil, Template{})
+	RouteRecipes = route("GET /v1/template-recipes", "List the templates that the host can build",
+		ByMember, ClusterAdmin, nil, []Recipe{})
+	// No container may use it.
+	RouteTemplateDelete = route("DELETE /v1/templates/{name}", "Delete a template",
+		ByLeader, ProjectAdmin, nil, nil, method("DeleteTemplate"))
+	RouteTemplateGC = route("POST /v1/templates/gc", "Delete unused template copies on all hosts",
+		ByMember, ClusterOperator, CollectRequest{}, CollectResult{}, method("TemplateGC"))
 )
 
 // Projects.
-const (
-	RouteProjects      Route = "GET /v1/projects"
-	RouteProjectCreate Route = "POST /v1/projects"
-	RouteProject       Route = "GET /v1/projects/{name}"
-	RouteProjectSet    Route = "PATCH /v1/projects/{name}"
-	RouteProjectDelete Route = "DELETE /v1/projects/{name}"
-
-	RouteProjectSuspend Route = "POST /v1/projects/{name}/suspend"
-	RouteProjectResume  Route = "POST /v1/projects/{name}/resume"
-
-	RouteChangeProject Route = "POST /v1/containers/{ct}/project"
+var (
+	// They are sorted by name.
+	RouteProjects = route("GET /v1/projects", "List projects",
+		ByLeader, ProjectViewer, nil, []Project{}, method("Projects"))
+	RouteProjectCreate = route("POST /v1/projects", "Create a project",
+		ByLeader, ClusterAdmin, ProjectRequest{}, Project{}, Creates, AnyProject, method("CreateProject"))
+	RouteProject = route("GET /v1/projects/{name}", "Get a project with its usage",
+		ByLeader, ProjectViewer, nil, Project{}, method("Project"))
+	RouteProjectSet = route("PATCH /v1/projects/{name}", "Change a project's quotas and rules",
+		ByLeader, ClusterAdmin, QuotaRequest{}, Project{}, method("SetProject"))
+	RouteProjectSuspend = route("POST /v1/projects/{name}/suspend",
+		"Stop a project's containers and lock its users out", ByLeader, ClusterAdmin, SuspendRequest{}, Project{})
+	// The response waits for the containers to start. Notes name those that did not.
+	RouteProjectResume = route("POST /v1/projects/{name}/resume", "Undo the suspension of a project",
+		ByLeader, ClusterAdmin, nil, Project{}, method("ResumeProject"))
+	RouteChangeProject = route("POST /v1/containers/{ct}/project", "Move a stopped container to another project",
+		ByLeader, ClusterAdmin, ChangeProjectRequest{}, Container{}, method("ChangeProject"))
+	RouteProjectDelete = route("DELETE /v1/projects/{name}", "Delete a project; it must have no objects and no users",
+		ByLeader, ClusterAdmin, nil, nil, method("DeleteProject"))
 )
 
-// Volumes, networks and orphans.
-const (
-	RouteVolumes        Route = "GET /v1/volumes"
-	RouteVolumeCreate   Route = "POST /v1/volumes"
-	RouteVolumeDelete   Route = "DELETE /v1/volumes/{name}"
-	RouteVolumeResize   Route = "POST /v1/volumes/{name}/resize"
-	RouteVolumeRelease  Route = "POST /v1/volumes/{name}/release"
-	RouteNetworks       Route = "GET /v1/networks"
-	RouteNetworkCreate  Route = "POST /v1/networks"
-	RouteNetworkDelete  Route = "DELETE /v1/networks/{name}"
-	RouteNetworkAddPool Route = "POST /v1/networks/{name}/pools"
-
-	RouteNetworkFloating Route = "PUT /v1/networks/{name}/floating"
-
-	RoutePeerFloatingCheck Route = "POST /v1/local/floating/check"
-	RoutePeerFloatingGrant Route = "POST /v1/local/floating/lease"
-	RoutePeerFloatingFlows Route = "PUT /v1/local/floating/flows"
-	RouteOrphans           Route = "GET /v1/orphans"
-	RouteOrphanAdopt       Route = "POST /v1/orphans/{host}/{id}/adopt"
-	RouteOrphanRemove      Route = "DELETE /v1/orphans/{host}/{id}"
-)
-
-// Storage pools.
-const (
-	RouteStoragePools      Route = "GET /v1/storage-pools"
-	RouteStoragePoolCreate Route = "POST /v1/storage-pools"
-	RouteStoragePoolDelete Route = "DELETE /v1/storage-pools/{name}"
-
-	RoutePeerStorage         Route = "GET /v1/local/storage-pools"
-	RoutePeerStorageSetUp    Route = "POST /v1/local/storage-pools/set-up"
-	RoutePeerStorageEmpty    Route = "POST /v1/local/storage-pools/empty"
-	RoutePeerStorageTearDown Route = "POST /v1/local/storage-pools/tear-down"
+// Storage pools, volumes, networks and orphans.
+var (
+	// The pool local is the first, and the others are sorted by name.
+	RouteStoragePools = route("GET /v1/storage-pools", "List storage pools",
+		ByLeader, ProjectViewer, nil, []StoragePool{}, method("StoragePools"))
+	RouteStoragePoolCreate = route("POST /v1/storage-pools", "Create a storage pool, or add hosts to it",
+		ByLeader, ClusterAdmin, StoragePoolRequest{}, StoragePool{}, Creates, method("CreateStoragePool"))
+	RouteStoragePoolDelete = route("DELETE /v1/storage-pools/{name}", "Remove a storage pool (?host=HOST, ?force=1)",
+		ByLeader, ClusterAdmin, nil, nil)
+	// They are sorted by name.
+	RouteVolumes = route("GET /v1/volumes", "List volumes",
+		ByLeader, ProjectViewer, nil, []Volume{}, method("Volumes"))
+	RouteVolumeCreate = route("POST /v1/volumes", "Create a volume",
+		ByLeader, ProjectOperator, VolumeRequest{}, Volume{}, Creates, Idempotent, method("CreateVolume"))
+	// No container may use it. The files in a host directory are kept.
+	RouteVolumeDelete = route("DELETE /v1/volumes/{name}", "Delete a volume",
+		ByLeader, ProjectOperator, nil, nil, method("DeleteVolume"))
+	RouteVolumeResize = route("POST /v1/volumes/{name}/resize", "Resize a volume",
+		ByLeader, ProjectOperator, VolumeResizeRequest{}, Volume{})
+	// It confirms that this container can no longer write to the volume.
+	RouteVolumeRelease = route("POST /v1/volumes/{name}/release",
+		"Release a volume from the container of a removed host",
+		ByLeader, ClusterAdmin, nil, nil, method("ReleaseVolume"))
+	// The default network is the first.
+	RouteNetworks = route("GET /v1/networks", "List networks",
+		ByLeader, ProjectViewer, nil, []Network{}, method("Networks"))
+	// Empty fields of its pools get defaults.
+	RouteNetworkCreate = route("POST /v1/networks", "Create a network",
+		ByLeader, ClusterAdmin, Network{}, Network{}, Creates, Idempotent, method("CreateNetwork"))
+	// No container may use it.
+	RouteNetworkDelete = route("DELETE /v1/networks/{name}", "Delete a network",
+		ByLeader, ClusterAdmin, nil, nil, method("DeleteNetwork"))
+	// Empty fields get defaults.
+	RouteNetworkAddPool = route("POST /v1/networks/{name}/pools", "Add an address pool to a network",
+		ByLeader, ClusterAdmin, cluster.AddressPool{}, Network{}, method("AddPool"))
+	RouteNetworkFloating = route("PUT /v1/networks/{name}/floating",
+		"Replace or remove the floating address of a NAT network", ByLeader, ClusterAdmin, FloatingRequest{}, Network{})
+	RouteOrphans = route("GET /v1/orphans", "List orphans",
+		ByLeader, ClusterViewer, nil, OrphanList{}, method("Orphans"))
+	// A refusal changes nothing; see state.AdoptOrphan.
+	RouteOrphanAdopt = route("POST /v1/orphans/{host}/{id}/adopt", "Adopt an orphan as a container or volume",
+		ByLeader, ClusterAdmin, cluster.AdoptOptions{}, Adoption{}, method("AdoptOrphan"))
+	RouteOrphanRemove = route("DELETE /v1/orphans/{host}/{id}", "Delete an orphan",
+		ByLeader, ClusterAdmin, nil, nil, method("RemoveOrphan"))
 )
 
 // Backups.
-const (
-	RouteBackupTargets        Route = "GET /v1/backup-targets"
-	RouteBackupTargetAdd      Route = "POST /v1/backup-targets"
-	RouteBackupTargetDelete   Route = "DELETE /v1/backup-targets/{name}"
-	RouteBackupSchedules      Route = "GET /v1/backup-schedules"
-	RouteBackupScheduleAdd    Route = "POST /v1/backup-schedules"
-	RouteBackupScheduleDelete Route = "DELETE /v1/backup-schedules/{name}"
-	RouteBackups              Route = "GET /v1/backups"
-	RouteBackup               Route = "GET /v1/backups/{id}"
-	RouteBackupCreate         Route = "POST /v1/backups/create"
-	RouteBackupRemove         Route = "POST /v1/backups/remove"
-	RouteBackupVerify         Route = "POST /v1/backups/verify"
-	RouteBackupRestore        Route = "POST /v1/backups/{id}/restore"
-	RouteBackupRestoreCluster Route = "POST /v1/backups/restore-cluster"
-	RouteBackupFiles          Route = "GET /v1/backups/{id}/files"
-	RouteBackupExport         Route = "POST /v1/containers/{ct}/export"
-	RouteBackupImport         Route = "POST /v1/backups/import"
+var (
+	// They are sorted by name.
+	RouteBackupTargets = route("GET /v1/backup-targets", "List backup targets",
+		ByLeader, ProjectViewer, nil, []BackupTarget{}, method("Backups.Targets"))
+	RouteBackupTargetAdd = route("POST /v1/backup-targets",
+		"Add a backup target, or replace its credentials; only this response shows a generated password",
+		ByLeader, ClusterAdmin, BackupTargetRequest{}, BackupTarget{}, Creates, Secret, method("Backups.AddTarget"))
+	RouteBackupTargetDelete = route("DELETE /v1/backup-targets/{name}", "Remove a backup target; its repository stays",
+		ByLeader, ClusterAdmin, nil, nil, method("Backups.DeleteTarget"))
+	// They are sorted by name.
+	RouteBackupSchedules = route("GET /v1/backup-schedules", "List backup schedules",
+		ByLeader, ProjectViewer, nil, []BackupSchedule{}, method("Backups.Schedules"))
+	RouteBackupScheduleAdd = route("POST /v1/backup-schedules", "Create a backup schedule",
+		ByLeader, ClusterAdmin, BackupScheduleRequest{}, BackupSchedule{}, Creates, method("Backups.AddSchedule"))
+	RouteBackupScheduleDelete = route("DELETE /v1/backup-schedules/{name}",
+		"Remove a backup schedule; its backups stay",
+		ByLeader, ClusterAdmin, nil, nil, method("Backups.DeleteSchedule"))
+	RouteBackups = route("GET /v1/backups", "List backups, oldest first (?target=NAME, ?ct=CT)",
+		ByLeader, ProjectViewer, nil, []Backup{})
+	RouteBackup = route("GET /v1/backups/{id}", "Get a backup by its ID or a unique prefix (?target=NAME)",
+		ByLeader, ProjectViewer, nil, Backup{})
+	RouteBackupCreate = route("POST /v1/backups/create", "Start a backup of containers or of the cluster's state",
+		ByLeader, ProjectOperator, BackupRequest{}, Operation{}, method("Backups.Create"))
+	RouteBackupRemove = route("POST /v1/backups/remove", "Start to delete backups and free their space",
+		ByLeader, ProjectAdmin, BackupRemoveRequest{}, Operation{}, method("Backups.Remove"))
+	RouteBackupVerify = route("POST /v1/backups/verify", "Start a check of a repository",
+		ByLeader, ClusterOperator, BackupVerifyRequest{}, Operation{}, method("Backups.Verify"))
+	// When the operation is done, the container may still be starting.
+	RouteBackupRestore = route("POST /v1/backups/{id}/restore", "Start to restore a container",
+		ByLeader, ProjectOperator, BackupRestoreRequest{}, Operation{}, action("restore a backup"),
+		method("Backups.Restore"))
+	RouteBackupRestoreCluster = route("POST /v1/backups/restore-cluster",
+		"Start to restore the projects, networks, users and containers of a cluster",
+		ByLeader, RootOnly, ClusterRestoreRequest{}, Operation{}, method("Backups.RestoreCluster"))
+	RouteBackupFiles = route("GET /v1/backups/{id}/files",
+		"Download files of a backup; the trailer X-Vz-Error reports a late error (?path=PATH, ?target=NAME)",
+		ByLeader, ProjectOperator, nil, MediaTar, LoggedAsAccess)
+	RouteBackupExport = route("POST /v1/containers/{ct}/export",
+		"Download a container as a backup file; the trailer X-Vz-Error reports a late error",
+		ByLeader, ProjectOperator, nil, MediaBinary, LoggedAsAccess)
+	RouteBackupImport = route("POST /v1/backups/import",
+		"Restore a container from a backup file; the options are those of a restore (?options=JSON)",
+		ByLeader, ProjectOperator, MediaBinary, Operation{})
 )
 
 // Between agents: the replicated state.
-const (
-	RoutePeerApply          Route = "POST /v1/apply"
-	RoutePeerRead           Route = "GET /v1/read/{id}"
-	RoutePeerFind           Route = "GET /v1/read/containers"
-	RoutePeerCredential     Route = "GET /v1/read/api-tokens/{id}"
-	RoutePeerLastKnown      Route = "GET /v1/last-known"
-	RoutePeerLeaseRead      Route = "POST /v1/read/leases"
-	RoutePeerOwnership      Route = "POST /v1/read/ownership"
-	RoutePeerUsageReport    Route = "POST /v1/local/usage"
-	RoutePeerKernelReport   Route = "POST /v1/local/kernel"
-	RoutePeerMembership     Route = "GET /v1/membership"
-	RoutePeerReleaseVolumes Route = "POST /v1/membership"
+var (
+	RoutePeerApply      = peerRoute("POST /v1/apply", "Commit a command on the leader")
+	RoutePeerRead       = peerRoute("GET /v1/read/{id}", "Read a container on the leader, after a barrier")
+	RoutePeerFind       = peerRoute("GET /v1/read/containers", "Find a container on the leader (?ct=CT, ?in=PROJECT)")
+	RoutePeerCredential = peerRoute("GET /v1/read/api-tokens/{id}", "Read an API token and its user on the leader")
+	RoutePeerLastKnown  = route("GET /v1/last-known", "Get the caller's containers from the host's replica",
+		ByMember, HostCertificate, nil, nil)
+	RoutePeerLeaseRead = peerRoute("POST /v1/read/leases", "Renew leases with the quorum, by a read after a barrier",
+		LeaseProtocol)
+	RoutePeerOwnership = peerRoute("POST /v1/read/ownership",
+		"Check ownership stamps on the leader, after a barrier")
+	RoutePeerUsageReport  = peerRoute("POST /v1/local/usage", "Report container usage to the leader", Tolerant)
+	RoutePeerKernelReport = peerRoute("POST /v1/local/kernel", "Report kernel features to the leader", Tolerant)
+	RoutePeerMembership   = route("GET /v1/membership", "Ask whether the caller was removed from the cluster",
+		ByMember, HostCertificate, nil, nil)
+	RoutePeerReleaseVolumes = route("POST /v1/membership",
+		"Report that the containers of the removed caller have exited", ByMember, HostCertificate, nil, nil)
 )
 
 // Between agents: a host.
-const (
-	RoutePeerPing            Route = "GET /v1/local/ping"
-	RoutePeerAddresses       Route = "POST /v1/local/addresses"
-	RoutePeerLeaseGrant      Route = "POST /v1/local/leases"
-	RoutePeerFenced          Route = "GET /v1/local/fenced"
-	RoutePeerCommitted       Route = "GET /v1/local/committed"
-	RoutePeerBootID          Route = "GET /v1/local/boot"
-	RoutePeerDiskFull        Route = "GET /v1/local/full"
-	RoutePeerPowerOff        Route = "POST /v1/local/poweroff"
-	RoutePeerMaintenanceHook Route = "POST /v1/local/turn"
-	RoutePeerFlows           Route = "GET /v1/local/flows"
-	RoutePeerReleaseFlows    Route = "POST /v1/local/flows/release"
-	RoutePeerLostFlows       Route = "POST /v1/local/flows/lost"
-	RoutePeerStrayFlows      Route = "POST /v1/local/flows/stray"
-	RoutePeerUnanchor        Route = "POST /v1/local/flows/unanchor"
-	RoutePeerLeave           Route = "POST /v1/local/leave"
-	RoutePeerBlob            Route = "GET /v1/blobs/{digest}"
-	RoutePeerTemplateGC      Route = "POST /v1/local/templates/gc"
-	RoutePeerUpload          Route = "POST /v1/local/uploads"
-	RoutePeerStats           Route = "GET /v1/local/stats"
-	RoutePeerDisk            Route = "GET /v1/local/disk"
-	RoutePeerOperationLog    Route = "GET /v1/local/operations/{id}/log"
-	RoutePeerProgress        Route = "GET /v1/local/operations/{id}/progress"
-	RoutePeerBackupProgress  Route = "GET /v1/local/operations/{id}/backup"
-	RoutePeerBackupExport    Route = "GET /v1/local/operations/{id}/archive"
-	RoutePeerBackupImport    Route = "PUT /v1/local/operations/{id}/archive"
-	RoutePeerBackupProbe     Route = "POST /v1/local/backup-target"
-	RoutePeerRepository      Route = "POST /v1/local/repository"
-	RoutePeerOrphans         Route = "GET /v1/local/orphans"
-	RoutePeerOrphanRemove    Route = "DELETE /v1/local/orphans/{id}"
-	RoutePeerOrphanAdopted   Route = "POST /v1/local/orphans/{id}/adopted"
-	RoutePeerReplication     Route = "GET /v1/local/replication"
-	RoutePeerStandby         Route = "GET /v1/local/standbys/{id}"
-	RoutePeerStandbyCopy     Route = "GET /v1/local/standbys/{id}/copy"
-	RoutePeerProve           Route = "POST /v1/local/copies"
+var (
+	RoutePeerPing      = peerRoute("GET /v1/local/ping", "Check that the agent is reachable")
+	RoutePeerAddresses = route("POST /v1/local/addresses", "Exchange the addresses of hosts",
+		ByMember, HostCertificate, nil, nil, Tolerant)
+	RoutePeerLeaseGrant = peerRoute("POST /v1/local/leases", "Renew leases with the host of their standby",
+		Tolerant, LeaseProtocol)
+	RoutePeerFloatingCheck = peerRoute("POST /v1/local/floating/check",
+		"Check that the host can hold a new floating address")
+	RoutePeerFloatingGrant = peerRoute("POST /v1/local/floating/lease",
+		"Renew the lease of a floating address with its standby", Tolerant, LeaseProtocol)
+	RoutePeerFloatingFlows = peerRoute("PUT /v1/local/floating/flows",
+		"Send the connections of a floating address, and optionally hand it over")
+	RoutePeerFenced = peerRoute("GET /v1/local/fenced", "List the containers whose lease has expired on the host",
+		LeaseProtocol)
+	RoutePeerCommitted       = peerRoute("GET /v1/local/committed", "Get the index of the last committed log entry")
+	RoutePeerBootID          = peerRoute("GET /v1/local/boot", "Get the boot ID")
+	RoutePeerDiskFull        = peerRoute("GET /v1/local/full", "Get a list with the host's name if its disk is full")
+	RoutePeerPowerOff        = peerRoute("POST /v1/local/poweroff", "Power the host off")
+	RoutePeerMaintenanceHook = peerRoute("POST /v1/local/turn", "Run a maintenance hook")
+	RoutePeerFlows           = peerRoute("GET /v1/local/flows",
+		"Count the connections through NAT that depend on the host")
+	RoutePeerReleaseFlows = peerRoute("POST /v1/local/flows/release",
+		"Wait for the connections through NAT, and reset the others")
+	RoutePeerLostFlows  = peerRoute("POST /v1/local/flows/lost", "Find the flows that the host no longer tracks")
+	RoutePeerStrayFlows = peerRoute("POST /v1/local/flows/stray", "Restore the anchors of flows that the host tracks")
+	RoutePeerUnanchor   = peerRoute("POST /v1/local/flows/unanchor",
+		"Stop sending flows to the host that translated them")
+	RoutePeerLeave = peerRoute("POST /v1/local/leave", "Prepare the host for its removal")
+	RoutePeerBlob  = peerRoute("GET /v1/blobs/{digest}", "Download a template archive, or its image (?bundle=DIGEST)",
+		Paced)
+	RoutePeerTemplateGC = peerRoute("POST /v1/local/templates/gc", "Delete unused template copies")
+	RoutePeerUpload     = peerRoute("POST /v1/local/uploads",
+		"Hold a project's turn to upload a template (?project=NAME)")
+	RoutePeerStats        = peerRoute("GET /v1/local/stats", "Get the usage of the host's containers (?ct=CTID)")
+	RoutePeerDisk         = peerRoute("GET /v1/local/disk", "Get the disk usage of the host's containers (?ct=CTID)")
+	RoutePeerOperationLog = peerRoute("GET /v1/local/operations/{id}/log", "Get the host's CRIU logs of a migration")
+	RoutePeerProgress     = peerRoute("GET /v1/local/operations/{id}/progress",
+		"Get the progress of a migration from its source")
+	RoutePeerBackupProgress = peerRoute("GET /v1/local/operations/{id}/backup",
+		"Get the progress of a backup or restore from its host")
+	RoutePeerBackupExport = peerRoute("GET /v1/local/operations/{id}/archive", "Download the backup file of an export",
+		Paced)
+	RoutePeerBackupImport = peerRoute("PUT /v1/local/operations/{id}/archive", "Upload the backup file of an import",
+		Paced)
+	RoutePeerBackupProbe = peerRoute("POST /v1/local/backup-target",
+		"Check that the host reaches the repository of a backup target")
+	RoutePeerRepository = peerRoute("POST /v1/local/repository",
+		"Work on the repository of a backup target for a witness that leads")
+	RoutePeerStorage      = peerRoute("GET /v1/local/storage-pools", "Measure and report the host's storage pools")
+	RoutePeerStorageSetUp = peerRoute("POST /v1/local/storage-pools/set-up", "Mark the place of a storage pool")
+	RoutePeerStorageEmpty = peerRoute("POST /v1/local/storage-pools/empty",
+		"Check that a storage pool has only cached copies")
+	RoutePeerStorageTearDown = peerRoute("POST /v1/local/storage-pools/tear-down", "Remove the mark of a storage pool")
+	RoutePeerOrphans         = peerRoute("GET /v1/local/orphans", "List the host's orphans (?size=1)")
+	RoutePeerOrphanRemove    = peerRoute("DELETE /v1/local/orphans/{id}", "Delete an orphan")
+	RoutePeerOrphanAdopted   = peerRoute("POST /v1/local/orphans/{id}/adopted",
+		"Wait until the data of an adopted orphan is in place")
+	RoutePeerReplication = peerRoute("GET /v1/local/replication",
+		"List the syncs that the host sends or receives (?ct=CTID adds recent syncs)")
+	RoutePeerStandbyCopy = peerRoute("GET /v1/local/standbys/{id}/copy",
+		"Get the versions of the host's standby copy of a container")
+	RoutePeerProve = peerRoute("POST /v1/local/copies",
+		"Get the versions of the layers and volumes that the host owns")
+	RoutePeerStandby = peerRoute("GET /v1/local/standbys/{id}",
+		"Upgrade the connection to a stream of syncs from the container's owner")
 )
 
 // Between agents: a container on the called host.
-const (
-	RoutePeerSync           Route = "POST /v1/local/containers/{id}/sync"
-	RoutePeerInterrupt      Route = "POST /v1/local/containers/{id}/interrupt"
-	RoutePeerKill           Route = "POST /v1/local/containers/{id}/kill"
-	RoutePeerHostname       Route = "POST /v1/local/containers/{id}/hostname"
-	RoutePeerCheckChange    Route = "POST /v1/local/containers/{id}/check-change"
-	RoutePeerSleep          Route = "POST /v1/local/containers/{id}/sleep"
-	RoutePeerWake           Route = "POST /v1/local/containers/{id}/wake"
-	RoutePeerAwake          Route = "GET /v1/local/containers/{id}/awake"
-	RoutePeerHoldSleep      Route = "POST /v1/local/containers/{id}/hold-sleep"
-	RoutePeerRestorable     Route = "POST /v1/local/containers/{id}/restorable"
-	RoutePeerPreflight      Route = "POST /v1/local/containers/{id}/check"
-	RoutePeerSourceInfo     Route = "GET /v1/local/containers/{id}/offer"
-	RoutePeerCheckTarget    Route = "POST /v1/local/containers/{id}/fit"
-	RoutePeerSurvey         Route = "GET /v1/local/survey"
-	RoutePeerCopies         Route = "GET /v1/local/survey/copies"
-	RoutePeerProbe          Route = "POST /v1/local/survey/links/{host}"
-	RoutePeerUsageTrack     Route = "GET /v1/local/containers/{id}/track"
-	RoutePeerStandbyTrack   Route = "PUT /v1/local/containers/{id}/track"
-	RoutePeerUsageHistory   Route = "GET /v1/local/containers/{id}/usage"
-	RoutePeerBeancounters   Route = "GET /v1/local/containers/{id}/beans"
-	RoutePeerExec           Route = "GET /v1/local/containers/{id}/exec"
-	RoutePeerLogs           Route = "GET /v1/local/containers/{id}/logs"
-	RoutePeerTemplateCreate Route = "POST /v1/local/containers/{id}/template"
-	RoutePeerSnapshotImage  Route = "GET /v1/local/containers/{id}/snapshot-image"
-	RoutePeerSnapshotMemory Route = "GET /v1/local/containers/{id}/snapshot-memory"
-	RoutePeerFiles          Route = "GET /v1/local/containers/{id}/files"
-	RoutePeerFilesPut       Route = "PUT /v1/local/containers/{id}/files"
-	RoutePeerRootPut        Route = "PUT /v1/local/containers/{id}/root"
-	RoutePeerCustomize      Route = "POST /v1/local/containers/{id}/inside"
-	RoutePeerProcesses      Route = "GET /v1/local/containers/{id}/processes"
-	RoutePeerChanges        Route = "GET /v1/local/containers/{id}/changes"
-	RoutePeerCapture        Route = "GET /v1/local/containers/{id}/capture"
-	RoutePeerMount          Route = "POST /v1/local/containers/{id}/mount"
-	RoutePeerUnmount        Route = "POST /v1/local/containers/{id}/umount"
-	RoutePeerFirewall       Route = "GET /v1/local/containers/{id}/firewall/drops"
+var (
+	RoutePeerSync      = peerRoute("POST /v1/local/containers/{id}/sync", "Wait until the host has applied a change")
+	RoutePeerInterrupt = peerRoute("POST /v1/local/containers/{id}/interrupt",
+		"Interrupt a task, a suspend or a sleep")
+	RoutePeerKill     = peerRoute("POST /v1/local/containers/{id}/kill", "Kill the container's processes")
+	RoutePeerHostname = peerRoute("POST /v1/local/containers/{id}/hostname",
+		"Set the hostname of a running container")
+	RoutePeerCheckChange = peerRoute("POST /v1/local/containers/{id}/check-change",
+		"Check that the host could start the container with new settings")
+	RoutePeerSleep = peerRoute("POST /v1/local/containers/{id}/sleep", "Put the container to sleep")
+	RoutePeerWake  = peerRoute("POST /v1/local/containers/{id}/wake",
+		"Wake the container, and deliver packets to it")
+	RoutePeerHoldSleep = peerRoute("POST /v1/local/containers/{id}/hold-sleep",
+		"Keep the container asleep or awake for a moment")
+	RoutePeerAwake      = peerRoute("GET /v1/local/containers/{id}/awake", "Say why the container does not sleep")
+	RoutePeerRestorable = peerRoute("POST /v1/local/containers/{id}/restorable",
+		"Check that saved memory fits the RAM limit")
+	RoutePeerPreflight  = peerRoute("POST /v1/local/containers/{id}/check", "Run the migration preflight (?to=HOST)")
+	RoutePeerSourceInfo = peerRoute("GET /v1/local/containers/{id}/offer",
+		"Get what a migration target must know (?live=1)")
+	RoutePeerCheckTarget = peerRoute("POST /v1/local/containers/{id}/fit", "List what blocks a migration to this host",
+		Tolerant)
+	RoutePeerSurvey = peerRoute("GET /v1/local/survey", "Get the files that migrations from this host would send")
+	RoutePeerCopies = peerRoute("GET /v1/local/survey/copies", "Describe the copies of the caller's containers")
+	RoutePeerProbe  = peerRoute("POST /v1/local/survey/links/{host}",
+		"Measure the speed of migrations to another host")
+	RoutePeerUsageTrack = peerRoute("GET /v1/local/containers/{id}/track",
+		"Get the usage samples, also shortly after a migration")
+	RoutePeerStandbyTrack   = peerRoute("PUT /v1/local/containers/{id}/track", "Keep the usage samples for a failover")
+	RoutePeerUsageHistory   = onOwner(RouteUsageHistory, "Get the usage over the last day")
+	RoutePeerFirewall       = onOwner(RouteFirewallDrops, "Get what the firewall has dropped")
+	RoutePeerBeancounters   = onOwner(RouteBeancounters, "Get the user beancounters")
+	RoutePeerExec           = onOwner(RouteExec, "Run a command over a WebSocket", Enters, NeedsEnabled)
+	RoutePeerLogs           = onOwner(RouteLogs, "Get the boot log")
+	RoutePeerTemplateCreate = onOwner(RouteTemplateCreate, "Make a template of a container's files",
+		Enters, NeedsEnabled, Paced)
+	RoutePeerSnapshotImage = peerRoute("GET /v1/local/containers/{id}/snapshot-image",
+		"Download an image of a snapshot (?image=PATH)", Paced)
+	RoutePeerSnapshotMemory = peerRoute("GET /v1/local/containers/{id}/snapshot-memory",
+		"Download the memory of a snapshot (?snapshot=NAME)", Paced)
+	RoutePeerFiles     = onOwner(RouteFiles, "Download files", Enters, Paced)
+	RoutePeerFilesPut  = onOwner(RouteFilesPut, "Upload files", Enters, NeedsEnabled, Paced)
+	RoutePeerRootPut   = onOwner(RouteRootPut, "Upload a root file system", Enters, NeedsEnabled, Paced)
+	RoutePeerCustomize = onOwner(RouteCustomize, "Set passwords, SSH keys or the time zone", Enters, NeedsEnabled)
+	RoutePeerChanges   = onOwner(RouteChanges, "List changed files", Enters)
+	RoutePeerCapture   = onOwner(RouteCapture, "Capture the traffic", Enters)
+	RoutePeerProcesses = onOwner(RouteProcesses, "List processes")
+	RoutePeerMount     = onOwner(RouteMount, "Mount the root file system or a snapshot")
+	RoutePeerUnmount   = onOwner(RouteUnmount, "Unmount the root file system or a snapshot")
 )
-
-// ServedBy says which agent handles a route.
-type ServedBy int
-
-const (
-	// ByLeader routes are forwarded to the leader. Without a leader, GET requests are served from the local state.
-	ByLeader ServedBy = iota
-	// ByMember routes are handled by the agent that receives them, which may call other hosts in turn.
-	ByMember
-	// ByStandalone routes are like ByMember routes, but also work before the host has joined a cluster.
-	ByStandalone
-)
-
-// MediaType is the content type of a body.
-type MediaType string
-
-// Media types of request and response bodies.
-const (
-	MediaJSON   MediaType = "application/json"
-	MediaTar    MediaType = "application/x-tar"
-	MediaText   MediaType = "text/plain"
-	MediaBinary MediaType = "application/octet-stream"
-)
-
-// RouteInfo describes a route. Every route reports a failure as an Error.
-type RouteInfo struct {
-	Route    Route
-	Summary  string
-	ServedBy ServedBy
-	Access   Access
-	// Request and Response hold a zero value of the JSON body, or the MediaType of any other body. They are nil if the
-	// body carries no data, and for the routes between agents, whose types are private.
-	Request, Response any
-}
-
-// Routes returns all routes of the API.
-func Routes() []RouteInfo {
-	return []RouteInfo{
-		{
-			RouteInit, "Create a cluster with this host as its first member", ByStandalone, SocketOnly,
-			InitRequest{},
-			Status{},
-		},
-		{
-			RouteInitProposal, "Get the network that a new cluster would have", ByStandalone, SocketOnly,
-			InitRequest{},
-			NetworkProposal{},
-		},
-		{RouteJoin, "Join this host to a cluster", ByStandalone, SocketOnly, JoinRequest{}, Status{}},
-		{
-			RouteRecover, "Start a new cluster epoch with the reachable hosts", ByMember, SocketOnly,
-			RecoverRequest{},
-			RecoverPlan{},
-		},
-		{RouteRejoin, "Enter the cluster epoch that has fenced this host", ByMember, SocketOnly, nil, nil},
-		{
-			RouteShutdown, "Suspend or stop the containers of this host before it shuts down", ByStandalone, SocketOnly,
-			ShutdownRequest{},
-			ShutdownReply{},
-		},
-		{
-			RouteUpgradePrepare, "Hold back new operations on this host, and list what a restart would interrupt",
-			ByStandalone, SocketOnly,
-			UpgradeRequest{},
-			UpgradeReply{},
-		},
-		{RouteUpgradeCancel, "Let operations begin on this host again", ByStandalone, SocketOnly, nil, nil},
-		{RouteDoctor, "Check the requirements of this host", ByStandalone, ClusterViewer, nil, []Finding{}},
-		{RouteStatus, "Get the status of the cluster", ByStandalone, ProjectViewer, nil, Status{}},
-		{RouteOpenAPI, "Get the OpenAPI document of this API", ByMember, Public, nil, MediaJSON},
-		{
-			RouteEnroll, "Exchange a join token for a host certificate", ByLeader, TokenHolder,
-			EnrollRequest{},
-			EnrollReply{},
-		},
-		{RouteTokens, "List join tokens", ByLeader, ClusterAdmin, nil, []Token{}},
-		{RouteTokenCreate, "Create a join token", ByLeader, ClusterAdmin, TokenRequest{}, TokenReply{}},
-		{RouteTokenRevoke, "Revoke a join token", ByLeader, ClusterAdmin, nil, nil},
-		{
-			RouteCertificates, "Get the CA and the certificate of each host", ByLeader, ClusterViewer, nil,
-			CertificateStatus{},
-		},
-		{RouteCA, "Get the CA certificate", ByLeader, ProjectViewer, nil, Certificate{}},
-		{
-			RouteCertificatesRotate, "Replace the CA and the gossip key", ByLeader, ClusterAdmin, nil,
-			CertificateStatus{},
-		},
-		{
-			RouteCertificateInstall, "Install a certificate for users and browsers", ByLeader, ClusterAdmin,
-			InstallCertificateRequest{},
-			CertificateStatus{},
-		},
-		{RouteCertificateUninstall, "Remove the installed certificate", ByLeader, ClusterAdmin, nil, nil},
-		{RouteSettings, "Get the cluster settings", ByLeader, ClusterViewer, nil, Settings{}},
-		{RouteSettingsUpdate, "Replace the cluster settings", ByLeader, ClusterAdmin, Settings{}, Settings{}},
-
-		{RouteWhoAmI, "Get the caller's user, role and project", ByMember, ProjectViewer, nil, Identity{}},
-		{RouteUsers, "List users", ByLeader, ClusterAdmin, nil, []User{}},
-		{RouteUserCreate, "Create a user", ByLeader, ClusterAdmin, UserRequest{}, User{}},
-		{RouteUserSet, "Change the role or the project of a user", ByLeader, ClusterAdmin, UserSetRequest{}, User{}},
-		{RouteUserDelete, "Delete a user; this revokes the user's API tokens", ByLeader, ClusterAdmin, nil, nil},
-		{RouteAPITokens, "List API tokens and sessions (?user=NAME)", ByLeader, ClusterAdmin, nil, []APIToken{}},
-		{RouteAPITokenCreate, "Create an API token", ByLeader, ClusterAdmin, APITokenRequest{}, APIToken{}},
-		{RouteAPITokenRevoke, "Revoke an API token or a session", ByLeader, ClusterAdmin, nil, nil},
-		{
-			RouteLoginLinkCreate, "Create a login link; it works once", ByLeader, ProjectViewer,
-			LoginLinkRequest{},
-			LoginLink{},
-		},
-		{
-			RouteSessionCreate, "Log in with a login link; the response is a session", ByLeader, TokenHolder,
-			SessionRequest{},
-			Session{},
-		},
-		{RouteSessionEnd, "End the caller's session; an API token stays valid", ByLeader, ProjectViewer, nil, nil},
-		{RouteLoginMethods, "Get the ways to log in", ByMember, Public, nil, LoginMethods{}},
-		{RoutePasswordLogin, "Log in with a password", ByLeader, TokenHolder, PasswordLogin{}, Session{}},
-		{RouteOIDCStart, "Get the identity provider's login page", ByLeader, Public, OIDCStartRequest{}, OIDCStart{}},
-		{RouteOIDCLogin, "Log in through the identity provider", ByLeader, TokenHolder, OIDCLogin{}, Session{}},
-
-		{RouteAccount, "Get the caller's own user and API tokens", ByLeader, ProjectViewer, nil, Account{}},
-		{
-			RouteAccountPassword, "Change one's own password; this ends one's other sessions", ByLeader, ProjectViewer,
-			PasswordChange{},
-			PasswordChanged{},
-		},
-		{RouteAccountTOTPSeed, "Generate a TOTP seed; nothing is stored", ByLeader, ProjectViewer, nil, TOTPSeed{}},
-		{RouteAccountTOTP, "Turn one's own TOTP on or off", ByLeader, ProjectViewer, TOTPRequest{}, nil},
-		{RouteAccountTokenCreate, "Create one's own API token", ByLeader, ProjectViewer, APITokenRequest{}, APIToken{}},
-		{RouteAccountTokenRevoke, "Revoke one's own API token or session", ByLeader, ProjectViewer, nil, nil},
-		{RouteUserPassword, "Set the password of a user", ByLeader, ClusterAdmin, PasswordRequest{}, nil},
-		{RouteUserPasswordDelete, "Remove the password and TOTP of a user", ByLeader, ClusterAdmin, nil, nil},
-		{RouteUserTOTPDelete, "Turn off TOTP for a user", ByLeader, ClusterAdmin, nil, nil},
-		{RouteOIDC, "Get the identity provider", ByLeader, ClusterAdmin, nil, OIDC{}},
-		{RouteOIDCSet, "Add or change the identity provider", ByLeader, ClusterAdmin, OIDCRequest{}, OIDC{}},
-		{RouteOIDCDelete, "Remove the identity provider; this deletes its users", ByLeader, ClusterAdmin, nil, nil},
-		{RouteOIDCGroupSet, "Map a group of the identity provider", ByLeader, ClusterAdmin, GroupRequest{}, OIDC{}},
-		{
-			RouteOIDCGroupDelete, "Remove the mapping of a group; this deletes the users who then have no role",
-			ByLeader, ClusterAdmin, nil, nil,
-		},
-
-		{RouteHosts, "List hosts", ByLeader, ClusterViewer, nil, []Host{}},
-		{RouteHostState, "Cordon or activate a host", ByLeader, ClusterOperator, HostStateRequest{}, Host{}},
-		{RouteHostSet, "Change the settings of a host", ByLeader, ClusterAdmin, HostSetRequest{}, Host{}},
-		{RouteHostPower, "Power a host off or on", ByLeader, ClusterAdmin, PowerRequest{}, Host{}},
-		{RouteHostRemove, "Remove a dead host and its containers", ByLeader, ClusterAdmin, nil, RemovedHost{}},
-		{RouteHostRemovePreview, "List what removing a host would delete", ByLeader, ClusterViewer, nil, RemovedHost{}},
-		{
-			RouteReconnect, "Exchange addresses with the host at an address", ByMember, ClusterAdmin,
-			ReconnectRequest{},
-			ReconnectReply{},
-		},
-		{RouteWhatIf, "Predict the effect of losing a host", ByLeader, ClusterViewer, nil, WhatIfReply{}},
-
-		{RouteDrain, "Migrate all containers off a host", ByLeader, ClusterOperator, PlanRequest{}, Operation{}},
-		{RouteLeave, "Drain a host and remove it from the cluster", ByLeader, ClusterAdmin, PlanRequest{}, Operation{}},
-		{RouteConsolidate, "Pack containers onto fewer hosts", ByLeader, ClusterOperator, PlanRequest{}, Operation{}},
-		{RouteSavings, "Predict what reserving by demand would save", ByLeader, ClusterViewer, nil, Savings{}},
-		{RouteRebalance, "Even out the load of the hosts", ByLeader, ClusterOperator, PlanRequest{}, Operation{}},
-		{RouteMaintain, "Start rolling maintenance", ByLeader, ClusterAdmin, PlanRequest{}, Operation{}},
-		{RoutePlanAction, "Approve, reject, pause, resume or stop a plan", ByLeader, ClusterOperator, nil, Operation{}},
-		{RouteOperations, "List operations", ByLeader, ProjectViewer, nil, []Operation{}},
-		{RouteOperation, "Get an operation (?wait=SECONDS, ?progress=1)", ByLeader, ProjectViewer, nil, Operation{}},
-		{RouteOperationLog, "Get the CRIU logs of a failed migration", ByLeader, ClusterOperator, nil, MediaText},
-		{
-			RouteOperationStop, "Stop an operation before its commit; ?now=1 also stops the migrations of a plan",
-			ByLeader, ClusterOperator, nil,
-			Operation{},
-		},
-
-		{
-			RoutePlace, "Explain where a container would be placed", ByLeader, ClusterViewer,
-			CreateRequest{},
-			PlaceReply{},
-		},
-		{
-			RouteCapacity, "Count how many more such containers fit", ByLeader, ClusterViewer,
-			CreateRequest{},
-			CapacityReply{},
-		},
-		{
-			RouteContainerSettings, "List the settings that a container can have", ByMember, ProjectViewer, nil,
-			[]Setting{},
-		},
-		{RouteContainers, "List containers", ByLeader, ProjectViewer, nil, []Container{}},
-		{RouteList, "List container summaries", ByLeader, ProjectViewer, nil, []ContainerSummary{}},
-		{
-			RouteDryRun, "Check whether a creation would succeed, and change nothing", ByLeader, ProjectOperator,
-			DryRunRequest{},
-			nil,
-		},
-		{RouteCreate, "Create a container", ByLeader, ProjectOperator, CreateRequest{}, Container{}},
-		{
-			RouteCreateMany, "Create several containers; all are created or none", ByLeader, ProjectOperator,
-			CreateManyRequest{},
-			[]Created{},
-		},
-		{
-			RouteImport,
-			"Create a stopped container without files; the template is imported-systemd, imported-sysv or imported",
-			ByLeader, ProjectOperator,
-			CreateRequest{},
-			Container{},
-		},
-		{RouteContainer, "Get a container (?dropped=1)", ByLeader, ProjectViewer, nil, Container{}},
-		{
-			RouteSettingTexts, "Get the settings of a container in their text form", ByLeader, ProjectViewer, nil,
-			[]SettingText{},
-		},
-		{RouteSet, "Change a container", ByLeader, ProjectOperator, SetRequest{}, Container{}},
-		{RouteDestroy, "Destroy a container (?force=1, ?now=1)", ByLeader, ProjectOperator, nil, nil},
-		{
-			RouteAction, "Start, stop, restart, suspend, resume or destroy a container, or put it to sleep", ByLeader,
-			ProjectUser,
-			ActionRequest{},
-			Container{},
-		},
-		{
-			RouteMigrate, "Migrate a container; with check_only, return the preflight result", ByLeader,
-			ClusterOperator,
-			MigrateRequest{},
-			Operation{},
-		},
-		{
-			RouteClone, "Clone a container; the response is the clone", ByLeader, ProjectOperator,
-			CloneRequest{},
-			Container{},
-		},
-		{RouteClones, "Make several clones of a container", ByLeader, ProjectOperator, ClonesRequest{}, []Created{}},
-		{RouteTemplateOf, "Get a container's template, also without a name", ByLeader, ProjectViewer, nil, Template{}},
-		{
-			RouteTemplateCreate, "Make a template of a container's files", ByMember, ProjectOperator,
-			TemplateCreateRequest{},
-			Template{},
-		},
-		{
-			RouteFailover, "Fail a container over to its standby", ByLeader, ClusterOperator,
-			FailoverRequest{},
-			Container{},
-		},
-		{
-			RouteReinstall, "Reinstall a container from a template", ByLeader, ProjectOperator,
-			ReinstallRequest{},
-			Container{},
-		},
-		{RouteScript, "Set an action script; empty text deletes it", ByLeader, RootOnly, cluster.Script{}, Container{}},
-		{RouteSnapshotCreate, "Create a snapshot", ByLeader, ProjectOperator, SnapshotRequest{}, Container{}},
-		{RouteSnapshotSwitch, "Restore a snapshot", ByLeader, ProjectUser, SwitchRequest{}, Container{}},
-		{RouteSnapshotDelete, "Delete a snapshot", ByLeader, ProjectOperator, nil, Container{}},
-		{RouteSnapshotSchedules, "List snapshot schedules", ByLeader, ProjectViewer, nil, []Schedule{}},
-		{RouteSnapshotScheduleAdd, "Create a snapshot schedule", ByLeader, ClusterAdmin, ScheduleRequest{}, Schedule{}},
-		{
-			RouteSnapshotScheduleDelete, "Remove a snapshot schedule; its snapshots stay", ByLeader, ClusterAdmin, nil,
-			nil,
-		},
-		{RouteTrash, "List the containers in the trash", ByLeader, ProjectViewer, nil, []Container{}},
-		{
-			RouteTrashRestore, "Restore a container from the trash", ByLeader, ProjectOperator,
-			RestoreRequest{},
-			Container{},
-		},
-
-		{RouteExec, "Run a command over a WebSocket; see Exec", ByMember, ProjectUser, nil, nil},
-		{
-			RouteLogs,
-			"Get the boot log or the output of the application (?follow=1, ?tail=LINES, ?offset=BYTES, ?raw=1)",
-			ByMember, ProjectViewer, nil, MediaText,
-		},
-		{
-			RouteFiles, "Download files; the trailer X-Vz-Error reports a late error (?path=PATH)", ByMember,
-			ProjectUser, nil, MediaTar,
-		},
-		{
-			RouteFilesPut, "Upload files (?path=PATH, ?rename=1, ?root=1)", ByMember, ProjectUser, MediaTar,
-			FilesReply{},
-		},
-		{
-			RouteRootPut, "Upload the root file system of a container without files; the archive may be compressed",
-			ByMember, ProjectOperator, MediaTar,
-			RootReply{},
-		},
-		{
-			RouteCustomize, "Set passwords, SSH keys or the time zone", ByMember, ProjectUser,
-			CustomizeRequest{},
-			nil,
-		},
-		{
-			RouteMount, "Mount the root file system or a snapshot; the mount is on the container's host", ByMember,
-			ClusterAdmin,
-			MountRequest{},
-			MountReply{},
-		},
-		{RouteUnmount, "Unmount the root file system or a snapshot", ByMember, ClusterAdmin, MountRequest{}, nil},
-		{
-			RouteChanges, "List the changed files of a container (?path=PATH, ?since=SNAPSHOT, ?snapshot=SNAPSHOT)",
-			ByMember, ProjectUser, nil,
-			Changes{},
-		},
-		{
-			RouteCapture,
-			"Capture the traffic of a container; a line has at, length and data (base64), or lost (?interface=NAME)",
-			ByMember, ProjectUser, nil, MediaJSONLines,
-		},
-		{RouteProcesses, "List the processes of a container", ByMember, ProjectViewer, nil, []Process{}},
-		{
-			RouteProcessOwner, "Find the container of a process on this host", ByMember, ClusterViewer, nil,
-			ProcessOwner{},
-		},
-
-		{
-			RouteStats, "Get the usage of running containers (?ct=CT, ?host=HOST)", ByMember, ProjectViewer, nil,
-			[]Stats{},
-		},
-		{
-			RouteHostUsage, "Get the total usage of a host's containers over the last day", ByMember, ClusterViewer,
-			nil,
-			UsageHistory{},
-		},
-		{
-			RouteUsageHistory, "Get the usage of a container over the last day", ByMember, ProjectViewer, nil,
-			UsageHistory{},
-		},
-		{RouteUsage, "Get the usage records of a month (?month=MONTH)", ByLeader, ProjectViewer, nil, UsageReport{}},
-		{RouteUsageMonths, "List the usage totals of each month", ByLeader, ProjectViewer, nil, []MonthRecord{}},
-		{RouteDisk, "Get the disk usage of containers (?ct=CT)", ByMember, ProjectViewer, nil, []Disk{}},
-		{
-			RouteEvents, "List events (?ct=CT, ?since=TIME, ?type=TYPES, ?user=NAME, ?after=ID, ?before=ID, ?limit=N)",
-			ByLeader, ProjectViewer, nil,
-			EventPage{},
-		},
-		{
-			RouteEventStream,
-			"Follow events; Last-Event-ID resumes (?ct=CT, ?since=TIME, ?type=TYPES, ?user=NAME, ?after=ID)", ByMember,
-			ProjectViewer, nil, MediaEventStream,
-		},
-		{RouteBeancounters, "Get the user beancounters of a container", ByMember, ProjectViewer, nil, []Beancounter{}},
-		{RouteFirewallDrops, "Get what the firewall has dropped", ByMember, ProjectViewer, nil, FirewallDrops{}},
-
-		{
-			RouteMetrics, "Get the Prometheus metrics of this host; it also works without a leader", ByMember,
-			ClusterViewer, nil, MediaText,
-		},
-		{
-			RouteHealth, "Check that this host is healthy and has a leader; the status is 503 otherwise", ByStandalone,
-			Public, nil, MediaText,
-		},
-		{
-			RouteDiagnostics, "Get the log, configuration and metrics of a host's agent", ByMember, ClusterAdmin, nil,
-			Diagnostics{},
-		},
-		{
-			RouteReach, "Connect from a host to a published TCP port or the agent of a target host", ByMember,
-			ClusterAdmin, nil,
-			Reach{},
-		},
-
-		{RouteNotificationTargets, "List notification targets", ByLeader, ClusterAdmin, nil, []NotificationTarget{}},
-		{
-			RouteNotificationTargetAdd, "Add a notification target, or replace its settings", ByLeader, ClusterAdmin,
-			NotificationTargetRequest{},
-			NotificationTarget{},
-		},
-		{RouteNotificationTargetDelete, "Remove a notification target", ByLeader, ClusterAdmin, nil, nil},
-		{
-			RouteNotificationTest, "Send a test notification", ByLeader, ClusterAdmin,
-			NotificationTest{},
-			NotificationTest{},
-		},
-		{RoutePeerNotificationTest, "Send a test notification from the host", ByMember, PeersOnly, nil, nil},
-		{RoutePeerNotified, "List the targets that the host has told of a lost quorum", ByMember, PeersOnly, nil, nil},
-		{RoutePeerDiskUsage, "Get how full the host's disk and private layers are", ByMember, PeersOnly, nil, nil},
-
-		{RouteTemplates, "List templates", ByLeader, ProjectViewer, nil, []Template{}},
-		{RouteTemplate, "Get a template", ByLeader, ProjectViewer, nil, Template{}},
-		{
-			RouteTemplatePut, "Upload a template; the archive may be compressed (?init=COMMAND)", ByMember,
-			ProjectAdmin, MediaTar,
-			Template{},
-		},
-		{
-			RouteTemplateBuild, "Build a template from its recipe; the host needs access to a package mirror", ByMember,
-			ClusterAdmin, nil,
-			Template{},
-		},
-		{RouteRecipes, "List the templates that the host can build", ByMember, ClusterAdmin, nil, []Recipe{}},
-		{RouteTemplateDelete, "Delete a template", ByLeader, ProjectAdmin, nil, nil},
-		{
-			RouteTemplateGC, "Delete unused template copies on all hosts", ByMember, ClusterOperator,
-			CollectRequest{},
-			CollectResult{},
-		},
-
-		{RouteProjects, "List projects", ByLeader, ProjectViewer, nil, []Project{}},
-		{RouteProjectCreate, "Create a project", ByLeader, ClusterAdmin, ProjectRequest{}, Project{}},
-		{RouteProject, "Get a project with its usage", ByLeader, ProjectViewer, nil, Project{}},
-		{RouteProjectSet, "Change a project's quotas and rules", ByLeader, ClusterAdmin, QuotaRequest{}, Project{}},
-		{
-			RouteProjectSuspend, "Stop a project's containers and lock its users out", ByLeader, ClusterAdmin,
-			SuspendRequest{},
-			Project{},
-		},
-		{RouteProjectResume, "Undo the suspension of a project", ByLeader, ClusterAdmin, nil, Project{}},
-		{
-			RouteChangeProject, "Move a stopped container to another project", ByLeader, ClusterAdmin,
-			ChangeProjectRequest{},
-			Container{},
-		},
-		{
-			RouteProjectDelete, "Delete a project; it must have no objects and no users", ByLeader, ClusterAdmin,
-			nil, nil,
-		},
-
-		{RouteStoragePools, "List storage pools", ByLeader, ProjectViewer, nil, []StoragePool{}},
-		{
-			RouteStoragePoolCreate, "Create a storage pool, or add hosts to it", ByLeader, ClusterAdmin,
-			StoragePoolRequest{},
-			StoragePool{},
-		},
-		{RouteStoragePoolDelete, "Remove a storage pool (?host=HOST, ?force=1)", ByLeader, ClusterAdmin, nil, nil},
-		{RouteVolumes, "List volumes", ByLeader, ProjectViewer, nil, []Volume{}},
-		{RouteVolumeCreate, "Create a volume", ByLeader, ProjectOperator, VolumeRequest{}, Volume{}},
-		{RouteVolumeDelete, "Delete a volume", ByLeader, ProjectOperator, nil, nil},
-		{RouteVolumeResize, "Resize a volume", ByLeader, ProjectOperator, VolumeResizeRequest{}, Volume{}},
-		{RouteVolumeRelease, "Release a volume from the container of a removed host", ByLeader, ClusterAdmin, nil, nil},
-		{RouteNetworks, "List networks", ByLeader, ProjectViewer, nil, []Network{}},
-		{RouteNetworkCreate, "Create a network", ByLeader, ClusterAdmin, Network{}, Network{}},
-		{RouteNetworkDelete, "Delete a network", ByLeader, ClusterAdmin, nil, nil},
-		{
-			RouteNetworkAddPool, "Add an address pool to a network", ByLeader, ClusterAdmin,
-			cluster.AddressPool{},
-			Network{},
-		},
-		{
-			RouteNetworkFloating, "Replace or remove the floating address of a NAT network", ByLeader, ClusterAdmin,
-			FloatingRequest{},
-			Network{},
-		},
-		{RouteOrphans, "List orphans", ByLeader, ClusterViewer, nil, OrphanList{}},
-		{
-			RouteOrphanAdopt, "Adopt an orphan as a container or volume", ByLeader, ClusterAdmin,
-			cluster.AdoptOptions{},
-			Adoption{},
-		},
-		{RouteOrphanRemove, "Delete an orphan", ByLeader, ClusterAdmin, nil, nil},
-
-		{RouteBackupTargets, "List backup targets", ByLeader, ProjectViewer, nil, []BackupTarget{}},
-		{
-			RouteBackupTargetAdd,
-			"Add a backup target, or replace its credentials; only this response shows a generated password", ByLeader,
-			ClusterAdmin,
-			BackupTargetRequest{},
-			BackupTarget{},
-		},
-		{RouteBackupTargetDelete, "Remove a backup target; its repository stays", ByLeader, ClusterAdmin, nil, nil},
-		{RouteBackupSchedules, "List backup schedules", ByLeader, ProjectViewer, nil, []BackupSchedule{}},
-		{
-			RouteBackupScheduleAdd, "Create a backup schedule", ByLeader, ClusterAdmin,
-			BackupScheduleRequest{},
-			BackupSchedule{},
-		},
-		{RouteBackupScheduleDelete, "Remove a backup schedule; its backups stay", ByLeader, ClusterAdmin, nil, nil},
-		{RouteBackups, "List backups, oldest first (?target=NAME, ?ct=CT)", ByLeader, ProjectViewer, nil, []Backup{}},
-		{
-			RouteBackup, "Get a backup by its ID or a unique prefix (?target=NAME)", ByLeader, ProjectViewer, nil,
-			Backup{},
-		},
-		{
-			RouteBackupCreate, "Start a backup of containers or of the cluster's state", ByLeader, ProjectOperator,
-			BackupRequest{},
-			Operation{},
-		},
-		{
-			RouteBackupRemove, "Start to delete backups and free their space", ByLeader, ProjectAdmin,
-			BackupRemoveRequest{},
-			Operation{},
-		},
-		{
-			RouteBackupVerify, "Start a check of a repository", ByLeader, ClusterOperator,
-			BackupVerifyRequest{},
-			Operation{},
-		},
-		{
-			RouteBackupRestore, "Start to restore a container", ByLeader, ProjectOperator,
-			BackupRestoreRequest{},
-			Operation{},
-		},
-		{
-			RouteBackupRestoreCluster, "Start to restore the projects, networks, users and containers of a cluster",
-			ByLeader, RootOnly,
-			ClusterRestoreRequest{},
-			Operation{},
-		},
-		{
-			RouteBackupFiles,
-			"Download files of a backup; the trailer X-Vz-Error reports a late error (?path=PATH, ?target=NAME)",
-			ByLeader, ProjectOperator, nil, MediaTar,
-		},
-		{
-			RouteBackupExport, "Download a container as a backup file; the trailer X-Vz-Error reports a late error",
-			ByLeader, ProjectOperator, nil, MediaBinary,
-		},
-		{
-			RouteBackupImport,
-			"Restore a container from a backup file; the options are those of a restore (?options=JSON)", ByLeader,
-			ProjectOperator, MediaBinary,
-			Operation{},
-		},
-
-		{RoutePeerApply, "Commit a command on the leader", ByMember, PeersOnly, nil, nil},
-		{RoutePeerRead, "Read a container on the leader, after a barrier", ByMember, PeersOnly, nil, nil},
-		{RoutePeerFind, "Find a container on the leader (?ct=CT, ?in=PROJECT)", ByMember, PeersOnly, nil, nil},
-		{RoutePeerCredential, "Read an API token and its user on the leader", ByMember, PeersOnly, nil, nil},
-		{
-			RoutePeerLastKnown, "Get the caller's containers from the host's replica", ByMember, HostCertificate,
-			nil, nil,
-		},
-		{RoutePeerLeaseRead, "Renew leases with the quorum, by a read after a barrier", ByMember, PeersOnly, nil, nil},
-		{RoutePeerOwnership, "Check ownership stamps on the leader, after a barrier", ByMember, PeersOnly, nil, nil},
-		{RoutePeerUsageReport, "Report container usage to the leader", ByMember, PeersOnly, nil, nil},
-		{RoutePeerKernelReport, "Report kernel features to the leader", ByMember, PeersOnly, nil, nil},
-		{
-			RoutePeerMembership, "Ask whether the caller was removed from the cluster", ByMember, HostCertificate,
-			nil, nil,
-		},
-		{
-			RoutePeerReleaseVolumes, "Report that the containers of the removed caller have exited", ByMember,
-			HostCertificate, nil, nil,
-		},
-
-		{RoutePeerPing, "Check that the agent is reachable", ByMember, PeersOnly, nil, nil},
-		{RoutePeerAddresses, "Exchange the addresses of hosts", ByMember, HostCertificate, nil, nil},
-		{RoutePeerLeaseGrant, "Renew leases with the host of their standby", ByMember, PeersOnly, nil, nil},
-		{RoutePeerFloatingCheck, "Check that the host can hold a new floating address", ByMember, PeersOnly, nil, nil},
-		{
-			RoutePeerFloatingGrant, "Renew the lease of a floating address with its standby", ByMember, PeersOnly,
-			nil, nil,
-		},
-		{
-			RoutePeerFloatingFlows, "Send the connections of a floating address, and optionally hand it over", ByMember,
-			PeersOnly, nil, nil,
-		},
-		{RoutePeerFenced, "List the containers whose lease has expired on the host", ByMember, PeersOnly, nil, nil},
-		{RoutePeerCommitted, "Get the index of the last committed log entry", ByMember, PeersOnly, nil, nil},
-		{RoutePeerBootID, "Get the boot ID", ByMember, PeersOnly, nil, nil},
-		{RoutePeerDiskFull, "Get a list with the host's name if its disk is full", ByMember, PeersOnly, nil, nil},
-		{RoutePeerPowerOff, "Power the host off", ByMember, PeersOnly, nil, nil},
-		{RoutePeerMaintenanceHook, "Run a maintenance hook", ByMember, PeersOnly, nil, nil},
-		{RoutePeerFlows, "Count the connections through NAT that depend on the host", ByMember, PeersOnly, nil, nil},
-		{
-			RoutePeerReleaseFlows, "Wait for the connections through NAT, and reset the others", ByMember, PeersOnly,
-			nil, nil,
-		},
-		{RoutePeerLostFlows, "Find the flows that the host no longer tracks", ByMember, PeersOnly, nil, nil},
-		{RoutePeerStrayFlows, "Restore the anchors of flows that the host tracks", ByMember, PeersOnly, nil, nil},
-		{RoutePeerUnanchor, "Stop sending flows to the host that translated them", ByMember, PeersOnly, nil, nil},
-		{RoutePeerLeave, "Prepare the host for its removal", ByMember, PeersOnly, nil, nil},
-		{RoutePeerBlob, "Download a template archive, or its image (?bundle=DIGEST)", ByMember, PeersOnly, nil, nil},
-		{RoutePeerTemplateGC, "Delete unused template copies", ByMember, PeersOnly, nil, nil},
-		{RoutePeerUpload, "Hold a project's turn to upload a template (?project=NAME)", ByMember, PeersOnly, nil, nil},
-		{RoutePeerStats, "Get the usage of the host's containers (?ct=CTID)", ByMember, PeersOnly, nil, nil},
-		{RoutePeerDisk, "Get the disk usage of the host's containers (?ct=CTID)", ByMember, PeersOnly, nil, nil},
-		{RoutePeerOperationLog, "Get the host's CRIU logs of a migration", ByMember, PeersOnly, nil, nil},
-		{RoutePeerProgress, "Get the progress of a migration from its source", ByMember, PeersOnly, nil, nil},
-		{
-			RoutePeerBackupProgress, "Get the progress of a backup or restore from its host", ByMember, PeersOnly,
-			nil, nil,
-		},
-		{RoutePeerBackupExport, "Download the backup file of an export", ByMember, PeersOnly, nil, nil},
-		{RoutePeerBackupImport, "Upload the backup file of an import", ByMember, PeersOnly, nil, nil},
-		{
-			RoutePeerBackupProbe, "Check that the host reaches the repository of a backup target", ByMember, PeersOnly,
-			nil, nil,
-		},
-		{
-			RoutePeerRepository, "Work on the repository of a backup target for a witness that leads", ByMember,
-			PeersOnly, nil, nil,
-		},
-		{RoutePeerStorage, "Measure and report the host's storage pools", ByMember, PeersOnly, nil, nil},
-		{RoutePeerStorageSetUp, "Mark the place of a storage pool", ByMember, PeersOnly, nil, nil},
-		{RoutePeerStorageEmpty, "Check that a storage pool has only cached copies", ByMember, PeersOnly, nil, nil},
-		{RoutePeerStorageTearDown, "Remove the mark of a storage pool", ByMember, PeersOnly, nil, nil},
-		{RoutePeerOrphans, "List the host's orphans (?size=1)", ByMember, PeersOnly, nil, nil},
-		{RoutePeerOrphanRemove, "Delete an orphan", ByMember, PeersOnly, nil, nil},
-		{RoutePeerOrphanAdopted, "Wait until the data of an adopted orphan is in place", ByMember, PeersOnly, nil, nil},
-		{
-			RoutePeerReplication, "List the syncs that the host sends or receives (?ct=CTID adds recent syncs)",
-			ByMember, PeersOnly, nil, nil,
-		},
-		{
-			RoutePeerStandbyCopy, "Get the versions of the host's standby copy of a container", ByMember, PeersOnly,
-			nil, nil,
-		},
-		{
-			RoutePeerProve, "Get the versions of the layers and volumes that the host owns", ByMember, PeersOnly,
-			nil, nil,
-		},
-		{
-			RoutePeerStandby, "Upgrade the connection to a stream of syncs from the container's owner", ByMember,
-			PeersOnly, nil, nil,
-		},
-
-		{RoutePeerSync, "Wait until the host has applied a change", ByMember, PeersOnly, nil, nil},
-		{RoutePeerInterrupt, "Interrupt a task, a suspend or a sleep", ByMember, PeersOnly, nil, nil},
-		{RoutePeerKill, "Kill the container's processes", ByMember, PeersOnly, nil, nil},
-		{RoutePeerHostname, "Set the hostname of a running container", ByMember, PeersOnly, nil, nil},
-		{
-			RoutePeerCheckChange, "Check that the host could start the container with new settings", ByMember,
-			PeersOnly, nil, nil,
-		},
-		{RoutePeerSleep, "Put the container to sleep", ByMember, PeersOnly, nil, nil},
-		{RoutePeerWake, "Wake the container, and deliver packets to it", ByMember, PeersOnly, nil, nil},
-		{RoutePeerHoldSleep, "Keep the container asleep or awake for a moment", ByMember, PeersOnly, nil, nil},
-		{RoutePeerAwake, "Say why the container does not sleep", ByMember, PeersOnly, nil, nil},
-		{RoutePeerRestorable, "Check that saved memory fits the RAM limit", ByMember, PeersOnly, nil, nil},
-		{RoutePeerPreflight, "Run the migration preflight (?to=HOST)", ByMember, PeersOnly, nil, nil},
-		{RoutePeerSourceInfo, "Get what a migration target must know (?live=1)", ByMember, PeersOnly, nil, nil},
-		{RoutePeerCheckTarget, "List what blocks a migration to this host", ByMember, PeersOnly, nil, nil},
-		{RoutePeerSurvey, "Get the files that migrations from this host would send", ByMember, PeersOnly, nil, nil},
-		{RoutePeerCopies, "Describe the copies of the caller's containers", ByMember, PeersOnly, nil, nil},
-		{RoutePeerProbe, "Measure the speed of migrations to another host", ByMember, PeersOnly, nil, nil},
-		{RoutePeerUsageTrack, "Get the usage samples, also shortly after a migration", ByMember, PeersOnly, nil, nil},
-		{RoutePeerStandbyTrack, "Keep the usage samples for a failover", ByMember, PeersOnly, nil, nil},
-		{RoutePeerUsageHistory, "Get the usage over the last day", ByMember, PeersOnly, nil, nil},
-		{RoutePeerFirewall, "Get what the firewall has dropped", ByMember, PeersOnly, nil, nil},
-		{RoutePeerBeancounters, "Get the user beancounters", ByMember, PeersOnly, nil, nil},
-		{RoutePeerExec, "Run a command over a WebSocket", ByMember, PeersOnly, nil, nil},
-		{RoutePeerLogs, "Get the boot log", ByMember, PeersOnly, nil, nil},
-		{RoutePeerTemplateCreate, "Make a template of a container's files", ByMember, PeersOnly, nil, nil},
-		{RoutePeerSnapshotImage, "Download an image of a snapshot (?image=PATH)", ByMember, PeersOnly, nil, nil},
-		{RoutePeerSnapshotMemory, "Download the memory of a snapshot (?snapshot=NAME)", ByMember, PeersOnly, nil, nil},
-		{RoutePeerFiles, "Download files", ByMember, PeersOnly, nil, nil},
-		{RoutePeerFilesPut, "Upload files", ByMember, PeersOnly, nil, nil},
-		{RoutePeerRootPut, "Upload a root file system", ByMember, PeersOnly, nil, nil},
-		{RoutePeerCustomize, "Set passwords, SSH keys or the time zone", ByMember, PeersOnly, nil, nil},
-		{RoutePeerChanges, "List changed files", ByMember, PeersOnly, nil, nil},
-		{RoutePeerCapture, "Capture the traffic", ByMember, PeersOnly, nil, nil},
-		{RoutePeerProcesses, "List processes", ByMember, PeersOnly, nil, nil},
-		{RoutePeerMount, "Mount the root file system or a snapshot", ByMember, PeersOnly, nil, nil},
-		{RoutePeerUnmount, "Unmount the root file system or a snapshot", ByMember, PeersOnly, nil, nil},
-	}
-}

@@ -3,8 +3,9 @@ package api_test
 import (
 	"net/http"
 	"net/url"
-	"os"
 	"regexp"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -21,24 +22,25 @@ func TestRouteWith(t *testing.T) {
 	}
 }
 
-func TestRoutesListsEveryConstant(t *testing.T) {
-	listed, mux := map[api.Route]bool{}, http.NewServeMux()
+func TestRoutesDoNotConflict(*testing.T) {
+	mux := http.NewServeMux()
 	for _, r := range api.Routes() {
 		mux.Handle(string(r.Route), http.NotFoundHandler()) // panics if two routes conflict
-		listed[r.Route] = true
 	}
-	source, err := os.ReadFile("routes.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	constants := regexp.MustCompile(`(\w+) +Route = "(.*)"`).FindAllStringSubmatch(string(source), -1)
-	for _, c := range constants {
-		if !listed[api.Route(c[2])] {
-			t.Errorf("%s is missing from Routes", c[1])
+}
+
+// A delete of /v1/things/{name} makes a POST to /v1/things the creation of a thing.
+func TestPostsToCollectionsCreate(t *testing.T) {
+	for _, r := range api.Routes() {
+		path := r.Route.Path()
+		if r.Route.Method() != http.MethodDelete || !strings.HasSuffix(path, "}") {
+			continue
 		}
-	}
-	if len(constants) != len(listed) {
-		t.Errorf("found %d constants, but Routes lists %d", len(constants), len(listed))
+		post := api.Route("POST " + path[:strings.LastIndexByte(path, '/')])
+		exists := slices.ContainsFunc(api.Routes(), func(r api.RouteInfo) bool { return r.Route == post })
+		if exists && !post.Has(api.Creates) {
+			t.Errorf("%s lacks the trait Creates", post)
+		}
 	}
 }
 

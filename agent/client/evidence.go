@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
-	"maps"
 	"net/http"
 	"net/url"
 
@@ -15,8 +14,7 @@ import (
 // Changes compares the files of a container at or below a path. An empty since stands for the container's template, and
 // an empty snapshot for its current files.
 func (c *Client) Changes(ctx context.Context, ct, path, since, snapshot string) (api.Changes, error) {
-	q := url.Values{"path": {path}, "since": {since}, "snapshot": {snapshot}}
-	maps.DeleteFunc(q, func(_ string, values []string) bool { return values[0] == "" })
+	q := query("path", path, "since", since, "snapshot", snapshot)
 	return call[api.Changes](ctx, c, api.RouteChanges.With(ct).Query(q), nil)
 }
 

@@ -32,11 +32,6 @@ func (c *Client) download(ctx context.Context, route api.Route, what string, rea
 	return err
 }
 
-// Customize sets passwords, SSH keys or the time zone in a running or stopped container.
-func (c *Client) Customize(ctx context.Context, ct string, r api.CustomizeRequest) error {
-	return c.Call(ctx, api.RouteCustomize.With(ct), r, nil)
-}
-
 // PutFiles unpacks a tar archive into a directory of a container. With rename, a path that is not a directory becomes
 // the new name of the archive's top entry. With asRoot, the container's root user owns all files.
 func (c *Client) PutFiles(
@@ -51,5 +46,12 @@ func (c *Client) PutFiles(
 	}
 	var out api.FilesReply
 	err := c.send(ctx, api.RouteFilesPut.With(ct).Query(q), api.MediaTar, archive, &out)
+	return out, err
+}
+
+// PutRoot gives a container from BeginImport its files, from a tar archive that may be compressed.
+func (c *Client) PutRoot(ctx context.Context, ct string, archive io.Reader) (api.RootReply, error) {
+	var out api.RootReply
+	err := c.sendArchive(ctx, api.RouteRootPut.With(ct), archive, &out)
 	return out, err
 }

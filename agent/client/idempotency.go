@@ -23,7 +23,7 @@ func setIdempotencyKey(req *http.Request, route api.Route) {
 	if parts := strings.Split(path, "/"); len(parts) == 5 && parts[2] == "containers" {
 		path = strings.Join(parts[:3], "/") + "/{ct}/" + parts[4]
 	}
-	if !api.Route(path).Idempotent() {
+	if !api.Route(path).Has(api.Idempotent) {
 		return
 	}
 	key, _ := req.Context().Value(idempotencyKey{}).(string)

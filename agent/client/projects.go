@@ -68,43 +68,8 @@ func (c *Client) TemplatesFor(ctx context.Context, name string) ([]api.Template,
 	return usable, err
 }
 
-// Projects lists the projects, sorted by name.
-func (c *Client) Projects(ctx context.Context) ([]api.Project, error) {
-	return call[[]api.Project](ctx, c, api.RouteProjects, nil)
-}
-
-// Project returns one project.
-func (c *Client) Project(ctx context.Context, name string) (api.Project, error) {
-	return call[api.Project](ctx, c, api.RouteProject.With(name), nil)
-}
-
-// CreateProject creates a project.
-func (c *Client) CreateProject(ctx context.Context, r api.ProjectRequest) (api.Project, error) {
-	return call[api.Project](ctx, c, api.RouteProjectCreate, r)
-}
-
-// SetProject changes the quotas and rules of a project.
-func (c *Client) SetProject(ctx context.Context, name string, r api.QuotaRequest) (api.Project, error) {
-	return call[api.Project](ctx, c, api.RouteProjectSet.With(name), r)
-}
-
-// ChangeProject moves a stopped container to another project.
-func (c *Client) ChangeProject(ctx context.Context, ct string, r api.ChangeProjectRequest) (api.Container, error) {
-	return call[api.Container](ctx, c, api.RouteChangeProject.With(ct), r)
-}
-
 // SuspendProject locks the users of a project out, and waits until its containers have stopped. The project is also
 // suspended after an error with api.CodeTimeout.
 func (c *Client) SuspendProject(ctx context.Context, name, reason string) (api.Project, error) {
 	return call[api.Project](ctx, c, api.RouteProjectSuspend.With(name), api.SuspendRequest{Reason: reason})
-}
-
-// ResumeProject undoes SuspendProject, and waits for the containers to start. Notes name those that did not.
-func (c *Client) ResumeProject(ctx context.Context, name string) (api.Project, error) {
-	return call[api.Project](ctx, c, api.RouteProjectResume.With(name), nil)
-}
-
-// DeleteProject deletes a project that has no objects and no users.
-func (c *Client) DeleteProject(ctx context.Context, name string) error {
-	return c.Call(ctx, api.RouteProjectDelete.With(name), nil, nil)
 }

@@ -187,8 +187,7 @@ func do(
 		return nil, err
 	}
 	maps.Copy(req.Header, header)
-	switch route {
-	case api.RoutePeerLeaseGrant, api.RoutePeerLeaseRead, api.RoutePeerFenced, api.RoutePeerFloatingGrant:
+	if route.Has(api.LeaseProtocol) {
 		req.URL.Host = net.JoinHostPort(host, leasePool)
 	}
 	res, err := transport.RoundTrip(req)

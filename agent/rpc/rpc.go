@@ -102,7 +102,7 @@ func ReadJSON(r *http.Request, to any) error {
 		err = api.Decode(body, to)
 	}
 	if cluster.IsUnknownField(err) {
-		if !api.Route(r.Pattern).Tolerant() {
+		if !api.Route(r.Pattern).Has(api.Tolerant) {
 			return ExplainUnknown(r, err)
 		}
 		err = json.Unmarshal(body, to)

@@ -68,27 +68,14 @@ func isStale(r *http.Request) bool { return r.Context().Value(staleKey{}) != nil
 // routes between agents. Local holds the handlers that do the work for the latter.
 func (fw *forwarder) ownerHandlers(local rpc.Handlers) rpc.Handlers {
 	handlers := rpc.Handlers{}
-	for public, route := range map[api.Route]api.Route{
-		api.RouteExec:           api.RoutePeerExec,
-		api.RouteTemplateCreate: api.RoutePeerTemplateCreate,
-		api.RouteLogs:           api.RoutePeerLogs,
-		api.RouteFiles:          api.RoutePeerFiles,
-		api.RouteFilesPut:       api.RoutePeerFilesPut,
-		api.RouteRootPut:        api.RoutePeerRootPut,
-		api.RouteCustomize:      api.RoutePeerCustomize,
-		api.RouteMount:          api.RoutePeerMount,
-		api.RouteUnmount:        api.RoutePeerUnmount,
-		api.RouteProcesses:      api.RoutePeerProcesses,
-		api.RouteChanges:        api.RoutePeerChanges,
-		api.RouteCapture:        api.RoutePeerCapture,
-		api.RouteBeancounters:   api.RoutePeerBeancounters,
-		api.RouteFirewallDrops:  api.RoutePeerFirewall,
-		api.RouteUsageHistory:   api.RoutePeerUsageHistory,
-	} {
-		here := local[route]
-		handlers[public] = func(w http.ResponseWriter, r *http.Request) { fw.toOwner(w, r, route, here) }
+	for _, info := range api.Routes() {
+		if info.Serves == "" {
+			continue
+		}
+		here := local[info.Route]
+		handlers[info.Serves] = func(w http.ResponseWriter, r *http.Request) { fw.toOwner(w, r, info.Route, here) }
 		if here != nil {
-			handlers[route] = fw.whenKnown(here)
+			handlers[info.Route] = fw.whenKnown(here)
 		}
 	}
 	return handlers

@@ -148,8 +148,7 @@ func (pa *projectAPI) remove(r *http.Request) (any, error) {
 func (pa *projectAPI) requireProject(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		name := rpc.CallerOf(r.Context()).Project
-		optional := []api.Route{api.RouteProjectCreate, api.RouteUsage, api.RouteUsageMonths}
-		if pa.Store.State().Project(name) == nil && !slices.Contains(optional, api.Route(r.Pattern)) {
+		if pa.Store.State().Project(name) == nil && !api.Route(r.Pattern).Has(api.AnyProject) {
 			rpc.Respond(w, nil, cluster.ErrNoProject(name))
 			return
 		}

@@ -141,7 +141,7 @@ func (s *Server) Attach(svc Services, host ...rpc.Handlers) error {
 	}
 	all[api.RouteStatus] = rpc.JSON(func(r *http.Request) (any, error) { return vw.status(r), nil })
 	for route, handler := range all {
-		if route.Idempotent() { // inside confine.Wrap, which must also filter a repeated answer
+		if route.Has(api.Idempotent) { // inside confine.Wrap, which must also filter a repeated answer
 			handler = (&retries{svc, vw}).wrap(handler)
 		}
 		all[route] = confine.Wrap(route, svc.Store.State, handler)

@@ -63,16 +63,11 @@ func newRequest(route api.RouteInfo, r *http.Request, s *state.State) request {
 func kindOf(route api.RouteInfo) cluster.EventType {
 	least, _ := route.Access.LeastRoles()
 	switch {
-	case route.Route == api.RouteExec, route.Route == api.RouteFiles, route.Route == api.RouteFilesPut,
-		route.Route == api.RouteBackupFiles, route.Route == api.RouteBackupExport, route.Route == api.RouteChanges,
-		route.Route == api.RouteCapture:
+	case route.Route.Has(api.LoggedAsAccess):
 		return cluster.TypeRequestAccess
-	case slices.Contains([]api.Route{ // a viewer may call them, but they are no reads
-		api.RouteLoginLinkCreate, api.RouteAccountPassword, api.RouteAccountTOTP, api.RouteAccountTokenCreate,
-		api.RouteAccountTokenRevoke,
-	}, route.Route):
+	case route.Route.Has(api.LoggedAsChange):
 		return cluster.TypeRequestChange
-	case route.Route == api.RouteDryRun:
+	case route.Route.Has(api.LoggedAsRead):
 		return ""
 	case route.Route == "", route.Route.Method() == http.MethodGet, least == cluster.RoleViewer,
 		route.Access == api.Public, route.Access == api.PeersOnly, route.Access == api.HostCertificate:
@@ -146,7 +141,8 @@ func (q *request) event(s *state.State) (e cluster.TimelineEvent, wanted bool) {
 		e.Message = api.Event{Message: e.Message, Detail: e.Detail}.Text()
 		e.Detail = ""
 	}
-	if name := text(reply, "user"); q.route.Route.LogsIn() && name != "" { // the sender has no user until the response
+	// The sender of a login has no user until the response.
+	if name := text(reply, "user"); q.route.Route.Has(api.LogsIn) && name != "" {
 		e.User = name
 		if u := s.User(name); u != nil && u.Project != "" { // its logins must not displace the administrators' records
 			e.Project = u.Project
@@ -159,15 +155,7 @@ func (q *request) event(s *state.State) (e cluster.TimelineEvent, wanted bool) {
 	return e, true
 }
 
-// secret reports whether the values of the request must not be recorded, not even as part of an error.
-func (q *request) secret() bool {
-	return slices.Contains([]api.Route{
-		api.RouteNotificationTargetAdd,
-		api.RouteBackupTargetAdd, api.RouteCustomize, api.RouteScript, api.RouteEnroll, api.RouteJoin,
-		api.RouteSessionCreate, api.RoutePasswordLogin, api.RouteOIDCLogin, api.RouteAccountPassword,
-		api.RouteAccountTOTP, api.RouteUserPassword, api.RouteOIDCSet,
-	}, q.route.Route)
-}
+func (q *request) secret() bool { return q.route.Route.Has(api.Secret) }
 
 // attribute sets the event's project and container. An attempt belongs to no project that its sender could choose
 // freely, because every project has its own budgets.

@@ -105,25 +105,16 @@ func (q *request) action(container string, parameters map[string]any) string {
 
 // summary returns the summary of the route, without its remarks and alternatives.
 func (q *request) summary(parameters map[string]any) string {
+	if q.route.Action != "" {
+		return q.route.Action
+	}
 	switch q.route.Route {
 	case "":
 		return "call " + q.method + " " + q.path
-	case api.RouteExec:
-		return "run a command in a container"
 	case api.RouteAction:
 		return strings.Replace(q.values["action"]+" a container", "sleep a container", "put a container to sleep", 1)
 	case api.RoutePlanAction:
 		return q.values["action"] + " a plan"
-	case api.RouteOperationStop:
-		return "stop an operation"
-	case api.RouteAPITokenRevoke, api.RouteAccountTokenRevoke:
-		return "revoke a token"
-	case api.RouteNotificationTest:
-		return "test a notification target"
-	case api.RouteBackupRestore:
-		return "restore a backup"
-	case api.RouteHostState:
-		return "change the state of a host"
 	case api.RouteHostPower:
 		on := parameters["on"] == true
 		delete(parameters, "on")

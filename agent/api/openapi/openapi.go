@@ -1,5 +1,5 @@
 // Package openapi generates the OpenAPI document from the route table and from the comments of the wire types. Its
-// test writes docs/openapi.json, which the agent embeds and serves.
+// test writes docs/openapi.json, which the agent embeds and serves, and the generated methods of package client.
 //
 // The one rule for callers: import it only from tests, because it reads the source code.
 package openapi
@@ -41,15 +41,10 @@ func Generate(root string) ([]byte, error) {
 			"token": {Type: "http", Scheme: "bearer", Description: "An API token from 'vzcluster user token create'."},
 		}},
 	}
-	ids := map[api.Route]string{}
-	for _, c := range src.constants["api.Route"] {
-		name := strings.TrimPrefix(c.name, "Route")
-		ids[api.Route(c.value)] = name
-	}
 	for _, info := range api.Routes() {
 		if ofCluster, _ := info.Access.LeastRoles(); ofCluster != "" || info.Access == api.Public ||
-			info.Route.LogsIn() {
-			doc.AddOperation(s.operation(info, ids[info.Route]))
+			info.Route.Has(api.LogsIn) {
+			doc.AddOperation(s.operation(info, strings.TrimPrefix(src.routes[info.Route].name, "Route")))
 		}
 	}
 	s.describe()
@@ -125,13 +120,13 @@ func (s *schemas) responses(info api.RouteInfo) map[string]*huma.Response {
 		add(http.StatusOK, "The result of check_only.", api.PreflightResult{})
 	case info.Response == nil:
 		add(http.StatusNoContent, "Done.", nil)
-	case info.Route.Creates():
+	case info.Route.Has(api.Creates):
 		add(http.StatusCreated, "Created.", info.Response)
 	default:
 		add(http.StatusOK, "The result.", info.Response)
 	}
 	startsOperation := operation && info.Route.Method() != http.MethodGet
-	if startsOperation || info.Route.RunsTask() {
+	if startsOperation || info.Route.Has(api.RunsTask) {
 		add(http.StatusAccepted, "The operation has not ended yet. Wait for it at the URL in Location.",
 			api.Operation{})
 	}
@@ -195,10 +190,10 @@ func parameters(info api.RouteInfo) (all []*huma.Param) {
 	if info.ServedBy == api.ByLeader && info.Route.Method() == http.MethodGet {
 		add("query", "stale", huma.TypeBoolean)
 	}
-	if info.Route.Idempotent() {
+	if info.Route.Has(api.Idempotent) {
 		add("header", api.HeaderIdempotencyKey, huma.TypeString)
 	}
-	if info.Route.RunsTask() {
+	if info.Route.Has(api.RunsTask) {
 		add("header", "Prefer", huma.TypeString, "respond-async")
 	}
 	return all

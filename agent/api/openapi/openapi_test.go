@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-var update = flag.Bool("update", false, "rewrite docs/openapi.json")
+var update = flag.Bool("update", false, "rewrite docs/openapi.json and agent/client/generated.go")
 
 func TestDocumentIsCurrent(t *testing.T) {
 	const file = "../../../docs/openapi.json"
@@ -33,7 +33,7 @@ func TestDocumentIsCurrent(t *testing.T) {
 	for path, methods := range doc.Paths {
 		for method, op := range methods {
 			if op.OperationID == "" {
-				t.Errorf("%s %s has no operation ID; declare its route as a constant of type Route", method, path)
+				t.Errorf("%s %s has no operation ID; declare its route in a variable Route...", method, path)
 			}
 		}
 	}

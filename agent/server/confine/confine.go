@@ -64,15 +64,14 @@ func (p *policy) container() (*cluster.Container, error) {
 
 // checkRoute refuses the requests that the route's access admits, but whose target makes them an administrator's.
 func (p *policy) checkRoute(route api.Route, r *http.Request) error {
-	switch route {
-	case api.RoutePeerExec, api.RoutePeerFiles, api.RoutePeerFilesPut, api.RoutePeerRootPut, api.RoutePeerCustomize,
-		api.RouteReinstall, api.RouteSnapshotSwitch, api.RoutePeerTemplateCreate, api.RoutePeerChanges,
-		api.RoutePeerCapture:
+	if route.Has(api.Enters) {
 		c, err := p.container()
 		if err != nil {
 			return err
 		}
 		return p.checkEnter(c)
+	}
+	switch route {
 	case api.RouteAction:
 		if r.PathValue("action") == "destroy" && !p.caller.Role.Includes(cluster.RoleOperator) {
 			return p.deny("destroy a container")

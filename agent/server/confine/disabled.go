@@ -96,10 +96,6 @@ func isCTID(ref string, id int) bool {
 }
 
 func changesContainer(route api.Route) bool {
-	switch route {
-	case api.RoutePeerExec, api.RoutePeerFilesPut, api.RoutePeerRootPut, api.RoutePeerCustomize,
-		api.RoutePeerTemplateCreate:
-		return true
-	}
-	return route.Method() != http.MethodGet && strings.Contains(route.Path(), "{ct}")
+	writes := route.Method() != http.MethodGet && strings.Contains(route.Path(), "{ct}")
+	return writes || route.Has(api.NeedsEnabled)
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"slices"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/peer"
@@ -20,11 +19,11 @@ import (
 
 // Commit commits a command and returns its result. A refusal by the state is one of the errors of package cluster.
 //
-// A host command (see hostCommand) is idempotent. Commit sends it to the leader and retries across elections until
+// A host command (see state.HostResult) is idempotent. Commit sends it to the leader and retries across elections until
 // ctx is done. Any other command records a decision of the leader: Commit tries it once, and only if this host leads.
 // If the command may have been committed despite an error, the error wraps raftstore.ErrUnknownOutcome.
 func (s *Store) Commit(ctx context.Context, c state.Command) (any, error) {
-	if result, _ := hostCommand(s.State(), s.host, c); result != nil {
+	if result := state.HostResult(c); result != nil {
 		return s.commitOnLeader(ctx, c, result)
 	}
 	result, err := s.apply(ctx, c)
@@ -76,7 +75,7 @@ func (s *Store) apply(ctx context.Context, c state.Command) (any, error) {
 		}
 	}
 	result, err := s.node.Apply(ctx, entry)
-	if err == nil && awaitedByFollowers(c) && len(s.State().Hosts()) > 1 {
+	if err == nil && state.Awaited.In(c) && len(s.State().Hosts()) > 1 {
 		// Followers learn of a commit with the next entry, which may take long. Without a quorum there is none to tell.
 		go func() { _ = s.node.Barrier(s.ctx) }()
 	}
@@ -142,116 +141,9 @@ func (s *Store) retryOnLeader(
 	}
 }
 
-// hostCommand recognizes the commands in which a host reports about itself, its containers or its operations. It
-// returns a value to decode the command's result into, and whether host may send the command. For a leader command it
-// returns nil and false.
-func hostCommand(s *state.State, host string, c state.Command) (result any, allowed bool) {
-	party := func(id string) bool {
-		op := s.Operation(id)
-		return op == nil || op.From == host || op.To == host // the state refuses an unknown operation
-	}
-	switch c := c.(type) {
-	case state.ReportContainer:
-		return &cluster.Container{}, c.Host == host
-	case state.ReportPreflight:
-		return &cluster.Container{}, c.Host == host
-	case state.ReportNetworkFault:
-		return &cluster.Container{}, c.Host == host
-	case state.ReportSleep:
-		return &cluster.Container{}, c.Host == host
-	case state.ReserveSleep:
-		return &struct{}{}, c.Host == host
-	case state.ReportRestart:
-		return &struct{}{}, c.Host == host
-	case state.ReportHostNetwork:
-		return &struct{}{}, c.Host == host
-	case state.ReportStorage:
-		return &struct{}{}, c.Host == host
-	case state.ReportDisks:
-		return &struct{}{}, c.Host == host
-	case state.OfferMemory:
-		return &struct{}{}, c.Host == host
-	case state.WithdrawMemory:
-		return &struct{}{}, c.Host == host
-	case state.ReleaseDisk: // every host can delete any disk anyway
-		return &struct{}{}, true
-	case state.ReportDHCP:
-		return &struct{}{}, c.Host == host
-	case state.ReportStandby:
-		return &cluster.Container{}, c.Host == host
-	case state.ReportCopy:
-		return &cluster.Container{}, c.Host == host
-	case state.ReportLag:
-		return &cluster.Container{}, c.Host == host
-	case state.ReportDiskFault:
-		return &cluster.Container{}, c.Host == host
-	case state.BlockFailover:
-		return &cluster.Container{}, c.Host == host
-	case state.AbortFailover:
-		return &cluster.Container{}, c.Host == host
-	case state.CommitFailover:
-		return &cluster.Container{}, c.Host == host
-	case state.ClaimFloating:
-		return &cluster.Floating{}, c.Host == host
-	case state.ReportCertificate:
-		return &struct{}{}, c.Host == host
-	case state.ReportData:
-		return &struct{}{}, c.Host == host
-	case state.ReportUsage:
-		return &struct{}{}, c.Host == host
-	case state.RecordEvents:
-		return &struct{}{}, c.Host == host
-	case state.RemoveContainer:
-		return &struct{}{}, c.Host == host
-	case state.UpdateHost:
-		return &cluster.Host{}, c.Name == host
-	case state.AddTemplateCopy:
-		return &cluster.Template{}, c.Host == host
-	case state.RemoveTemplateCopy:
-		return &struct{}{}, c.Host == host
-	case state.PutTemplate:
-		return &cluster.Template{}, slices.Equal(c.Template.Hosts, []string{host})
-	case state.CommitMigration:
-		return &cluster.Container{}, party(c.Operation)
-	case state.AbortMigration:
-		return &cluster.Operation{}, party(c.Operation)
-	case state.FinishMigration:
-		return &cluster.Operation{}, party(c.Operation)
-	case state.EndBackup:
-		return &cluster.Operation{}, party(c.Operation)
-	case state.SettleOperations:
-		return &struct{}{}, c.Host == host
-	case state.EndTask:
-		return &cluster.Operation{}, party(c.Operation)
-	}
-	return nil, false
-}
-
-// awaitedByFollowers reports whether other hosts must act on a command at once.
-func awaitedByFollowers(c state.Command) bool {
-	switch c.(type) {
-	case state.CreateContainers, state.SetContainer, state.SetDesired, state.TrashContainer, state.RestoreContainer,
-		state.BeginClones, state.EndCloneJob,
-		state.BeginTask, state.BeginMigration, state.AbortMigration, state.AdoptOrphan,
-		state.BeginBackup, state.EndBackup, state.BeginRestore, state.FinishRestore, state.AddBackupTarget,
-		state.AddVolume, state.ResizeVolume, state.ReleaseVolumes, state.DropVolume,
-		state.SetUser, state.DropUser, state.AddAPIToken, state.RevokeAPIToken, state.AddLoginLink, state.OpenSession,
-		state.SetPassword, state.SetTOTP, state.LogInWithPassword, state.AddOwnToken, state.SetOIDC, state.DropOIDC,
-		state.MapGroup, state.LogInWithOIDC,
-		state.AddNetwork, state.AddPool, state.DropNetwork, state.SetFloating, state.ClaimFloating,
-		state.RemoveHost, state.BeginRotation, state.AdvanceRotation, state.InstallCertificate,
-		state.AssignStandby, state.ReportCopy, state.BeginFailover, state.AbortFailover, state.CommitFailover,
-		state.ReportPowerOff, state.ReportDHCP, state.PutNotificationTarget, state.DropNotificationTarget,
-		state.SetQuota, state.SuspendProject, state.ChangeProject, state.ReportRestart,
-		state.ReportDiskFault, state.BlockFailover, state.AddStoragePool, state.DropStoragePool:
-		return true
-	}
-	return false
-}
-
 // CheckSender returns an error with api.CodeDenied unless host may send c to the leader.
 func CheckSender(s *state.State, host string, c state.Command) error {
-	if _, allowed := hostCommand(s, host, c); !allowed {
+	if !s.MaySend(host, c) {
 		return api.Errorf(api.CodeDenied, "", "host %s is not allowed to send the command %T", host, c)
 	}
 	return nil

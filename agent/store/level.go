@@ -24,8 +24,8 @@ func (s *Store) raiseLevel(
 	if err := before.CheckHostsHave(level); err != nil {
 		return nil, false, err
 	}
-	report, _ := hostCommand(before, s.host, c)
-	if report != nil && !mayRaiseLevel(c) && level > before.Level() {
+	isReport := state.HostResult(c) != nil
+	if isReport && !state.RaisesLevel.In(c) && level > before.Level() {
 		return nil, false, cluster.Refuse(cluster.ErrNewer,
 			"the report %T needs feature level %d, which the cluster does not use yet", c, level)
 	}
@@ -39,15 +39,6 @@ func (s *Store) raiseLevel(
 	}
 	_, err = s.node.Apply(ctx, state.RaiseLevel{Level: level})
 	return nil, err == nil, err
-}
-
-// mayRaiseLevel reports whether a host's command follows from what a user has asked for: an upload, or a disk quota.
-func mayRaiseLevel(c state.Command) bool {
-	switch c.(type) {
-	case state.PutTemplate, state.ReserveSleep:
-		return true
-	}
-	return false
 }
 
 // unconfirmed returns the hosts that should be up and do not answer with at least a level. Their records may be out of

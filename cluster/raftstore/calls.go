@@ -37,7 +37,7 @@ func (s *Store) Apply(ctx context.Context, command state.Command) (any, error) {
 	if err := s.fsm.failpoint("raft.asked." + commandName(command)); err != nil {
 		return nil, err
 	}
-	if !state.FreesSpace(command) && s.Full() && s.soleVoter() {
+	if !state.FreesSpace.In(command) && s.Full() && s.soleVoter() {
 		return nil, ErrFreeFirst
 	}
 	future, err := await(ctx, s, func(timeout time.Duration) raft.ApplyFuture { return s.raft.Apply(entry, timeout) })

@@ -10,7 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Command is one change to the replicated State. commandTypes lists all commands.
+// Command is one change to the replicated State. Each has a row in commands.
 type Command interface {
 	// apply modifies s, which is not yet shared. The caller discards s after an error.
 	apply(s *State) (result any, err error)
@@ -35,198 +35,180 @@ type Created struct {
 	Err       error
 }
 
-// FreesSpace reports whether a command frees disk space, or reports on or finishes work in progress, or revokes access.
-// Only such commands are accepted while the only voter's disk is full.
-func FreesSpace(c Command) bool {
-	switch c := c.(type) {
-	case TrashContainer, RemoveContainer, DropTemplate, RemoveTemplateCopy, DropVolume, ReportContainer,
-		ReportPreflight, AddTemplateCopy, UpdateHost, ReportUsage,
-		BeginMigration, CommitMigration, AbortMigration, FinishMigration, EndTask, StepPlan, EndPlan,
-		EndBackup, FinishRestore, SkipBackupItem, ReportData, ReportDiskFault, TickTrash, RevokeAPIToken, DropUser,
-		ReportCertificate, AdvanceRotation, SetPassword, DropOIDC, ReportDelivery, DropNotificationTarget,
-		ClaimFloating, ReportDHCP, DropSnapshotSchedule, SkipScheduledSnapshot, ReportRestart, ReportHostNetwork,
-		ReportStorage, ReportDisks, ReleaseDisk, WithdrawMemory, SettleOperations, EndCloneJob:
-		return true
-	case SetDesired:
-		return c.Desired == cluster.WantStopped || c.Desired == cluster.WantDestroyed
-	case MapGroup:
-		return c.Delete
-	case SuspendProject:
-		return c.Suspension != nil
-	case BeginTask:
-		return c.Operation.Kind == cluster.OpDropSnapshot
-	}
-	return false
-}
-
 // Kind is a command's number in the log.
 type Kind uint16
 
-// commandTypes assigns each command its kind. To add a command, append it with the next number; never reuse or change
-// a number. A new command or field needs a feature level; see cluster.LevelOf.
-var commandTypes = map[Kind]reflect.Type{
-	1:  reflect.TypeFor[InitCluster](),
-	2:  reflect.TypeFor[AddHost](),
-	3:  reflect.TypeFor[UpdateHost](),
-	4:  reflect.TypeFor[SetHostState](),
-	5:  reflect.TypeFor[SetVoter](),
-	6:  reflect.TypeFor[RemoveHost](),
-	7:  reflect.TypeFor[AddToken](),
-	8:  reflect.TypeFor[RevokeToken](),
-	9:  reflect.TypeFor[PutTemplate](),
-	10: reflect.TypeFor[AddTemplateCopy](),
-	11: reflect.TypeFor[DropTemplate](),
-	12: reflect.TypeFor[CreateContainer](),
-	13: reflect.TypeFor[SetDesired](),
-	14: reflect.TypeFor[SetContainer](),
-	15: reflect.TypeFor[ReportContainer](),
-	16: reflect.TypeFor[RemoveContainer](),
-	17: reflect.TypeFor[BeginMigration](),
-	18: reflect.TypeFor[CommitMigration](),
-	19: reflect.TypeFor[AbortMigration](),
-	20: reflect.TypeFor[FinishMigration](),
-	21: reflect.TypeFor[BeginPlan](),
-	22: reflect.TypeFor[StepPlan](),
-	23: reflect.TypeFor[EndPlan](),
-	24: reflect.TypeFor[ReportPreflight](),
-	25: reflect.TypeFor[SetPolicy](),
-	26: reflect.TypeFor[SetHost](),
-	27: reflect.TypeFor[BeginTask](),
-	28: reflect.TypeFor[EndTask](),
-	29: reflect.TypeFor[TrashContainer](),
-	30: reflect.TypeFor[RestoreContainer](),
-	31: reflect.TypeFor[CreateContainers](),
-	32: reflect.TypeFor[PlaceContainer](),
-	33: reflect.TypeFor[SetPlan](),
-	34: reflect.TypeFor[ExtendPlan](),
-	35: reflect.TypeFor[SetAutomation](),
-	36: reflect.TypeFor[AddNetwork](),
-	37: reflect.TypeFor[DropNetwork](),
-	38: reflect.TypeFor[AddPool](),
-	39: reflect.TypeFor[RemoveTemplateCopy](),
-	40: reflect.TypeFor[AddVolume](),
-	41: reflect.TypeFor[DropVolume](),
-	42: reflect.TypeFor[ReleaseVolumes](),
-	43: reflect.TypeFor[ReportData](),
-	44: reflect.TypeFor[AdoptOrphan](),
-	45: reflect.TypeFor[TickTrash](),
-	46: reflect.TypeFor[ResizeVolume](),
-	47: reflect.TypeFor[AssignStandby](),
-	48: reflect.TypeFor[ReportStandby](),
-	49: reflect.TypeFor[BeginFailover](),
-	50: reflect.TypeFor[AbortFailover](),
-	51: reflect.TypeFor[CommitFailover](),
-	52: reflect.TypeFor[ReportPowerOff](),
-	53: reflect.TypeFor[ReportCopy](),
-	54: reflect.TypeFor[ReportLag](),
-	55: reflect.TypeFor[BlockFailover](),
-	56: reflect.TypeFor[ReportDiskFault](),
-	60: reflect.TypeFor[AddUser](),
-	61: reflect.TypeFor[SetUser](),
-	62: reflect.TypeFor[DropUser](),
-	63: reflect.TypeFor[AddAPIToken](),
-	64: reflect.TypeFor[RevokeAPIToken](),
+// commands has one row for each command. To add a command, append it with the next number; never reuse or change a
+// number. A new command or field needs a feature level; see cluster.LevelOf.
+var commands = map[Kind]row{
+	1:  command[InitCluster](),
+	2:  command[AddHost](),
+	3:  command[UpdateHost](FreesSpace, sentBy[cluster.Host](namedHost)),
+	4:  command[SetHostState](),
+	5:  command[SetVoter](),
+	6:  command[RemoveHost](Awaited),
+	7:  command[AddToken](),
+	8:  command[RevokeToken](),
+	9:  command[PutTemplate](RaisesLevel, sentBy[cluster.Template](onlyHolder)),
+	10: command[AddTemplateCopy](FreesSpace, sentBy[cluster.Template](itsHost)),
+	11: command[DropTemplate](FreesSpace),
+	12: command[CreateContainer](),
+	13: command[SetDesired](Awaited, when(func(c SetDesired) bool {
+		return c.Desired == cluster.WantStopped || c.Desired == cluster.WantDestroyed
+	}, FreesSpace)),
+	14: command[SetContainer](Awaited, when(func(c SetContainer) bool { return c.Rollback }, recordsFact)),
+	15: command[ReportContainer](FreesSpace, recordsFact, sentBy[cluster.Container](itsHost)),
+	16: command[RemoveContainer](FreesSpace, sentBy[struct{}](itsHost)),
+	17: command[BeginMigration](FreesSpace, Awaited),
+	18: command[CommitMigration](FreesSpace, sentBy[cluster.Container](itsParty)),
+	19: command[AbortMigration](FreesSpace, Awaited, sentBy[cluster.Operation](itsParty)),
+	20: command[FinishMigration](FreesSpace, sentBy[cluster.Operation](itsParty)),
+	21: command[BeginPlan](),
+	22: command[StepPlan](FreesSpace),
+	23: command[EndPlan](FreesSpace),
+	24: command[ReportPreflight](FreesSpace, sentBy[cluster.Container](itsHost)),
+	25: command[SetPolicy](),
+	26: command[SetHost](),
+	27: command[BeginTask](Awaited,
+		when(func(c BeginTask) bool { return c.Operation.Kind == cluster.OpDropSnapshot }, FreesSpace)),
+	28: command[EndTask](FreesSpace, recordsFact, sentBy[cluster.Operation](itsParty)),
+	29: command[TrashContainer](FreesSpace, Awaited),
+	30: command[RestoreContainer](Awaited),
+	31: command[CreateContainers](Awaited),
+	32: command[PlaceContainer](),
+	33: command[SetPlan](),
+	34: command[ExtendPlan](),
+	35: command[SetAutomation](),
+	36: command[AddNetwork](Awaited),
+	37: command[DropNetwork](Awaited),
+	38: command[AddPool](Awaited),
+	39: command[RemoveTemplateCopy](FreesSpace, sentBy[struct{}](itsHost)),
+	40: command[AddVolume](Awaited),
+	41: command[DropVolume](FreesSpace, Awaited),
+	42: command[ReleaseVolumes](Awaited),
+	43: command[ReportData](FreesSpace, sentBy[struct{}](itsHost)),
+	44: command[AdoptOrphan](Awaited),
+	45: command[TickTrash](FreesSpace),
+	46: command[ResizeVolume](Awaited),
+	47: command[AssignStandby](Awaited),
+	48: command[ReportStandby](sentBy[cluster.Container](itsHost)),
+	49: command[BeginFailover](Awaited),
+	50: command[AbortFailover](Awaited, sentBy[cluster.Container](itsHost)),
+	51: command[CommitFailover](Awaited, sentBy[cluster.Container](itsHost)),
+	52: command[ReportPowerOff](Awaited),
+	53: command[ReportCopy](Awaited, sentBy[cluster.Container](itsHost)),
+	54: command[ReportLag](sentBy[cluster.Container](itsHost)),
+	55: command[BlockFailover](Awaited, sentBy[cluster.Container](itsHost)),
+	56: command[ReportDiskFault](FreesSpace, Awaited, sentBy[cluster.Container](itsHost)),
+	60: command[AddUser](),
+	61: command[SetUser](Awaited),
+	62: command[DropUser](FreesSpace, Awaited),
+	63: command[AddAPIToken](Awaited),
+	64: command[RevokeAPIToken](FreesSpace, Awaited),
 
-	70: reflect.TypeFor[AddProject](),
-	71: reflect.TypeFor[SetQuota](),
-	72: reflect.TypeFor[DropProject](),
-	80: reflect.TypeFor[RecordEvents](),
-	81: reflect.TypeFor[ReportCondition](),
+	70: command[AddProject](),
+	71: command[SetQuota](Awaited),
+	72: command[DropProject](),
+	80: command[RecordEvents](sentBy[struct{}](itsHost)),
+	81: command[ReportCondition](),
 
-	90:  reflect.TypeFor[RequestRotation](),
-	91:  reflect.TypeFor[BeginRotation](),
-	92:  reflect.TypeFor[AdvanceRotation](),
-	93:  reflect.TypeFor[ReportCertificate](),
-	94:  reflect.TypeFor[InstallCertificate](),
-	109: reflect.TypeFor[CreateOnce](),
-	110: reflect.TypeFor[AddLoginLink](),
-	111: reflect.TypeFor[OpenSession](),
+	90:  command[RequestRotation](),
+	91:  command[BeginRotation](Awaited),
+	92:  command[AdvanceRotation](FreesSpace, Awaited),
+	93:  command[ReportCertificate](FreesSpace, sentBy[struct{}](itsHost)),
+	94:  command[InstallCertificate](Awaited),
+	109: command[CreateOnce](),
+	110: command[AddLoginLink](Awaited),
+	111: command[OpenSession](Awaited),
 
-	155: reflect.TypeFor[SetPassword](),
-	156: reflect.TypeFor[SetTOTP](),
-	157: reflect.TypeFor[LogInWithPassword](),
-	158: reflect.TypeFor[AddOwnToken](),
-	159: reflect.TypeFor[SetOIDC](),
-	160: reflect.TypeFor[DropOIDC](),
-	161: reflect.TypeFor[MapGroup](),
-	162: reflect.TypeFor[LogInWithOIDC](),
+	155: command[SetPassword](FreesSpace, Awaited),
+	156: command[SetTOTP](Awaited),
+	157: command[LogInWithPassword](Awaited),
+	158: command[AddOwnToken](Awaited),
+	159: command[SetOIDC](Awaited),
+	160: command[DropOIDC](FreesSpace, Awaited),
+	161: command[MapGroup](Awaited, when(func(c MapGroup) bool { return c.Delete }, FreesSpace)),
+	162: command[LogInWithOIDC](Awaited),
 
-	120: reflect.TypeFor[AddBackupTarget](),
-	121: reflect.TypeFor[DropBackupTarget](),
-	122: reflect.TypeFor[AddBackupSchedule](),
-	123: reflect.TypeFor[DropBackupSchedule](),
-	124: reflect.TypeFor[ReportOverdue](),
-	125: reflect.TypeFor[BeginBackup](),
-	126: reflect.TypeFor[EndBackup](),
-	127: reflect.TypeFor[SkipBackupItem](),
-	128: reflect.TypeFor[BeginRestore](),
-	129: reflect.TypeFor[FinishRestore](),
-	130: reflect.TypeFor[BeginClusterRestore](),
+	120: command[AddBackupTarget](Awaited),
+	121: command[DropBackupTarget](),
+	122: command[AddBackupSchedule](),
+	123: command[DropBackupSchedule](),
+	124: command[ReportOverdue](),
+	125: command[BeginBackup](Awaited),
+	126: command[EndBackup](FreesSpace, Awaited, recordsFact, sentBy[cluster.Operation](itsParty)),
+	127: command[SkipBackupItem](FreesSpace),
+	128: command[BeginRestore](Awaited, recordsFact), // it checks the usage that the finished restore will have
+	129: command[FinishRestore](FreesSpace, Awaited, recordsFact),
+	130: command[BeginClusterRestore](recordsFact), // a project may have been above its quota
 
-	131: reflect.TypeFor[AddSnapshotSchedule](),
-	132: reflect.TypeFor[DropSnapshotSchedule](),
-	133: reflect.TypeFor[BeginSnapshotRun](),
-	134: reflect.TypeFor[SkipScheduledSnapshot](),
+	131: command[AddSnapshotSchedule](),
+	132: command[DropSnapshotSchedule](FreesSpace),
+	133: command[BeginSnapshotRun](),
+	134: command[SkipScheduledSnapshot](FreesSpace),
 
-	140: reflect.TypeFor[SetFloating](),
-	141: reflect.TypeFor[ClaimFloating](),
+	140: command[SetFloating](Awaited),
+	141: command[ClaimFloating](FreesSpace, Awaited, sentBy[cluster.Floating](itsHost)),
 
-	145: reflect.TypeFor[ReportNetworkFault](),
-	147: reflect.TypeFor[ReportDHCP](),
-	148: reflect.TypeFor[ReportSleep](),
-	149: reflect.TypeFor[ReportHostNetwork](),
+	145: command[ReportNetworkFault](sentBy[cluster.Container](itsHost)),
+	147: command[ReportDHCP](FreesSpace, Awaited, sentBy[struct{}](itsHost)),
+	148: command[ReportSleep](sentBy[cluster.Container](itsHost),
+		when(func(c ReportSleep) bool { return c.Bytes > 0 }, recordsFact)),
+	149: command[ReportHostNetwork](FreesSpace, sentBy[struct{}](itsHost)),
 
-	270: reflect.TypeFor[ReserveSleep](),
-	271: reflect.TypeFor[YieldTurn](),
+	270: command[ReserveSleep](RaisesLevel, sentBy[struct{}](itsHost)),
+	271: command[YieldTurn](),
 
-	195: reflect.TypeFor[ReportRestart](),
+	195: command[ReportRestart](FreesSpace, Awaited, sentBy[struct{}](itsHost)),
 
-	150: reflect.TypeFor[PutNotificationTarget](),
-	151: reflect.TypeFor[DropNotificationTarget](),
-	152: reflect.TypeFor[ReportDelivery](),
+	150: command[PutNotificationTarget](Awaited),
+	151: command[DropNotificationTarget](FreesSpace, Awaited),
+	152: command[ReportDelivery](FreesSpace),
 
-	165: reflect.TypeFor[SuspendProject](),
+	165: command[SuspendProject](Awaited, recordsFact,
+		when(func(c SuspendProject) bool { return c.Suspension != nil }, FreesSpace)),
 
-	170: reflect.TypeFor[ReportUsage](),
+	170: command[ReportUsage](FreesSpace, sentBy[struct{}](itsHost)),
 
-	180: reflect.TypeFor[RaiseLevel](),
+	180: command[RaiseLevel](),
 
-	200: reflect.TypeFor[SetDemands](),
+	200: command[SetDemands](),
 
-	210: reflect.TypeFor[AddStoragePool](),
-	211: reflect.TypeFor[DropStoragePool](),
-	212: reflect.TypeFor[ReportStorage](),
-	213: reflect.TypeFor[ReportDisks](),
-	214: reflect.TypeFor[ReleaseDisk](),
-	215: reflect.TypeFor[Reassign](),
-	216: reflect.TypeFor[OfferMemory](),
-	217: reflect.TypeFor[WithdrawMemory](),
-	218: reflect.TypeFor[BeginClones](),
-	219: reflect.TypeFor[DropNameless](),
+	210: command[AddStoragePool](Awaited),
+	211: command[DropStoragePool](Awaited),
+	212: command[ReportStorage](FreesSpace, sentBy[struct{}](itsHost)),
+	213: command[ReportDisks](FreesSpace, sentBy[struct{}](itsHost)),
+	214: command[ReleaseDisk](FreesSpace, sentBy[struct{}](anyHost)), // every host can delete any disk anyway
+	215: command[Reassign](),
+	216: command[OfferMemory](sentBy[struct{}](itsHost)),
+	217: command[WithdrawMemory](FreesSpace, sentBy[struct{}](itsHost)),
+	218: command[BeginClones](Awaited),
+	219: command[DropNameless](),
 
-	222: reflect.TypeFor[ChangeProject](),
+	222: command[ChangeProject](Awaited),
 
-	280: reflect.TypeFor[SettleOperations](),
-	281: reflect.TypeFor[BeginCloneJob](),
-	282: reflect.TypeFor[EndCloneJob](),
+	280: command[SettleOperations](FreesSpace, sentBy[struct{}](itsHost)),
+	281: command[BeginCloneJob](),
+	282: command[EndCloneJob](FreesSpace, Awaited, recordsFact),
 }
 
-// kindOf returns a command's kind, or 0 if it is missing from commandTypes.
-func kindOf(c Command) Kind {
-	want := reflect.Indirect(reflect.ValueOf(c)).Type()
-	for kind, t := range commandTypes {
-		if t == want {
-			return kind
-		}
+// kinds finds the kind of a command by its type.
+var kinds = func() map[reflect.Type]Kind {
+	kinds := map[reflect.Type]Kind{}
+	for kind, r := range commands {
+		kinds[r.typ] = kind
 	}
-	return 0
-}
+	return kinds
+}()
+
+// kindOf returns a command's kind, or 0 if it has no row.
+func kindOf(c Command) Kind { return kinds[reflect.Indirect(reflect.ValueOf(c)).Type()] }
 
 // Encode returns the log entry for a command: its kind in two bytes, then JSON.
 func Encode(c Command) ([]byte, error) {
 	kind := kindOf(c)
 	if kind == 0 {
-		return nil, fmt.Errorf("cannot encode %T: it is missing from commandTypes", c)
+		return nil, fmt.Errorf("cannot encode %T: it has no row in commands", c)
 	}
 	body, err := json.Marshal(c)
 	if err != nil {
@@ -243,12 +225,12 @@ func Decode(entry []byte) (Command, error) {
 	}
 	kind := Kind(binary.BigEndian.Uint16(entry))
 	body := entry[2:]
-	t, known := commandTypes[kind]
+	r, known := commands[kind]
 	if !known {
 		return nil, cluster.Refuse(cluster.ErrNewer,
 			"command %d is not known to this version; upgrade this host's agent", kind)
 	}
-	c := reflect.New(t)
+	c := reflect.New(r.typ)
 	d := json.NewDecoder(bytes.NewReader(body))
 	d.DisallowUnknownFields()
 	if err := d.Decode(c.Interface()); cluster.IsUnknownField(err) {

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"reflect"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -18,7 +19,7 @@ func TestFreesSpace(t *testing.T) {
 		UpdateHost{Boot: "1"}, // or nothing is done on a host that was booted
 		AddTemplateCopy{},     // or nothing can migrate to a host that had to fetch it
 	} {
-		if !FreesSpace(c) {
+		if !FreesSpace.In(c) {
 			t.Errorf("%+v is refused on a full disk", c)
 		}
 	}
@@ -30,8 +31,22 @@ func TestFreesSpace(t *testing.T) {
 		PutTemplate{},
 		BeginTask{Operation: cluster.Operation{Kind: cluster.OpSnapshot}},
 	} {
-		if FreesSpace(c) {
+		if FreesSpace.In(c) {
 			t.Errorf("%+v is taken on a full disk", c)
 		}
+	}
+}
+
+// A row with the wrong sender or condition panics.
+func TestEveryRowFitsItsCommand(t *testing.T) {
+	for _, r := range commands {
+		c := reflect.Zero(r.typ).Interface().(Command)
+		r.conditional.In(c)
+		if NewState().MaySend("host1", c) && HostResult(c) == nil {
+			t.Errorf("a host may send %T, which is no host command", c)
+		}
+	}
+	if len(kinds) != len(commands) {
+		t.Error("a command has two rows")
 	}
 }

@@ -250,8 +250,8 @@ func TestEncodeDecode(t *testing.T) {
 			t.Errorf("%T came back as\n%+v, was\n%+v", c, got, c)
 		}
 	}
-	if len(seen) != len(commandTypes) {
-		t.Errorf("everyCommand covers %d of %d commands", len(seen), len(commandTypes))
+	if len(seen) != len(commands) {
+		t.Errorf("everyCommand covers %d of %d commands", len(seen), len(commands))
 	}
 }
 
@@ -283,8 +283,8 @@ func TestStoredFieldsHaveJSONTags(t *testing.T) {
 			}
 		}
 	}
-	for _, typ := range commandTypes {
-		check(typ)
+	for _, r := range commands {
+		check(r.typ)
 	}
 	check(reflect.TypeFor[snapshot]())
 	check(reflect.TypeFor[cluster.OwnerRecord]())

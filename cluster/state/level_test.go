@@ -109,7 +109,8 @@ func (sc schema) addValues() {
 func TestLevels(t *testing.T) {
 	const path = "testdata/levels.txt"
 	sc := schema{t, map[string]cluster.Level{}, map[reflect.Type]cluster.Level{}}
-	for kind, typ := range commandTypes {
+	for kind, r := range commands {
+		typ := r.typ
 		sc.addType(typ, cluster.FirstLevel)
 		sc.add(fmt.Sprintf("command %s %d", typ, kind), sc.types[typ])
 	}

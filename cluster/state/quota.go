@@ -71,23 +71,6 @@ func (s *State) HasDiskQuota(project string) bool {
 	return p != nil && p.Quota.Disk > 0
 }
 
-// recordsFact reports whether a command may raise the usage beyond a quota, because it records what a host already has.
-func recordsFact(c Command) bool {
-	switch c := c.(type) {
-	case EndTask, EndCloneJob, EndBackup, FinishRestore, ReportContainer, SuspendProject:
-		return true
-	case BeginClusterRestore: // a project may have been above its quota
-		return true
-	case BeginRestore: // it checks the usage that the finished restore will have
-		return true
-	case SetContainer:
-		return c.Rollback
-	case ReportSleep:
-		return c.Bytes > 0
-	}
-	return false
-}
-
 // written notes that the command being applied has written an object of a project.
 func (s *State) written(project string) {
 	if !slices.Contains(s.writes, project) {

@@ -118,7 +118,7 @@ func (s *State) Apply(c Command) (next *State, result any, err error) {
 	n.changed = false
 	n.reported = nil
 	result, err = c.apply(&n)
-	if err == nil && !recordsFact(c) {
+	if err == nil && !recordsFact.In(c) {
 		err = n.checkProjects(s, nil)
 	}
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 // processes of that copy. It does nothing if there is no such copy, and needs no leader. Call it before you put other
 // data into the directories of the container or its volumes.
 func (g *Guard) SetAside(ctx context.Context, c *cluster.Container) error {
-	defer g.lock(c.ID)()
+	defer g.containers.Lock(c.ID)()
 	return g.setAside(ctx, c.ID, c.ReplicatedVolumes())
 }
 

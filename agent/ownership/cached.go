@@ -65,7 +65,7 @@ func (g *Guard) hasCached(id int) bool {
 	if g.Store.hasCachedData(id) {
 		return true
 	}
-	defer g.lock(id)() // the layer may be on its way
+	defer g.containers.Lock(id)() // the layer may be on its way
 	if g.Store.hasCachedData(id) {
 		return true
 	}
@@ -97,7 +97,7 @@ func (g *Guard) dropCached(id int) error {
 // Cache removes a container from this host, and keeps its layer, volumes and snapshots as a cached copy. It reports
 // false if the container is still here, because it has no layer or after an error.
 func (g *Guard) Cache(ctx context.Context, id int) (removed bool, err error) {
-	defer g.lock(id)()
+	defer g.containers.Lock(id)()
 	return g.cache(ctx, id)
 }
 
@@ -132,7 +132,7 @@ func (g *Guard) cache(ctx context.Context, id int) (removed bool, err error) {
 // Uncache gives the cached layer and snapshots, if there are any, to a container that migrates to this host. Call
 // Receive first.
 func (g *Guard) Uncache(id int) error {
-	defer g.lock(id)()
+	defer g.containers.Lock(id)()
 	if !g.Store.hasCachedData(id) {
 		return nil
 	}
@@ -145,7 +145,7 @@ func (g *Guard) Uncache(id int) error {
 // TakeCached renames the cached layer and volumes of a container to the paths of a standby copy that are free. It takes
 // only the disks that the owner's, which have the offered stamps, cover. Call SetAside first.
 func (g *Guard) TakeCached(id int, offered []cluster.Stamp, path func(volume string) string) error {
-	defer g.lock(id)()
+	defer g.containers.Lock(id)()
 	g.volumes.Lock()
 	defer g.volumes.Unlock()
 	for _, disk := range offered {
@@ -230,7 +230,7 @@ func (g *Guard) disposeCachedLayer(ctx context.Context, asked cluster.Stamp) err
 		return err
 	}
 	id := asked.Container
-	defer g.lock(id)()
+	defer g.containers.Lock(id)()
 	r := g.Store.readCached(id)
 	switch ruling := rulings[0]; {
 	case r.Stamp != asked, ruling.Disposition == cluster.AwaitProof:

@@ -17,7 +17,7 @@ import (
 
 // Unclaimed reports whether a CTID has a directory that this host does not need, according to a state.
 func (g *Guard) Unclaimed(s *state.State, id int) (bool, error) {
-	defer g.lock(id)()
+	defer g.containers.Lock(id)()
 	r, present, err := g.readContainer(id)
 	return present && s.Judge(g.Host, r.Stamp).Disposition != cluster.KeepData, err
 }
@@ -26,7 +26,7 @@ func (g *Guard) Unclaimed(s *state.State, id int) (bool, error) {
 // orphan. In the last two cases it kills the container's processes, because their addresses may now belong to another
 // container. It returns ErrAwaitsProof, and leaves the processes to the caller, while the data cannot be judged.
 func (g *Guard) Dispose(ctx context.Context, id int) error {
-	defer g.lock(id)()
+	defer g.containers.Lock(id)()
 	return g.dispose(ctx, id)
 }
 

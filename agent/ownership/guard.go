@@ -16,6 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // Engine checks, renames and deletes the directories of containers and volumes. runtime/engine implements it.
@@ -82,16 +83,9 @@ type Guard struct {
 	// Publish records the disks that a container has in shared storage pools. It may be nil.
 	Publish func(ctx context.Context, c *cluster.Container) error
 
-	containers sync.Map   // CTID -> *sync.Mutex
-	volumes    sync.Mutex // taken after a container's lock
+	containers wait.Locks[int] // by CTID
+	volumes    sync.Mutex      // taken after a container's lock
 	branches   branches
-}
-
-func (g *Guard) lock(id int) (unlock func()) {
-	entry, _ := g.containers.LoadOrStore(id, new(sync.Mutex))
-	mu := entry.(*sync.Mutex)
-	mu.Lock()
-	return mu.Unlock
 }
 
 // MissingError reports that data that a container once had is missing from its host.
@@ -197,7 +191,7 @@ func volumesOf(s *state.State, c *cluster.Container) (all []*cluster.Volume) {
 // a *MissingError if needed data is absent or an *OutdatedError if it is old, and writes the records of a layer and
 // volumes that do not exist yet.
 func (g *Guard) Prepare(ctx context.Context, c *cluster.Container, need Need) error {
-	defer g.lock(c.ID)()
+	defer g.containers.Lock(c.ID)()
 	if err := g.setAside(ctx, c.ID, c.ReplicatedVolumes()); err != nil {
 		return err
 	}
@@ -308,7 +302,7 @@ func (g *Guard) recordNewVolumes(s *state.State, c *cluster.Container) (err erro
 // Refresh brings the existing records of a container of this host, and of its volumes, up to date with the state. It
 // also moves the data of an adopted container into place.
 func (g *Guard) Refresh(s *state.State, c *cluster.Container) error {
-	defer g.lock(c.ID)()
+	defer g.containers.Lock(c.ID)()
 	if err := g.finishAdoption(s, c); err != nil {
 		return err
 	}
@@ -382,7 +376,7 @@ var reasonMigration = cluster.Ruling{
 // cached layer. These become orphans unless the source's copy covers them. It also works while the source is down, for
 // the recovery of an interrupted migration.
 func (g *Guard) PrepareTarget(ctx context.Context, c *cluster.Container) error {
-	defer g.lock(c.ID)()
+	defer g.containers.Lock(c.ID)()
 	if err := g.setAside(ctx, c.ID, c.ReplicatedVolumes()); err != nil {
 		return err
 	}
@@ -416,7 +410,7 @@ func (g *Guard) Receive(ctx context.Context, c *cluster.Container, volumes []str
 	if err != nil {
 		return err
 	}
-	defer g.lock(c.ID)()
+	defer g.containers.Lock(c.ID)()
 	s := g.Cluster.State()
 	layer := s.ContainerRecord(c)
 	layer.Incoming = true

@@ -16,7 +16,7 @@ var reasonTakeover = cluster.Ruling{Reason: "a takeover needed its directory"}
 func (g *Guard) InstallLayer(
 	ctx context.Context, c *cluster.Container, version cluster.Version, from, to string,
 ) error {
-	defer g.lock(c.ID)()
+	defer g.containers.Lock(c.ID)()
 	want := g.Cluster.State().ContainerRecord(c)
 	want.Version = version
 	r, present, err := g.readContainer(c.ID)

@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
 
@@ -21,7 +22,7 @@ type hostAPI struct {
 	Services
 	views *views
 
-	locks store.Locks // by name
+	locks wait.Locks[string] // by name; a change that reads a host must not undo a concurrent one
 }
 
 func (ha *hostAPI) handlers() rpc.Handlers {
@@ -62,7 +63,7 @@ func (ha *hostAPI) handleHostState(r *http.Request, req api.HostStateRequest) (a
 
 // handleHostSet changes a host's reserve, container limit, labels, power draw and power settings.
 func (ha *hostAPI) handleHostSet(r *http.Request, req api.HostSetRequest) (any, error) {
-	unlock, err := ha.locks.Lock(r.Context(), r.PathValue("host"))
+	unlock, err := ha.locks.LockContext(r.Context(), r.PathValue("host"))
 	if err != nil {
 		return nil, err
 	}

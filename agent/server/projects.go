@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // projectAPI serves the routes of projects.
@@ -20,7 +21,7 @@ type projectAPI struct {
 	Store      *store.Store
 	Containers *containers.Controller
 
-	locks store.Locks // by name
+	locks wait.Locks[string] // by name; a change that reads a project must not undo a concurrent one
 }
 
 func (pa *projectAPI) handlers() rpc.Handlers {
@@ -110,7 +111,7 @@ func newProject(s *state.State, req api.ProjectRequest) (p cluster.Project, err 
 }
 
 func (pa *projectAPI) set(r *http.Request, req api.QuotaRequest) (any, error) {
-	unlock, err := pa.locks.Lock(r.Context(), r.PathValue("name"))
+	unlock, err := pa.locks.LockContext(r.Context(), r.PathValue("name"))
 	if err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // resourceAPI serves the routes of templates, volumes and networks.
@@ -18,7 +19,7 @@ type resourceAPI struct {
 	Store *store.Store
 	Peers *peer.Client
 
-	locks store.Locks // by name
+	locks wait.Locks[string] // by name; a change that reads a volume must not undo a concurrent one
 }
 
 func (ra *resourceAPI) handlers() rpc.Handlers {

@@ -79,7 +79,7 @@ func (ra *resourceAPI) handleVolumeResize(r *http.Request, req api.VolumeResizeR
 	if err != nil {
 		return nil, err
 	}
-	unlock, err := ra.locks.Lock(r.Context(), key)
+	unlock, err := ra.locks.LockContext(r.Context(), key)
 	if err != nil {
 		return nil, err
 	}

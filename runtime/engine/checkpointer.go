@@ -39,7 +39,7 @@ type Checkpointer struct {
 	machine    machine
 	waits      *sync.Map // CTID -> runtime.Waits, from Freeze to Thaw
 
-	pauses  mutexes
+	pauses  wait.Locks[int]
 	watched sync.Map // CTID -> result of criu.Watching, from BeginCheckpoint to Freeze
 }
 
@@ -231,7 +231,7 @@ func (c *Checkpointer) freeze(ctx context.Context, id int, forDump bool) error {
 	if err := c.sessions.Pause(ctx, id); err != nil {
 		return fmt.Errorf("failed to freeze container %d: %w", id, err)
 	}
-	defer c.pauses.lock(id)() // WhileFrozen must not thaw what is frozen here
+	defer c.pauses.Lock(id)() // WhileFrozen must not thaw what is frozen here
 	watched, _ := c.watched.LoadAndDelete(id)
 	unread, watching := watched.(func() bool)
 	if forDump && !watching {

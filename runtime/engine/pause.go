@@ -6,26 +6,16 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"sync"
 )
 
 // pauseMarker is a file in a container's directory. It tells the next agent that WhileFrozen did not thaw the
 // container.
 const pauseMarker = "paused"
 
-// mutexes has one mutex for each container.
-type mutexes struct{ locks sync.Map }
-
-func (p *mutexes) lock(id int) (unlock func()) {
-	mu, _ := p.locks.LoadOrStore(id, new(sync.Mutex))
-	mu.(*sync.Mutex).Lock()
-	return mu.(*sync.Mutex).Unlock
-}
-
 // WhileFrozen calls do while no process of a container runs. Unlike Freeze, it leaves the network and exec sessions
 // alone and needs no operation that locks the container. It fails if the container is frozen already.
 func (c *Checkpointer) WhileFrozen(ctx context.Context, id int, do func() error) error {
-	defer c.pauses.lock(id)()
+	defer c.pauses.Lock(id)()
 	st, err := c.inspector.Status(id)
 	switch {
 	case err != nil:

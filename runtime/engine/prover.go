@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/pages"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/trial"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // trialsDir is the directory next to those of the containers that holds one trial.View for each trial restore.
@@ -34,7 +35,7 @@ type prover struct {
 	network runtime.NetworkTransfer
 	criu    runtime.Checkpointer
 
-	running mutexes
+	running wait.Locks[int]
 }
 
 // trialID returns the ID of a trial's cgroup, which no container has.
@@ -50,7 +51,7 @@ func (p *prover) view(id int) trial.View {
 func (p *prover) prove(ctx context.Context, s runtime.Spec, root, images string) error {
 	result := make(chan error, 1)
 	go func() {
-		defer p.running.lock(s.ID)()
+		defer p.running.Lock(s.ID)()
 		result <- p.run(ctx, s, trial.Source{Root: root, Mounts: len(s.Mounts), Images: images, UID: s.UIDBase})
 	}()
 	select {
@@ -62,7 +63,7 @@ func (p *prover) prove(ctx context.Context, s runtime.Spec, root, images string)
 }
 
 // wait waits until no trial of a container uses its disks.
-func (p *prover) wait(id int) { p.running.lock(id)() }
+func (p *prover) wait(id int) { p.running.Lock(id)() }
 
 func (p *prover) run(ctx context.Context, s runtime.Spec, from trial.Source) error {
 	if err := p.remove(s.ID); err != nil { // an earlier call has failed to

@@ -8,6 +8,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // RootFS mounts the root file systems of containers and gives the host access to them.
@@ -19,7 +20,7 @@ type RootFS struct {
 	inspector *Inspector
 	openRoot  func(root string, uidBase uint32) (runtime.Inside, error)
 
-	mounting mutexes
+	mounting wait.Locks[int]
 	visitors sync.Map // by container, the number of calls of WithRootFS that use its mount; changed under mounting
 }
 
@@ -119,7 +120,7 @@ func (r *RootFS) WithRootFS(ctx context.Context, s runtime.Spec, do func(runtime
 
 // visit mounts the root of a stopped container, or joins the visitors of that mount. After a success, call leave.
 func (r *RootFS) visit(ctx context.Context, s runtime.Spec) (string, error) {
-	defer r.mounting.lock(s.ID)()
+	defer r.mounting.Lock(s.ID)()
 	s.OnlyFiles = true
 	path, err := r.mount(ctx, s)
 	if err != nil {
@@ -138,7 +139,7 @@ func (r *RootFS) visit(ctx context.Context, s runtime.Spec) (string, error) {
 
 // leave undoes visit. The last visitor unmounts the root.
 func (r *RootFS) leave(id int) error {
-	defer r.mounting.lock(id)()
+	defer r.mounting.Lock(id)()
 	if n, _ := r.visitors.Load(id); n.(int) > 1 {
 		r.visitors.Store(id, n.(int)-1)
 		return nil

@@ -21,6 +21,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/operation"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/sys/stall"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // Controller changes containers. Its methods take a CTID or a name as ct, and return the resulting record.
@@ -34,7 +35,7 @@ type Controller struct {
 	// Reassign gives a container on shared storage whose host is down to another host.
 	Reassign func(ctx context.Context, c *cluster.Container, removed bool) (*cluster.Container, error)
 
-	locks store.Locks // by CTID
+	locks wait.Locks[int] // by CTID; a change that reads a container must not undo a concurrent one
 }
 
 // actions maps each action to the desired state that it sets.

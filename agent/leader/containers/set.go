@@ -8,7 +8,6 @@ import (
 	"maps"
 	"reflect"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -38,7 +37,7 @@ func (cc *Controller) Set(
 	if patch[setting.DeltaKey] != nil || slices.ContainsFunc(setting.In(cluster.Limits{}),
 		func(s *setting.Setting) bool { return patch[s.Key] != nil }) {
 		// A delta needs the last value, and the host confirms all limits.
-		unlock, err := cc.locks.Lock(ctx, strconv.Itoa(old.ID))
+		unlock, err := cc.locks.LockContext(ctx, old.ID)
 		if err != nil {
 			return nil, nil, err
 		}

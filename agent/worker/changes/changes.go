@@ -11,7 +11,6 @@ import (
 	"net/http"
 	"path"
 	"path/filepath"
-	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -21,6 +20,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/origin"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // The bounds of one comparison.
@@ -33,7 +33,7 @@ const (
 type Service struct {
 	Origin *origin.Service
 
-	busy sync.Map // the turns that have a comparison
+	busy wait.Locks[turn] // the turns that have a comparison
 }
 
 // turn is the right to one comparison at a time. Its copies take disk space that no quota counts, and its list takes
@@ -62,11 +62,12 @@ func (sv *Service) inTurn(
 			return err
 		}
 		own := turn{c.Project, rpc.CallerOf(r.Context()).Confined}
-		if _, busy := sv.busy.LoadOrStore(own, true); busy {
+		unlock, free := sv.busy.TryLock(own)
+		if !free {
 			return api.Errorf(api.CodeConflict, "try again when that has finished",
 				"the host of %s is already listing changes in its project", c.Ref())
 		}
-		defer sv.busy.Delete(own)
+		defer unlock()
 		next(w, r)
 		return nil
 	}

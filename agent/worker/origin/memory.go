@@ -58,21 +58,7 @@ func (sv *Service) withMemory(ctx context.Context, id int, snapshot string, use 
 // awaitDisk lets the readers of a container's memory disks take turns, because each one mounts the disk.
 func (sv *Service) awaitDisk(ctx context.Context, id int) (done func(), _ error) {
 	defer stall.Exempt(ctx)()
-	own := make(chan struct{})
-	for {
-		other, busy := sv.diskReaders.LoadOrStore(id, own)
-		if !busy {
-			return func() {
-				sv.diskReaders.Delete(id)
-				close(own)
-			}, nil
-		}
-		select {
-		case <-other.(chan struct{}):
-		case <-ctx.Done():
-			return nil, context.Cause(ctx)
-		}
-	}
+	return sv.diskReaders.LockContext(ctx, id)
 }
 
 // shareFiles links the files of pages of a checkpoint if it can, and copies the others.

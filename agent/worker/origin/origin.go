@@ -15,7 +15,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 
 	"golang.org/x/sys/unix"
 
@@ -28,6 +27,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
@@ -44,7 +44,7 @@ type Service struct {
 	// WorkDir creates a temporary directory. The function that it returns unmounts and deletes everything in it.
 	WorkDir func() (string, func() error, error)
 
-	diskReaders sync.Map // CTID -> a channel that the reader of its memory disk closes
+	diskReaders wait.Locks[int] // by CTID; see awaitDisk
 }
 
 // Handlers returns the handlers of the routes that sv serves.

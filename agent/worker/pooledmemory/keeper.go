@@ -137,7 +137,8 @@ func (k *Keeper) due(s *state.State) (due []revision) {
 
 // persist updates a container until that succeeds. It reports false if ctx has ended first.
 func (k *Keeper) persist(ctx context.Context, id int) bool {
-	for delay := k.Retry; ; {
+	delay := wait.Backoff{First: k.Retry, Max: maxRetries * k.Retry}
+	for {
 		err := k.update(ctx, id)
 		if err == nil || ctx.Err() != nil {
 			return err == nil
@@ -145,8 +146,7 @@ func (k *Keeper) persist(ctx context.Context, id int) bool {
 		pause := k.Retry / 4
 		if !errors.Is(err, errBusy) {
 			k.Log.Warn("failed to put saved memory into its storage pool", "container", id, "error", err)
-			pause = delay
-			delay = min(2*delay, maxRetries*k.Retry)
+			pause = delay.Next()
 		}
 		if wait.Sleep(ctx, pause) != nil {
 			return false

@@ -51,9 +51,10 @@ type Cache struct {
 
 	mu       sync.RWMutex // read-locked while a template is registered, fetched or sent; locked to delete templates
 	fetching singleflight.Group
-	uploads  sync.Map // of *projectUploads, by project
-	building sync.Map // the latest message of each running build, by recipe
-	removed  sync.Map // the digests that have left the state and that Sweep has yet to delete
+	uploads  sync.Map           // of *projectUploads, by project
+	turns    wait.Locks[string] // by project; an upload may use all of the free disk quota
+	building sync.Map           // the latest message of each running build, by recipe
+	removed  sync.Map           // the digests that have left the state and that Sweep has yet to delete
 }
 
 // Handlers returns the handlers of the routes that tc serves.

@@ -61,12 +61,11 @@ const maxLeftovers = 3
 
 // projectUploads is what the users of one project have uploaded to this host since the agent started.
 type projectUploads struct {
-	turn    chan struct{} // full during an upload, which may use all of the free disk quota
 	digests []string
 }
 
 func (tc *Cache) uploadsOf(project string) *projectUploads {
-	stored, _ := tc.uploads.LoadOrStore(project, &projectUploads{turn: make(chan struct{}, 1)})
+	stored, _ := tc.uploads.LoadOrStore(project, &projectUploads{})
 	return stored.(*projectUploads)
 }
 
@@ -74,14 +73,14 @@ func (tc *Cache) uploadsOf(project string) *projectUploads {
 const turnWait = 2 * time.Second
 
 func (tc *Cache) takeLocalTurn(project string) (release func(), err error) {
-	turn := tc.uploadsOf(project).turn
-	select {
-	case turn <- struct{}{}:
-		return func() { <-turn }, nil
-	case <-time.After(turnWait):
+	ctx, cancel := context.WithTimeout(context.Background(), turnWait)
+	defer cancel()
+	release, err = tc.turns.LockContext(ctx, project)
+	if err != nil {
 		return nil, api.Errorf(api.CodeConflict, "try again when it has finished",
 			"project %s is already uploading a template", cluster.ProjectName(project))
 	}
+	return release, nil
 }
 
 // takeTurn admits one upload of a project at a time, or fails with api.CodeConflict. The first host that is up keeps

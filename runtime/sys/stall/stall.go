@@ -8,10 +8,13 @@
 package stall
 
 import (
+	"context"
 	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // ErrStalled means that a function has not returned in time.
@@ -22,8 +25,8 @@ const Timeout = 30 * time.Second
 
 // Tracker tracks the overdue functions of containers. The zero value is ready for use.
 type Tracker struct {
-	overdue sync.Map // by container: a channel that is closed when the function returns
-	turns   sync.Map // by container: a channel that is closed when its RunAlone returns
+	overdue sync.Map        // by container: a channel that is closed when the function returns
+	turns   wait.Locks[int] // by container, for RunAlone
 }
 
 // Run returns the results of do, or ErrStalled after the timeout. It fails at once while an earlier function of the
@@ -57,21 +60,13 @@ func Run[T any](g *Tracker, container int, timeout time.Duration, do func() (T, 
 // RunAlone is Run after the other calls of RunAlone for the container have returned, so that concurrent requests do
 // not multiply the memory that do needs. The timeout applies to that wait too.
 func RunAlone[T any](g *Tracker, container int, timeout time.Duration, do func() (T, error)) (none T, _ error) {
-	expired := time.After(timeout)
-	own := make(chan struct{})
-	for {
-		other, taken := g.turns.LoadOrStore(container, own)
-		if !taken {
-			break
-		}
-		select {
-		case <-other.(chan struct{}):
-		case <-expired:
-			return none, ErrStalled
-		}
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	unlock, err := g.turns.LockContext(ctx, container)
+	if err != nil {
+		return none, ErrStalled
 	}
-	defer close(own)
-	defer g.turns.Delete(container)
+	defer unlock()
 	return Run(g, container, timeout, do)
 }
 

@@ -1,5 +1,5 @@
-// Package wait provides the delays, back-offs and wake-ups of loops, and waits for steps that run in the background. It
-// imports nothing of ours, so every package may use it.
+// Package wait provides the delays, back-offs and wake-ups of loops, locks by key, and waits for steps that run in the
+// background. It imports nothing of ours, so every package may use it.
 //
 // The one rule for callers: check the error of Sleep, or a loop spins once its context is done.
 package wait

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // injectUserfaultfd returns a userfaultfd for the address space of a running process. Only a task in that address space
@@ -132,14 +133,16 @@ func (t *tracee) wait(options int) (status unix.WaitStatus, err error) {
 // nextStop waits for the next stop, unless the thread starts to exit. The last thread of a container waits in its exit
 // until its tracer has reaped the injected child, so a blocking wait for that thread would never end.
 func (t *tracee) nextStop() (unix.WaitStatus, error) {
-	for pause := 10 * time.Microsecond; ; pause = min(2*pause, 10*time.Millisecond) {
+	pause := wait.Backoff{First: 10 * time.Microsecond, Max: 10 * time.Millisecond}
+	for {
 		if status, err := t.wait(unix.WNOHANG); status != 0 || err != nil {
 			return status, err
 		}
 		if stat, _ := proc.ReadStat(t.tid); stat.Exiting {
 			return 0, errThreadExited
 		}
-		_ = unix.Nanosleep(new(unix.NsecToTimespec(int64(pause))), nil) // time.Sleep takes at least a millisecond
+		// time.Sleep takes at least a millisecond.
+		_ = unix.Nanosleep(new(unix.NsecToTimespec(int64(pause.Next()))), nil)
 	}
 }
 

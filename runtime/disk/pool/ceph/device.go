@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -28,20 +27,13 @@ const linksDir = "/run/vzcluster-rbd"
 type mappings struct {
 	client
 	prefix string
-	locks  sync.Map // ID -> *sync.Mutex
+	locks  wait.Locks[string] // by ID
 }
 
 func (m *mappings) link(id string) string { return filepath.Join(linksDir, m.prefix+id) }
 
 // sequenceFile holds the result of sequenceOf from when the link was made.
 func (m *mappings) sequenceFile(id string) string { return m.link(id) + ".sequence" }
-
-func (m *mappings) lock(id string) (unlock func()) {
-	entry, _ := m.locks.LoadOrStore(id, new(sync.Mutex))
-	mu := entry.(*sync.Mutex)
-	mu.Lock()
-	return mu.Unlock
-}
 
 // sequenceOf returns a text that no other mapping of this boot has, or "" if a device does not exist.
 func sequenceOf(device string) string {
@@ -118,7 +110,7 @@ func (m *mappings) ensure(ctx context.Context, id string) (string, error) {
 
 // add maps a disk that was just created, and so has no device yet.
 func (m *mappings) add(ctx context.Context, id string) error {
-	defer m.lock(id)()
+	defer m.locks.Lock(id)()
 	_, err := m.register(ctx, id, "")
 	return err
 }
@@ -148,7 +140,7 @@ func (m *mappings) register(ctx context.Context, id, device string) (string, err
 
 // remove unmaps a disk (idempotent). It fails for one that stays in use.
 func (m *mappings) remove(ctx context.Context, id string) error {
-	defer m.lock(id)()
+	defer m.locks.Lock(id)()
 	device, err := m.ask(ctx, id)
 	if err == nil && device != "" {
 		if f, err := openLocked(device); err == nil { // that waits for the end of its last mount
@@ -164,13 +156,12 @@ func (m *mappings) remove(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	m.locks.Delete(id)
 	return errors.Join(os.RemoveAll(m.link(id)), os.RemoveAll(m.sequenceFile(id)))
 }
 
 // withDevice calls use with the device of a disk.
 func (p *Pool) withDevice(ctx context.Context, id string, use func(device string) error) error {
-	unlock := p.mappings.lock(id)
+	unlock := p.mappings.locks.Lock(id)
 	device, err := p.mappings.ensure(ctx, id)
 	unlock()
 	if err != nil {

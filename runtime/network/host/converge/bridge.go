@@ -49,8 +49,7 @@ func (h *Host) Attach(conf desired.Config) error {
 // The loop reports the repairs, and a lasting failure.
 func (h *Host) restoreBridge(configure func(*desired.Inputs)) {
 	id := desired.ID{Kind: desired.MainBridge}
-	h.lockOf(id).Lock()
-	defer h.lockOf(id).Unlock()
+	defer h.lock(id)()
 	h.edit(configure)
 	configured := object.Address{Link: h.Inputs().Bridge, Prefix: h.Inputs().Address}
 	var repairs []drift.Outcome
@@ -69,9 +68,7 @@ func (h *Host) restoreBridge(configure func(*desired.Inputs)) {
 
 // Detach gives up the main bridge, and pauses the loop until the next Attach. It changes nothing in the kernel.
 func (h *Host) Detach() {
-	lock := h.lockOf(desired.ID{Kind: desired.MainBridge})
-	lock.Lock()
-	defer lock.Unlock()
+	defer h.lock(desired.ID{Kind: desired.MainBridge})()
 	h.edit(func(in *desired.Inputs) {
 		in.Config = desired.Config{}
 		in.Owned = desired.Owned{Forwarding: in.Owned.Forwarding}

@@ -23,14 +23,15 @@ import (
 // Container is a copy of a container's inputs, together with the lock of its part. Change the fields, and call Apply.
 type Container struct {
 	desired.Container
-	host *Host
-	part desired.ID
+	host   *Host
+	part   desired.ID
+	unlock func()
 }
 
 // Lock keeps the loop and other requests away from a container until Unlock.
 func (h *Host) Lock(id int) *Container {
 	c := &Container{host: h, part: desired.ID{Kind: desired.Ports, Container: id}}
-	h.lockOf(c.part).Lock()
+	c.unlock = h.lock(c.part)
 	if known := h.Inputs().Containers[id]; known != nil {
 		c.Container = *known
 	} else {
@@ -40,7 +41,7 @@ func (h *Host) Lock(id int) *Container {
 }
 
 // Unlock discards the changes that were not applied.
-func (c *Container) Unlock() { c.host.lockOf(c.part).Unlock() }
+func (c *Container) Unlock() { c.unlock() }
 
 // ID returns the CTID.
 func (c *Container) ID() int { return c.part.Container }

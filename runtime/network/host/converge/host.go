@@ -22,6 +22,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/network/host/desired"
 	"github.com/vzcluster/vzcluster/runtime/network/host/drift"
 	"github.com/vzcluster/vzcluster/runtime/network/kernel/wireguard"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // Hooks does the work that package object has no values for.
@@ -54,7 +55,7 @@ type Host struct {
 	kernel  Kernel
 	records records
 	log     *slog.Logger
-	locks   sync.Map // desired.ID to *sync.Mutex
+	locks   wait.Locks[desired.ID] // by lockKey
 	pending pending
 	tables  atomic.Pointer[filter.Host] // the last that were written; nil after a failure
 
@@ -95,10 +96,7 @@ func lockKey(id desired.ID) desired.ID {
 	return id
 }
 
-func (h *Host) lockOf(id desired.ID) *sync.Mutex {
-	lock, _ := h.locks.LoadOrStore(lockKey(id), &sync.Mutex{})
-	return lock.(*sync.Mutex)
-}
+func (h *Host) lock(id desired.ID) (unlock func()) { return h.locks.Lock(lockKey(id)) }
 
 // beginRequest tells the loop that the differences in some parts are no repairs, until the result is called.
 func (h *Host) beginRequest(parts []desired.ID) (done func()) {
@@ -130,10 +128,9 @@ func (h *Host) Request(change func(*desired.Inputs), parts ...desired.ID) error 
 // Apply makes parts as desired. It continues after a failure.
 func (h *Host) Apply(parts ...desired.ID) (err error) {
 	for _, id := range parts {
-		lock := h.lockOf(id)
-		lock.Lock()
+		unlock := h.lock(id)
 		err = errors.Join(err, h.applyLocked(id, forRequest))
-		lock.Unlock()
+		unlock()
 	}
 	return err
 }
@@ -208,8 +205,7 @@ func (h *Host) SetRaised(addresses []netip.Addr, raised bool) error {
 		return nil
 	}
 	id := desired.ID{Kind: desired.Floating}
-	h.lockOf(id).Lock()
-	defer h.lockOf(id).Unlock()
+	defer h.lock(id)()
 	h.edit(func(in *desired.Inputs) {
 		in.Raised = maps.Collect(maps.All(in.Raised))
 		for _, a := range addresses {

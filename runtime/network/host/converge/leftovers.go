@@ -29,11 +29,11 @@ func (h *Host) removeLeftovers() {
 
 // removeSegment deletes only the interfaces that have our mark. It keeps a bridge that has other ports.
 func (h *Host) removeSegment(s runtime.Segment) error {
-	lock := h.lockOf(desired.ID{Kind: desired.Segment, Segment: s})
-	if !lock.TryLock() { // a request needs it
+	unlock, free := h.locks.TryLock(lockKey(desired.ID{Kind: desired.Segment, Segment: s}))
+	if !free { // a request needs it
 		return nil
 	}
-	defer lock.Unlock()
+	defer unlock()
 	bridge := naming.Bridge(s, "")
 	port := naming.Uplink(s, "")
 	if s.Routed {

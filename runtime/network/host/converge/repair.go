@@ -143,8 +143,8 @@ func (r *repairer) differs(in *desired.Inputs, id desired.ID) bool {
 // repair calls do under the lock of a part. It leaves the part to a request that is under way, and compares it again in
 // the next round.
 func (r *repairer) repair(id desired.ID, do func() []drift.Outcome) []drift.Outcome {
-	if lock := r.host.lockOf(id); lock.TryLock() {
-		defer lock.Unlock()
+	if unlock, free := r.host.locks.TryLock(lockKey(id)); free {
+		defer unlock()
 		if !r.host.isRequested(id) {
 			return do()
 		}

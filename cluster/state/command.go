@@ -183,7 +183,7 @@ var commands = map[Kind]row{
 	216: command[OfferMemory](sentBy[struct{}](itsHost)),
 	217: command[WithdrawMemory](FreesSpace, sentBy[struct{}](itsHost)),
 	218: command[BeginClones](Awaited),
-	219: command[DropNameless](),
+	219: command[DropNameless](FreesSpace),
 
 	222: command[ChangeProject](Awaited),
 

@@ -35,6 +35,8 @@ var (
 	ErrNoSession = errors.New("the command has exited and its exit code was already read")
 	ErrBroken    = errors.New("an interrupted checkpoint has killed or damaged a process of the container")
 	ErrCutOff    = errors.New("criu was killed; a connection that was active at that moment may be lost")
+	// A backup repository lacks data, or has wrong data.
+	ErrRepositoryDamaged = errors.New("the repository is damaged")
 )
 
 // UnsupportedError is a message for the user about something that this host cannot do, although another host might.

@@ -39,6 +39,8 @@ type Error struct {
 	Hint    string `json:"hint,omitempty"`
 	// Operation is the ID of the operation that continues after a timeout.
 	Operation string `json:"operation,omitempty"`
+	// Cause names an error that another agent acts on. It is more specific than Code, and not meant for users.
+	Cause string `json:"cause,omitempty" hidden:"true"`
 }
 
 // Error returns the message, followed by the hint.

@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
 // errorCodes maps sentinel errors to API codes. In both directions, the first match wins.
@@ -42,6 +43,12 @@ func errorCodes() []struct {
 	}
 }
 
+// causes has the sentinel errors that keep their identity between agents, by their value of api.Error.Cause.
+var causes = map[string]error{
+	"no_progress":        stall.ErrNoProgress,
+	"repository_damaged": runtime.ErrRepositoryDamaged,
+}
+
 // ToAPI converts err to an API error with the matching code.
 func ToAPI(err error) *api.Error {
 	var e *api.Error
@@ -53,11 +60,20 @@ func ToAPI(err error) *api.Error {
 			return &api.Error{Code: c.code, Message: err.Error()}
 		}
 	}
-	return &api.Error{Code: api.CodeFailed, Message: err.Error()}
+	e = &api.Error{Code: api.CodeFailed, Message: err.Error()}
+	for name, cause := range causes {
+		if errors.Is(err, cause) {
+			e.Cause = name
+		}
+	}
+	return e
 }
 
-// FromAPI returns an error that matches both e and the sentinel error of its code.
+// FromAPI returns an error that matches both e and the sentinel error of its cause or its code.
 func FromAPI(e *api.Error) error {
+	if cause := causes[e.Cause]; cause != nil {
+		return WithCause(e, cause)
+	}
 	for _, c := range errorCodes() {
 		if c.code == e.Code {
 			return WithCause(e, c.is)

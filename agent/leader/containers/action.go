@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"strings"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -274,7 +273,7 @@ func (cc *Controller) kill(ctx context.Context, c *cluster.Container) error {
 	}
 	req := peer.InterruptRequest{Reason: forcedStop, Kill: true}
 	err := cc.Peers.Call(ctx, c.Host, api.RoutePeerInterrupt.With(c.ID), req, nil)
-	if err != nil && strings.Contains(err.Error(), stall.ErrNoProgress.Error()) {
+	if errors.Is(err, stall.ErrNoProgress) {
 		return err
 	}
 	return nil // the stop goes on without the interruption

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // The known causes of a failure.
@@ -21,7 +23,7 @@ var (
 	ErrFull         = errors.New("the target is full")
 	ErrUnreachable  = errors.New("the target cannot be reached")
 	ErrLocked       = errors.New("another operation has locked the repository")
-	ErrDamaged      = errors.New("the repository is damaged")
+	ErrDamaged      = runtime.ErrRepositoryDamaged
 	ErrIncomplete   = errors.New("the backup would be incomplete")
 )
 

@@ -21,9 +21,6 @@ type BackupTarget struct {
 	Damaged time.Time `json:"damaged,omitzero"`
 }
 
-// RepositoryDamaged is in the error of a verification that has found damage, rather than failed to run.
-const RepositoryDamaged = "the repository is damaged"
-
 // BackupSecrets holds what opens a target. No response, event or log may contain it.
 type BackupSecrets struct {
 	Password  string `json:"password,omitempty"`   // of the repository

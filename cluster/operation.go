@@ -44,7 +44,8 @@ type Operation struct {
 	Parent     string          `json:"parent,omitempty"`     // ID of the operation that it is a step of
 	Why        string          `json:"why,omitempty"`
 	Error      string          `json:"error,omitempty"`
-	Refused    bool            `json:"refused,omitempty"` // aborted by a preflight or a policy, not by a fault
+	Failure    Failure         `json:"failure,omitempty" since:"3"` // the code of Error, if any
+	Refused    bool            `json:"refused,omitempty"`           // aborted by a preflight or a policy, not by a fault
 	Started    time.Time       `json:"started"`
 	Ended      time.Time       `json:"ended,omitzero"`
 	// snapshot, clone: the longest time for which the container was frozen, or its writes waited

@@ -18,9 +18,6 @@ func TaskKinds() []OperationKind {
 	return []OperationKind{OpSnapshot, OpSwitch, OpDropSnapshot, OpClone, OpReinstall, OpMoveStorage}
 }
 
-// ProcessesEnded ends the error of a failed switch or reinstall after which the container cannot continue to run.
-const ProcessesEnded = "its processes have ended, so it boots again"
-
 // Task holds the parameters of a local operation.
 type Task struct {
 	Snapshot string `json:"snapshot,omitempty"`    // snapshot name; clone: copy it instead of the current layer

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -271,7 +270,8 @@ func (b Backups) lock(op *cluster.Operation) error {
 type EndBackup struct {
 	Operation string               `json:"operation"`
 	Error     string               `json:"error,omitempty"`
-	ID        string               `json:"id,omitempty"` // of a new backup
+	Failure   cluster.Failure      `json:"failure,omitempty" since:"3"` // the code of Error
+	ID        string               `json:"id,omitempty"`                // of a new backup
 	Result    cluster.BackupResult `json:"result,omitzero"`
 	Notes     []string             `json:"notes,omitempty"`
 	At        time.Time            `json:"at"`
@@ -295,6 +295,7 @@ func (c EndBackup) apply(s *State) (any, error) {
 	op := editOperation(old)
 	op.Status = cluster.OpDone
 	op.Error = c.Error
+	op.Failure = c.Failure
 	op.Ended = c.At
 	if c.Error != "" {
 		op.Status = cluster.OpFailed
@@ -332,7 +333,7 @@ func (b Backups) setDamaged(op *cluster.Operation) {
 	}
 	t := *old
 	switch {
-	case strings.Contains(op.Error, cluster.RepositoryDamaged):
+	case op.FailedWith(cluster.FailureDamaged):
 		t.Damaged = op.Ended
 	case op.Error == "" && op.Backup.ReadData:
 		t.Damaged = time.Time{}

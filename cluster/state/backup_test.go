@@ -322,7 +322,7 @@ func TestDamagedTargetTakesNoBackups(t *testing.T) {
 	}
 	verify("unreachable", true, "no connection")
 	must(t, s, beginBackup("b"))
-	verify("damaged", true, "nas: "+cluster.RepositoryDamaged)
+	verify("damaged", true, "nas: the repository is damaged")
 	verify("quick", false, "")
 	refuses(t, must(t, s, addTarget()), beginBackup("b"), cluster.ErrConflict)
 	verify("repaired", true, "")

@@ -73,7 +73,7 @@ func everyCommand() []Command {
 			Operation: cluster.Operation{ID: "t", Kind: cluster.OpSnapshot, Task: &cluster.Task{Snapshot: "a"}},
 			IP:        "none",
 		},
-		EndTask{"t", "why", 7, []string{"note"}, at(3), "failed", &cluster.MoveResult{From: "h1"}, 9},
+		EndTask{"t", "why", "trial", 7, []string{"note"}, at(3), "failed", &cluster.MoveResult{From: "h1"}, 9},
 		TrashContainer{ID: 101, At: at(3)},
 		RestoreContainer{ID: 101, Name: "back"},
 		CreateContainers{

@@ -202,11 +202,12 @@ func (s *State) beginClone(from *cluster.Container, op *cluster.Operation, as cl
 // EndTask finishes a local operation, unlocks the container, and returns the *Operation. It is idempotent. A failed
 // clone is destroyed, and so are its new volumes.
 type EndTask struct {
-	Operation string    `json:"operation"`
-	Error     string    `json:"error"`
-	Bytes     int64     `json:"bytes"`           // of a snapshot
-	Notes     []string  `json:"notes,omitempty"` // what a restore has dropped
-	At        time.Time `json:"at"`
+	Operation string          `json:"operation"`
+	Error     string          `json:"error"`
+	Failure   cluster.Failure `json:"failure,omitempty" since:"3"` // the code of Error
+	Bytes     int64           `json:"bytes"`                       // of a snapshot
+	Notes     []string        `json:"notes,omitempty"`             // what a restore has dropped
+	At        time.Time       `json:"at"`
 	// CheckpointFailure describes the dump or restore that failed, if one did; see Blocker.Failed.
 	CheckpointFailure string              `json:"checkpoint_failure,omitempty"`
 	Result            *cluster.MoveResult `json:"result,omitempty" since:"3"`   // of a move to another storage pool
@@ -230,6 +231,7 @@ func (c EndTask) apply(s *State) (any, error) {
 	op := *old
 	op.Status = cluster.OpDone
 	op.Error = c.Error
+	op.Failure = c.Failure
 	op.Ended = c.At
 	op.Result = c.Result
 	op.PauseMS = c.PauseMS

@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // Duty advances the operations on backups and runs the schedules, during one term of a leader. All that it needs is in
@@ -437,6 +438,9 @@ func (d *Duty) run(ctx context.Context, op *cluster.Operation) error {
 	}
 	if err != nil {
 		end = state.EndBackup{Operation: op.ID, Error: err.Error()}
+	}
+	if errors.Is(err, runtime.ErrRepositoryDamaged) {
+		end.Failure = cluster.FailureDamaged.At(s.Level())
 	}
 	_, err = d.end(ctx, end)
 	return err

@@ -341,10 +341,14 @@ func (cc *Controller) WaitForTask(ctx context.Context, op *cluster.Operation) er
 		return late
 	case ended.Status == cluster.OpFailed:
 		hint := "nothing was changed"
-		if strings.HasSuffix(ended.Error, cluster.ProcessesEnded) {
+		code := api.CodeFailed
+		switch {
+		case ended.FailedWith(cluster.FailureProcessesEnded):
 			hint = "its files and settings were not changed"
+		case ended.FailedWith(cluster.FailureTrial):
+			code = api.CodeRefused
 		}
-		return api.Errorf(codeOfFailure(ended.Error), hint, "the %s of %s failed: %s", op.Kind, ref, ended.Error)
+		return api.Errorf(code, hint, "the %s of %s failed: %s", op.Kind, ref, ended.Error)
 	}
 	return nil
 }

@@ -113,7 +113,7 @@ func TestSwitchOfProcessesThatCannotBeSaved(t *testing.T) {
 	c.Engine.With(func(e *agenttest.Engine) { e.UpdateErr = errors.New("a process has a BPF program open") })
 	c.failAt("restore", errors.New("injected"))
 	_, err = c.SwitchSnapshot(t.Context(), "web", "old", api.SwitchRequest{})
-	agenttest.WantError(t, err, api.CodeFailed, "injected", cluster.ProcessesEnded,
+	agenttest.WantError(t, err, api.CodeFailed, "injected", "its processes have ended",
 		"files and settings were not changed")
 	c.want("new", "other", "booted")
 

@@ -64,8 +64,13 @@ func (rc *Reconciler) runTask(ctx context.Context, c *cluster.Container) error {
 			end.CheckpointFailure = runtime.CheckpointFailure(err.Error())
 		}
 		end.Error = runtime.Explain(err, rc.Host)
-		if errors.Is(err, tasks.ErrProcessesEnded) {
-			end.Error = strings.TrimSuffix(end.Error, "\n"+cluster.ProcessesEnded) + "; " + cluster.ProcessesEnded
+		switch level := rc.Store.State().Level(); {
+		case errors.Is(err, tasks.ErrProcessesEnded):
+			ended := tasks.ErrProcessesEnded.Error()
+			end.Error = strings.TrimSuffix(end.Error, "\n"+ended) + "; " + ended
+			end.Failure = cluster.FailureProcessesEnded.At(level)
+		case errors.Is(err, runtime.ErrTrialFailed):
+			end.Failure = cluster.FailureTrial.At(level)
 		}
 	}
 	restarts := op.Kind == cluster.OpMoveStorage && !cluster.IsLiveMode(op.Mode) && now.State == cluster.Running

@@ -19,7 +19,7 @@ import (
 var ErrUnfinished = errors.New("the task is unfinished")
 
 // ErrProcessesEnded marks the failure of a task that has kept the files of a container, but not its processes.
-var ErrProcessesEnded = errors.New(cluster.ProcessesEnded)
+var ErrProcessesEnded = errors.New("its processes have ended, so it boots again")
 
 // replacement replaces the layer of a container, and the volumes that a switch restores, completely or not at all. The
 // rename of the next layer decides: before it every failure is undone, and after it the task can only be completed.

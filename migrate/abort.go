@@ -34,7 +34,7 @@ func (a aborts) follow(ctx context.Context, operation string, interrupt func()) 
 
 // refuse aborts a migration that is held up. That releases its container in the cluster, also if the step never ends.
 func (src *Source) refuse(ctx context.Context, op *cluster.Operation, cause error) {
-	reason := fmt.Sprintf("%v: %v", ErrRefused, cause)
+	reason := fmt.Errorf("%w: %w", ErrRefused, cause)
 	_, _ = retryUntilKnown(ctx, func() (Outcome, error) { return src.Coordinator.Abort(ctx, op.ID, reason) })
 }
 

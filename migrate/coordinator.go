@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -43,18 +42,19 @@ func (l *ClusterCoordinator) Commit(ctx context.Context, operation string) (Outc
 		return Committed, nil
 	}
 	if errors.Is(err, cluster.ErrStale) || errors.Is(err, cluster.ErrNotFound) { // it can never be committed, so end it
-		return l.Abort(ctx, operation, err.Error())
+		return l.Abort(ctx, operation, err)
 	}
 	return Undecided, err
 }
 
 // Abort implements Coordinator.
-func (l *ClusterCoordinator) Abort(ctx context.Context, operation, reason string) (Outcome, error) {
+func (l *ClusterCoordinator) Abort(ctx context.Context, operation string, cause error) (Outcome, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	reason = runtime.Explain(errors.New(reason), l.Host)
+	reason := runtime.Explain(errors.New(cause.Error()), l.Host) // like an error of the other host
+	isFault := reason != cause.Error()                           // such as a full disk
 	_, err := l.Cluster.Commit(ctx, state.AbortMigration{
-		Operation: operation, Reason: reason, Refused: strings.HasPrefix(reason, ErrRefused.Error()),
+		Operation: operation, Reason: reason, Refused: errors.Is(cause, ErrRefused) && !isFault,
 		At:                time.Now().UTC(),
 		CheckpointFailure: runtime.CheckpointFailure(reason),
 	})

@@ -103,8 +103,7 @@ func (m *outgoing) startDeadline(ctx context.Context) {
 		allowed := d.allowed
 		d.mu.Unlock()
 		if allowed {
-			if outcome, err := m.Coordinator.Abort(ctx, m.op.ID, m.tooLong().Error()); err != nil ||
-				outcome != Aborted {
+			if outcome, err := m.Coordinator.Abort(ctx, m.op.ID, m.tooLong()); err != nil || outcome != Aborted {
 				return
 			}
 		}

@@ -471,8 +471,8 @@ func (a *agent) Commit(_ context.Context, op string) (Outcome, error) {
 	return Committed, err
 }
 
-func (a *agent) Abort(_ context.Context, op, reason string) (Outcome, error) {
-	err := a.ask("abort", state.AbortMigration{Operation: op, Reason: reason, At: time.Unix(9, 0)})
+func (a *agent) Abort(_ context.Context, op string, cause error) (Outcome, error) {
+	err := a.ask("abort", state.AbortMigration{Operation: op, Reason: cause.Error(), At: time.Unix(9, 0)})
 	if errors.Is(err, cluster.ErrStale) {
 		return Committed, nil
 	}

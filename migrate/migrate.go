@@ -32,7 +32,7 @@ type Coordinator interface {
 	// Commit makes the target the container's owner. It returns the outcome, which may have been decided earlier.
 	Commit(ctx context.Context, operation string) (Outcome, error)
 	// Abort aborts the migration. It returns the outcome, which may have been decided earlier.
-	Abort(ctx context.Context, operation, reason string) (Outcome, error)
+	Abort(ctx context.Context, operation string, cause error) (Outcome, error)
 	// Read returns the operation and its container.
 	Read(ctx context.Context, operation string) (*cluster.Operation, *cluster.Container, error)
 	// Restarted reports that a failure has cost the container its memory. Call it with running false before the start

@@ -67,7 +67,7 @@ func (src *Source) outcome(ctx context.Context, operation string) (Outcome, erro
 // came first. It returns cause after a rollback, and nil if the container runs on the target.
 func (src *Source) Resolve(ctx context.Context, op *cluster.Operation, spec runtime.Spec, cause error) error {
 	outcome, err := retryUntilKnown(ctx,
-		func() (Outcome, error) { return src.Coordinator.Abort(ctx, op.ID, cause.Error()) })
+		func() (Outcome, error) { return src.Coordinator.Abort(ctx, op.ID, cause) })
 	if err != nil {
 		return errors.Join(cause, err) // shutting down: the container stays frozen for the next agent
 	}

@@ -17,11 +17,11 @@ import (
 // restores a checkpoint that has never run, or else starts the container from disk and reports the restart.
 func (t *Target) Recover(ctx context.Context, op *cluster.Operation, spec runtime.Spec) error {
 	return t.recoverWithReason(ctx, op, spec,
-		"the migration was interrupted on the target "+op.To+"; see the log of its agent")
+		fmt.Errorf("the migration was interrupted on the target %s; see the log of its agent", op.To))
 }
 
 // recoverWithReason is like Recover, and records reason if it aborts the migration.
-func (t *Target) recoverWithReason(ctx context.Context, op *cluster.Operation, spec runtime.Spec, reason string) error {
+func (t *Target) recoverWithReason(ctx context.Context, op *cluster.Operation, spec runtime.Spec, reason error) error {
 	if err := t.Hook.at(FailpointTargetRecover, op.ID); err != nil {
 		return err
 	}

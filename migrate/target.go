@@ -148,7 +148,7 @@ func (t *Target) Serve(
 		a.closeDisks()
 		if a.commitRequested { // only the coordinator knows the outcome
 			return errors.Join(err,
-				t.recoverWithReason(ctx, a.op, a.spec, "the migration failed on the target: "+err.Error()))
+				t.recoverWithReason(ctx, a.op, a.spec, errors.New("the migration failed on the target: "+err.Error())))
 		}
 		return errors.Join(err, a.rollBack(ctx))
 	}

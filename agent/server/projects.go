@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // projectAPI serves the routes of projects.
@@ -20,7 +21,7 @@ type projectAPI struct {
 	Store      *store.Store
 	Containers *containers.Controller
 
-	locks store.Locks // by name
+	locks wait.Locks[string] // by name; a change that reads a project must not undo a concurrent one
 }
 
 func (pa *projectAPI) handlers() rpc.Handlers {
@@ -110,7 +111,7 @@ func newProject(s *state.State, req api.ProjectRequest) (p cluster.Project, err 
 }
 
 func (pa *projectAPI) set(r *http.Request, req api.QuotaRequest) (any, error) {
-	unlock, err := pa.locks.Lock(r.Context(), r.PathValue("name"))
+	unlock, err := pa.locks.LockContext(r.Context(), r.PathValue("name"))
 	if err != nil {
 		return nil, err
 	}
@@ -148,8 +149,7 @@ func (pa *projectAPI) remove(r *http.Request) (any, error) {
 func (pa *projectAPI) requireProject(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		name := rpc.CallerOf(r.Context()).Project
-		optional := []api.Route{api.RouteProjectCreate, api.RouteUsage, api.RouteUsageMonths}
-		if pa.Store.State().Project(name) == nil && !slices.Contains(optional, api.Route(r.Pattern)) {
+		if pa.Store.State().Project(name) == nil && !api.Route(r.Pattern).Has(api.AnyProject) {
 			rpc.Respond(w, nil, cluster.ErrNoProject(name))
 			return
 		}

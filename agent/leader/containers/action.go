@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"strings"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -21,6 +20,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/operation"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/sys/stall"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // Controller changes containers. Its methods take a CTID or a name as ct, and return the resulting record.
@@ -34,7 +34,7 @@ type Controller struct {
 	// Reassign gives a container on shared storage whose host is down to another host.
 	Reassign func(ctx context.Context, c *cluster.Container, removed bool) (*cluster.Container, error)
 
-	locks store.Locks // by CTID
+	locks wait.Locks[int] // by CTID; a change that reads a container must not undo a concurrent one
 }
 
 // actions maps each action to the desired state that it sets.
@@ -273,7 +273,7 @@ func (cc *Controller) kill(ctx context.Context, c *cluster.Container) error {
 	}
 	req := peer.InterruptRequest{Reason: forcedStop, Kill: true}
 	err := cc.Peers.Call(ctx, c.Host, api.RoutePeerInterrupt.With(c.ID), req, nil)
-	if err != nil && strings.Contains(err.Error(), stall.ErrNoProgress.Error()) {
+	if errors.Is(err, stall.ErrNoProgress) {
 		return err
 	}
 	return nil // the stop goes on without the interruption

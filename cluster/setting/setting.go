@@ -25,6 +25,7 @@ type Setting struct {
 	Access   Access
 	Ceiling  Ceiling
 	Effect   Effect
+	Copies   Copies
 
 	Flags []string // the name of the flag and its aliases; nil: only Name
 	Label string   // in `show`; empty: derived from the key

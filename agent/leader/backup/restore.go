@@ -16,6 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
@@ -79,6 +80,9 @@ func (c *Controller) restore(ctx context.Context, begin state.BeginRestore) (op 
 		o.Name = name
 	}
 	begin.Admin = caller.Unrestricted()
+	if begin.IsCopy() && begin.Original(c.Store.State()) == nil {
+		prepareCopy(&begin)
+	}
 	if err := cmp.Or(rpc.PolicyOf(ctx).CheckRequest(&begin), checkTrust(c.Store.State(), &begin),
 		checkSizes(&begin.Manifest)); err != nil {
 		return nil, err
@@ -106,6 +110,18 @@ func (c *Controller) restore(ctx context.Context, begin state.BeginRestore) (op 
 		return err
 	})
 	return op, err
+}
+
+// prepareCopy takes from the manifest of a restore the settings that belong only to the backup's container.
+func prepareCopy(begin *state.BeginRestore) {
+	saved := *begin.Manifest.Container
+	var lost []string
+	saved.Spec, lost = setting.ForRestoredCopy(saved.Spec)
+	begin.Manifest.Container = &saved
+	if len(lost) > 0 {
+		job := begin.Operation.Backup
+		job.Notes = append(job.Notes, "it is a copy, so it does not have the original's "+strings.Join(lost, ", "))
+	}
 }
 
 // checkTrust refuses a backup file that gives access to the hosts, unless the user trusts it. Anyone can write such a

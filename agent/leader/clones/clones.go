@@ -216,6 +216,7 @@ func leaveProject(s *state.State, source *cluster.Container, req api.ClonesReque
 		}
 	}
 	as.Network = ""
+	as.NICs = nil
 	as.UserData = ""
 	return nil
 }

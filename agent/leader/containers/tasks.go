@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -16,6 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/operation"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
@@ -150,22 +150,20 @@ func CloneOf(s *state.State, c *cluster.Container, req api.CloneRequest) (cluste
 	if err != nil {
 		return cluster.Container{}, err
 	}
-	as := cluster.Container{
-		ID: req.ID, Project: c.Project, Spec: cluster.Spec{
-			Name: req.Name, Hostname: req.Hostname, Limits: c.Limits, Rules: c.Rules, Mounts: mounts,
-			Features: c.Features, Network: c.Network, NameServers: c.NameServers, SearchDomains: c.SearchDomains,
-			Labels: map[string]string{}, Text: c.Text,
-			Application: c.Application, SleepSettings: c.SleepSettings, Firewall: c.Firewall, Storage: req.Storage,
-			Remove: req.Remove, Expires: req.Expires, Ports: req.Ports,
-		}, Status: cluster.Status{
-			Desired: cluster.WantStopped, Created: time.Now().UTC(),
-			Placement: "a clone of " + c.Ref() + ", on the same host",
-		},
-	}
+	as := cluster.Container{ID: req.ID, Project: c.Project, Spec: setting.ForClone(c.Spec)}
+	as.Name = req.Name
+	as.Hostname = req.Hostname
+	as.Labels = cluster.MergeLabels(as.Labels, req.Labels)
+	as.Mounts = mounts
+	as.Storage = req.Storage // if it is empty, the state puts each disk beside its original
+	as.Remove = req.Remove
+	as.Expires = req.Expires
+	as.Ports = req.Ports
+	as.Desired = cluster.WantStopped
+	as.Created = time.Now().UTC()
+	as.Placement = "a clone of " + c.Ref() + ", on the same host"
 	as.UserData = c.UserData   // cloud-init runs it only if it has not run in the original
 	as.RootLogin = c.RootLogin // likewise
-	maps.Copy(as.Labels, c.Labels)
-	maps.Copy(as.Labels, req.Labels)
 	if req.Start {
 		as.Desired = cluster.WantRunning
 	}

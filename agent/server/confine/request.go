@@ -189,11 +189,7 @@ func (p *policy) checkClone(req api.CloneRequest) error {
 			return p.deny("copy volume " + m.Volume + ", which has no size limit; leave it out with --unbind " + m.Path)
 		}
 	}
-	inherited := c.WithoutMACs()
-	inherited.BootOrder = 0
-	inherited.RPOMS = 0
-	inherited.MaxLagMS = 0
-	inherited.FilterExceptions = cluster.FilterExceptions{}
+	inherited := setting.ForClone(c.WithoutMACs())
 	err = cmp.Or(p.checkFeatures(nil, c.Features), p.checkSpec(setting.Defaults(), inherited))
 	if e, ok := err.(*api.Error); ok {
 		e.Message = fmt.Sprintf("cannot clone %s with its settings: %s", c.Ref(), e.Message)

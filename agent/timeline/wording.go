@@ -152,6 +152,8 @@ func (q *request) describe(parameters map[string]any) string {
 			value = regexp.MustCompile(`(\d):[\d-]+`).ReplaceAllString(value, "$1")
 		}
 		switch edit := edits[key]; {
+		case key == "now" && q.route.Route == api.RouteOperationStop:
+			phrases = append(phrases, "immediate effect")
 		case !change && given == true:
 			phrases = append(phrases, label(key))
 		case !change && !known:

@@ -49,6 +49,7 @@ func TestRequestsAreSentences(t *testing.T) {
 		{api.RouteMigrate, `{"to": "h", "max_downtime_ms": 1500}`, "web with max downtime 1.5s and target host h"},
 		{api.RouteHostSet, `{"reserve": {"milli_cpu": 500, "network": 1000000}}`, "(CPUs 0.5, network 1 Mbit/s)"},
 		{api.RouteHostSet, `{"power": {"password": "SECRET"}}`, "change the settings of host 101: change power"},
+		{api.RouteOperationStop, `{"now": true}`, "stop operation 101 with immediate effect"},
 		{api.RouteOrphanRemove, "", "delete orphan 101 of host 101"},
 	} {
 		if got := wording(t, c.route, c.body); !strings.HasSuffix(got, c.want) {

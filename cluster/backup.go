@@ -133,6 +133,14 @@ func (c *Container) Lineage() Origin { return cmp.Or(c.Origin, Origin{c.ID, c.Cr
 // Lineage returns the origin of the backup's container, which is that container unless it was restored.
 func (b *Backup) Lineage() Origin { return cmp.Or(b.Origin, Origin{b.Container, b.Created.UnixNano()}) }
 
+// IsOf reports whether a container is the one of the backup, or has continued it through restores. A name or a CTID
+// does not prove that. A backup file can claim any origin, so a restored container must be in the backup's project.
+func (b *Backup) IsOf(c *Container) bool {
+	isSame := c.ID == b.Container && c.Created.Equal(b.Created)
+	continues := c.Project == b.Project && c.Lineage() == b.Lineage()
+	return b.Kind == BackupOfContainer && (isSame || continues)
+}
+
 // Key returns the qualified name of the container; see Qualify. It is empty for a backup of the cluster.
 func (b *Backup) Key() string { return Qualify(b.Project, b.Name) }
 

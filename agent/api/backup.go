@@ -56,6 +56,9 @@ type Backup struct {
 	Name      string             `json:"name,omitempty"`
 	Container int                `json:"container,omitempty"` // CTID at the time
 	Host      string             `json:"host,omitempty"`
+	// Current is the CTID that its container has now, also after a rename or a restore in place; omitted: the
+	// container is gone or in the trash. Only the description of a single backup has it.
+	Current int `json:"current,omitempty"`
 }
 
 // NewBackup converts a backup of a target.

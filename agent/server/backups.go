@@ -68,7 +68,12 @@ func (ba backupAPI) handleGet(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return api.NewBackup(found[0].Target.Name, found[0].Backup), nil
+	b := api.NewBackup(found[0].Target.Name, found[0].Backup)
+	c := ba.Store.State().Backups().ContainerOf(found[0].Backup)
+	if c != nil && rpc.CallerOf(r.Context()).Sees(c.Project) {
+		b.Current = c.ID
+	}
+	return b, nil
 }
 
 func (ba backupAPI) handleImport(r *http.Request) (any, error) {

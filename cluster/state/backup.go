@@ -194,3 +194,18 @@ func values[T any](list []*T) (out []T) {
 	}
 	return out
 }
+
+// ContainerOf returns the container outside the trash for which Backup.IsOf holds, or nil. Of several, it prefers the
+// one that has the name in the backup, and then the oldest.
+func (b Backups) ContainerOf(backup cluster.Backup) (found *cluster.Container) {
+	for _, c := range b.s.Containers() {
+		switch {
+		case !backup.IsOf(c) || c.InTrash() || c.Desired == cluster.WantDestroyed:
+		case c.Key() == backup.Key():
+			return c
+		case found == nil || c.Created.Before(found.Created):
+			found = c
+		}
+	}
+	return found
+}

@@ -175,3 +175,27 @@ func TestFailedRestoreRemovesOnlyWhatItCreated(t *testing.T) {
 		}
 	}
 }
+
+func TestBackupFindsItsContainerByIdentity(t *testing.T) {
+	s, m := withWeb(t)
+	s = must(t, s, SetQuota{Project: "acme", Change: cluster.QuotaChange{Containers: new(int64(0))}})
+	want := func(what string, s *State, id int) {
+		t.Helper()
+		got := 0
+		if c := s.Backups().ContainerOf(m.Backup); c != nil {
+			got = c.ID
+		}
+		if got != id {
+			t.Errorf("after %s, the backup is of container %d, want %d", what, got, id)
+		}
+	}
+	rename := func(id int) Command { return SetContainer{ID: id, Values: cluster.Values{"name": "www"}} }
+	other := createIn("acme", 110, "web", func(*cluster.Container) {})
+	other.IP = noAddress
+	want("a rename", must(t, s, rename(101), other), 101)
+	want("a destroy", must(t, s, TrashContainer{ID: 101, At: at(9)}, other), 0)
+
+	s = must(t, s, beginRestore("r", m, cluster.RestoreOptions{Host: "h2", Replace: true}), EndTask{Operation: "r"},
+		FinishRestore{Operation: "r", At: at(12), Unreachable: true})
+	want("a restore in place and a rename", must(t, s, rename(102), other), 102)
+}

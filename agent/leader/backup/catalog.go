@@ -188,7 +188,7 @@ func isOf(s *state.State, caller rpc.Caller, b cluster.Backup, ref string) bool 
 		return true
 	}
 	now := s.FindIn(caller.Project, ref)
-	return now != nil && now.ID == b.Container && now.Created.Equal(b.Created)
+	return now != nil && b.IsOf(now)
 }
 
 // minPrefix is the length of the shortest prefix that selects a backup.

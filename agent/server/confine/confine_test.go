@@ -81,7 +81,7 @@ func TestEveryResponseIsReviewed(t *testing.T) {
 		"Created": 10, "Process": 7, "Stats": 23, "UsageReport": 5, "MonthRecord": 16,
 		"RootReply": 1, "FilesReply": 1, "UsageHistory": 3, "Disk": 14, "EventPage": 4, "Beancounter": 7,
 		"Template": 12, "Project": 21, "Volume": 14, "StoragePool": 9, "Network": 11,
-		"Certificate": 5, "LoginLink": 3, "Backup": 11, "BackupTarget": 8, "BackupSchedule": 14,
+		"Certificate": 5, "LoginLink": 3, "Backup": 12, "BackupTarget": 8, "BackupSchedule": 14,
 		"FirewallDrops": 2, "Schedule": 12, "SettingText": 3, "Changes": 3,
 		"Account": 10, "PasswordChanged": 1, "TOTPSeed": 3, "APIToken": 6,
 	}

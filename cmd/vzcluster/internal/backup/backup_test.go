@@ -17,7 +17,9 @@ import (
 )
 
 func saved() api.Backup {
-	return api.Backup{ID: "3fa81c02aa", Target: "nas", Kind: cluster.BackupOfContainer, Project: "default", Name: "web"}
+	return api.Backup{
+		ID: "3fa81c02aa", Target: "nas", Kind: cluster.BackupOfContainer, Project: "default", Name: "web", Current: 101,
+	}
 }
 
 func done(kind cluster.OperationKind, job cluster.BackupJob) api.Operation {
@@ -114,6 +116,18 @@ func TestDestructiveStepsNeedConsent(t *testing.T) {
 		if refused := c.want == ""; refused != (r.Code != 0) || refused != (posted(f) == "") ||
 			!strings.Contains(posted(f), c.want) {
 			t.Errorf("%s with the answer %q: %+v after %q, want %q", c.line, c.answer, r, posted(f), c.want)
+		}
+	}
+}
+
+func TestRestoreLeavesAnotherContainerOfTheNameAlone(t *testing.T) {
+	b := saved()
+	b.Current = 0
+	for line, remedy := range map[string]string{"restore 3fa8 -y": "--replace", "restore 3fa8 -y --path /f": "--to"} {
+		f := clitest.NewAgent(t, map[api.Route]any{api.RouteBackup: b, api.RouteContainer: clitest.Web()}, Commands)
+		r := f.Run(strings.Fields("backup " + line)...)
+		if r.Code == 0 || posted(f) != "" || !strings.Contains(r.Stderr, remedy) {
+			t.Errorf("%s: %+v after %q", line, r, posted(f))
 		}
 	}
 }

@@ -146,13 +146,12 @@ func restore(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 	if b.Kind == cluster.BackupOfCluster {
 		return command.Usagef(c, "%s is a backup of the cluster's state; restore it with --cluster", b.ID)
 	}
-	original := cmp.Or(cl.SelectedProject(), b.Project) + "/" + b.Name
 	if c.IsSet("path") {
-		return restoreFiles(ctx, e, c, cl, b, original)
+		return restoreFiles(ctx, e, c, cl, b)
 	}
 	o := restoreOptions(c)
 	if o.Name == "" && !o.Replace {
-		if o.Replace, err = confirmReplace(ctx, e, c, cl, b, original); err != nil {
+		if o.Replace, err = confirmReplace(ctx, e, c, cl, b); err != nil {
 			return err
 		}
 	}
@@ -163,11 +162,12 @@ func restore(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 	return finishRestore(ctx, e, c, cl, op)
 }
 
-// confirmReplace reports whether the named container exists, and fails unless the user agrees to replace it.
+// confirmReplace reports whether a container has the name in the backup. It fails unless that is the container of the
+// backup, and the user agrees to replace it.
 func confirmReplace(
-	ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, b api.Backup, name string,
+	ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, b api.Backup,
 ) (bool, error) {
-	ct, err := cl.Container(ctx, name)
+	ct, err := cl.Container(ctx, cmp.Or(cl.SelectedProject(), b.Project)+"/"+b.Name)
 	var failure *api.Error
 	notFound := errors.As(err, &failure) && failure.Code == api.CodeNotFound
 	trashed := err == nil && ct.InTrash()
@@ -176,6 +176,10 @@ func confirmReplace(
 	}
 	if err != nil {
 		return false, err
+	}
+	if ct.ID != b.Current {
+		return false, api.Errorf(api.CodeConflict, "restore a copy with --name NEW, or replace it with --replace",
+			"%s (%d) is not the container of backup %s, but has its name", ct.Name, ct.ID, b.ID)
 	}
 	if !c.Bool("yes") && !e.IsTerminal(e.Stdin) {
 		return false, command.Usagef(c,
@@ -200,11 +204,25 @@ func finishRestore(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 	return cmp.Or(report(e, c, op), failure)
 }
 
-func restoreFiles(
-	ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, b api.Backup, original string,
-) error {
+// confirmOverwrite returns the container of a backup, and fails unless the user agrees to overwrite its paths.
+func confirmOverwrite(
+	ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, b api.Backup, paths []string,
+) (api.Container, error) {
+	if b.Current == 0 {
+		return api.Container{}, api.Errorf(api.CodeNotFound, "choose a place for the files with --to",
+			"%s (%d), the container of backup %s, no longer exists", b.Name, b.Container, b.ID)
+	}
+	ct, err := cl.Container(ctx, strconv.Itoa(b.Current))
+	if err != nil {
+		return ct, err
+	}
+	return ct, e.Confirm(c, "overwrite %s in %s with the files of %s?", strings.Join(paths, ", "), ct.Name, describe(b))
+}
+
+func restoreFiles(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, b api.Backup) (err error) {
 	paths := flags.Paths(c, "path")
 	to := c.String("to")
+	var original api.Container
 	for _, p := range paths {
 		if !path.IsAbs(p) || p != path.Clean(p) {
 			return command.Usagef(c, "--path: %q is not an absolute path in the container, such as /etc/hosts", p)
@@ -216,22 +234,21 @@ func restoreFiles(
 	case len(paths) > 1 && to != "":
 		to = strings.TrimSuffix(to, "/") + "/" // it must be a directory, or each path would replace the previous one
 	case to == "":
-		if err := e.Confirm(c, "overwrite %s in %s with the files of %s?", strings.Join(paths, ", "), b.Name,
-			describe(b)); err != nil {
+		if original, err = confirmOverwrite(ctx, e, c, cl, b, paths); err != nil {
 			return err
 		}
 	}
 	for _, p := range paths {
 		download := func(read func(io.Reader) error) error { return cl.Backups().Files(ctx, b.Target, b.ID, p, read) }
-		if err := session.Receive(ctx, e, c, cl, download,
-			cmp.Or(to, original+":"+strings.TrimSuffix(path.Dir(p), "/")+"/")); err != nil {
+		inPlace := strconv.Itoa(original.ID) + ":" + strings.TrimSuffix(path.Dir(p), "/") + "/"
+		if err := session.Receive(ctx, e, c, cl, download, cmp.Or(to, inPlace)); err != nil {
 			return err
 		}
 	}
 	if to == "-" {
 		return nil
 	}
-	to = cmp.Or(to, b.Name)
+	to = cmp.Or(to, original.Name)
 	return e.Show(c, map[string]any{"restored": paths, "to": to},
 		view.View{Names: paths, Prose: "restored " + strings.Join(paths, ", ") + " to " + to + "\n"})
 }

@@ -140,6 +140,12 @@ type Container struct {
 	Origin   Origin `json:"origin,omitzero"`    // the container that it continues after a restore; zero: none
 
 	RestoredFrom string `json:"restored_from,omitempty"` // ID of the backup of its origin that it was restored from
+
+	// OwnVolumes are the sources of the volumes that a clone or a restore has made for it. In the command that does
+	// so, they are the sources of the volumes to copy.
+	OwnVolumes []string `json:"own_volumes,omitempty" since:"3"`
+	// DropsVolumes deletes its OwnVolumes with it, if it mounts them and no other container does.
+	DropsVolumes bool `json:"drops_volumes,omitempty" since:"3"`
 }
 
 // Status is what the cluster has decided for a container, and what its host last reported. The API shows all of it.

@@ -45,3 +45,19 @@ func (c *Container) MountsVolume(v *Volume, writes bool) bool {
 	return c.Project == v.Project &&
 		slices.ContainsFunc(c.Mounts, func(m Mount) bool { return m.Volume == v.Name && !(writes && m.ReadOnly) })
 }
+
+// OwnVolumesLevel is the feature level of Container.OwnVolumes.
+const OwnVolumesLevel Level = 3
+
+// MarkVolumes sets DropsVolumes in a container that is being destroyed, if the user has asked for that or if it has
+// --rm.
+func (c *Container) MarkVolumes(asked bool) {
+	if len(c.OwnVolumes) > 0 && (asked || c.Remove) {
+		c.DropsVolumes = true
+	}
+}
+
+// Drops reports whether the deletion of the container is to delete a volume too.
+func (c *Container) Drops(v *Volume) bool {
+	return c.DropsVolumes && slices.Contains(c.OwnVolumes, v.Source) && c.MountsVolume(v, false)
+}

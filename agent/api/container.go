@@ -163,6 +163,8 @@ type ActionRequest struct {
 	Now   bool     `json:"now,omitempty"`   // destroy: bypass the trash
 	Grace Duration `json:"grace,omitempty"` // stop, restart: time to exit before the container is killed; 0: 30 s
 	Keep  bool     `json:"keep,omitempty"`  // stop: a container with rm does not go to the trash
+	// destroy: when the container is deleted, also delete the volumes that a clone or a restore has made for it
+	Volumes bool `json:"volumes,omitzero"`
 }
 
 // RestoreRequest restores a container from the trash.

@@ -81,6 +81,12 @@ func (ca *containerAPI) handleAction(r *http.Request, req api.ActionRequest) (an
 	if r.PathValue("action") == "suspend" && c.State == cluster.Suspended && c.Detail != "" {
 		v.Notes = append(v.Notes, c.Detail)
 	}
+	for _, m := range c.Mounts {
+		if req.Volumes && m.Managed() && !slices.Contains(c.OwnVolumes, m.Source) {
+			v.Notes = append(v.Notes, "volume "+m.Volume+" stays, because it was not made for "+c.Name+
+				"; delete it with 'vzcluster volume rm'")
+		}
+	}
 	return v, nil
 }
 

@@ -651,7 +651,19 @@ func (c *BeginRestore) addVolumes(r restorer, ct, original *cluster.Container) e
 	for _, i := range slices.Backward(slices.Sorted(maps.Keys(later))) {
 		ct.Mounts = slices.Delete(ct.Mounts, i, i+1)
 	}
+	ct.OwnVolumes = c.ownVolumes(r)
 	return nil
+}
+
+// ownVolumes returns the sources of the restored copies of the OwnVolumes in the manifest.
+func (c *BeginRestore) ownVolumes(r restorer) (sources []string) {
+	for _, old := range c.Manifest.Volumes {
+		name, isRestored := r.op.Backup.Volumes[old.Name]
+		if isRestored && slices.Contains(c.Manifest.Container.OwnVolumes, old.Source) {
+			sources = append(sources, r.s.volumes[cluster.Qualify(c.Project(), name)].Source)
+		}
+	}
+	return sources
 }
 
 func (c *BeginRestore) addManagedVolume(

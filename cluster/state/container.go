@@ -126,6 +126,7 @@ type SetDesired struct {
 	GraceMS int64           `json:"grace_ms,omitempty"` // stop timeout before it is killed; 0: the default
 	// TrashAt, if it is set, also moves the container to the trash, so that no interruption can come between the two.
 	TrashAt time.Time `json:"trash_at,omitzero" since:"3"`
+	Volumes bool      `json:"volumes,omitempty" since:"3"` // with WantDestroyed; see Container.DropsVolumes
 }
 
 func (c SetDesired) apply(s *State) (any, error) {
@@ -176,6 +177,9 @@ func (c SetDesired) set(s *State) (*cluster.Container, error) {
 	ct.Desired = c.Desired
 	ct.GraceMS = c.GraceMS
 	ct.Held = "" // resuming its project must not undo a stop
+	if c.Desired == cluster.WantDestroyed {
+		ct.MarkVolumes(c.Volumes)
+	}
 
 	if c.Desired == cluster.WantDestroyed && old.Waiting() { // it has no data and no host to report the removal
 		s.remove(old)
@@ -361,6 +365,7 @@ func (s *State) remove(ct *cluster.Container) {
 	for _, snap := range ct.Snapshots {
 		s.dropUnused(snap.Digest)
 	}
+	s.dropOwnVolumes(ct)
 	s.dropCreatedFor(ct)
 }
 

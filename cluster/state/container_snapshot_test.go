@@ -20,7 +20,8 @@ var switchClasses = map[string]string{
 	"not a setting": "Host Generation Desired Held Epoch Arrival State Detail DNSSerial NetworkFault DiskFault " +
 		"Operation Restarted Lost " +
 		"Placement History Preflight GraceMS Snapshots Trashed Backup HasLayer TrashedTick Replaced " +
-		"DHCPLeases FormerSpace SavedMemory SavedCPUClass Sleep NextRootLogin Demand ReservedDemand",
+		"DHCPLeases FormerSpace SavedMemory SavedCPUClass Sleep NextRootLogin Demand ReservedDemand " +
+		"OwnVolumes DropsVolumes",
 	"may be another container's by now, or is a privilege": "Name Addresses Network NICs Ports Mounts Features " +
 		"Scripts MAC DHCP " +
 		"Firewall FilterExceptions Disabled",

@@ -198,6 +198,7 @@ func (s *State) create(ct *cluster.Container, ip string, waits bool) error {
 	ct.Replaced = false
 	ct.Origin = cluster.Origin{}
 	ct.RestoredFrom = ""
+	ct.DropsVolumes = false
 	ct.DiskFault = nil
 	ct.NextRootLogin = cluster.RootLogin{}
 	ct.Held = ""

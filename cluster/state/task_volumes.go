@@ -75,6 +75,8 @@ func (s *State) addCopies(from, clone *cluster.Container, op *cluster.Operation)
 		originals = snap.Volumes
 	}
 	op.Task.Copies = nil
+	wanted := clone.OwnVolumes
+	clone.OwnVolumes = nil
 	clone.Mounts = slices.Clone(clone.Mounts)
 	for _, m := range originals {
 		if !slices.ContainsFunc(clone.Mounts, m.SameSource) {
@@ -101,6 +103,9 @@ func (s *State) addCopies(from, clone *cluster.Container, op *cluster.Operation)
 			return err
 		}
 		op.Task.Copies[m.Source] = v.Source
+		if slices.Contains(wanted, m.Source) {
+			clone.OwnVolumes = append(clone.OwnVolumes, v.Source)
+		}
 		for i, own := range clone.Mounts {
 			if own.SameSource(m) {
 				clone.Mounts[i].Volume = v.Name

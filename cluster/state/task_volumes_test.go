@@ -135,3 +135,41 @@ func TestSnapshotsFollowAdoptedVolumes(t *testing.T) {
 		t.Errorf("the snapshot has %+v, and the orphan's record %+v", ct.Snapshots[0].Volumes, former)
 	}
 }
+
+// withClone returns a state in which the clone 102 of container 101 has its own volume two-data.
+func withClone(t *testing.T) *State {
+	s := withSnapshotOfVolume(t)
+	c := task("c", cluster.OpClone, cluster.Task{})
+	c.Clone.Spec = s.Container(101).Spec
+	c.Clone.Name, c.Clone.MAC, c.Clone.Expires = "two", "", cluster.MomentOf(at(8))
+	c.Clone.OwnVolumes = []string{"data.1"}
+	return must(t, s, c, EndTask{Operation: "c", At: at(6)})
+}
+
+func TestOwnVolumesEndWithTheirContainer(t *testing.T) {
+	destroy := SetDesired{ID: 102, Desired: cluster.WantDestroyed}
+	withVolumes := SetDesired{ID: 102, Desired: cluster.WantDestroyed, Volumes: true}
+	trash := TrashContainer{ID: 102, At: at(9), Volumes: true}
+	for name, c := range map[string]struct {
+		commands []Command
+		stays    bool
+	}{
+		"a plain destroy":   {[]Command{destroy}, true},
+		"--volumes":         {[]Command{withVolumes}, false},
+		"through the trash": {[]Command{trash, destroy}, false},
+		"an expiry":         {[]Command{TrashContainer{ID: 102, At: at(9), Expired: true}, destroy}, false},
+		"--rm":              {[]Command{SetContainer{ID: 102, Values: cluster.Values{"rm": true}}, destroy}, false},
+		"an undelete":       {[]Command{trash, RestoreContainer{ID: 102}, destroy}, true},
+		"another user":      {[]Command{readerOf("two-data"), withVolumes}, true},
+		"an unbound volume": {[]Command{SetContainer{ID: 102, MountDel: []string{"/srv"}}, withVolumes}, true},
+	} {
+		s := must(t, withClone(t), c.commands...)
+		if s.Volume("acme/two-data") == nil {
+			t.Errorf("%s: the volume is gone before its container", name)
+		}
+		s = must(t, s, RemoveContainer{102, "h1", 1})
+		if stays := s.Volume("acme/two-data") != nil; stays != c.stays || s.Volume("acme/data") == nil {
+			t.Errorf("%s leaves %d volumes", name, len(s.Volumes()))
+		}
+	}
+}

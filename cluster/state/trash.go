@@ -33,6 +33,7 @@ type TrashContainer struct {
 	At time.Time `json:"at"`
 	// Expired makes the command fail with ErrStale unless the container has expired at that time.
 	Expired bool `json:"expired,omitempty" since:"3"`
+	Volumes bool `json:"volumes,omitempty" since:"3"` // see Container.DropsVolumes; Expired implies it
 }
 
 func (c TrashContainer) apply(s *State) (any, error) {
@@ -56,6 +57,7 @@ func (c TrashContainer) apply(s *State) (any, error) {
 	ct.Trashed = c.At
 	ct.TrashedTick = s.trashClock
 	ct.Expires = "" // or it could not be restored
+	ct.MarkVolumes(c.Volumes || c.Expired)
 	if ct.Desired == cluster.WantRunning {
 		ct.Desired = cluster.WantStopped // a suspended container keeps its memory
 		ct.Epoch++
@@ -104,6 +106,7 @@ func (c RestoreContainer) apply(s *State) (any, error) {
 	ct.Trashed = time.Time{}
 	ct.TrashedTick = 0
 	ct.Replaced = false
+	ct.DropsVolumes = false
 	if s.CheckHA(&ct) != nil { // a container in the trash cannot be changed, so a refusal would be final
 		ct.RPOMS = 0
 		ct.MaxLagMS = 0

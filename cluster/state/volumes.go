@@ -194,6 +194,15 @@ func (c DropVolume) apply(s *State) (any, error) {
 	return nil, nil
 }
 
+// dropOwnVolumes deletes the volumes that end with a container, which is gone.
+func (s *State) dropOwnVolumes(ct *cluster.Container) {
+	for _, source := range ct.OwnVolumes {
+		if v := s.VolumeBySource(source); v != nil && ct.Drops(v) {
+			_, _ = DropVolume{Name: v.Key()}.apply(s) // it stays if another container mounts it
+		}
+	}
+}
+
 // markStaleWriter blocks the shared volumes that a container on a removed host may still write to, and returns them.
 // Volumes local to that host are unreachable anyway.
 func (s *State) markStaleWriter(ct *cluster.Container, host *cluster.Host) (kept []*cluster.Volume) {

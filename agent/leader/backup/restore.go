@@ -81,7 +81,7 @@ func (c *Controller) restore(ctx context.Context, begin state.BeginRestore) (op 
 	}
 	begin.Admin = caller.Unrestricted()
 	if begin.IsCopy() && begin.Original(c.Store.State()) == nil {
-		prepareCopy(&begin)
+		prepareCopy(c.Store.State(), &begin)
 	}
 	if err := cmp.Or(rpc.PolicyOf(ctx).CheckRequest(&begin), checkTrust(c.Store.State(), &begin),
 		checkSizes(&begin.Manifest)); err != nil {
@@ -112,11 +112,15 @@ func (c *Controller) restore(ctx context.Context, begin state.BeginRestore) (op 
 	return op, err
 }
 
-// prepareCopy takes from the manifest of a restore the settings that belong only to the backup's container.
-func prepareCopy(begin *state.BeginRestore) {
+// prepareCopy takes from the manifest of a restore the settings that belong only to the backup's container. It
+// makes the restored volumes the copy's own.
+func prepareCopy(s *state.State, begin *state.BeginRestore) {
 	saved := *begin.Manifest.Container
 	var lost []string
 	saved.Spec, lost = setting.ForRestoredCopy(saved.Spec)
+	if s.MayUse(cluster.OwnVolumesLevel) {
+		saved.OwnVolumes = saved.ReplicatedVolumes()
+	}
 	begin.Manifest.Container = &saved
 	if len(lost) > 0 {
 		job := begin.Operation.Backup

@@ -86,6 +86,7 @@ func (cc *Controller) act(
 	ctx, cancel := context.WithTimeout(request, time.Duration(req.Wait))
 	defer cancel()
 
+	req.Volumes = req.Volumes && len(c.OwnVolumes) > 0 // it needs a feature level
 	trashable := cc.Trash && !c.InTrash() && !c.Waiting()
 	if action == "destroy" && !req.Now && trashable {
 		return cc.trash(ctx, c, req)
@@ -108,6 +109,7 @@ func (cc *Controller) act(
 	startsFailed := want == cluster.WantRunning && c.State == cluster.Failed
 	restart := action == "restart" || startsFailed
 	set := state.SetDesired{ID: c.ID, Desired: want, Restart: restart, GraceMS: time.Duration(req.Grace).Milliseconds()}
+	set.Volumes = req.Volumes
 	endsLife := action == "stop" && c.Remove && !req.Keep && c.Desired != cluster.WantStopped
 	if endsLife {
 		set.TrashAt = time.Now().UTC()
@@ -283,7 +285,7 @@ func (cc *Controller) kill(ctx context.Context, c *cluster.Container) error {
 func (cc *Controller) trash(
 	ctx context.Context, c *cluster.Container, req api.ActionRequest,
 ) (*cluster.Container, error) {
-	trash := state.TrashContainer{ID: c.ID, At: time.Now().UTC()}
+	trash := state.TrashContainer{ID: c.ID, At: time.Now().UTC(), Volumes: req.Volumes}
 	now, err := cc.Stopper().commit(ctx, ctx, operation.Change(c.ID), trash, req.Force)
 	if err != nil {
 		return nil, err

@@ -162,6 +162,11 @@ func CloneOf(s *state.State, c *cluster.Container, req api.CloneRequest) (cluste
 	as.Desired = cluster.WantStopped
 	as.Created = time.Now().UTC()
 	as.Placement = "a clone of " + c.Ref() + ", on the same host"
+	for _, m := range req.Inherited(c) {
+		if m.Managed() && !m.ReadOnly && s.MayUse(cluster.OwnVolumesLevel) {
+			as.OwnVolumes = append(as.OwnVolumes, m.Source)
+		}
+	}
 	as.UserData = c.UserData   // cloud-init runs it only if it has not run in the original
 	as.RootLogin = c.RootLogin // likewise
 	if req.Start {

@@ -319,7 +319,6 @@ func foreignFlags() []foreignFlag {
 		{commands: "stop", typed: "stateful", advice: "use 'vzcluster suspend'"},
 		{commands: "stop", typed: "s|signal", advice: "signal a process with 'vzcluster exec CT -- kill'"},
 		{commands: "restart", typed: "f|force", advice: "use --grace 0"},
-		{commands: "destroy", typed: "v|volumes", advice: "volumes are kept; delete one with 'vzcluster volume rm'"},
 		{
 			commands: "backup target add", typed: "password",
 			advice: "other users can read arguments; use --password-file FILE, or - to be asked",

@@ -162,7 +162,11 @@ func destroyCommand() *cli.Command {
 	return &cli.Command{
 		Name: "destroy", Aliases: []string{"rm"}, Usage: "destroy containers and their data", ArgsUsage: "CT...",
 		Flags: append(command.SelectorFlags(), yes, forceFlag(), flags.Timeout(),
-			&cli.BoolFlag{Name: "now", Usage: "delete permanently instead of moving to the trash"}),
+			&cli.BoolFlag{Name: "now", Usage: "delete permanently instead of moving to the trash"},
+			&cli.BoolFlag{
+				Name: "volumes", Aliases: []string{"v"},
+				Usage: "also delete the volumes that a clone or a restore has made for the container",
+			}),
 		Description: `Destroyed containers stay in the trash for one day (trash.hours in agent.yaml). Use
 'vzcluster trash ls' and 'vzcluster trash restore' to recover them.
 
@@ -211,6 +215,7 @@ func runAction(ctx context.Context, e *command.Env, c *cli.Context, cl *client.C
 	}
 	wait = max(wait, time.Nanosecond) // 0 would be the agent's default
 	r := api.ActionRequest{Wait: api.Duration(wait), Force: c.Bool("force"), Now: c.Bool("now")}
+	r.Volumes = c.Bool("volumes")
 	if c.IsSet("grace") {
 		grace, err := flags.Value(c, "grace", cluster.ParseDuration)
 		if err != nil {

@@ -55,9 +55,19 @@ func (c *Container) AtSnapshot(snap *Snapshot) *Container {
 
 // WrittenVolumes returns one mount for each managed volume that the container may write to. Snapshots and clones copy
 // these volumes.
-func (c *Container) WrittenVolumes() (volumes []Mount) {
+func (c *Container) WrittenVolumes() []Mount { return c.CopiedVolumes(nil) }
+
+// CloneCopies reports whether a clone gets a copy of the volume of a mount. It shares one that it only reads with an
+// original that is pinned, because a shared volume cannot migrate.
+func (c *Container) CloneCopies(m Mount) bool {
+	return m.Managed() && (!m.ReadOnly || c.Rules.Pinned == "")
+}
+
+// CopiedVolumes is WrittenVolumes with the read-only volumes that have one of the sources.
+func (c *Container) CopiedVolumes(sources []string) (volumes []Mount) {
 	for _, m := range c.Mounts {
-		if m.Managed() && !m.ReadOnly && !slices.ContainsFunc(volumes, m.SameSource) {
+		isCopied := !m.ReadOnly || slices.Contains(sources, m.Source)
+		if m.Managed() && isCopied && !slices.ContainsFunc(volumes, m.SameSource) {
 			volumes = append(volumes, m)
 		}
 	}

@@ -43,6 +43,8 @@ type Task struct {
 	// clone: the CTID of the original, if the operation locks only the clone. With Digest, the layer is not copied.
 	Source  int    `json:"source,omitempty" since:"3"`
 	Expires Moment `json:"expires,omitempty" since:"3"` // snapshot: when it is deleted
+	// snapshot for clones: the sources of the volumes that it holds even if the container only reads them
+	Volumes []string `json:"volumes,omitempty" since:"3"`
 	// clone with memory: the services to restart in it
 	Restart []string `json:"restart,omitempty" since:"3"`
 }

@@ -103,7 +103,7 @@ func (s *State) ShapeOfClone(
 	from *cluster.Container, snapshot string, as cluster.Container,
 ) (*cluster.Container, string) {
 	shape := &as
-	copied := from.WrittenVolumes()
+	copied := from.CopiedVolumes(as.OwnVolumes)
 	if snap := from.Snapshot(snapshot); snap != nil {
 		shape = as.AtSnapshot(snap)
 		copied = snap.Volumes

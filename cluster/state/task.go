@@ -281,7 +281,7 @@ func applyTask(c *cluster.Container, op *cluster.Operation, end EndTask) {
 		c.Snapshots = append(slices.Clone(c.Snapshots), cluster.Snapshot{
 			Name: t.Snapshot, Text: t.Text, Memory: t.Memory, Bytes: end.Bytes, Digest: c.Digest, Created: end.At,
 			Settings:    fileSettingsOf(c),
-			FormerSpace: c.FormerSpace, Volumes: c.WrittenVolumes(), Schedule: t.Schedule, Expires: t.Expires,
+			FormerSpace: c.FormerSpace, Volumes: c.CopiedVolumes(t.Volumes), Schedule: t.Schedule, Expires: t.Expires,
 		})
 	case cluster.OpDropSnapshot:
 		c.Snapshots = slices.DeleteFunc(slices.Clone(c.Snapshots),

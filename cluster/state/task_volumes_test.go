@@ -173,3 +173,30 @@ func TestOwnVolumesEndWithTheirContainer(t *testing.T) {
 		}
 	}
 }
+
+func TestCloneGetsACopyOfAReadOnlyVolume(t *testing.T) {
+	s := must(t, must(t, NewState(), threeHosts()...),
+		AddVolume{cluster.Volume{Name: "data", Source: "data.1", Size: gib}}, withVolume("data", "h1", true))
+	as := create(0, "").Container
+	as.Name, as.Mounts, as.OwnVolumes = "two", s.Container(101).Mounts, []string{"data.1"}
+	beside := task("c", cluster.OpClone, cluster.Task{})
+	beside.Clone = as
+	for name, commands := range map[string][]Command{
+		"beside": {beside},
+		"elsewhere": {
+			task("s", cluster.OpSnapshot, cluster.Task{Snapshot: "one", Volumes: as.OwnVolumes}),
+			EndTask{Operation: "s", At: at(5)},
+			BeginClones{
+				Source: 101, Snapshot: "one", Clone: as, At: at(6),
+				Items: []NewClone{{Operation: "c", Name: "two", Host: "h2"}},
+			},
+		},
+	} {
+		s := must(t, s, commands...)
+		clone := s.Find("two")
+		isPinned := clone.Rules.Pinned+s.Container(101).Rules.Pinned != ""
+		if got := fmt.Sprint(clone.Mounts); got != "[two-data:/srv:ro]" || isPinned {
+			t.Errorf("%s: the clone has %s; pinned: %t", name, got, isPinned)
+		}
+	}
+}

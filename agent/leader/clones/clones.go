@@ -210,7 +210,8 @@ func leaveProject(s *state.State, source *cluster.Container, req api.ClonesReque
 		return cluster.ErrNoProject(as.Project)
 	}
 	for _, m := range req.Clone.Inherited(source) {
-		if copied := m.Managed() && !m.ReadOnly; !copied {
+		isWritten := m.Managed() && !m.ReadOnly
+		if !isWritten && !slices.Contains(as.OwnVolumes, m.Source) {
 			return api.Errorf(api.CodeConflict, "leave it out with --unbind "+m.Path,
 				"a clone in another project cannot share the mount at %s with %s", m.Path, source.Ref())
 		}

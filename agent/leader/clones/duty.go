@@ -128,6 +128,7 @@ func (d *Duty) provideSnapshot(ctx context.Context, j *job) error {
 			begin := containers.NewTask(cluster.OpSnapshot, cluster.Task{
 				Snapshot: j.begin.Snapshot, Text: "temporary, for clones", Memory: j.begin.Memory,
 				Bytes: d.SnapshotSize(ctx, source, j.begin.Memory), Expires: cluster.MomentOf(time.Now().Add(jobLimit)),
+				Volumes: j.Clone.OwnVolumes,
 			})
 			begin.Operation.ID = id
 			begin.Operation.Parent = j.Operation

@@ -184,8 +184,7 @@ func (p *policy) checkClone(req api.CloneRequest) error {
 		return err
 	}
 	for _, m := range req.Inherited(c) {
-		copied := m.Managed() && !m.ReadOnly
-		if p.caller.Confined && copied && m.Size == 0 {
+		if p.caller.Confined && c.CloneCopies(m) && m.Size == 0 {
 			return p.deny("copy volume " + m.Volume + ", which has no size limit; leave it out with --unbind " + m.Path)
 		}
 	}

@@ -105,7 +105,7 @@ func requiredData(op *cluster.Operation, c *cluster.Container) ownership.Need {
 func copiesVolumes(op *cluster.Operation, c *cluster.Container) bool {
 	switch op.Kind {
 	case cluster.OpSnapshot:
-		return len(c.WrittenVolumes()) > 0
+		return len(c.CopiedVolumes(op.Task.Volumes)) > 0
 	case cluster.OpSwitch:
 		return len(c.Snapshot(op.Task.Snapshot).RestoredVolumes(op.Task)) > 0
 	}

@@ -154,7 +154,7 @@ func (t *task) snapshot(ctx context.Context) (bytes int64, err error) {
 	if err := os.MkdirAll(partial, 0o755); err != nil {
 		return 0, fmt.Errorf("failed to create the snapshot directory: %w", err)
 	}
-	volumes := imagesIn(partial, t.c.WrittenVolumes())
+	volumes := imagesIn(partial, t.c.CopiedVolumes(t.params.Volumes))
 	layer := runtime.VolumeCopy{Image: filepath.Join(partial, runtime.LayerImage)}
 	if err := t.copyDisks(ctx, layer, volumes, partial); err != nil {
 		return 0, err

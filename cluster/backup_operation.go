@@ -82,7 +82,7 @@ type RestoreOptions struct {
 	Unbind  []string `json:"unbind,omitempty"`  // mounts to leave out, by their paths inside
 	// Replace restores in place if a container has the name: once the data is complete, that container goes to the
 	// trash, and the restored one takes its name, addresses, ports and volume names. Without Replace, a taken name is
-	// an error.
+	// an error. If the project's quotas do not allow both, the replaced container and volumes are deleted.
 	Replace bool `json:"replace,omitempty"`
 	// Start says whether to start the container. If it is nil, a container with its former name starts if it was
 	// running at the backup or replaces a running one, and a container with another name stays stopped.
@@ -111,6 +111,10 @@ type RestorePlan struct {
 	// Later holds the mounts, by their index, of the volumes that only the original may write to until it has stopped.
 	Later   map[int]Mount `json:"later,omitempty"`
 	Swapped bool          `json:"swapped,omitempty"` // the original is in the trash, but may still be running
+
+	// Discard deletes the original once the data is complete, with the volumes that have the sources DiscardVolumes.
+	Discard        bool     `json:"discard,omitempty" since:"3"`
+	DiscardVolumes []string `json:"discard_volumes,omitempty" since:"3"`
 }
 
 // CheckStandbyNotNeeded refuses to replace a container whose host is down and that can fail over, because a container

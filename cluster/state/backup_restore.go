@@ -16,8 +16,14 @@ import (
 // CheckOriginal returns ErrConflict if the original has lost or gained a right since the restore began. The restore
 // must then fail, because the settings of the backup were admitted under the former rights.
 func CheckOriginal(p *cluster.RestorePlan, s *State) error {
+	if p.Swapped {
+		return nil
+	}
+	if err := s.checkDiscardedVolumes(p); err != nil {
+		return err
+	}
 	o := s.Container(p.Original)
-	if o == nil || p.Swapped || !o.Created.Equal(p.OriginalCreated) {
+	if o == nil || !o.Created.Equal(p.OriginalCreated) {
 		return nil
 	}
 	if grantsOf(o) != p.Grants {
@@ -65,6 +71,8 @@ type BeginRestore struct {
 	Base int `json:"base,omitempty"`
 	// Tidy removes a new project and new networks again after a failure, and grants the project no missing network.
 	Tidy bool `json:"tidy,omitempty" since:"3"`
+	// Discard deletes the original and its replaced volumes in the end, so that the quotas need not allow both.
+	Discard bool `json:"discard,omitempty" since:"3"`
 }
 
 // NeedsTidy reports whether Tidy has an effect, and all hosts understand it.
@@ -256,17 +264,23 @@ func (c BeginRestore) apply(s *State) (any, error) {
 	c.setExceptions(r, &placed, original)
 	s.assignVolumes(&placed)
 	s.putContainer(&placed)
-	if op.Parent == "" { // a restored project may have been above its quota
-		if err := s.withTrashed(original, op.Started).checkProjects(&before, original); err != nil {
-			return nil, err
-		}
-	}
 	op.Container = placed.ID
 	op.From = placed.Host
 	op.Generation = placed.Generation
 	op.Task.Digest = placed.Digest
 	op.Backup.Project = cluster.ProjectName(placed.Project)
 	op.Backup.Name = cluster.Qualify(placed.Project, c.Name())
+	after = s.withTrashed(original, op.Started)
+	if c.Discard && original != nil {
+		if after, err = r.planDiscard(original); err != nil {
+			return nil, err
+		}
+	}
+	if op.Parent == "" { // a restored project may have been above its quota
+		if err := after.checkProjects(&before, original); err != nil {
+			return nil, err
+		}
+	}
 	s.Backups().record(op)
 	return op, nil
 }
@@ -882,6 +896,11 @@ func (r restorer) swap(original *cluster.Container, at time.Time) error {
 	var had cluster.Container
 	if original != nil {
 		had = *original
+		if job.Restore.Discard {
+			had.OwnVolumes = job.Restore.DiscardVolumes
+			had.DropsVolumes = true
+			s.putContainer(new(had))
+		}
 		if original.Desired != cluster.WantDestroyed {
 			if _, err := (TrashContainer{ID: had.ID, At: at}).apply(s); err != nil {
 				return err
@@ -891,7 +910,11 @@ func (r restorer) swap(original *cluster.Container, at time.Time) error {
 				replaced.Replaced = true
 				replaced.FilterExceptions = cluster.FilterExceptions{}
 				s.putContainer(&replaced)
-				r.note("the replaced container is in the trash with CTID %d", had.ID)
+				if !job.Restore.Discard {
+					r.note("the replaced container is in the trash with CTID %d", had.ID)
+				} else if _, err := (SetDesired{ID: had.ID, Desired: cluster.WantDestroyed}).apply(s); err != nil {
+					return err
+				}
 			}
 		}
 		r.setAddresses(had.ID, func(cluster.NIC) []string { return []string{noAddress} })
@@ -930,8 +953,10 @@ func (r restorer) swap(original *cluster.Container, at time.Time) error {
 				continue
 			}
 			r.renameVolume(old, r.derive(name, "replaced"))
-			r.note("the replaced volume %s is now named %s; "+
-				"delete it with 'vzcluster volume rm' once the trash is empty", name, r.derive(name, "replaced"))
+			if !had.Drops(old) {
+				r.note("the replaced volume %s is now named %s; "+
+					"delete it with 'vzcluster volume rm' once the trash is empty", name, r.derive(name, "replaced"))
+			}
 		}
 		r.renameVolume(restored, name)
 	}

@@ -199,3 +199,46 @@ func TestBackupFindsItsContainerByIdentity(t *testing.T) {
 		FinishRestore{Operation: "r", At: at(12), Unreachable: true})
 	want("a restore in place and a rename", must(t, s, rename(102), other), 102)
 }
+
+// inFullProject returns withWeb's state without free disk quota, and a restore in place that discards the original.
+func inFullProject(t *testing.T) (*State, BeginRestore) {
+	s, m := withWeb(t)
+	begin := beginRestore("r", m, cluster.RestoreOptions{Host: "h1", Replace: true})
+	s = must(t, s, diskQuotaOfAcme(s.Usage("acme").Disk))
+	refuses(t, s, begin, cluster.ErrQuota)
+	begin.Discard = true
+	return s, begin
+}
+
+func TestRestoreInPlaceInAFullProject(t *testing.T) {
+	s, begin := inFullProject(t)
+	want, usage := identityOf(s, 101), s.Usage("acme")
+	s = must(t, s, begin, EndTask{Operation: "r"})
+	if got := identityOf(s, 101); got != want || s.Volume("acme/data").Source != "data.1" {
+		t.Fatalf("before the data is complete, the original is %s", got)
+	}
+	finish := FinishRestore{Operation: "r", At: at(12)}
+	s = must(t, s, finish)
+	refuses(t, s, RestoreContainer{ID: 101, Name: "old", Replaced: true}, cluster.ErrConflict)
+	s = must(t, s, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Stopped}, finish)
+	refuses(t, s, SetContainer{ID: 102, MountAdd: []cluster.Mount{{Volume: "data-replaced-r", Path: "/old"}}},
+		cluster.ErrConflict)
+	s = must(t, s, RemoveContainer{101, "h1", 1})
+	if got := identityOf(s, 102); got != want || s.Usage("acme") != usage {
+		t.Errorf("got %s and %+v, want %s and %+v", got, s.Usage("acme"), want, usage)
+	}
+}
+
+func TestRestoreInPlaceCannotGrowAFullProject(t *testing.T) {
+	s, begin := inFullProject(t)
+	destroyed := must(t, s, begin, EndTask{Operation: "r"}, SetDesired{ID: 101, Desired: cluster.WantDestroyed},
+		RemoveContainer{101, "h1", 1}, FinishRestore{Operation: "r", At: at(12)})
+	if op := destroyed.Operation("r"); op.Status != cluster.OpFailed || len(destroyed.Volumes()) != 1 {
+		t.Errorf("with the old volume left behind, the restore is %s", op.Status)
+	}
+
+	larger := *begin.Manifest.Container
+	larger.Limits.Disk += gib
+	begin.Manifest.Container = &larger
+	refuses(t, s, begin, cluster.ErrQuota)
+}

@@ -345,6 +345,9 @@ func (s *State) pinToVolume(v *cluster.Volume, ct *cluster.Container) error {
 		switch {
 		case o == nil:
 			stays = ""
+		case o.InTrash() && s.takesAlong(o, v):
+			return cluster.Refuse(cluster.ErrConflict,
+				"volume %s is being moved or deleted with %s; see 'vzcluster volume ls' afterwards", v.Name, o.Ref())
 		case s.replacesVolume(o, v):
 			return s.checkUnlocked(o)
 		case o.HighlyAvailable() && !o.InTrash():
@@ -372,14 +375,14 @@ func (s *State) pinToVolume(v *cluster.Volume, ct *cluster.Container) error {
 
 // volumeUser returns a container other than except that mounts a volume (for writing, if writes is set). It prefers
 // containers outside the trash. A trashed container counts until its host reports it stopped, while it is suspended
-// (its memory depends on the files), and while the volume migrates with it.
+// (its memory depends on the files), and while the volume migrates or is deleted with it.
 func (s *State) volumeUser(volume *cluster.Volume, except int, writes bool) (trashed *cluster.Container) {
 	for ct := range s.With(HasMounts) {
 		switch {
 		case ct.ID == except || !ct.MountsVolume(volume, writes):
 		case !ct.InTrash():
 			return ct
-		case !isQuiescent(ct) || s.migratesVolume(ct, volume):
+		case !isQuiescent(ct) || s.takesAlong(ct, volume):
 			trashed = ct
 		}
 	}
@@ -392,8 +395,11 @@ func isQuiescent(c *cluster.Container) bool {
 	return down && c.Desired != cluster.WantRunning
 }
 
-// migratesVolume reports whether a volume is currently migrating with a container.
-func (s *State) migratesVolume(ct *cluster.Container, volume *cluster.Volume) bool {
+// takesAlong reports whether a volume is currently migrating with a container, or is being deleted with it.
+func (s *State) takesAlong(ct *cluster.Container, volume *cluster.Volume) bool {
+	if ct.Desired == cluster.WantDestroyed && ct.Drops(volume) {
+		return true
+	}
 	op := s.operations[ct.Operation]
 	return op != nil && slices.Contains(op.Volumes, volume.Source)
 }

@@ -106,6 +106,10 @@ func (c *Controller) restore(ctx context.Context, begin state.BeginRestore) (op 
 			return err
 		}
 		begin.Tidy = begin.NeedsTidy(c.Store.State())
+		if o.Replace {
+			_, _, refused := c.Store.State().Apply(begin)
+			begin.Discard = errors.Is(refused, cluster.ErrQuota)
+		}
 		op, err = store.CommitAs[*cluster.Operation](ctx, c.Store, begin)
 		return err
 	})

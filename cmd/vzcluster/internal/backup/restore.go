@@ -80,7 +80,8 @@ func restoreCommand() *cli.Command {
 		Name: "restore", Usage: "restore a container, single files or a whole cluster", ArgsUsage: "[ID]",
 		Description: `Without --name, the container gets its former name and addresses. If it still exists, it is
 replaced after a confirmation. It keeps running until the restore has succeeded, and then
-goes to the trash. A copy under another name has the same machine-id and SSH host keys.
+goes to the trash. If its project's disk quota is too small for both, it is deleted instead.
+A copy under another name has the same machine-id and SSH host keys.
 
 --path restores a file or directory into the existing container, or to another place with
 --to. It overwrites files of the same name and deletes none.
@@ -185,7 +186,8 @@ func confirmReplace(
 		return false, command.Usagef(c,
 			"%s exists; use -y to replace it and move it to the trash, or --name NEW to restore a copy", ct.Name)
 	}
-	return true, e.Confirm(c, "replace %s (%d) with %s, and move it to the trash?", ct.Name, ct.ID, describe(b))
+	return true, e.Confirm(c, "replace %s (%d) with %s, and move it to the trash, or delete it if the quota is too "+
+		"small for both?", ct.Name, ct.ID, describe(b))
 }
 
 // finishRestore is like finish. It also waits until the restored containers have started.

@@ -320,7 +320,7 @@ func (ca *containerAPI) create(r *http.Request, req api.CreateRequest) (any, err
 	if err := chooseProject(r, ca.Store.State(), &req); err != nil {
 		return nil, err
 	}
-	created, err := ca.Placement.Create(rpc.IdempotencyKey(r.Context()), req.WaitForCapacity, req)
+	created, err := ca.place(r.Context(), req.WaitForCapacity, req)
 	if err != nil {
 		return nil, err
 	}
@@ -340,6 +340,23 @@ func (ca *containerAPI) create(r *http.Request, req api.CreateRequest) (any, err
 	return v, nil
 }
 
+// place is placement.Service.Create, after the unused volumes of the containers have moved to their hosts.
+func (ca *containerAPI) place(ctx context.Context, waits bool, all ...api.CreateRequest) ([]state.Created, error) {
+	err := ca.Containers.BringVolumes(ctx, func(s *state.State) (err error) {
+		for _, req := range all {
+			req.Password = "" // hashing it takes time
+			if err == nil && len(req.Mounts) > 0 {
+				s, err = ca.Placement.Simulate(s, req)
+			}
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return ca.Placement.Create(rpc.IdempotencyKey(ctx), waits, all...)
+}
+
 // handleCreateMany places containers as one batch. It does not wait for them to start.
 func (ca *containerAPI) handleCreateMany(r *http.Request, req api.CreateManyRequest) (any, error) {
 	for i := range req.Containers {
@@ -348,7 +365,7 @@ func (ca *containerAPI) handleCreateMany(r *http.Request, req api.CreateManyRequ
 			return nil, err
 		}
 	}
-	created, err := ca.Placement.Create(rpc.IdempotencyKey(r.Context()), req.WaitForCapacity, req.Containers...)
+	created, err := ca.place(r.Context(), req.WaitForCapacity, req.Containers...)
 	if err != nil {
 		return nil, err
 	}
@@ -402,6 +419,9 @@ func (ca *containerAPI) handleRestore(r *http.Request, req api.RestoreRequest) (
 	}
 	restore := state.RestoreContainer{ID: c.ID, Name: req.Name, Replaced: c.Replaced}
 	if err := rpc.PolicyOf(r.Context()).CheckRequest(&restore); err != nil {
+		return nil, err
+	}
+	if err := ca.Containers.BringVolumesFor(r.Context(), restore); err != nil {
 		return nil, err
 	}
 	now, err := store.CommitAs[*cluster.Container](r.Context(), ca.Store, restore)

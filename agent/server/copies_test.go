@@ -56,3 +56,22 @@ func TestRightsToUseAndCopyAContainer(t *testing.T) {
 	hc.customer.Want(http.StatusForbidden, create, `{"name":"t"}`)
 	hc.customer.Want(http.StatusForbidden, api.RouteClones.With(web.ID), `{"count":2}`)
 }
+
+func TestUnusedVolumeFollowsItsNextContainer(t *testing.T) {
+	t.Parallel()
+	hc := newHostingCase(t)
+	hc.admin.Want(http.StatusOK, api.RouteVolumeCreate, `{"name":"data","size":134217728}`)
+	wantOn := func(host, more string) {
+		t.Helper()
+		c := createIn(hc.admin, "default", "db", `"volume":["data:/srv"]`+more)
+		s := hc.leader.Node().Services.Store.State()
+		if v := s.Volume("data"); c.Host != host || v.Host != host || s.Count() != 1 {
+			t.Fatalf("db is on %s and its volume on %s, with %d containers; want %s", c.Host, v.Host, s.Count(), host)
+		}
+		hc.leader.Act("db", "destroy", api.ActionRequest{Now: true})
+	}
+	wantOn("host1", `,"host":"host1"`)
+	wantOn("host2", `,"host":"host2"`)
+	hc.admin.Want(http.StatusOK, api.RouteHostState.With("host2"), `{"state":"cordoned"}`)
+	wantOn("host1", "")
+}

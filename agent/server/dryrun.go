@@ -104,7 +104,10 @@ func (d *dryRun) putContainer(req api.CreateRequest) (err error) {
 	if err := cmp.Or(containers.CheckHasFiles(req.Template), chooseProject(d.request, d.state, &req)); err != nil {
 		return err
 	}
-	d.state, err = d.placement.Simulate(d.state, req)
+	_, err = d.state.PlanVolumeMoves(func(s *state.State) (err error) {
+		d.state, err = d.placement.Simulate(s, req)
+		return err
+	})
 	return err
 }
 

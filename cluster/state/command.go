@@ -205,6 +205,7 @@ var commandTypes = map[Kind]reflect.Type{
 	219: reflect.TypeFor[DropNameless](),
 
 	222: reflect.TypeFor[ChangeProject](),
+	223: reflect.TypeFor[MoveVolume](),
 
 	280: reflect.TypeFor[SettleOperations](),
 	281: reflect.TypeFor[BeginCloneJob](),

@@ -220,6 +220,7 @@ func everyCommand() []Command {
 		WithdrawMemory{101, "h1", 1},
 		DropNameless{digest("a")},
 		ChangeProject{101, "acme", "inner"},
+		MoveVolume{"data", cluster.Operation{ID: "m", From: "h1", Started: at(1)}},
 		SettleOperations{"h1", []string{"m"}},
 		BeginCloneJob{cluster.Operation{ID: "j", Kind: cluster.OpClones}, CloneJob{Count: 2}},
 		EndCloneJob{"j", "why", "failed", "try again", at(1)},

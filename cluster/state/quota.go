@@ -78,6 +78,8 @@ func recordsFact(c Command) bool {
 		return true
 	case BeginClusterRestore: // a project may have been above its quota
 		return true
+	case MoveVolume: // its container gets no files
+		return true
 	case BeginRestore: // it checks the usage that the finished restore will have
 		return true
 	case SetContainer:

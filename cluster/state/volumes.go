@@ -367,8 +367,12 @@ func (s *State) pinToVolume(v *cluster.Volume, ct *cluster.Container) error {
 	}
 	at := cmp.Or(ct.Host, ct.Rules.Pinned)
 	if is := cmp.Or(v.Host, stays); is != "" && at != "" && at != is {
-		return cluster.Refuse(cluster.ErrConflict, "volume %s is on host %s, but the container is assigned to %s",
+		err := cluster.Refuse(cluster.ErrConflict, "volume %s is on host %s, but the container is assigned to %s",
 			v.Name, is, at)
+		if isUnused := v.Managed() && stays == ""; isUnused {
+			return misplacedVolume{err, v, at}
+		}
+		return err
 	}
 	return nil
 }

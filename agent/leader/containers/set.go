@@ -62,6 +62,11 @@ func (cc *Controller) Set(
 	if err := cc.checkLimits(ctx, old, next.Limits); err != nil {
 		return nil, nil, err
 	}
+	if len(set.MountAdd) > 0 {
+		if err := cc.BringVolumesFor(ctx, set); err != nil {
+			return nil, nil, err
+		}
+	}
 	if next.HighlyAvailable() || old.HighlyAvailable() {
 		if err := cc.Standbys.Prepare(ctx, old, &set); err != nil {
 			return nil, nil, err

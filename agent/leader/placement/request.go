@@ -135,11 +135,15 @@ func (o *createRequest) addContainers(s *state.State, req api.CreateRequest) err
 			return api.Errorf(api.CodeUsage, "", "%d highly available containers cannot share a managed volume", n)
 		}
 	}
+	volumeHost := s.VolumesAt(&want)
+	if h := s.Host(volumeHost); h != nil && h.State != cluster.HostActive {
+		volumeHost = "" // an unused volume moves to the host that the scheduler chooses
+	}
 	spec := o.specIndex(want)
 	for i := range n {
 		item := state.NewContainer{
 			Spec: spec, ID: req.ID, Name: req.Name, Hostname: req.Hostname, IP: req.IP(),
-			Host: cmp.Or(req.Host, s.VolumesAt(&want)),
+			Host: cmp.Or(req.Host, volumeHost),
 		}
 		if n > 1 && req.Name != "" {
 			item.Name = fmt.Sprintf("%s-%d", req.Name, i+1)

@@ -196,6 +196,7 @@ type Process struct {
 	SharedUDPPort uint16
 	// Generator names a library that it uses and that may repeat its random numbers after each restore, if any.
 	Generator string
+	HasTUN    bool // it has a TUN or TAP device open; only set for an Origin
 }
 
 // Label names the process for the container's user, as in "12 nginx".

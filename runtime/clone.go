@@ -30,6 +30,8 @@ type Origin struct {
 	Services []string `json:"services,omitempty"`
 	// Databases cannot stay open in a clone, whose files have other device numbers.
 	Databases []Finding `json:"databases,omitempty"`
+	// Tunnels are the programs with a TUN or TAP device. In a clone, they would take over the peers of the original.
+	Tunnels []Finding `json:"tunnels,omitempty"`
 	// Generators of random numbers that may give the same numbers after each restore.
 	Generators []Finding `json:"generators,omitempty"`
 	// SharedFile is a file for which IsSharedWithClones holds, and which only one container can use at a time, or "".
@@ -44,7 +46,7 @@ type OriginNIC struct {
 	Addresses []netip.Prefix `json:"addresses,omitempty"`
 }
 
-// Finding names a program, and the path of its database or the name of its generator.
+// Finding names a program, and the path of its database or device, or the name of its generator.
 type Finding struct {
 	Program string `json:"program"`
 	Service string `json:"service,omitempty"` // empty: it belongs to none
@@ -55,7 +57,7 @@ type Finding struct {
 const maxFindings = 512
 
 // NewOrigin describes a container without its SharedFile and WireGuard. Processes are the results of Reseed, with their
-// Databases.
+// Databases and HasTUN.
 func NewOrigin(s Spec, processes []Process) Origin {
 	o := Origin{UIDBase: s.UIDBase}
 	for _, nic := range s.NICs {
@@ -69,6 +71,9 @@ func NewOrigin(s Spec, processes []Process) Origin {
 		}
 		if len(p.Databases) > 0 {
 			o.Databases = addOnce(o.Databases, Finding{p.Name, service, p.Databases[0].Path})
+		}
+		if p.HasTUN {
+			o.Tunnels = addOnce(o.Tunnels, Finding{p.Name, service, TUNDevice})
 		}
 		if p.Generator != "" {
 			o.Generators = addOnce(o.Generators, Finding{p.Name, service, p.Generator})
@@ -121,7 +126,7 @@ func (o Origin) Restarts(named []string) (services []string, _ error) {
 func (o Origin) checkClone(restarted []string) error {
 	var remedies []string
 	var first Finding
-	for _, d := range slices.Backward(o.Databases) {
+	for _, d := range slices.Backward(slices.Concat(o.Databases, o.Tunnels)) {
 		if slices.Contains(restarted, d.Service) {
 			continue
 		}
@@ -133,12 +138,16 @@ func (o Origin) checkClone(restarted []string) error {
 		remedies = addOnce(remedies, remedy)
 	}
 	slices.Reverse(remedies)
+	problem := Database{Path: first.What}.Problem()
+	if first.What == TUNDevice {
+		problem = "it has a TUN device, and each clone would take over the peers of its tunnel"
+	}
 	switch {
 	case len(remedies) > 0:
-		return UnsupportedError(fmt.Sprintf("process %s cannot continue in a clone: %s; %s", first.Program,
-			Database{Path: first.What}.Problem(), listSome(remedies)))
-	case len(o.Databases) == maxFindings:
-		return UnsupportedError("too many of its programs have an SQLite database open; stop some")
+		return UnsupportedError(fmt.Sprintf("process %s cannot continue in a clone: %s; %s", first.Program, problem,
+			listSome(remedies)))
+	case len(o.Databases) == maxFindings, len(o.Tunnels) == maxFindings:
+		return UnsupportedError("too many of its programs have an SQLite database or a TUN device open; stop some")
 	case o.SharedFile != "":
 		return UnsupportedError("a process uses " + o.SharedFile + " in a directory of the host, and each clone " +
 			"would change that same file; stop the process, or keep the file in a managed volume")

@@ -11,6 +11,7 @@ func TestWhatACloneRestartsAndRefuses(t *testing.T) {
 	sshd := Process{Name: "sshd", Unit: "ssh.service"}
 	shop := Process{Name: "php", Unit: "shop.service", Databases: []Database{{Path: "/var/shop.db"}}}
 	shell := Process{Name: "sqlite3", Unit: "session-1.scope", Databases: []Database{{Path: "/root/my.db"}}}
+	vpn := Process{Name: "openvpn", Unit: "openvpn@office.service", HasTUN: true}
 	for name, c := range map[string]struct {
 		processes     []Process
 		named         []string
@@ -20,6 +21,8 @@ func TestWhatACloneRestartsAndRefuses(t *testing.T) {
 		"a database":         {processes: []Process{shop}, refusal: "/var/shop.db open"},
 		"all remedies":       {processes: []Process{shop, shell}, refusal: "add --restart shop.service, stop sqlite3"},
 		"restarted database": {processes: []Process{shop}, named: []string{"shop"}, want: "shop.service"},
+		"a tunnel":           {processes: []Process{vpn}, refusal: "its tunnel; add --restart openvpn@office.service"},
+		"restarted tunnel":   {processes: []Process{vpn}, named: []string{vpn.Unit}, want: vpn.Unit},
 		"an unknown service": {processes: []Process{sshd}, named: []string{"--now"}, refusal: `no service "--now"`},
 	} {
 		got, err := NewOrigin(Spec{Systemd: true}, c.processes).Restarts(c.named)

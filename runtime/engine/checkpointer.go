@@ -402,8 +402,10 @@ func (c *Checkpointer) saveOrigin(ctx context.Context, s runtime.Spec, root, ima
 	for _, p := range scan.Processes {
 		databases[p.PID] = p.Databases
 	}
+	mayHaveTUN := s.Nesting || slices.Contains(s.Devices, runtime.TUNDevice)
 	for i, p := range all {
 		all[i].Databases = databases[p.PID]
+		all[i].HasTUN = mayHaveTUN && hasTUN(p.PID)
 	}
 	origin := runtime.NewOrigin(s, all)
 

@@ -163,6 +163,11 @@ func (c *Cloner) Continue(ctx context.Context, s runtime.Spec, images string, na
 			return err
 		}
 	}
+	if len(origin.Tunnels) > 0 {
+		if err := c.killTunnels(s.ID); err != nil {
+			return err
+		}
+	}
 	if err := c.sessions.HangUpAll(s.ID); err != nil { // their clients belong to the original
 		return err
 	}
@@ -212,6 +217,26 @@ func (c *Cloner) killDatabaseUsers(id int) error {
 		}
 	}
 	return err
+}
+
+// killTunnels ends the frozen processes that have a TUN device, because the restart of a service may leave some.
+func (c *Cloner) killTunnels(id int) error {
+	pids, err := c.cgroups.PIDs(id)
+	for _, pid := range pids {
+		if hasTUN(pid) {
+			err = errors.Join(err, unix.Kill(pid, unix.SIGKILL))
+		}
+	}
+	return err
+}
+
+// hasTUN reports whether a process has a TUN or TAP device open, also below a root of its own.
+func hasTUN(pid int) (found bool) {
+	_ = proc.EachDescriptor(pid, func(d proc.Descriptor) error { // it may have exited
+		found = found || strings.HasSuffix(d.Target, runtime.TUNDevice)
+		return nil
+	})
+	return found
 }
 
 // openOwnSSH returns each frozen sshd that listens outside of the usual service, which systemd restarts.

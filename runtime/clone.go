@@ -1,6 +1,7 @@
 package runtime
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -28,6 +29,8 @@ type Origin struct {
 	NICs    []OriginNIC `json:"nics,omitempty"`
 	// Services are the services of systemd that have processes.
 	Services []string `json:"services,omitempty"`
+	// Aliases has the service for each of its other names, such as ssh.service for sshd.service.
+	Aliases map[string]string `json:"aliases,omitempty"`
 	// Databases cannot stay open in a clone, whose files have other device numbers.
 	Databases []Finding `json:"databases,omitempty"`
 	// Tunnels are the programs with a TUN or TAP device. In a clone, they would take over the peers of the original.
@@ -56,8 +59,8 @@ type Finding struct {
 // maxFindings bounds each list of an Origin.
 const maxFindings = 512
 
-// NewOrigin describes a container without its SharedFile and WireGuard. Processes are the results of Reseed, with their
-// Databases and HasTUN.
+// NewOrigin describes a container without its Aliases, SharedFile and WireGuard. Processes are the results of Reseed,
+// with their Databases and HasTUN.
 func NewOrigin(s Spec, processes []Process) Origin {
 	o := Origin{UIDBase: s.UIDBase}
 	for _, nic := range s.NICs {
@@ -109,11 +112,14 @@ func SSHServices() []string { return []string{"ssh.service", "sshd.service"} }
 // those that hold the machine's identity. It returns an UnsupportedError if the processes cannot continue in a clone.
 func (o Origin) Restarts(named []string) (services []string, _ error) {
 	for _, name := range named {
-		service := strings.TrimSuffix(name, serviceSuffix) + serviceSuffix
-		if !slices.Contains(o.Services, service) {
-			return nil, UnsupportedError(fmt.Sprintf("no service %q of systemd runs in it; correct --restart", name))
+		found := o.servicesNamed(name)
+		if len(found) == 0 {
+			return nil, UnsupportedError(fmt.Sprintf("no service %q of systemd has processes in it; correct --restart "+
+				"(those that have: %s)", name, cmp.Or(listSome(o.Services), "none")))
 		}
-		services = addOnce(services, service)
+		for _, service := range found {
+			services = addOnce(services, service)
+		}
 	}
 	for _, service := range append(SSHServices(), "dropbear.service", "systemd-journald.service") {
 		if slices.Contains(o.Services, service) {
@@ -121,6 +127,16 @@ func (o Origin) Restarts(named []string) (services []string, _ error) {
 		}
 	}
 	return services, o.checkClone(services)
+}
+
+// servicesNamed returns the service that has a name or an alias, and the instances of the template of that name.
+// Debian's postgresql.service, for example, has no processes, and restarts each postgresql@.service.
+func (o Origin) servicesNamed(name string) []string {
+	name = strings.TrimSuffix(name, serviceSuffix)
+	unit := cmp.Or(o.Aliases[name+serviceSuffix], name+serviceSuffix)
+	return slices.DeleteFunc(slices.Clone(o.Services), func(service string) bool {
+		return service != unit && !strings.HasPrefix(service, name+"@")
+	})
 }
 
 func (o Origin) checkClone(restarted []string) error {

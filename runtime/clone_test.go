@@ -38,6 +38,21 @@ func TestWhatACloneRestartsAndRefuses(t *testing.T) {
 	}
 }
 
+func TestRestartTakesTheNamesOfSystemctl(t *testing.T) {
+	o := Origin{
+		Services: []string{"mariadb.service", "postgresql@17-main.service", "postgresql@17-test.service"},
+		Aliases:  map[string]string{"mysql.service": "mariadb.service"},
+	}
+	for name, want := range map[string][]string{"mysql": o.Services[:1], "postgresql.service": o.Services[1:]} {
+		if got, err := o.Restarts([]string{name}); err != nil || !slices.Equal(got, want) {
+			t.Errorf("%s restarts %v, want %v: %v", name, got, want, err)
+		}
+	}
+	if _, err := o.Restarts([]string{"postgres"}); err == nil || !strings.Contains(err.Error(), o.Services[1]) {
+		t.Errorf("the error does not name the services: %v", err)
+	}
+}
+
 func TestIsSharedWithClones(t *testing.T) {
 	spec := Spec{Mounts: []DirMount{
 		{Source: "/host", Path: "/srv"},

@@ -408,6 +408,7 @@ func (c *Checkpointer) saveOrigin(ctx context.Context, s runtime.Spec, root, ima
 		all[i].HasTUN = mayHaveTUN && hasTUN(p.PID)
 	}
 	origin := runtime.NewOrigin(s, all)
+	origin.Aliases = findAliases(root, origin.Services)
 
 	needs, err := checkpoint.KernelNeeds.Read(images)
 	if err != nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
+	"github.com/vzcluster/vzcluster/runtime/files/rootdir"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
@@ -194,6 +195,35 @@ func (c *Cloner) Continue(ctx context.Context, s runtime.Spec, images string, na
 		return nil
 	}
 	return c.restart(ctx, s.ID, services)
+}
+
+// findAliases returns runtime.Origin.Aliases for some services in the root file system dir. An alias is a symbolic link
+// among the unit files. What cannot be read has none.
+func findAliases(dir string, services []string) map[string]string {
+	const maxEntries, maxAliases = 4096, 512
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return nil
+	}
+	defer root.Close()
+	aliases := map[string]string{}
+	read := 0
+	for _, units := range []string{"etc/systemd/system", "lib/systemd/system"} {
+		for entry, err := range rootdir.Entries(root, units) {
+			read++
+			if err != nil || read > maxEntries || len(aliases) == maxAliases {
+				break
+			}
+			if entry.Type() != fs.ModeSymlink {
+				continue
+			}
+			target, _ := root.Readlink(filepath.Join(units, entry.Name()))
+			if service := filepath.Base(target); slices.Contains(services, service) {
+				aliases[entry.Name()] = service
+			}
+		}
+	}
+	return aliases
 }
 
 // restart restarts services. Its error has their last messages, because the clone does not outlive a failure.

@@ -127,6 +127,21 @@ func TestClonesWithMemory(t *testing.T) {
 	}
 }
 
+// From Linux 6.11 on, getrandom keeps its state in the process. That differs in a clone only because CRIU leaves out
+// droppable pages.
+func TestClonesDrawOtherBytesFromGetrandom(t *testing.T) {
+	k := sharedLab(t)
+	c := k.run("entropy", "busybox")
+	k.startProgram(c, testProgram(t, "entropy"))
+	k.waitForPort(c, "7")
+	k.destroyAfter("entropy-copy")
+	k.vz("clone", c.Name, "entropy-copy", "--memory")
+	const draw = "nc 127.0.0.1 7 </dev/null"
+	if original, copied := k.inside(c.Name, draw), k.inside("entropy-copy", draw); original == copied {
+		t.Errorf("both have drawn %q", copied)
+	}
+}
+
 func TestClonesWithMemoryAreRefusedOrRestarted(t *testing.T) {
 	testenv.NeedLong(t)
 	k := ownLab(t, "cloned", 2)

@@ -7,7 +7,7 @@ gnutls = ctypes.CDLL("libgnutls.so.30")
 
 
 def random_bytes():
-    drawn = {"openssl": ssl.RAND_bytes(16).hex()}
+    drawn = {"openssl": ssl.RAND_bytes(16).hex(), "getrandom": os.urandom(16).hex()}
     for level in 0, 2:  # nonces and keys
         buffer = ctypes.create_string_buffer(16)
         assert gnutls.gnutls_rnd(level, buffer, 16) == 0

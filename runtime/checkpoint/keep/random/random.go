@@ -14,8 +14,6 @@ import (
 	"fmt"
 	"iter"
 	"os"
-	"path"
-	"strings"
 
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/sys/stall"
@@ -45,7 +43,7 @@ func Reseed(ctx context.Context, pid int, left *int64) (unsafe string, _ error) 
 	s := search{memory: memory, pages: proc.PageWindow{File: pagemap}, left: left}
 	s.pid = uint32(proc.Status(pid).InnerPID())
 	for m := range proc.Mappings(pid) {
-		s.unsafe = cmp.Or(s.unsafe, unsafeLibrary(m.Name))
+		s.unsafe = cmp.Or(s.unsafe, unsafeLibrary(m.Name), s.gcryptNonces(m))
 		mayBeHeap := m.Inode == "0" && m.Writable() && !m.Shared()
 		if !mayBeHeap {
 			continue
@@ -62,35 +60,6 @@ func unlessExited(pid int, err error) error {
 		return nil
 	}
 	return fmt.Errorf("failed to reseed the random number generators of process %s: %w", proc.Guest(pid), err)
-}
-
-// unsafeLibrary names a mapped file that keeps random bytes or a generator in a form that this package does not know.
-func unsafeLibrary(file string) string {
-	name := path.Base(strings.TrimSuffix(file, proc.Deleted))
-	library, version, _ := strings.Cut(name, ".so")
-	switch library {
-	case "libjvm":
-		return "Java"
-	case "node", "libnode": // it draws the bytes of many UUIDs in advance
-		return "Node.js"
-	case "redis-server", "redis-check-rdb", "valkey-server", "valkey-check-rdb": // Debian links the first to the second
-		return "Redis's ACL GENPASS"
-	case "libfreebl3", "libfreeblpriv3":
-		return "NSS"
-	case "libwolfssl":
-		return "wolfSSL"
-	case "libmbedcrypto":
-		return "Mbed TLS"
-	case "libcrypto":
-		if isKnown := strings.HasPrefix(version, ".3") || strings.HasPrefix(version, ".1.1"); !isKnown {
-			return openSSL
-		}
-	case "libgnutls":
-		if !strings.HasPrefix(version, ".30") {
-			return gnuTLS
-		}
-	}
-	return ""
 }
 
 // search reads the memory of one process.
@@ -169,8 +138,9 @@ func (s *search) inSpan(used span) error {
 			continue
 		}
 		anchor := int64(used.start) + int64(at)
-		found := recognize(s.windowAt(chunk, at, anchor), s.pid)
-		s.unsafe = cmp.Or(s.unsafe, found.unsafe)
+		window := s.windowAt(chunk, at, anchor)
+		found := recognize(window, s.pid)
+		s.unsafe = cmp.Or(s.unsafe, found.unsafe, arc4random(window, anchor))
 		if err := s.overwrite(anchor, found); err != nil {
 			return err
 		}

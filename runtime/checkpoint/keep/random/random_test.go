@@ -1,9 +1,12 @@
 package random
 
 import (
+	"bufio"
 	"encoding/binary"
+	"errors"
 	"math"
 	"os"
+	"os/exec"
 	"reflect"
 	"slices"
 	"testing"
@@ -81,9 +84,50 @@ func TestUnsafeLibraries(t *testing.T) {
 	for file, want := range map[string]string{
 		"/usr/lib/libcrypto.so.3 (deleted)": "", "/usr/lib64/libcrypto.so.1.0.2k": openSSL, "/usr/bin/node": "Node.js",
 		"/usr/lib/libgnutls.so.30.34.3": "", "/opt/jdk/lib/server/libjvm.so": "Java", "[heap]": "",
+		"/usr/lib/libisc-9.20.11-4-Debian.so": "BIND's query IDs", "/usr/lib/libisccfg-9.20.11-4-Debian.so": "",
+		"/usr/sbin/dnsmasq": "DNS query IDs", "/usr/lib/libbsd.so.0.12.2": "", "/usr/lib/libgcrypt.so.20.4.1": "",
 	} {
 		if got := unsafeLibrary(file); got != want {
 			t.Errorf("%s: got %q, want %q", file, got, want)
 		}
+	}
+}
+
+func TestGeneratorsAreNamedOnceTheyAreUsed(t *testing.T) {
+	testenv.NeedPrograms(t, "python3")
+	const program = `
+import ctypes, sys
+library = ctypes.CDLL(sys.argv[1])
+print("loaded", flush=True)
+input()
+library[sys.argv[2]](ctypes.create_string_buffer(16), ctypes.c_size_t(16))
+print("used", flush=True)
+input()`
+	for want, args := range map[string][]string{
+		"arc4random":         {"libbsd.so.0", "arc4random_buf"},
+		"libgcrypt's nonces": {"libgcrypt.so.20", "gcry_create_nonce"},
+	} {
+		t.Run(args[0], func(t *testing.T) {
+			python := exec.CommandContext(t.Context(), "python3", append([]string{"-c", program}, args...)...)
+			in, inErr := python.StdinPipe()
+			out, outErr := python.StdoutPipe()
+			testenv.Must(t, errors.Join(inErr, outErr, python.Start()))
+			defer func() { _, _ = in.Close(), python.Wait() }()
+			lines := bufio.NewScanner(out)
+			if !lines.Scan() {
+				t.Skipf("%s is not installed", args[0])
+			}
+			check := func(want string) {
+				got, err := Reseed(t.Context(), python.Process.Pid, new(int64(1<<30)))
+				if err != nil || got != want {
+					t.Errorf("%s: got %q, want %q: %v", lines.Text(), got, want, err)
+				}
+			}
+			check("")
+			_, err := in.Write([]byte("\n"))
+			testenv.Must(t, err)
+			lines.Scan()
+			check(want)
+		})
 	}
 }

@@ -44,7 +44,8 @@ type Writer struct {
 	// MadeParent, if not nil, is called for each directory that is created without a header of its own.
 	MadeParent func(name string, dir *os.File) error
 	// Personal makes ordinary files for a user. They get no extended attributes except ACLs, and no setuid, setgid or
-	// sticky bit. Directories stay writable. Devices are omitted.
+	// sticky bit. Directories stay writable. Devices are omitted. Below the top of the archive, a directory replaces
+	// a file or a symbolic link, which an earlier copy may have left.
 	Personal bool
 
 	filling []dirTimes // the directories that may get more entries
@@ -168,6 +169,9 @@ func openNewDir(parent *os.File, name string) (*os.File, error) {
 func (w *Writer) directory(parent *os.File, name string, h *tar.Header) error {
 	at := fd(parent)
 	base := path.Base(name)
+	if w.Personal && strings.Contains(name, "/") {
+		_ = unix.Unlinkat(at, base, 0) // it fails for a directory
+	}
 	err := unix.Mkdirat(at, base, 0o700)
 	mayExist := w.Mode != Fresh || name == "."
 	if err == unix.EEXIST && mayExist {

@@ -3,9 +3,12 @@ package session
 import (
 	"archive/tar"
 	"context"
+	"errors"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"github.com/vzcluster/vzcluster/runtime/files/fstree"
 	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
@@ -35,11 +38,15 @@ func packTree(ctx context.Context, from string, w io.Writer) error {
 // element.
 func unpackTree(root *os.Root, name string, archive io.Reader, owners bool) error {
 	w := fstree.Writer{Root: root, Mode: fstree.Merge, Personal: true}
-	return w.Unpack(archive, ".", name, func(h *tar.Header) error {
+	err := w.Unpack(archive, ".", name, func(h *tar.Header) error {
 		if !owners {
 			h.Uid = -1
 			h.Gid = -1
 		}
 		return nil
 	})
+	if errors.Is(err, syscall.EISDIR) {
+		return fmt.Errorf("%w; remove that directory from %s, or copy to another place", err, root.Name())
+	}
+	return err
 }

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/runtime/files/tarfile/tartest"
@@ -55,5 +56,30 @@ func TestCpOfTheRootKeepsDirectoriesAndFIFOs(t *testing.T) {
 		if st, err := root.Lstat(name); err != nil || st.Mode().Type() != want {
 			t.Errorf("%s: %v, %v", name, st, err)
 		}
+	}
+}
+
+func TestSecondCopyReplacesLinksAndFilesByDirectories(t *testing.T) {
+	root, err := os.OpenRoot(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer root.Close()
+	unpack := func(entries ...string) error {
+		return unpackTree(root, "", bytes.NewReader(archiveOf(t, append([]string{"home/", ""}, entries...)...)), false)
+	}
+	if err := unpack("home/v1/", "", "home/in", "->v1", "home/out", "->/usr", "home/file", "old"); err != nil {
+		t.Fatal(err)
+	}
+	for _, dir := range []string{"home/in/", "home/out/", "home/file/"} {
+		if err := unpack(dir, "", dir+"answer", "42"); err != nil {
+			t.Errorf("%s: %v", dir, err)
+		}
+	}
+	if _, err := root.Stat("home/v1/answer"); err == nil {
+		t.Error("a file was written through the former link")
+	}
+	if err := unpack("home/in", "new"); err == nil || !strings.Contains(err.Error(), "remove that directory") {
+		t.Errorf("a file in place of a directory: %v", err)
 	}
 }

@@ -11,6 +11,7 @@ func TestWhatACloneRestartsAndRefuses(t *testing.T) {
 	sshd := Process{Name: "sshd", Unit: "ssh.service"}
 	shop := Process{Name: "php", Unit: "shop.service", Databases: []Database{{Path: "/var/shop.db"}}}
 	shell := Process{Name: "sqlite3", Unit: "session-1.scope", Databases: []Database{{Path: "/root/my.db"}}}
+	vpn := Process{Name: "openvpn", Unit: "openvpn@office.service", HasTUN: true}
 	for name, c := range map[string]struct {
 		processes     []Process
 		named         []string
@@ -20,6 +21,8 @@ func TestWhatACloneRestartsAndRefuses(t *testing.T) {
 		"a database":         {processes: []Process{shop}, refusal: "/var/shop.db open"},
 		"all remedies":       {processes: []Process{shop, shell}, refusal: "add --restart shop.service, stop sqlite3"},
 		"restarted database": {processes: []Process{shop}, named: []string{"shop"}, want: "shop.service"},
+		"a tunnel":           {processes: []Process{vpn}, refusal: "its tunnel; add --restart openvpn@office.service"},
+		"restarted tunnel":   {processes: []Process{vpn}, named: []string{vpn.Unit}, want: vpn.Unit},
 		"an unknown service": {processes: []Process{sshd}, named: []string{"--now"}, refusal: `no service "--now"`},
 	} {
 		got, err := NewOrigin(Spec{Systemd: true}, c.processes).Restarts(c.named)
@@ -32,6 +35,21 @@ func TestWhatACloneRestartsAndRefuses(t *testing.T) {
 	}
 	if _, err := (Origin{WireGuard: true}).Restarts(nil); err == nil {
 		t.Error("WireGuard was accepted")
+	}
+}
+
+func TestRestartTakesTheNamesOfSystemctl(t *testing.T) {
+	o := Origin{
+		Services: []string{"mariadb.service", "postgresql@17-main.service", "postgresql@17-test.service"},
+		Aliases:  map[string]string{"mysql.service": "mariadb.service"},
+	}
+	for name, want := range map[string][]string{"mysql": o.Services[:1], "postgresql.service": o.Services[1:]} {
+		if got, err := o.Restarts([]string{name}); err != nil || !slices.Equal(got, want) {
+			t.Errorf("%s restarts %v, want %v: %v", name, got, want, err)
+		}
+	}
+	if _, err := o.Restarts([]string{"postgres"}); err == nil || !strings.Contains(err.Error(), o.Services[1]) {
+		t.Errorf("the error does not name the services: %v", err)
 	}
 }
 

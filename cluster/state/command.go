@@ -186,6 +186,7 @@ var commands = map[Kind]row{
 	219: command[DropNameless](FreesSpace),
 
 	222: command[ChangeProject](Awaited),
+	223: command[MoveVolume](Awaited, recordsFact), // its container gets no files
 
 	280: command[SettleOperations](FreesSpace, sentBy[struct{}](itsHost)),
 	281: command[BeginCloneJob](),

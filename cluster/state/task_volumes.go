@@ -70,11 +70,13 @@ func (s *State) replacesVolume(ct *cluster.Container, v *cluster.Volume) bool {
 // addCopies creates a volume for each volume of the original, or of its snapshot, that a mount of the clone names by
 // its Source. The clone mounts the new volumes instead. clone.Storage is the storage pool that the user has named.
 func (s *State) addCopies(from, clone *cluster.Container, op *cluster.Operation) error {
-	originals := from.WrittenVolumes()
+	originals := from.CopiedVolumes(clone.OwnVolumes)
 	if snap := from.Snapshot(op.Task.Snapshot); snap != nil {
 		originals = snap.Volumes
 	}
 	op.Task.Copies = nil
+	wanted := clone.OwnVolumes
+	clone.OwnVolumes = nil
 	clone.Mounts = slices.Clone(clone.Mounts)
 	for _, m := range originals {
 		if !slices.ContainsFunc(clone.Mounts, m.SameSource) {
@@ -101,6 +103,9 @@ func (s *State) addCopies(from, clone *cluster.Container, op *cluster.Operation)
 			return err
 		}
 		op.Task.Copies[m.Source] = v.Source
+		if slices.Contains(wanted, m.Source) {
+			clone.OwnVolumes = append(clone.OwnVolumes, v.Source)
+		}
 		for i, own := range clone.Mounts {
 			if own.SameSource(m) {
 				clone.Mounts[i].Volume = v.Name

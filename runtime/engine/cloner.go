@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
+	"github.com/vzcluster/vzcluster/runtime/files/rootdir"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
@@ -163,6 +164,11 @@ func (c *Cloner) Continue(ctx context.Context, s runtime.Spec, images string, na
 			return err
 		}
 	}
+	if len(origin.Tunnels) > 0 {
+		if err := c.killTunnels(s.ID); err != nil {
+			return err
+		}
+	}
 	if err := c.sessions.HangUpAll(s.ID); err != nil { // their clients belong to the original
 		return err
 	}
@@ -191,6 +197,35 @@ func (c *Cloner) Continue(ctx context.Context, s runtime.Spec, images string, na
 	return c.restart(ctx, s.ID, services)
 }
 
+// findAliases returns runtime.Origin.Aliases for some services in the root file system dir. An alias is a symbolic link
+// among the unit files. What cannot be read has none.
+func findAliases(dir string, services []string) map[string]string {
+	const maxEntries, maxAliases = 4096, 512
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return nil
+	}
+	defer root.Close()
+	aliases := map[string]string{}
+	read := 0
+	for _, units := range []string{"etc/systemd/system", "lib/systemd/system"} {
+		for entry, err := range rootdir.Entries(root, units) {
+			read++
+			if err != nil || read > maxEntries || len(aliases) == maxAliases {
+				break
+			}
+			if entry.Type() != fs.ModeSymlink {
+				continue
+			}
+			target, _ := root.Readlink(filepath.Join(units, entry.Name()))
+			if service := filepath.Base(target); slices.Contains(services, service) {
+				aliases[entry.Name()] = service
+			}
+		}
+	}
+	return aliases
+}
+
 // restart restarts services. Its error has their last messages, because the clone does not outlive a failure.
 func (c *Cloner) restart(ctx context.Context, id int, services []string) error {
 	const script = `systemctl restart -- "$@" 2>/dev/null && exit
@@ -212,6 +247,26 @@ func (c *Cloner) killDatabaseUsers(id int) error {
 		}
 	}
 	return err
+}
+
+// killTunnels ends the frozen processes that have a TUN device, because the restart of a service may leave some.
+func (c *Cloner) killTunnels(id int) error {
+	pids, err := c.cgroups.PIDs(id)
+	for _, pid := range pids {
+		if hasTUN(pid) {
+			err = errors.Join(err, unix.Kill(pid, unix.SIGKILL))
+		}
+	}
+	return err
+}
+
+// hasTUN reports whether a process has a TUN or TAP device open, also below a root of its own.
+func hasTUN(pid int) (found bool) {
+	_ = proc.EachDescriptor(pid, func(d proc.Descriptor) error { // it may have exited
+		found = found || strings.HasSuffix(d.Target, runtime.TUNDevice)
+		return nil
+	})
+	return found
 }
 
 // openOwnSSH returns each frozen sshd that listens outside of the usual service, which systemd restarts.

@@ -184,16 +184,11 @@ func (p *policy) checkClone(req api.CloneRequest) error {
 		return err
 	}
 	for _, m := range req.Inherited(c) {
-		copied := m.Managed() && !m.ReadOnly
-		if p.caller.Confined && copied && m.Size == 0 {
+		if p.caller.Confined && c.CloneCopies(m) && m.Size == 0 {
 			return p.deny("copy volume " + m.Volume + ", which has no size limit; leave it out with --unbind " + m.Path)
 		}
 	}
-	inherited := c.WithoutMACs()
-	inherited.BootOrder = 0
-	inherited.RPOMS = 0
-	inherited.MaxLagMS = 0
-	inherited.FilterExceptions = cluster.FilterExceptions{}
+	inherited := setting.ForClone(c.WithoutMACs())
 	err = cmp.Or(p.checkFeatures(nil, c.Features), p.checkSpec(setting.Defaults(), inherited))
 	if e, ok := err.(*api.Error); ok {
 		e.Message = fmt.Sprintf("cannot clone %s with its settings: %s", c.Ref(), e.Message)

@@ -24,7 +24,7 @@ var mainEndToEnd = []string{
 	"TestOfflineMigration", "TestMigrateReports", "TestMigrationNeedsCapacity", "TestCrashOnEachSideOfTheCommit",
 
 	"TestCordonedHostTakesNothingNew", "TestDrain", "TestConsolidate", "TestHAFailover", "TestSleep",
-	"TestSharedStorage",
+	"TestSharedStorage", "TestShortWalk",
 }
 
 // deferred lists tests that run in the second tier, and without the race detector.

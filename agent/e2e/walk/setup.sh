@@ -1,0 +1,62 @@
+# Prepares an empty lab for a walk. $vz is the program, $lab the name of the lab, and $work an empty directory.
+mkdir -p "$work/notes" "$work/root"
+for color in red green blue; do echo $color >"$work/notes/$color"; done
+(
+	cd "$work/root"
+	mkdir bin sbin etc rec v1 v2 tmp
+	cp /bin/busybox bin/
+	for applet in sh cat grep head nc setsid sync tail uniq yes; do ln -s busybox bin/$applet; done
+	ln -s ../bin/busybox sbin/init
+	echo 'root:x:0:0::/:/bin/sh' >etc/passwd
+	echo 'root:x:0:' >etc/group
+	echo 'root:*:1:0:99999:7:::' >etc/shadow
+	echo '::sysinit:/etc/rc' >etc/inittab
+	echo empty >note
+
+	# The server keeps a file open in each place, so that its memory and its disks must stay consistent.
+	cat >etc/rc <<-'END'
+		#!/bin/sh
+		exec 6>>/dev/shm/log 7>>/rec/log
+		grep -q ' /v1 [^ ]* rw' /proc/mounts && exec 8>>/v1/log
+		grep -q ' /v2 [^ ]* rw' /proc/mounts && exec 9>>/v2/log
+		setsid nc -ll -p 80 -e /serve </dev/null >/dev/null 2>&1 &
+	END
+
+	# "get" reports what the guest sees. "put WORD" first writes the word to each place.
+	cat >serve <<-'END'
+		#!/bin/sh
+		read -r verb word
+		while read -r _ path _ options _; do
+			case $path in /) path=/rec fd=7 ;; /dev/shm) fd=6 ;; /v1) fd=8 ;; /v2) fd=9 ;; *) continue ;; esac
+			if [ "$verb" = put ] && [ "${options%%,*}" = rw ]; then
+				yes "$word" | head -n 3000 >$path/data
+				echo "$word" >&$fd || echo "error cannot write to $path"
+				sync $path $path/data $path/log || echo "error cannot sync $path"
+			fi
+			data=empty log=empty
+			[ ! -s $path/data ] || data=$(uniq $path/data)
+			[ ! -s $path/log ] || log=$(tail -n 1 $path/log)
+			if [ "$data" = "$log" ]; then echo $path $data; else echo $path data $data and log $log; fi
+		done </proc/mounts 2>/dev/null
+		[ "$verb" != put ] || /write "$word"
+		show() { [ ! -e "$2" ] || { read -r value <"$2"; echo "$1 $value"; }; }
+		show note /note
+		show hostname /proc/sys/kernel/hostname
+		show ram /sys/fs/cgroup/memory.max
+		show ram /sys/fs/cgroup/memory/memory.limit_in_bytes
+		grep -m 1 ^nameserver /etc/resolv.conf
+		echo "env ${WALK:+WALK=$WALK}"
+		echo end
+	END
+	printf '#!/bin/sh\necho "$1" >/note && sync /note\n' >write
+	printf '#!/bin/sh\nyes | head -c 34000000 >/large && sync /large && /write "$1"\n' >fill
+	chmod 755 etc/rc serve write fill
+)
+"$vz" template import walk "$work/root"
+for host in host1 host2 host3; do
+	"$vz" lab exec --name "$lab" $host -- sh -c \
+		'cd /etc/vzcluster && mkdir -p fast hooks && echo "#!/bin/sh" >hooks/walk && chmod 755 hooks/walk'
+done
+"$vz" storage create fast --dir /etc/vzcluster/fast
+"$vz" project create a --ports 20000-20099 --containers 4 --ram 260M --disk 1500M
+"$vz" project create b --ports 20000-20099 --containers 3 --ram 200M

@@ -1,0 +1,67 @@
+package e2e
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/e2e/walk"
+	"github.com/vzcluster/vzcluster/agent/lab"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
+)
+
+var walkBinary = flag.String("walk.binary", "", "absolute path of the vzcluster that walks test (default: this one)")
+
+// TestShortWalk always takes the same steps. Its commands are quick, and depend on nothing that happens by itself.
+func TestShortWalk(t *testing.T) {
+	quick := regexp.MustCompile(`^(start|suspend|migrate|snapshot (create|switch)|clone|rename|cp|volume create)$`)
+	runWalk(t, walk.Options{Seed: 1, Steps: 8, Only: quick, Calm: true})
+}
+
+// TestRandomWalk has faults of hosts in the second half of its time.
+func TestRandomWalk(t *testing.T) {
+	testenv.NeedLong(t)
+	duration := testenv.Duration(t, 20*time.Minute)
+	runWalk(t, walk.Options{Seed: testenv.Seed(t), Duration: duration, Only: testenv.Only(t), Faults: 0.5})
+}
+
+func runWalk(t *testing.T, o walk.Options) {
+	t.Helper()
+	testenv.NeedPrograms(t, "/bin/busybox", "mkfs.xfs")
+	o.Binary = cmp.Or(*walkBinary, shared.vzcluster)
+	o.Lab = ownLab(t, "walk", 3, func(options *lab.Options) {
+		options.SharedStorage = true
+		options.Binary = o.Binary
+	}).lab
+	o.Work = filepath.Join(shared.dir, o.Lab.Name())
+	o.Logf = t.Logf
+	if err := os.Mkdir(o.Work, 0o755); err != nil {
+		t.Fatal(err)
+	}
+
+	report, err := walk.Run(t.Context(), o)
+	t.Log(report)
+	if err != nil {
+		t.Error(err)
+	}
+	for i, finding := range report.Findings {
+		t.Errorf("step %d: %s", finding.Step, finding.Text)
+		if i == 0 {
+			t.Logf("this script repeats it:\n%s", finding.Script)
+		}
+	}
+	if !t.Failed() {
+		return
+	}
+
+	prefix := fmt.Sprintf("../../out/walk/seed-%d", o.Seed)
+	if err := report.Save(prefix); err != nil {
+		t.Fatal(err)
+	}
+	t.Log("out/walk has the scripts of all findings and of the whole walk")
+}

@@ -278,6 +278,7 @@ func sleep(c *change) bool {
 func drawDestroy(d *draw) bool {
 	d.maybe(0.8, "force")
 	d.maybe(0.5, "now")
+	d.maybe(0.3, "volumes")
 	return true
 }
 

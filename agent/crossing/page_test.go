@@ -15,7 +15,7 @@ var update = flag.Bool("update", false, "write the generated part of docs/concur
 
 const (
 	page   = "../../docs/concurrency.md"
-	marker = "<!-- The rest of this page is generated: go test ./agent/crossing -run TestPage -update -->\n"
+	marker = "<!-- The rest of this page is generated: go test ./agent/crossing -update -->\n"
 )
 
 // describeMeetings returns a section for each operation that holds something.

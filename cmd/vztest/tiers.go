@@ -62,6 +62,10 @@ var deferred = []testID{
 	{"runtime/engine", "TestSettingsThatTheHostCannotApply"},
 	{"runtime/engine", "TestSocketBuffersAreLimitedOnCgroupV1"},
 
+	// They run hundreds of operations on whole agents.
+	{"agent/crossing", "TestEveryPair"},
+	{"agent/crossing", "TestEveryOperationOutlastsEveryDisturbance"},
+
 	// They copy and compare large images.
 	{"runtime/disk/storage", "TestDoubtfulCopyIsCompared"},
 	{"runtime/disk/storage", "TestDamageBelowTheFileSystemIsRepaired"},

@@ -282,6 +282,7 @@ func rules() []rule {
 		},
 		{"agent/notify", append(shared, "cluster/gossip"), "it only reads what other parts know, and reports it"},
 		{"agent/notify/mailtest", nil, "test helpers know nothing of what they test"},
+		{"agent/crossing", nil, "it has only tests"},
 		{"agent/upgrade", shared, "it only reads the state, and reports one fact"},
 		{"agent/diagnostics", shared, "it only reads what other parts know"},
 		{"agent/timeline", append(shared, "cluster/setting"), "it serves and records events for every other part"},

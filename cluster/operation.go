@@ -45,9 +45,10 @@ type Operation struct {
 	Why        string          `json:"why,omitempty"`
 	Error      string          `json:"error,omitempty"`
 	Failure    Failure         `json:"failure,omitempty" since:"3"` // the code of Error, if any
-	Refused    bool            `json:"refused,omitempty"`           // aborted by a preflight or a policy, not by a fault
-	Started    time.Time       `json:"started"`
-	Ended      time.Time       `json:"ended,omitzero"`
+	// aborted by a preflight or a policy, not by a fault
+	Refused bool      `json:"refused,omitempty"`
+	Started time.Time `json:"started"`
+	Ended   time.Time `json:"ended,omitzero"`
 	// snapshot, clone: the longest time for which the container was frozen, or its writes waited
 	PauseMS int64 `json:"pause_ms,omitempty" since:"3"`
 

@@ -17,7 +17,7 @@ func TestCases(t *testing.T) {
 	t.Parallel()
 	st := newStage(t, 3)
 	for name, test := range map[string]func(*subject){
-		"a queued clone keeps its expiry":                   queuedCloneKeepsItsExpiry,
+		"a clone expires in the queue":                      cloneExpiresInTheQueue,
 		"an interrupted stop still removes":                 interruptedStopRemoves,
 		"a limit is set while the container falls asleep":   limitIsSetDuringASleep,
 		"clones delete their temporary snapshot":            clonesDeleteTheirSnapshot,
@@ -39,16 +39,13 @@ func TestCases(t *testing.T) {
 	}
 }
 
-func queuedCloneKeepsItsExpiry(s *subject) {
+func cloneExpiresInTheQueue(s *subject) {
 	release, snapshot := s.hold(activity{run: takeSnapshot}, "freeze")
 	expires := time.Now().Add(2 * time.Second)
 	time.AfterFunc(time.Until(expires), release)
-	clone, _ := s.client().Clone(s.t.Context(), s.name, api.CloneRequest{Expires: cluster.MomentOf(expires)})
+	_, err := s.client().Clone(s.t.Context(), s.name, api.CloneRequest{Expires: cluster.MomentOf(expires)})
+	agenttest.WantError(s.t, err, api.CodeTimeout, "the clone has expired")
 	agenttest.Must(s.t, <-snapshot)
-	agenttest.WaitUntil(s.t, "the clone is in the trash", func() bool {
-		c := s.state().Container(clone.ID)
-		return c != nil && c.InTrash()
-	})
 }
 
 func interruptedStopRemoves(s *subject) {

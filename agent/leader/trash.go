@@ -41,6 +41,9 @@ func (t *TrashCollector) Tick(ctx context.Context, now time.Time) error {
 		if !expired || c.Desired == cluster.WantDestroyed || s.Obstacle(operation.Removal(c.ID)) != nil {
 			continue
 		}
+		if c.Remove && c.State == cluster.Stopping { // the stop that has trashed it is still waiting
+			continue
+		}
 		if _, err := t.Store.Commit(ctx, state.SetDesired{ID: c.ID, Desired: cluster.WantDestroyed}); err != nil {
 			return err
 		}

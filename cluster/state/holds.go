@@ -30,6 +30,10 @@ func (s *State) obstacle(want []operation.Hold, parent string) (found *cluster.O
 		if op.Final() || op.ID == parent || !operation.Conflicts(operation.HoldsOf(op), want) {
 			continue
 		}
+		hasLostItsLock := operation.KindOf(op).RunsOn != operation.Leader && s.lockingOperation(op.Container) != op
+		if hasLostItsLock { // an older state can have the tasks of containers that were removed with their host
+			continue
+		}
 		if found == nil || op.ID < found.ID { // every replica names the same one
 			found = op
 		}

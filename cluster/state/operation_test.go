@@ -122,8 +122,19 @@ func TestTasksOfARemovedHostEnd(t *testing.T) {
 	task.Operation.Container = 103
 	task.Operation.From = "h2"
 	task.Operation.Generation = s.Container(103).Generation
-	s = must(t, s, task, RemoveHost{Name: "h2", Force: true, At: at(7)})
-	if op := s.Operation("slow"); op.Status != cluster.OpFailed {
-		t.Errorf("the task is %s", op.Status)
+	clones := BeginCloneJob{Operation: task.Operation}
+	clones.Operation.ID = "clones"
+	clones.Operation.Kind = cluster.OpClones
+	s = must(t, s, task, clones, RemoveHost{Name: "h2", Force: true, At: at(7)})
+	for _, op := range s.Operations() {
+		if op.Status != cluster.OpFailed {
+			t.Errorf("the %s is %s", op.Kind, op.Status)
+		}
 	}
+}
+
+func TestTaskWithoutItsContainerHoldsNothing(t *testing.T) {
+	s := withTwoContainers(t)
+	s.putOperation(&cluster.Operation{ID: "left", Kind: cluster.OpMoveStorage, Container: 101, From: "removed"})
+	must(t, s, SetDesired{ID: 101, Desired: cluster.WantDestroyed})
 }

@@ -353,11 +353,15 @@ func (s *State) checkSwitch(old *cluster.Container, t *cluster.Task) (growth int
 	return more.AllDisk(), err
 }
 
-// failTasksOn ends the tasks of a host whose containers have been removed.
+// failTasksOn ends the tasks of a host whose containers have been removed, and the jobs that clone those containers.
 func (s *State) failTasksOn(host string, at time.Time) {
-	for _, op := range s.Operations() {
+	why := "host " + host + " was removed"
+	for _, op := range s.Operations() { // neither command can fail for an operation of its kind
 		if slices.Contains(cluster.TaskKinds(), op.Kind) && op.From == host {
-			_, _ = EndTask{Operation: op.ID, Error: "host " + host + " was removed", At: at}.apply(s) // it exists
+			_, _ = EndTask{Operation: op.ID, Error: why, At: at}.apply(s)
+		}
+		if op.Kind == cluster.OpClones && s.containers.get(op.Container) == nil {
+			_, _ = EndCloneJob{Operation: op.ID, Error: why, At: at}.apply(s)
 		}
 	}
 }

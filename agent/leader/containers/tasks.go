@@ -78,14 +78,15 @@ func (cc *Controller) Clone(ctx context.Context, ct string, req api.CloneRequest
 	if err != nil {
 		return nil, err
 	}
-	requested := time.Now().UTC()
 	queued, cancel := context.WithTimeout(ctx, req.Timeout())
 	defer cancel()
 	op, err := cc.QueueTask(queued, c, func(original *cluster.Container) (begin state.BeginTask, err error) {
 		begin = NewTask(cluster.OpClone, cluster.Task{Snapshot: req.Snapshot})
 		begin.IP = req.IP
 		begin.Clone, err = CloneOf(cc.Store.State(), original, req)
-		begin.Clone.Created = requested // an expiry that passes during the wait still applies
+		if err == nil && req.Expires.HasPassed(begin.Clone.Created) {
+			err = api.Errorf(api.CodeTimeout, "try again", "the clone has expired before %s could be copied", c.Ref())
+		}
 		return begin, err
 	})
 	if err != nil {

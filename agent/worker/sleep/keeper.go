@@ -7,6 +7,7 @@ package sleep
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"sync"
 	"time"
@@ -261,7 +262,7 @@ func (k *Manager) checkpoint(
 ) error {
 	id := c.ID
 	if why, err := k.Blocker(ctx, id); err != nil {
-		return errors.Join(worker.ErrBusy, err) // it may have stopped
+		return fmt.Errorf("%w: %w", worker.ErrBusy, err) // it may have stopped
 	} else if why != "" {
 		return runtime.UnsupportedError(why)
 	}

@@ -31,7 +31,8 @@ func containerFlags() []cli.Flag {
 			Name: "host", Usage: "restore on `HOST` (default: that of the replaced container, or the best one)",
 		},
 		&cli.BoolFlag{
-			Name: "replace", Usage: "replace a container of the same name without asking; it goes to the trash",
+			Name:  "replace",
+			Usage: "replace a container of the same name without asking; it goes to the trash if the quota allows",
 		},
 		&cli.BoolFlag{
 			Name: "start",
@@ -184,7 +185,8 @@ func confirmReplace(
 	}
 	if !c.Bool("yes") && !e.IsTerminal(e.Stdin) {
 		return false, command.Usagef(c,
-			"%s exists; use -y to replace it and move it to the trash, or --name NEW to restore a copy", ct.Name)
+			"%s exists; use -y to replace it and move it to the trash, or --name NEW to restore a copy; "+
+				"if the quota is too small for both, -y deletes it", ct.Name)
 	}
 	return true, e.Confirm(c, "replace %s (%d) with %s, and move it to the trash, or delete it if the quota is too "+
 		"small for both?", ct.Name, ct.ID, describe(b))

@@ -22,8 +22,10 @@ const jobLimit = 6 * time.Hour
 // Duty carries out the operations of kind OpClones, also those of a former leader. All exported fields must be set.
 type Duty struct {
 	*Maker
-	Dead func(host string) bool // reports whether a host has been down for so long that no step waits for it
+	// Dead reports whether a host has been down for so long that no step waits for it. Only Tick calls it.
+	Dead func(host string) bool
 
+	dead    sync.Map // the results of Dead, by host
 	claimed sync.Map // the IDs of the operations that have a goroutine, as keys
 	running sync.WaitGroup
 }
@@ -34,7 +36,14 @@ func (d *Duty) Wait() { d.running.Wait() }
 // Tick implements leader.Duty.
 func (d *Duty) Tick(ctx context.Context, _ time.Time) error {
 	s := d.Store.State()
-	for _, op := range s.CloneJobsInProgress() {
+	jobs := s.CloneJobsInProgress()
+	if len(jobs) == 0 {
+		return nil
+	}
+	for _, h := range s.Hosts() {
+		d.dead.Store(h.Name, d.Dead(h.Name))
+	}
+	for _, op := range jobs {
 		if _, taken := d.claimed.LoadOrStore(op.ID, nil); taken {
 			continue
 		}
@@ -46,6 +55,11 @@ func (d *Duty) Tick(ctx context.Context, _ time.Time) error {
 		})
 	}
 	return nil
+}
+
+func (d *Duty) isDead(host string) bool {
+	dead, _ := d.dead.Load(host)
+	return dead == true
 }
 
 // carryOut runs the remaining steps of an operation, and ends it. After an error, a later call continues.
@@ -155,7 +169,7 @@ func (d *Duty) awaitStep(ctx context.Context, id string) error {
 			return d.WaitForTask(ctx, step)
 		case ctx.Err() != nil:
 			return fmt.Errorf("the %s in operation %s has not ended: %w", step.Kind, id, ctx.Err())
-		case d.Dead(step.From):
+		case d.isDead(step.From):
 			return api.Errorf(api.CodeConflict, "try again", "%s went down during the %s", step.From, step.Kind)
 		}
 	}

@@ -158,10 +158,9 @@ func TestLeaderLost(t *testing.T) {
 		return nil
 	})
 	old.Start()
-	agenttest.Eventually(t, "the old leader follows", func() error {
-		_, err := old.Container(t.Context(), "after")
-		return err
-	})
+	for _, h := range hosts { // a request would not show that, because the leader answers it
+		agenttest.WaitUntil(t, "each replica has the container", func() bool { return h.Node().Store.State().Count() == 4 })
+	}
 
 	// With two of three hosts down, reads come from the replica and say so. Writes fail with the reason.
 	rest = l.Followers()

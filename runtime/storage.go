@@ -134,6 +134,7 @@ const (
 	Unproven                    // nothing is known, as after a power failure during a write
 	Changed                     // a program has written to it
 	RolledBack                  // it lacks writes that it had at its last Storage.Mark, as after a restore
+	Diverged                    // a program has mounted it since, so it may be rolled back and have other writes
 )
 
 // StrayDisk is a disk that was found in a storage pool without an entry in the data directory.

@@ -57,9 +57,9 @@ func (g *Guard) Prove(disks []cluster.Stamp) []cluster.Stamp {
 		}
 		branch := g.branches.lock(g.Store, disk) // a sync may be storing its version
 		r, unread := g.Store.read(disk)
-		rolledBack, unverified := g.isRolledBack(disk)
+		found, unverified := g.verify(disk)
 		branch.Unlock()
-		if rolledBack {
+		if mayLackWrites(found) {
 			r.Version = ""
 		}
 		missing, err := g.Engine.MissingLayer(disk.Container)
@@ -89,27 +89,30 @@ func (e *OutdatedError) Error() string {
 		c.Ref(), c.Host, c.HA.Standby, c.Key())
 }
 
-// forgetRolledBack takes the version from each disk that is rolled back, so that it covers no other copy. It returns an
-// *OutdatedError instead if the standby has kept up with the writes that the disk has lost, and a
+// forgetRolledBack takes the version from each disk that may be rolled back, so that it covers no other copy. It
+// returns an *OutdatedError instead if the standby has kept up with the writes that the disk has lost, and a
 // runtime.ResumeError if saved memory depends on them.
 func (g *Guard) forgetRolledBack(c *cluster.Container) error {
 	for _, disk := range disksOf(g.Cluster.State(), c) {
 		branch := g.branches.lock(g.Store, disk)
-		rolledBack, err := g.isRolledBack(disk)
+		found, err := g.verify(disk)
 		branch.Unlock()
-		if err != nil || !rolledBack { // a disk that cannot be read is reported by its mount
+		if err != nil || !mayLackWrites(found) { // a disk that cannot be read is reported by its mount
 			continue
 		}
-		if c.HA.Leased() && !c.HA.Stale {
+		isOlder := found == runtime.RolledBack // otherwise it has writes that no other copy has
+		standbyIsCurrent := c.HA.Leased() && !c.HA.Stale
+		if isOlder && standbyIsCurrent {
 			return &OutdatedError{c}
 		}
-		if g.HasMemory != nil && g.HasMemory(c.ID) {
+		hasMemory := g.HasMemory != nil && g.HasMemory(c.ID)
+		if isOlder && hasMemory {
 			return runtime.ResumeError{
 				Err:    errors.New("its disks are older than that memory, as after a restore from a backup"),
 				Remedy: "put the newer disks back, or discard the memory with 'vzcluster stop --force " + c.Key() + "'",
 			}
 		}
-		g.Log.Warn("found a disk that is older than its version, as after a restore from a backup",
+		g.Log.Warn("found a disk that another program has restored or mounted; its other copies are kept as orphans",
 			"image", g.Store.imagePath(disk))
 		if err := g.Store.setVersion(disk); err != nil {
 			return err

@@ -20,7 +20,7 @@ import (
 )
 
 // versionFile lies beside the entry of a layer or volume. It is one sector and is overwritten in place, which also
-// works on a full disk. The image may be restored without it; see Guard.isRolledBack.
+// works on a full disk. The image may be restored without it; see Guard.verify.
 const (
 	versionFile = "version"
 	versionSize = 512
@@ -142,21 +142,26 @@ func (g *Guard) markArrived(s *state.State, c *cluster.Container) {
 	}
 }
 
-// isRolledBack reports whether the image of a disk lacks writes of its stored version, as after a restore of its
-// storage pool. The disk has no version then.
-func (g *Guard) isRolledBack(disk cluster.Stamp) (bool, error) {
+// verify compares the image of a disk with its mark. A missing image is intact.
+func (g *Guard) verify(disk cluster.Stamp) (runtime.Integrity, error) {
 	integrity, err := g.Marks.VerifyImage(g.Store.imagePath(disk))
 	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
+		return runtime.Intact, nil
 	}
-	return integrity == runtime.RolledBack, err
+	return integrity, err
 }
 
-// hasStaleVersion reports whether a disk is rolled back and still has its version.
+// mayLackWrites reports whether an image may lack writes of its stored version, as after a restore of its storage pool.
+// The disk has no version then.
+func mayLackWrites(found runtime.Integrity) bool {
+	return found == runtime.RolledBack || found == runtime.Diverged
+}
+
+// hasStaleVersion reports whether a disk may be rolled back and still has its version.
 func (g *Guard) hasStaleVersion(disk cluster.Stamp) bool {
 	defer g.branches.lock(g.Store, disk).Unlock()
-	rolledBack, _ := g.isRolledBack(disk) // a disk that cannot be read gets no mark either
-	return rolledBack && g.Store.version(disk) != ""
+	found, _ := g.verify(disk) // a disk that cannot be read gets no mark either
+	return mayLackWrites(found) && g.Store.version(disk) != ""
 }
 
 // disksOf returns the stamps of a container's layer and managed volumes in a state, without versions.

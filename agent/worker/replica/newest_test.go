@@ -206,3 +206,14 @@ func TestSavedMemoryDoesNotRunOnRestoredDisks(t *testing.T) {
 	h.Engine.SendPacket(c.ID, "hello")
 	h.WaitForState("web", cluster.Running, 1)
 }
+
+func TestDiskThatWasMountedByHandDoesNotOverwriteTheStandby(t *testing.T) {
+	t.Parallel()
+	r := agenttest.NewPair(t)
+	r.Owner.Act("web", "stop", api.ActionRequest{})
+	r.Sync("new")
+	waitForFinalSync(r)
+	r.Owner.Engine.Integrity.Store(r.Images(r.Owner)[0], runtime.Diverged)
+	r.Owner.Act("web", "start", api.ActionRequest{})
+	r.Standby.WantOrphans("web", "web-data")
+}

@@ -16,12 +16,24 @@ type Position struct {
 	UUID        [16]byte // of the file system
 	Transaction uint32   // the last one that is committed; the numbers wrap around
 	Commit      uint32   // the block of the journal that ends that transaction; 0 if it has left the journal
+	MountedAt   uint32   // the time of the last writable mount, in seconds; it only tells mounts apart
 }
 
 // Includes reports whether p is the same file system as earlier, and has come at least as far.
 func (p Position) Includes(earlier Position) bool {
 	return p.UUID == earlier.UUID && int32(p.Transaction-earlier.Transaction) >= 0
 }
+
+// Continues reports whether p has come from earlier within one mount. Otherwise p may include earlier only by its
+// number: the transactions of another mount count on from wherever the image was, and so does a replay of the journal.
+func (p Position) Continues(earlier Position) bool {
+	// An unmount and a replay both skip one number, so this journal has ended before the earlier transaction.
+	skipped := p.Transaction == earlier.Transaction && p.Commit == 0 && earlier.Commit != 0
+	return p.Includes(earlier) && p.MountedAt == earlier.MountedAt && !skipped
+}
+
+// MountTime returns Position.MountedAt, given the first block of an image.
+func MountTime(block []byte) uint32 { return binary.LittleEndian.Uint32(block[1024+0x2c:]) }
 
 // ErrFormat reports an image without an ext4 file system that has blocks of BlockSize and a journal of at most four
 // extents.
@@ -46,6 +58,7 @@ func read(image io.ReaderAt, buffer []byte, hint Position) (now Position, err er
 	if now.UUID, err = j.locate(); err != nil {
 		return now, err
 	}
+	now.MountedAt = MountTime(buffer)
 	sequence, next, err := j.readSuperblock()
 	if err != nil {
 		return now, err
@@ -62,7 +75,8 @@ func read(image io.ReaderAt, buffer []byte, hint Position) (now Position, err er
 			return now, err
 		}
 		if kind == commitBlock {
-			now = hint
+			now.Transaction = hint.Transaction
+			now.Commit = hint.Commit
 			next = j.after(hint.Commit, 1)
 		}
 	}

@@ -130,7 +130,7 @@ func (c Copy) load() (s state, st Status, err error) {
 		if !st.Complete {
 			continue
 		}
-		integrity, err := c.Disks.VerifyImage(c.Image(d.Volume))
+		integrity, err := c.verify(c.Image(d.Volume))
 		if err != nil {
 			return s, Status{}, err
 		}
@@ -139,6 +139,21 @@ func (c Copy) load() (s state, st Status, err error) {
 	}
 	st.Altered = s.Altered || st.justAltered
 	return s, st, nil
+}
+
+// verify is VerifyImage without the result Diverged. A sync that brings a new mount by the owner causes that result too,
+// from its first write until its mark. Its journal exists for all of that time.
+func (c Copy) verify(image string) (runtime.Integrity, error) {
+	for range 2 { // the sync may end between the two checks
+		found, err := c.Disks.VerifyImage(image)
+		if err != nil || found != runtime.Diverged {
+			return found, err
+		}
+		if _, err := os.Stat(c.path(journalFile)); err == nil {
+			return runtime.Unproven, nil
+		}
+	}
+	return runtime.Changed, nil
 }
 
 // loadForWriting is load before a write to the images, which ends what their seals and marks show. It stores that.

@@ -4,9 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
-	"path/filepath"
 
 	"golang.org/x/sys/unix"
 
@@ -163,8 +161,7 @@ func (d *disk) Unmount() (_ bool, err error) {
 		}
 	}
 	_ = d.closeRoot()
-	if _, err := os.Stat(filepath.Join("/sys/fs/ext4", kernelName(d.device))); errors.Is(err,
-		fs.ErrNotExist) {
+	if !isMounted(d.device) {
 		return true, nil
 	}
 	attach := func() (*os.File, error) { return os.Open(d.device.Name()) }

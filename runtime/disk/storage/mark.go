@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool"
 	"github.com/vzcluster/vzcluster/runtime/disk/position"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // mark is a position that an image has reached. It lies beside the image's entry in the data directory, so a restore
@@ -19,6 +20,9 @@ type mark struct {
 	Position position.Position
 	Stamp    [sha256.Size]byte // of a file's size and time; while they stay the same, so does the position
 }
+
+// marking orders the uses of each mark and the mounts of its image, by the path of the image.
+var marking wait.Locks[string]
 
 func markPath(image string) string { return image + ".mark" }
 
@@ -49,7 +53,10 @@ func (m mark) write(image string, durable bool) error {
 // removeMarks precedes a change of some entries, whose sync of the directory also makes the removal durable.
 func removeMarks(images ...string) error {
 	for _, image := range images {
-		if err := ignoreMissing(os.Remove(markPath(image))); err != nil {
+		unlock := marking.Lock(image)
+		err := ignoreMissing(os.Remove(markPath(image)))
+		unlock()
+		if err != nil {
 			return err
 		}
 	}
@@ -92,10 +99,11 @@ func (s Images) withUnshared(image string, do func(*pool.Disk) error) error {
 // Mark implements runtime.Storage.
 func (s Images) Mark(image string) error {
 	return s.withUnshared(image, func(d *pool.Disk) error {
+		defer marking.Lock(image)()
 		old := readMark(image)
 		now, err := markOf(d, old)
 		if errors.Is(err, position.ErrFormat) {
-			return removeMarks(image)
+			return ignoreMissing(os.Remove(markPath(image)))
 		}
 		if err != nil || now == old {
 			return err
@@ -103,8 +111,38 @@ func (s Images) Mark(image string) error {
 		if err := d.Sync(); err != nil { // a power failure must not leave the image behind its mark
 			return err
 		}
-		wentBack := old != mark{} && !now.Position.Includes(old.Position)
-		return now.write(image, wentBack)
+		oldMisleads := old != mark{} && !now.Position.Continues(old.Position)
+		return now.write(image, oldMisleads)
+	})
+}
+
+// asOwnMount calls mount, and keeps Verify from taking that mount for one by another program.
+func (s Images) asOwnMount(image string, mount func() error) error {
+	defer marking.Lock(image)()
+	if err := mount(); err != nil {
+		return err
+	}
+	if err := s.markMount(image); err != nil { // at worst, another copy is kept as an orphan
+		s.log().Warn("failed to record the mount of a disk", "image", image, "error", err)
+	}
+	return nil
+}
+
+// markMount updates only the time of the mount, and only in a mark that exists.
+func (s Images) markMount(image string) error {
+	m := readMark(image)
+	if m == (mark{}) {
+		return nil
+	}
+	return s.withUnshared(image, func(d *pool.Disk) error {
+		return withFirstBlock(d, func(block []byte) error {
+			mountedAt := position.MountTime(block)
+			if m.Position.MountedAt == mountedAt {
+				return nil
+			}
+			m.Position.MountedAt = mountedAt
+			return m.write(image, true)
+		})
 	})
 }
 
@@ -116,8 +154,12 @@ func (s Images) Verify(image string) (found runtime.Integrity, err error) {
 	err = s.withUnshared(image, func(d *pool.Disk) error {
 		var mounted bool
 		found, mounted = s.Changes.Integrity(d.File)
+		if mounted {
+			return nil
+		}
+		defer marking.Lock(image)()
 		old := readMark(image)
-		if mounted || old == (mark{}) {
+		if old == (mark{}) {
 			return nil
 		}
 		now, err := markOf(d, old)
@@ -128,8 +170,11 @@ func (s Images) Verify(image string) (found runtime.Integrity, err error) {
 			return err
 		case !now.Position.Includes(old.Position):
 			found = runtime.RolledBack
+		case found != runtime.Intact && !now.Position.Continues(old.Position):
+			found = runtime.Diverged
 		}
 		return nil
 	})
 	return found, err
 }
+

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -36,7 +37,7 @@ func (h *diskHost) wantRolledBack(want bool, when string) {
 	h.t.Helper()
 	found, err := Images{}.Verify(h.image) // without the seals, so that only the mark decides
 	must(h.t, err)
-	if want != (found == runtime.RolledBack) || found == runtime.Changed {
+	if want != (found == runtime.RolledBack) || found == runtime.Changed || found == runtime.Diverged {
 		h.t.Errorf("%s, the integrity is %d", when, found)
 	}
 }
@@ -65,14 +66,16 @@ func TestMarkShowsARestoreByOneTransaction(t *testing.T) {
 
 		restoreEarlier()
 		h.wantRolledBack(true, "after a restore")
+		_ = run("e2fsck", "-fy", h.image) // its status says that it has replayed the journal
+		h.wantDoubted("after a restore and e2fsck")
+		loseOnlyPower()
+		_ = run("e2fsck", "-fy", h.image)
+		h.wantRolledBack(false, "after e2fsck has replayed the journal")
 		loseOnlyPower()
 		h.wantRolledBack(false, "after a power failure")
 		h.start()
 		h.wantRolledBack(false, "after the kernel has replayed the journal")
 		h.stop()
-		loseOnlyPower()
-		_ = run("e2fsck", "-fy", h.image) // its status says that it has replayed the journal
-		h.wantRolledBack(false, "after e2fsck has replayed the journal")
 	}
 }
 
@@ -151,4 +154,42 @@ func TestDiskThatStaysKeepsItsMark(t *testing.T) {
 		t.Fatal("the image was replaced")
 	}
 	h.wantRolledBack(true, "after a replacement has failed")
+}
+
+func (h *diskHost) wantDoubted(when string) {
+	h.t.Helper()
+	found, err := Images{}.Verify(h.image)
+	must(h.t, err)
+	if found != runtime.RolledBack && found != runtime.Diverged {
+		h.t.Errorf("%s, the integrity is %d", when, found)
+	}
+}
+
+// awaitNextSecond gives the next mount another time than the last one. The kernel's coarse clock lags by a tick.
+func awaitNextSecond() {
+	time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(time.Second + 50*time.Millisecond)))
+}
+
+func TestWritesOfAnotherProgramDoNotHideARestore(t *testing.T) {
+	h := newEmptyOwner(t)
+	must(t, h.Mark(h.image))
+	h.stop()
+	awaitNextSecond()
+	h.start()
+	h.wantRolledBack(false, "after a second start")
+	restore := h.backUp()
+	h.commit(1)
+	must(t, h.Mark(h.image))
+	h.stop()
+	restore()
+
+	awaitNextSecond()
+	must(t, run("mount", "-o", "loop", h.image, h.root))
+	for range 5 {
+		h.commit(1)
+	}
+	must(t, run("umount", h.root))
+	h.wantDoubted("after a restore and writes by hand")
+	must(t, h.Mark(h.image))
+	h.wantRolledBack(false, "after a new mark")
 }

@@ -119,7 +119,7 @@ func (s Images) mount(image string, minor uint32, do func(dev *os.File, options 
 	}
 	attach := func() (*os.File, error) { return p.pool.Attach(context.Background(), p.ID, minor) }
 	return s.Changes.Mount(p.path(), attach, func(dev *os.File) error {
-		err := do(dev, mountOptions(d.Reserved))
+		err := s.asOwnMount(image, func() error { return do(dev, mountOptions(d.Reserved)) })
 		if err == nil {
 			return nil
 		}
@@ -216,8 +216,8 @@ func (p place) used(d *pool.Disk) (u runtime.Space, err error) {
 		return sb.used, err
 	}
 	defer dev.Close()
-	root, err := loop.OpenRoot(dev, mountOptions(d.Reserved))
-	if err != nil { // it has become read-only, or its pool has
+	root, err := openMounted(dev, d.Reserved)
+	if err != nil { // it was just unmounted, or it has become read-only, or its pool has
 		sb, err := readSuperblock(d)
 		return sb.used, err
 	}
@@ -227,6 +227,20 @@ func (p place) used(d *pool.Disk) (u runtime.Space, err error) {
 	u.Bytes = int64(st.Blocks-st.Bfree) * st.Bsize
 	u.Files = int64(st.Files - st.Ffree)
 	return u, os.NewSyscallError("statfs", err)
+}
+
+// isMounted reports whether the file system on a device is mounted. A device can outlast its last mount.
+func isMounted(dev *os.File) bool {
+	_, err := os.Stat(filepath.Join("/sys/fs/ext4", kernelName(dev)))
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// openMounted opens the root of a mounted file system. A first mount would write to the image.
+func openMounted(dev *os.File, reserved bool) (*os.File, error) {
+	if !isMounted(dev) {
+		return nil, fmt.Errorf("%s is not mounted", dev.Name())
+	}
+	return loop.OpenRoot(dev, mountOptions(reserved))
 }
 
 // Write implements runtime.Storage.

@@ -39,6 +39,9 @@ func StashedSaved(id int) string { return StashedPrefix + strconv.Itoa(id) + ".s
 // VolumeImage is the disk image in the directory of a volume.
 const VolumeImage = "volume.img"
 
+// LayerWork is the directory in the image of a layer that is the work directory of its overlay.
+const LayerWork = "work"
+
 // VolumeData is the directory in a VolumeImage that holds the files of the volume.
 const VolumeData = "data"
 

@@ -21,8 +21,8 @@ const (
 	layerDir  = "layer"
 	nextImage = "next.img"
 	nextDir   = "next"
-	upperDir  = "upper" // in an image: the container's files
-	workDir   = "work"  // in an image: overlayfs's own files
+	upperDir  = "upper"           // in an image: the container's files
+	workDir   = runtime.LayerWork // in an image: overlayfs's own files
 )
 
 // Layers measures, resizes, copies and replaces private layers. It implements runtime.Layers.

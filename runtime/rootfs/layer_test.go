@@ -2,6 +2,7 @@ package rootfs
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -114,4 +115,38 @@ func TestLayerAboveItsLimit(t *testing.T) {
 		t.Errorf("a write above the limit: %v", err)
 	}
 	must(t, os.Remove(filepath.Join(root, "large")))
+}
+
+func TestShrunkLayerKeepsChangedFilesOfTheTemplate(t *testing.T) {
+	for name, former := range map[string]runtime.Space{"blocks": {Bytes: 1 << 30, Files: 1024}, "files": {}} {
+		t.Run(name, func(t *testing.T) {
+			r, template := fixture(t)
+			must(t, os.Link(filepath.Join(template, "bin/sh"), filepath.Join(template, "bin/ash")))
+			s := spec(101)
+			s.Limits.Disk = former
+			s.NotResized = func(e runtime.DiskError) { t.Error(e.Err) }
+			root := mount(t, r, s, template)
+			for i := range 700 { // later inodes lie in the part that the shrink removes
+				must(t, os.MkdirAll(filepath.Join(root, "many", fmt.Sprint(i)), 0o755))
+			}
+			must(t, os.WriteFile(filepath.Join(root, "bin/sh"), []byte("changed"), 0o755))
+			must(t, os.Rename(filepath.Join(root, "usr"), filepath.Join(root, "renamed")))
+			must(t, os.Remove(filepath.Join(root, "etc/machine-id")))
+			must(t, os.RemoveAll(filepath.Join(root, "many")))
+			must(t, r.Unmount(101))
+
+			s.Limits.Disk.Bytes = 64 << 20
+			must(t, NewLayers(r, nil).Resize(s))
+			root = mount(t, r, s, template)
+			files := map[string]string{"bin/sh": "changed", "bin/ash": "changed", "renamed/sbin/sshd": ""}
+			for file, want := range files {
+				if got := read(t, filepath.Join(root, file)); got != want {
+					t.Errorf("%s contains %q, want %q", file, got, want)
+				}
+			}
+			if _, err := os.Stat(filepath.Join(root, "etc/machine-id")); !errors.Is(err, fs.ErrNotExist) {
+				t.Errorf("a deleted file: %v", err)
+			}
+		})
+	}
 }

@@ -128,6 +128,8 @@ type superblock struct {
 	used      runtime.Space
 	fileLimit int64
 	hasErrors bool
+
+	needsRecovery bool // it is mounted, or its journal has not been replayed
 }
 
 // withFirstBlock calls use with the block that holds the superblock.
@@ -168,6 +170,7 @@ func readSuperblock(d *pool.Disk) (sb superblock, err error) {
 	free := u32(0x0c) | u32(0x158)<<32
 	overhead := u32(0x248)
 	sb = superblock{size: blocks * blockSize, hasErrors: b[stateOffset]&stateErrors != 0, metaBG: b[0x60]&0x10 != 0}
+	sb.needsRecovery = b[0x60]&0x4 != 0
 	sb.layout = layout{
 		groupSize: u32(0x20) * blockSize, groupInodes: u32(0x28), journal: u32(0x14c), packed: 1 << b[0x174],
 	}

@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -102,7 +101,7 @@ func (s Images) resize(image string, limit runtime.Space, live bool) error {
 	case r.grows() && r.sb.metaBG:
 		err = r.growInPlace()
 	case r.grows(), r.to < r.from:
-		err = r.onCopy()
+		r.to, err = r.onCopy()
 	}
 	if err != nil {
 		return err
@@ -176,55 +175,6 @@ func (r resize) growInPlace() error {
 	return guarded(f.File, func(file string) error { return run("resize2fs", file, fmt.Sprintf("%dK", r.to>>10)) })
 }
 
-// onCopy resizes a copy of the blocks in use, because resize2fs damages the file system if it is interrupted while it
-// moves blocks. The copy reserves nothing until it has replaced the image.
-func (r resize) onCopy() error {
-	old, err := r.disk.openForPrograms()
-	if err != nil {
-		return err
-	}
-	defer old.Close()
-	if err := guarded(old.File, check); err != nil {
-		return err
-	}
-	if r.sb, _, err = r.disk.superblock(); err != nil { // the counts are current now
-		return err
-	}
-	if err := r.checkUse(); err != nil {
-		return err
-	}
-	// A block that moves takes space in both places.
-	if err := r.disk.needSpace(2*r.sb.used.Bytes + r.sb.layout.journal + directory.MinFree); err != nil {
-		return err
-	}
-	return r.replace(r.image, func(p place) error {
-		if p.Pool != runtime.LocalPool {
-			defer old.Close() // the pool waits for that before it deletes the disk
-		}
-		if err := p.pool.Create(context.Background(), p.ID, max(r.from, r.to), false); err != nil {
-			return err
-		}
-		if err := run("e2image", "-ra", r.disk.path(), p.path()); err != nil {
-			return err
-		}
-		// resize2fs cannot use the space that it frees, and the first groups hold the inode tables of many others. A
-		// first step frees most of them. Without -f, it refuses sizes below an estimate that includes them.
-		steps := []int64{r.to}
-		tables := r.sb.layout.packed * r.sb.layout.overhead()
-		if first := r.sb.layout.size(runtime.Space{Bytes: capacity(r.limit) + tables}); first < r.sb.size {
-			steps = []int64{first, r.to}
-		}
-		for _, size := range steps {
-			if err := run("resize2fs", "-f", p.path(), fmt.Sprintf("%dK", size>>10)); err != nil {
-				return err
-			}
-		}
-		if err := p.resize(r.to, false); err != nil {
-			return err
-		}
-		return check(p.path())
-	})
-}
 
 func ioctl(f *os.File, request uintptr, arg unsafe.Pointer) error {
 	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, f.Fd(), request, uintptr(arg)); errno != 0 {

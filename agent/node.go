@@ -35,6 +35,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/monitor"
 	"github.com/vzcluster/vzcluster/agent/worker/nat"
 	"github.com/vzcluster/vzcluster/agent/worker/netfault"
+	"github.com/vzcluster/vzcluster/agent/worker/operations/replace"
 	"github.com/vzcluster/vzcluster/agent/worker/origin"
 	"github.com/vzcluster/vzcluster/agent/worker/orphans"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
@@ -77,6 +78,7 @@ type node struct {
 	guard      *ownership.Guard
 	templates  *templates.Cache
 	reconciler *reconcile.Reconciler
+	mover      *replace.Mover
 	boot       *reconcile.LeaderlessBoot
 	routes     *reconcile.RouteSyncer
 	dhcp       *dhcp.LeaseManager

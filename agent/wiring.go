@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/leader/expiry"
 	"github.com/vzcluster/vzcluster/agent/leader/failover"
 	"github.com/vzcluster/vzcluster/agent/leader/migrations"
+	leaderops "github.com/vzcluster/vzcluster/agent/leader/operations"
 	"github.com/vzcluster/vzcluster/agent/leader/overcommit"
 	"github.com/vzcluster/vzcluster/agent/leader/placement"
 	"github.com/vzcluster/vzcluster/agent/leader/plans"
@@ -43,6 +44,10 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/monitor"
 	"github.com/vzcluster/vzcluster/agent/worker/nat"
 	"github.com/vzcluster/vzcluster/agent/worker/netfault"
+	"github.com/vzcluster/vzcluster/agent/worker/operations"
+	"github.com/vzcluster/vzcluster/agent/worker/operations/clone"
+	"github.com/vzcluster/vzcluster/agent/worker/operations/replace"
+	"github.com/vzcluster/vzcluster/agent/worker/operations/snapshot"
 	"github.com/vzcluster/vzcluster/agent/worker/origin"
 	"github.com/vzcluster/vzcluster/agent/worker/orphans"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
@@ -55,7 +60,6 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/shareddisks"
 	"github.com/vzcluster/vzcluster/agent/worker/sleep"
 	"github.com/vzcluster/vzcluster/agent/worker/survey"
-	"github.com/vzcluster/vzcluster/agent/worker/tasks"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/agent/worker/traffic"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -81,8 +85,10 @@ func (a *Agent) wireLeader(n *node) {
 	}
 	migrator := &migrations.Controller{Store: st, Peers: peers, Placement: placer}
 	planner := &plans.Planner{Store: st, Peers: peers, Placement: placer, Power: switcher}
+	runner := &leaderops.Runner{State: st.State, Log: log, Retry: 10 * timing.Retry}
 	executor := &plans.Executor{
-		Host: host, Store: st, Peers: peers, Timing: timing, Log: log,
+		Runner: runner,
+		Host:   host, Store: st, Peers: peers, Timing: timing, Log: log,
 		Planner: planner, Placement: placer, Power: switcher, Migrations: migrator, Standbys: assigner,
 	}
 	changer := &containers.Controller{
@@ -124,11 +130,11 @@ func (a *Agent) wireLeader(n *node) {
 		automation := &plans.Automation{
 			Store: st, Peers: peers, Placement: placer, Power: switcher, Standbys: assigner, Timing: timing,
 		}
-		backups := &backup.Duty{Controller: n.services.Backups, Log: log, Dead: voters.Dead}
+		backups := &backup.Duty{Controller: n.services.Backups, Runner: runner, Log: log, Dead: voters.Dead}
 		scheduled := &snapshots.Duty{
 			Store: st, Log: log, Alive: peers.Alive, Dead: voters.Dead, Size: changer.SnapshotSize,
 		}
-		cloner := &clones.Duty{Maker: n.services.Clones, Dead: voters.Dead}
+		cloner := &clones.Duty{Maker: n.services.Clones, Runner: runner, Dead: voters.Dead}
 		rescuer := &rescue.Duty{Controller: migrator, Timing: timing, Record: n.events.Record}
 		relief := &overcommit.Relief{Controller: migrator, Power: switcher, Record: n.events.Record}
 		demands := &overcommit.Demands{Store: st, Placement: placer, Interval: 2 * timing.Measure}
@@ -155,9 +161,9 @@ func (a *Agent) wireLeader(n *node) {
 			{Name: "move containers away from network faults", Tick: rescuer.Tick, Wait: rescuer.Wait},
 			{Name: "relieve hosts that run short", Tick: relief.Tick, Wait: relief.Wait},
 			{Name: "store the demands of containers", Tick: demands.Tick},
-			{Name: "execute plans", Tick: executor.Tick, Wait: executor.Wait},
-			{Name: "make clones", Tick: cloner.Tick, Wait: cloner.Wait},
-			{Name: "run backups", Tick: backups.Tick, Wait: backups.Wait},
+			{Name: "execute plans", Tick: executor.Tick, Wait: runner.Wait},
+			{Name: "make clones", Tick: cloner.Tick, Wait: runner.Wait},
+			{Name: "run backups", Tick: backups.Tick, Wait: runner.Wait},
 			{Name: "take scheduled snapshots", Tick: scheduled.Tick, Wait: scheduled.Wait},
 			{Name: "send notifications", Tick: notifications.Tick, Wait: notifications.Wait},
 			{Name: "empty the trash", Tick: trash.Tick},
@@ -323,16 +329,37 @@ func (a *Agent) wireReconciler(n *node) {
 		Scripted: &reconcile.ScriptedLifecycle{
 			Lifecycle: rt.Lifecycle, Scripts: scripts, Guard: n.guard, Spec: n.spec, Log: a.log,
 		},
-		Tasks: &tasks.Runner{
-			Runtime: rt, Store: n.store, Log: a.log, Guard: n.guard, Spec: n.spec, Templates: n.templates,
-			Backups: n.backups, Origin: n.origin,
-		},
 	}
-	n.reconciler.Mover = &tasks.Mover{
-		Runner: n.reconciler.Tasks, Locks: n.locks, Scripted: n.reconciler.Scripted, Admit: n.renewer.Admit,
-	}
+	a.wireTasks(n)
 	n.reconciler.Open()
 	n.boot = n.reconciler.LeaderlessBoot()
+}
+
+func (a *Agent) wireTasks(n *node) {
+	rt := a.deps.Runtime
+	rc := n.reconciler
+	n.mover = &replace.Mover{Sleeper: rt.Sleeper, Locks: n.locks, Scripted: rc.Scripted, Admit: n.renewer.Admit}
+	admit := func(c *cluster.Container) (func(), error) { return rc.Admit(c) } // wireSleep sets that later
+	rc.Tasks = &operations.Runner{
+		Kinds: map[cluster.OperationKind]operations.Func{
+			cluster.OpSnapshot:     snapshot.Create,
+			cluster.OpDropSnapshot: snapshot.Delete,
+			cluster.OpSwitch:       replace.Switch,
+			cluster.OpReinstall:    replace.Reinstall,
+			cluster.OpMoveStorage:  n.mover.Move,
+			cluster.OpClone:        clone.Maker{Origin: n.origin, Cloner: rt.Cloner, Admit: admit}.Run,
+			cluster.OpBackup:       n.backups.BackUp,
+			cluster.OpRestore:      n.backups.Restore,
+		},
+		Applied:    n.applied,
+		Interrupts: &operations.Interrupter{Guests: rt.Guests, Lifecycle: rt.Lifecycle, Locks: n.locks},
+		Host: &operations.Host{
+			Name: a.cfg.Name, Store: n.store, Guard: n.guard, Templates: n.templates, SpecOf: n.spec, Log: a.log,
+			Lifecycle: rt.Lifecycle, Inspector: rt.Inspector, Suspender: rt.Suspender, Checkpointer: rt.Checkpointer,
+			RootFS: rt.RootFS, Snapshots: rt.Snapshots, Disks: rt.Disks, DiskStats: rt.DiskStats, Layers: rt.Layers,
+			Images: rt.Images,
+		},
+	}
 }
 
 func (a *Agent) wireMigrator(n *node) {
@@ -354,6 +381,7 @@ func (a *Agent) wireMigrator(n *node) {
 	}
 	n.migrator = &migrator.Service{
 		Host: host, Store: n.store, Log: a.log, Runner: runner, Preflight: preflight, Stats: rt.Stats,
+		MoveProgress: n.mover.Progress,
 	}
 }
 

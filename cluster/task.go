@@ -13,11 +13,6 @@ const (
 // OpClones makes several clones of a snapshot. The leader runs it, with steps of the kinds OpSnapshot and OpClone.
 const OpClones OperationKind = "clones"
 
-// TaskKinds lists the tasks that have no other payload than a Task.
-func TaskKinds() []OperationKind {
-	return []OperationKind{OpSnapshot, OpSwitch, OpDropSnapshot, OpClone, OpReinstall, OpMoveStorage}
-}
-
 // Task holds the parameters of a local operation.
 type Task struct {
 	Snapshot string `json:"snapshot,omitempty"`    // snapshot name; clone: copy it instead of the current layer

@@ -26,6 +26,7 @@ type Kind struct {
 	Queues     bool // its request waits for conflicting operations, instead of being refused
 	Evacuates  bool // it empties a host, so it waits for whatever keeps a container from migrating
 	Routine    bool // schedules begin it at any time and its holds are short, so every plan waits for it
+	UsesTarget bool // it works on a backup target, and has its own commands
 	ByOperator bool // the users of a project cannot end it, not even with a forced stop of their container
 }
 
@@ -38,8 +39,8 @@ var kinds = []Kind{
 	{Name: cluster.OpReinstall, RunsOn: Owner, Holds: holdsOfReplacement},
 	{Name: cluster.OpClone, RunsOn: Owner, Holds: holdsOfClone, Queues: true},
 	{Name: cluster.OpClones, RunsOn: Leader, Holds: holdsOfClones, Queues: true},
-	{Name: cluster.OpBackup, RunsOn: Owner, Holds: holdsOfCopy, Routine: true},
-	{Name: cluster.OpRestore, RunsOn: Owner, Holds: holdsOfReplacement},
+	{Name: cluster.OpBackup, RunsOn: Owner, Holds: holdsOfCopy, Routine: true, UsesTarget: true},
+	{Name: cluster.OpRestore, RunsOn: Owner, Holds: holdsOfReplacement, UsesTarget: true},
 
 	{Name: cluster.OpDrain, RunsOn: Leader, Evacuates: true, ByOperator: true},
 	{Name: cluster.OpMaintain, RunsOn: Leader, Evacuates: true, ByOperator: true},
@@ -47,14 +48,24 @@ var kinds = []Kind{
 	{Name: cluster.OpRebalance, RunsOn: Leader, ByOperator: true},
 	{Name: cluster.OpPreempt, RunsOn: Leader, ByOperator: true},
 
-	{Name: cluster.OpBackupMany, RunsOn: Leader, ByOperator: true},
-	{Name: cluster.OpRestoreCluster, RunsOn: Leader, ByOperator: true},
-	{Name: cluster.OpVerify, RunsOn: Leader, ByOperator: true},
-	{Name: cluster.OpPrune, RunsOn: Leader, ByOperator: true},
+	{Name: cluster.OpBackupMany, RunsOn: Leader, UsesTarget: true, ByOperator: true},
+	{Name: cluster.OpRestoreCluster, RunsOn: Leader, UsesTarget: true, ByOperator: true},
+	{Name: cluster.OpVerify, RunsOn: Leader, UsesTarget: true, ByOperator: true},
+	{Name: cluster.OpPrune, RunsOn: Leader, UsesTarget: true, ByOperator: true},
 }
 
 // Kinds returns the table of all kinds.
 func Kinds() []Kind { return slices.Clone(kinds) }
+
+// Tasks lists the kinds that state.BeginTask begins. Their only payload is a cluster.Task.
+func Tasks() (names []cluster.OperationKind) {
+	for _, k := range kinds {
+		if k.RunsOn == Owner && !k.UsesTarget {
+			names = append(names, k.Name)
+		}
+	}
+	return names
+}
 
 // KindOf returns the row of an operation's kind, or the zero Kind if op is nil or its kind is unknown.
 func KindOf(op *cluster.Operation) Kind {

@@ -7,13 +7,10 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-func TestTasksAndPlansRunWhereTheirCommandsExpect(t *testing.T) {
-	places := map[Place][]cluster.OperationKind{Owner: cluster.TaskKinds(), Leader: cluster.PlanKinds()}
-	for place, names := range places {
-		for _, name := range names {
-			if got := KindOf(&cluster.Operation{Kind: name}).RunsOn; got != place {
-				t.Errorf("the kind %s runs on %d, want %d", name, got, place)
-			}
+func TestPlansRunOnTheLeader(t *testing.T) {
+	for _, name := range cluster.PlanKinds() {
+		if got := KindOf(&cluster.Operation{Kind: name}).RunsOn; got != Leader {
+			t.Errorf("the kind %s runs on %d", name, got)
 		}
 	}
 }

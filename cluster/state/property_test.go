@@ -431,7 +431,7 @@ func drawHACommand(t *rapid.T, c *cluster.Container, host string, step int) Comm
 
 // drawTask draws a command that starts a local operation.
 func drawTask(t *rapid.T, op cluster.Operation, clone cluster.Container) Command {
-	op.Kind = rapid.SampledFrom(cluster.TaskKinds()).Draw(t, "kind")
+	op.Kind = rapid.SampledFrom(operation.Tasks()).Draw(t, "kind")
 	op.Task = &cluster.Task{
 		Snapshot: rapid.SampledFrom([]string{"", "one"}).Draw(t, "snapshot"), Memory: rapid.Bool().Draw(t, "memory"),
 	}

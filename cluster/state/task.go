@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/operation"
 )
 
 // BeginTask locks a container for a local operation and returns the *Operation. It fails with ErrStale if From or
@@ -24,7 +25,7 @@ func (c BeginTask) apply(s *State) (any, error) {
 	if op.Task == nil {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "an operation of kind %q needs task parameters", op.Kind)
 	}
-	if err := s.checkNewOperation(&op, cluster.TaskKinds()...); err != nil {
+	if err := s.checkNewOperation(&op, operation.Tasks()...); err != nil {
 		return nil, err
 	}
 	old, err := s.owned(op.Container, op.From, op.Generation)
@@ -221,7 +222,7 @@ func (c EndTask) apply(s *State) (any, error) {
 	if op := s.operations[c.Operation]; op != nil && op.Backup != nil {
 		return s.Backups().endTask(op, c)
 	}
-	old, err := s.mustOperation(c.Operation, cluster.TaskKinds()...)
+	old, err := s.mustOperation(c.Operation, operation.Tasks()...)
 	if err != nil {
 		return nil, err
 	}
@@ -357,7 +358,7 @@ func (s *State) checkSwitch(old *cluster.Container, t *cluster.Task) (growth int
 func (s *State) failTasksOn(host string, at time.Time) {
 	why := "host " + host + " was removed"
 	for _, op := range s.Operations() { // neither command can fail for an operation of its kind
-		if slices.Contains(cluster.TaskKinds(), op.Kind) && op.From == host {
+		if slices.Contains(operation.Tasks(), op.Kind) && op.From == host {
 			_, _ = EndTask{Operation: op.ID, Error: why, At: at}.apply(s)
 		}
 		if op.Kind == cluster.OpClones && s.containers.get(op.Container) == nil {

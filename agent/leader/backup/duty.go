@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"sync"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/leader/operations"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
@@ -20,11 +20,9 @@ import (
 // the state, so the next leader continues where it stopped.
 type Duty struct {
 	*Controller
-	Log  *slog.Logger
-	Dead func(host string) bool // is called only by Tick
-
-	running sync.Map // the IDs of the operations that have a goroutine
-	tasks   sync.WaitGroup
+	Log    *slog.Logger
+	Dead   func(host string) bool // is called only by Tick
+	Runner *operations.Runner
 }
 
 // Tick implements leader.Duty.
@@ -40,9 +38,6 @@ func (d *Duty) Tick(ctx context.Context, now time.Time) (err error) {
 	}
 	return err
 }
-
-// Wait implements leader.Duty.
-func (d *Duty) Wait() { d.tasks.Wait() }
 
 // overran reports whether the last run of a schedule has used up its time. A run that started late gets half an
 // interval.
@@ -167,20 +162,13 @@ func yields(s *state.State, op *cluster.Operation, now time.Time) bool {
 
 // spawn calls run in a goroutine, unless one is running for the operation. Its context ends with the operation.
 func (d *Duty) spawn(ctx context.Context, op *cluster.Operation, run func(context.Context, *cluster.Operation) error) {
-	if _, busy := d.running.LoadOrStore(op.ID, true); busy {
-		return
-	}
-	d.tasks.Go(func() {
-		defer d.running.Delete(op.ID)
-		ctx, cancel := d.untilFailed(ctx, op.ID)
+	d.Runner.Continue(ctx, op.ID, func(term context.Context, op *cluster.Operation) error {
+		ctx, cancel := d.untilFailed(term, op.ID)
 		defer cancel()
-		// The previous goroutine has just ended it.
-		if now := d.Store.State().Operation(op.ID); now == nil || now.Final() {
-			return
+		if err := run(ctx, op); ctx.Err() == nil {
+			return err
 		}
-		if err := run(ctx, op); err != nil && ctx.Err() == nil {
-			d.Log.Warn("failed to advance an operation on backups", "operation", op.ID, "error", err)
-		}
+		return nil
 	})
 }
 

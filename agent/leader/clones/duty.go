@@ -10,6 +10,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/leader/containers"
+	"github.com/vzcluster/vzcluster/agent/leader/operations"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/operation"
@@ -22,16 +23,12 @@ const jobLimit = 6 * time.Hour
 // Duty carries out the operations of kind OpClones, also those of a former leader. All exported fields must be set.
 type Duty struct {
 	*Maker
+	Runner *operations.Runner
 	// Dead reports whether a host has been down for so long that no step waits for it. Only Tick calls it.
 	Dead func(host string) bool
 
-	dead    sync.Map // the results of Dead, by host
-	claimed sync.Map // the IDs of the operations that have a goroutine, as keys
-	running sync.WaitGroup
+	dead sync.Map // the results of Dead, by host
 }
-
-// Wait implements leader.Duty.
-func (d *Duty) Wait() { d.running.Wait() }
 
 // Tick implements leader.Duty.
 func (d *Duty) Tick(ctx context.Context, _ time.Time) error {
@@ -44,15 +41,7 @@ func (d *Duty) Tick(ctx context.Context, _ time.Time) error {
 		d.dead.Store(h.Name, d.Dead(h.Name))
 	}
 	for _, op := range jobs {
-		if _, taken := d.claimed.LoadOrStore(op.ID, nil); taken {
-			continue
-		}
-		d.running.Go(func() {
-			defer d.claimed.Delete(op.ID)
-			if err := d.carryOut(ctx, op.ID); err != nil && ctx.Err() == nil {
-				d.Log.Warn("failed to end an operation; will retry", "operation", op.ID, "error", err)
-			}
-		})
+		d.Runner.Continue(ctx, op.ID, d.carryOut)
 	}
 	return nil
 }
@@ -63,10 +52,10 @@ func (d *Duty) isDead(host string) bool {
 }
 
 // carryOut runs the remaining steps of an operation, and ends it. After an error, a later call continues.
-func (d *Duty) carryOut(term context.Context, id string) error {
+func (d *Duty) carryOut(term context.Context, op *cluster.Operation) error {
+	id := op.ID
 	s := d.Store.State()
-	op := s.Operation(id)
-	if op == nil || op.Final() {
+	if s.CloneJob(id) == nil { // it has just been forgotten
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(term, jobLimit)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/leader/migrations"
+	"github.com/vzcluster/vzcluster/agent/leader/operations"
 	"github.com/vzcluster/vzcluster/agent/leader/placement"
 	"github.com/vzcluster/vzcluster/agent/leader/power"
 	"github.com/vzcluster/vzcluster/agent/leader/standbys"
@@ -22,7 +23,6 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/operation"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
 	"github.com/vzcluster/vzcluster/cluster/state"
-	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
 
@@ -38,32 +38,17 @@ type Executor struct {
 	Standbys   *standbys.Assigner
 	Timing     config.Timing
 	Log        *slog.Logger
+	Runner     *operations.Runner
 
-	executing sync.Map // set of the IDs of the plans that have a goroutine
 	downSince sync.Map // host -> time.Time when a step first found it down
-	running   sync.WaitGroup
 }
-
-// Wait blocks until the goroutines that Tick started have returned.
-func (ex *Executor) Wait() { ex.running.Wait() }
 
 // Tick starts a goroutine for each running plan that has none, including the plans of an earlier leader.
 func (ex *Executor) Tick(ctx context.Context, _ time.Time) error {
 	for _, op := range ex.Store.State().Operations() {
-		if op.Status != cluster.OpRunning || !op.IsPlan() {
-			continue
+		if op.Status == cluster.OpRunning && op.IsPlan() {
+			ex.Runner.Continue(ctx, op.ID, ex.execute)
 		}
-		id := op.ID
-		if _, runs := ex.executing.LoadOrStore(id, struct{}{}); runs {
-			continue
-		}
-		ex.running.Go(func() {
-			defer ex.executing.Delete(id)
-			if err := ex.execute(ctx, id); err != nil && ctx.Err() == nil {
-				ex.Log.Warn("plan interrupted; will retry", "operation", id, "error", err)
-				_ = wait.Sleep(ctx, 10*ex.Timing.Retry) // Tick starts it again
-			}
-		})
 	}
 	return nil
 }
@@ -78,7 +63,8 @@ type stepResult struct {
 
 // execute runs a plan until it ends, or until it is paused and its running steps have finished. A failure of the plan
 // is recorded in the plan. A returned error, such as a lost quorum, means that execute must be called again.
-func (ex *Executor) execute(ctx context.Context, id string) error {
+func (ex *Executor) execute(ctx context.Context, op *cluster.Operation) error {
+	id := op.ID
 	for {
 		plan := ex.Store.State().Operation(id)
 		if plan == nil || plan.Status != cluster.OpRunning {

@@ -11,12 +11,14 @@ import (
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/operations"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 	"github.com/vzcluster/vzcluster/runtime/template"
 )
@@ -48,31 +50,40 @@ func (s *Service) job(operation string) *job {
 	return found
 }
 
-// RunTask runs the part of an OpBackup or OpRestore that locks its container. A backup then continues in the
-// background. It returns notes on what a restore has dropped.
-func (s *Service) RunTask(ctx context.Context, op *cluster.Operation, c *cluster.Container) ([]string, error) {
+// Restore is the operations.Func of cluster.OpRestore.
+func (s *Service) Restore(ctx context.Context, t *operations.Task) error {
+	defer stall.Exempt(ctx)() // the container has no processes yet, and the target sets the pace
+	j := &job{transfers: make(chan *transfer)}
+	s.jobs.Store(t.Op.ID, j)
+	defer s.jobs.Delete(t.Op.ID)
+	ctx, cancel := s.whileActive(ctx, t.Op.ID)
+	defer cancel()
+	err := s.restore(ctx, t.Op, t.Container, j)
+	t.Outcome.Notes = j.notes
+	return err
+}
+
+// BackUp is the operations.Func of cluster.OpBackup. It copies the disks, and the backup continues in the background.
+func (s *Service) BackUp(ctx context.Context, t *operations.Task) error {
+	op := t.Op
+	t.Outcome.NeverStops = true
 	j := &job{transfers: make(chan *transfer)}
 	if _, exists := s.jobs.LoadOrStore(op.ID, j); exists { // only the report of the capture has failed
-		return nil, nil
+		return nil
 	}
 	ctx, cancel := s.whileActive(ctx, op.ID)
 	defer cancel()
-	if op.Kind == cluster.OpRestore {
-		defer s.jobs.Delete(op.ID)
-		err := s.restore(ctx, op, c, j)
-		return j.notes, err
-	}
-	taken, err := s.capture(ctx, op, c, j)
+	taken, err := s.capture(ctx, op, t.Container, j)
 	if err != nil {
 		s.jobs.Delete(op.ID)
-		return nil, err
+		return err
 	}
 	s.Go(func(ctx context.Context) error {
 		defer s.jobs.Delete(op.ID)
 		s.finishBackup(ctx, op, taken, j)
 		return nil
 	})
-	return nil, nil
+	return nil
 }
 
 // whileActive returns a context that ends with an operation, which the leader may end early.

@@ -21,6 +21,9 @@ import (
 
 // Service serves the connections and queries of other hosts.
 type Service struct {
+	// MoveProgress returns the stages of a move between the storage pools of this host, or nil.
+	MoveProgress func(operation string) []cluster.Stage
+
 	Store     *store.Store
 	Stats     worker.Stats
 	Log       *slog.Logger
@@ -109,7 +112,7 @@ func (ms *Service) handleCheckTarget(r *http.Request) (any, error) {
 }
 
 func (ms *Service) handleProgress(r *http.Request) (any, error) {
-	if stages := ms.Host.Reconciler.Mover.Progress(r.PathValue("id")); stages != nil {
+	if stages := ms.MoveProgress(r.PathValue("id")); stages != nil {
 		return cluster.Progress{Stages: stages}, nil
 	}
 	return ms.Runner.Progress(r.PathValue("id")), nil

@@ -23,8 +23,8 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/lease"
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/agent/worker/monitor"
+	"github.com/vzcluster/vzcluster/agent/worker/operations"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
-	"github.com/vzcluster/vzcluster/agent/worker/tasks"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
@@ -41,8 +41,7 @@ type Reconciler struct {
 	Applied   *applied.Records
 	Guard     *ownership.Guard
 	Templates *templates.Cache
-	Tasks     *tasks.Runner
-	Mover     *tasks.Mover
+	Tasks     *operations.Runner
 	Scripts   *hooks.Scripts
 	Scripted  *ScriptedLifecycle
 	Leases    *lease.Renewer
@@ -73,15 +72,13 @@ type Reconciler struct {
 	kills   killSet
 	alarms  sync.Map // CTID -> time.Duration, the uptime of its latest alarm
 
-	stalls     stall.Tracker
-	interrupts interrupter
+	stalls stall.Tracker
 }
 
 // Open prepares the reconciler.
 func (rc *Reconciler) Open() {
 	rc.starts = make(chan struct{}, maxStarts)
 	rc.kills.byID = map[int]killRequest{}
-	rc.interrupts = interrupter{guests: rc.Guests, lifecycle: rc.Lifecycle, locks: rc.Locks}
 
 	rc.boot = &LeaderlessBoot{rc: rc}
 	rc.boot.begun, rc.boot.begin = context.WithCancel(context.Background())
@@ -94,7 +91,7 @@ func (rc *Reconciler) Open() {
 func (rc *Reconciler) Handlers() rpc.Handlers {
 	return rpc.Handlers{
 		api.RoutePeerSync:      rpc.WithBody(rc.handleSync),
-		api.RoutePeerInterrupt: rpc.WithBody(rc.interrupts.handle),
+		api.RoutePeerInterrupt: rpc.WithBody(rc.Tasks.Interrupts.Handle),
 		api.RoutePeerKill:      rpc.JSON(rc.kills.handleKill),
 	}
 }

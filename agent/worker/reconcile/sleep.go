@@ -98,7 +98,7 @@ func (ss *SleepSteps) Sleep(ctx context.Context, id int, idle func(runtime.Activ
 		// Only the memory limits are reserved in the disk quota, so the excess must stay small.
 		want.MaxSavedMemory = min(want.MaxSavedMemory, 2*(c.Limits.RAM+c.Limits.Swap))
 		a := l.Applied
-		err = rc.interrupts.run(ctx, id, "", func(ctx context.Context) error {
+		err = rc.Tasks.Interrupts.Run(ctx, id, "", func(ctx context.Context) error {
 			return rc.Sleeper.Sleep(ctx, want, c.Epoch, idle)
 		})
 		if errors.Is(err, runtime.ErrBroken) {
@@ -263,13 +263,13 @@ func (ss *SleepSteps) Wake(ctx context.Context, id int, cause string, since time
 // take minutes.
 func (ss *SleepSteps) runTask(ctx context.Context, c *cluster.Container, l observedState) error {
 	if l.Sleep == nil || ss.rc.Store.State().Obstacle(operation.Wake(c.ID)) != nil {
-		return ss.rc.runTask(ctx, c)
+		return ss.rc.Tasks.Run(ctx, c)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	ss.tasks.Store(c.ID, cancel)
 	defer ss.tasks.Delete(c.ID)
-	err := ss.rc.runTask(ctx, c)
+	err := ss.rc.Tasks.Run(ctx, c)
 	if ctx.Err() != nil && err != nil {
 		return fmt.Errorf("the container is woken before its disks are copied: %w", err)
 	}

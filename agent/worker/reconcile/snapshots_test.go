@@ -10,6 +10,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/worker/operations"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -146,7 +147,7 @@ func TestNothingStaysFrozen(t *testing.T) {
 	h, c := agenttest.OneHost(t)
 	h.Engine.With(func(e *agenttest.Engine) { e.Frozen = true })
 	m := h.Node()
-	agenttest.Must(t, m.Reconciler.RecoverAfterTask(t.Context(), cluster.OpSnapshot, m.Store.State().Container(c.ID)))
+	agenttest.Must(t, m.Reconciler.Tasks.Recover(t.Context(), m.Store.State().Container(c.ID), operations.Outcome{}))
 	if st, err := h.Engine.Status(c.ID); err != nil || !st.Running || st.Frozen {
 		t.Errorf("it is %+v, %v", st, err)
 	}

@@ -57,3 +57,15 @@ func TestUpToDate(t *testing.T) {
 		}
 	}
 }
+
+func recordsWith(t *testing.T, id int, a applied.State) *applied.Records {
+	t.Helper()
+	l, err := applied.Open(t.TempDir(), nil)
+	if err == nil {
+		err = l.Record(id, a)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return l
+}

@@ -24,7 +24,7 @@ func (rc *Reconciler) suspend(ctx context.Context, c *cluster.Container) error {
 		err = rc.Suspender.EndSessions(ctx, c.ID)
 	}
 	if err == nil {
-		err = rc.interrupts.run(ctx, c.ID, "", func(ctx context.Context) error {
+		err = rc.Tasks.Interrupts.Run(ctx, c.ID, "", func(ctx context.Context) error {
 			return rc.Suspender.Suspend(ctx, spec)
 		})
 	}

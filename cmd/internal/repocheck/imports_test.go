@@ -307,7 +307,8 @@ func rules() []rule {
 			"the leader reaches the workers only through the store and peers",
 		},
 		{
-			"agent/worker/tasks", append(shared, "agent/worker/...", "agent/ownership", "runtime/disk/blockcopy",
+			"agent/worker/operations/...",
+			append(shared, "agent/worker/...", "agent/ownership", "runtime/disk/blockcopy",
 				"runtime/rootfs/idmap", "runtime/checkpoint/openfiles", "runtime/files/fstree",
 				"runtime/files/rootdir", "runtime/files/tarfile", "runtime/rootfs/nested"),
 			"it reaches the leader only through the store, and copies files between layers itself",
@@ -628,7 +629,7 @@ func TestArchitectureCanFail(t *testing.T) {
 		"leader knows a worker": {
 			"agent/leader/plans/x.go", fine + ours("agent/worker/reconcile"), "imports agent/worker/reconcile",
 		},
-		"worker knows the leader": {"agent/worker/tasks/x.go", fine + ours("agent/leader"), "imports agent/leader"},
+		"worker knows the leader": {"agent/worker/sleep/x.go", fine + ours("agent/leader"), "imports agent/leader"},
 		"worker knows the server": {"agent/worker/x.go", fine + ours("agent/server"), "imports agent/server"},
 		"api knows trust":         {"agent/api/x.go", fine + ours("cluster/trust"), "imports cluster/trust"},
 		"a client command wires": {

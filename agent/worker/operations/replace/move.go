@@ -1,4 +1,4 @@
-package tasks
+package replace
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
+	"github.com/vzcluster/vzcluster/agent/worker/operations"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/stall"
@@ -21,7 +22,7 @@ import (
 
 // Mover moves the disks of containers to another storage pool of their host.
 type Mover struct {
-	*Runner
+	Sleeper  worker.Sleeper
 	Locks    *lock.Table
 	Scripted Scripted
 	// Admit waits for the lease that a container needs to run, if any.
@@ -56,13 +57,20 @@ func (mv *Mover) Progress(operation string) []cluster.Stage {
 	return stages
 }
 
-// Move runs a task of kind OpMoveStorage; its errors are those of Runner.Run. A container that ran runs again when it
-// returns, unless that has failed or an earlier agent has begun the task. The reconciler then starts it.
-func (mv *Mover) Move(ctx context.Context, op *cluster.Operation, c *cluster.Container) (*cluster.MoveResult, error) {
+// Move is the operations.Func of cluster.OpMoveStorage. A container that ran runs again when it returns, unless that
+// has failed or an earlier agent has begun the task. The reconciler then starts it.
+func (mv *Mover) Move(ctx context.Context, t *operations.Task) error {
+	op := t.Op
+	c := t.Container
+	t.Outcome.MayBeDown = !cluster.IsLiveMode(op.Mode) && c.State == cluster.Running
 	defer mv.stages.Delete(op.ID)
 	began := time.Now()
-	m := &move{replacement: replacement{mv.Runner, op, c}, mover: mv}
-	writesWaited := mv.Disks.WatchWrites(c.ID, op.Volumes)
+	m := &move{mover: mv}
+	m.replacement = replacement{
+		Task: t, volumes: op.Volumes, after: c.InStorage(op.Storage, op.Volumes), usesNextLayer: true,
+		completeMemory: m.keepProcesses, settleCopies: m.settleSnapshots,
+	}
+	writesWaited := t.Disks.WatchWrites(c.ID, op.Volumes)
 	err := m.copyWhileRunning(ctx)
 	waited := writesWaited()
 	if m.disks != nil {
@@ -74,54 +82,54 @@ func (mv *Mover) Move(ctx context.Context, op *cluster.Operation, c *cluster.Con
 		err = m.switchOver(ctx)
 	}
 	if err != nil {
-		return nil, err
+		return err
 	}
 	result := &cluster.MoveResult{From: op.From, To: op.From, Mode: op.Mode, TotalMS: millisecondsSince(began)}
 	if !m.down.IsZero() {
 		result.DowntimeMS = millisecondsSince(m.down)
 	}
 	result.AddWriteWait(waited)
-	return result, nil
+	t.Outcome.Move = result
+	return nil
 }
 
 func millisecondsSince(t time.Time) float64 { return float64(time.Since(t).Microseconds()) / 1000 }
 
 func (m *move) stage(name string) {
-	m.mover.stages.Store(m.op.ID, append(slices.Clip(m.mover.Progress(m.op.ID)), cluster.Stage{Name: name}))
+	m.mover.stages.Store(m.Op.ID, append(slices.Clip(m.mover.Progress(m.Op.ID)), cluster.Stage{Name: name}))
 }
 
-func (m *move) live() bool { return m.running && cluster.IsLiveMode(m.op.Mode) }
+func (m *move) live() bool { return m.running && cluster.IsLiveMode(m.Op.Mode) }
 
 // prepare checks that the move can begin. One that an earlier agent has begun does not begin again, because the
 // container may be down.
 func (m *move) prepare(ctx context.Context) (err error) {
-	tr := m.runner
 	marked, _, err := m.progress()
 	if err != nil {
 		return err
 	}
-	pending, err := tr.Layers.HasNextLayer(m.old.ID)
+	pending, err := m.Layers.HasNextLayer(m.Container.ID)
 	if err != nil {
 		return err
 	}
 	if marked || pending {
 		return errors.New("the agent was restarted during the move; run the command again")
 	}
-	if err := tr.Guard.Prepare(ctx, m.old, ownership.Everything); err != nil {
+	if err := m.Guard.Prepare(ctx, m.Container, ownership.Everything); err != nil {
 		return err
 	}
-	if m.current, err = tr.Spec(m.old); err != nil {
+	if m.current, err = m.SpecOf(m.Container); err != nil {
 		return err
 	}
-	if m.next, err = tr.Spec(m.old.InStorage(m.op.Storage, m.op.Volumes)); err != nil {
+	if m.next, err = m.SpecOf(m.after); err != nil {
 		return err
 	}
-	st, err := tr.Inspector.Status(m.old.ID)
+	st, err := m.Inspector.Status(m.Container.ID)
 	m.running = st.Running
 	if err != nil {
 		return err
 	}
-	return tr.RootFS.UnmountOnHost(m.old.ID, "")
+	return m.RootFS.UnmountOnHost(m.Container.ID, "")
 }
 
 // copyWhileRunning creates the next images of the snapshots, the layer and the volumes.
@@ -129,15 +137,15 @@ func (m *move) copyWhileRunning(ctx context.Context) (err error) {
 	if err := m.prepare(ctx); err != nil {
 		return err
 	}
-	layers := m.runner.Layers
-	layer := runtime.VolumeCopy{Storage: m.op.Storage}
-	if layer.Image, err = layers.NextImage(m.old.ID); err != nil {
+	layers := m.Layers
+	layer := runtime.VolumeCopy{Storage: m.Op.Storage}
+	if layer.Image, err = layers.NextImage(m.Container.ID); err != nil {
 		return err
 	}
 	var volumes []runtime.VolumeCopy
-	for _, source := range m.op.Volumes {
-		image := layers.NextVolumeImage(m.old.ID, source)
-		volumes = append(volumes, runtime.VolumeCopy{Source: source, Image: image, Storage: m.op.Storage})
+	for _, source := range m.Op.Volumes {
+		image := layers.NextVolumeImage(m.Container.ID, source)
+		volumes = append(volumes, runtime.VolumeCopy{Source: source, Image: image, Storage: m.Op.Storage})
 	}
 	if m.disks, err = layers.CopyLayer(m.current, layer, true, volumes...); err != nil {
 		return err
@@ -160,13 +168,13 @@ func (m *move) copyWhileRunning(ctx context.Context) (err error) {
 }
 
 func (m *move) copySnapshots(ctx context.Context) error {
-	for _, snap := range m.old.Snapshots {
+	for _, snap := range m.Container.Snapshots {
 		m.stage("copying snapshot " + snap.Name)
-		if err := m.runner.RootFS.UnmountOnHost(m.old.ID, snap.Name); err != nil {
+		if err := m.RootFS.UnmountOnHost(m.Container.ID, snap.Name); err != nil {
 			return err
 		}
 		for _, image := range m.imagesOf(snap) {
-			if err := m.runner.Layers.CopyImage(ctx, image, nextOf(image), m.op.Storage); err != nil {
+			if err := m.Layers.CopyImage(ctx, image, nextOf(image), m.Op.Storage); err != nil {
 				return fmt.Errorf("failed to copy snapshot %q: %w", snap.Name, err)
 			}
 		}
@@ -175,15 +183,15 @@ func (m *move) copySnapshots(ctx context.Context) error {
 }
 
 // imagesOf returns the images of a snapshot that a move takes along: all but those of the volumes that stay.
-func (r replacement) imagesOf(snap cluster.Snapshot) []string {
-	dir := worker.SnapshotDir(r.runner.Snapshots, r.old.ID, snap.Name)
+func (m *move) imagesOf(snap cluster.Snapshot) []string {
+	dir := worker.SnapshotDir(m.Snapshots, m.Container.ID, snap.Name)
 	images := []string{filepath.Join(dir, runtime.LayerImage)}
 	memory := filepath.Join(dir, cluster.MemoryImage)
 	if _, err := os.Lstat(memory); err == nil {
 		images = append(images, memory)
 	}
-	for _, v := range imagesIn(dir, snap.Volumes) {
-		stays := slices.Contains(r.old.ReplicatedVolumes(), v.Source) && !slices.Contains(r.op.Volumes, v.Source)
+	for _, v := range operations.ImagesIn(dir, snap.Volumes) {
+		stays := slices.Contains(m.Container.ReplicatedVolumes(), v.Source) && !slices.Contains(m.Op.Volumes, v.Source)
 		if !stays {
 			images = append(images, v.Image)
 		}
@@ -198,19 +206,16 @@ func nextOf(image string) string {
 
 // settleSnapshots replaces the images of the snapshots with the copies that a move has made, or deletes those copies.
 // It is idempotent.
-func (r replacement) settleSnapshots(replace bool) (err error) {
-	if r.op.Kind != cluster.OpMoveStorage {
-		return nil
-	}
-	for _, snap := range r.old.Snapshots {
-		for _, image := range r.imagesOf(snap) {
+func (m *move) settleSnapshots(replace bool) (err error) {
+	for _, snap := range m.Container.Snapshots {
+		for _, image := range m.imagesOf(snap) {
 			if _, missing := os.Lstat(nextOf(image)); errors.Is(missing, fs.ErrNotExist) {
 				continue
 			}
 			if replace {
-				err = errors.Join(err, r.runner.Images.Rename(nextOf(image), image))
+				err = errors.Join(err, m.Images.Rename(nextOf(image), image))
 			} else {
-				err = errors.Join(err, r.runner.Images.Remove(nextOf(image)))
+				err = errors.Join(err, m.Images.Remove(nextOf(image)))
 			}
 		}
 	}
@@ -224,17 +229,17 @@ func (m *move) switchOver(ctx context.Context) (err error) {
 	do := func() error {
 		done = true
 		err = m.run(ctx, func() error { return errors.Join(m.exchangeDisks(ctx), m.disks.Close()) })
-		if !m.down.IsZero() && !errors.Is(err, ErrUnfinished) {
+		if !m.down.IsZero() && !errors.Is(err, operations.ErrUnfinished) {
 			m.restart(context.WithoutCancel(ctx), err == nil)
 		}
 		return nil
 	}
 	if m.live() {
-		mounted := imagesIn("", slices.DeleteFunc(slices.Clone(m.old.Mounts),
+		mounted := operations.ImagesIn("", slices.DeleteFunc(slices.Clone(m.Container.Mounts),
 			func(mount cluster.Mount) bool { return !mount.Managed() }))
-		for _, id := range otherWriters(m.runner.Store.State(), m.old, mounted) {
+		for _, id := range operations.OtherWriters(m.Store.State(), m.Container, mounted) {
 			inner := do
-			do = func() error { return m.runner.Checkpointer.WhileFrozen(ctx, id, inner) }
+			do = func() error { return m.Checkpointer.WhileFrozen(ctx, id, inner) }
 		}
 	}
 	if notFrozen := do(); !done {
@@ -246,7 +251,6 @@ func (m *move) switchOver(ctx context.Context) (err error) {
 // exchangeDisks takes the container down, completes the copy, and exchanges the layers. It gives up the current disks
 // only once the saved processes have been restored on the next ones.
 func (m *move) exchangeDisks(ctx context.Context) error {
-	tr := m.runner
 	if err := m.takeDown(ctx); err != nil {
 		return err
 	}
@@ -258,7 +262,7 @@ func (m *move) exchangeDisks(ctx context.Context) error {
 	}
 	next := m.next
 	next.OnNextLayer = true
-	if err := tr.Layers.ReserveLayer(next, m.op.Volumes...); err != nil {
+	if err := m.Layers.ReserveLayer(next, m.Op.Volumes...); err != nil {
 		return err
 	}
 	if err := m.mark(); err != nil {
@@ -266,25 +270,24 @@ func (m *move) exchangeDisks(ctx context.Context) error {
 	}
 	next.OnNextLayer = m.live()
 	if m.live() {
-		m.stage("frozen, restoring in storage pool " + m.op.Storage)
-		if err := tr.Suspender.RestoreHeld(ctx, next, tr.Checkpointer.MemoryDir(next.ID)); err != nil {
-			return fmt.Errorf("failed to restore the container in storage pool %s: %w", m.op.Storage, err)
+		m.stage("frozen, restoring in storage pool " + m.Op.Storage)
+		if err := m.Suspender.RestoreHeld(ctx, next, m.Checkpointer.MemoryDir(next.ID)); err != nil {
+			return fmt.Errorf("failed to restore the container in storage pool %s: %w", m.Op.Storage, err)
 		}
 	}
 	if err := ctx.Err(); err != nil { // the last moment at which the operation can be stopped
 		return err
 	}
-	return tr.Layers.ExchangeLayer(next)
+	return m.Layers.ExchangeLayer(next)
 }
 
 // takeDown ends the syncs of a standby, which keep the current disks mounted, and suspends or stops the container.
 func (m *move) takeDown(ctx context.Context) error {
-	tr := m.runner
-	if err := m.mover.Locks.Revoke(ctx, m.old.ID, lock.Root|lock.Disks); err != nil || !m.running {
+	if err := m.mover.Locks.Revoke(ctx, m.Container.ID, lock.Root|lock.Disks); err != nil || !m.running {
 		return err
 	}
-	if m.live() && m.op.Force {
-		if err := tr.Suspender.EndSessions(ctx, m.old.ID); err != nil {
+	if m.live() && m.Op.Force {
+		if err := m.Suspender.EndSessions(ctx, m.Container.ID); err != nil {
 			return err
 		}
 	}
@@ -292,12 +295,12 @@ func (m *move) takeDown(ctx context.Context) error {
 	if !m.live() {
 		m.stage("stopping the container")
 		defer stall.Exempt(ctx)() // a shutdown has its own limit
-		return m.mover.Scripted.Stop(context.WithoutCancel(ctx), m.old, restartTimeout)
+		return m.mover.Scripted.Stop(context.WithoutCancel(ctx), m.Container, restartTimeout)
 	}
 	m.stage("frozen, saving the memory")
-	err := tr.Suspender.Suspend(ctx, m.current)
+	err := m.Suspender.Suspend(ctx, m.current)
 	if errors.Is(err, runtime.ErrBroken) {
-		return errors.Join(err, tr.Lifecycle.Kill(context.WithoutCancel(ctx), m.old.ID))
+		return errors.Join(err, m.Lifecycle.Kill(context.WithoutCancel(ctx), m.Container.ID))
 	}
 	return err
 }
@@ -308,39 +311,36 @@ func (m *move) restart(ctx context.Context, exchanged bool) {
 	if exchanged {
 		spec = m.next
 	}
-	memory, err := m.runner.Suspender.Suspension(spec.ID)
+	memory, err := m.Suspender.Suspension(spec.ID)
 	if err == nil {
-		err = m.mover.Admit(ctx, m.old)
+		err = m.mover.Admit(ctx, m.Container)
 	}
 	if err == nil && memory != "" {
-		err = m.runner.Lifecycle.Start(ctx, spec)
+		err = m.Lifecycle.Start(ctx, spec)
 	} else if err == nil && !m.live() {
 		err = m.boot(ctx, spec)
 	}
 	if err != nil {
-		m.runner.Log.Error("failed to start a container at the end of a move", "container", spec.ID, "error", err)
+		m.Log.Error("failed to start a container at the end of a move", "container", spec.ID, "error", err)
 	}
 }
 
 // boot starts the container from its disk. It waits for the end of the boot, because its services are down until then.
 func (m *move) boot(ctx context.Context, spec runtime.Spec) error {
-	if err := m.mover.Scripted.Start(ctx, m.old, spec); err != nil {
+	if err := m.mover.Scripted.Start(ctx, m.Container, spec); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, restartTimeout)
 	defer cancel()
-	m.runner.Sleeper.WaitBooted(ctx, spec)
+	m.mover.Sleeper.WaitBooted(ctx, spec)
 	return nil
 }
 
-// completeMove makes the copies of the snapshots current, and lets the next start thaw the restored processes.
-func (r replacement) completeMove(ctx context.Context) error {
-	if err := r.settleSnapshots(true); err != nil {
-		return err
-	}
-	st, err := r.runner.Inspector.Status(r.old.ID)
+// keepProcesses lets the next start thaw the restored processes.
+func (m *move) keepProcesses(ctx context.Context) error {
+	st, err := m.Inspector.Status(m.Container.ID)
 	if err != nil || !st.Running {
 		return err
 	}
-	return r.runner.Suspender.ReplaceMemory(ctx, r.old.ID, r.runner.Checkpointer.MemoryDir(r.old.ID))
+	return m.Suspender.ReplaceMemory(ctx, m.Container.ID, m.Checkpointer.MemoryDir(m.Container.ID))
 }

@@ -1,4 +1,4 @@
-package reconcile
+package operations
 
 import (
 	"context"
@@ -14,12 +14,13 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
-// interrupter ends the steps that can be undone, on request or when they make no progress: tasks, suspends and sleeps.
-type interrupter struct {
-	guests    stall.Guests
-	lifecycle worker.Lifecycle
-	locks     *lock.Table
-	steps     sync.Map // CTID -> interruptible
+// Interrupter ends the steps that can be undone, on request or when they make no progress: tasks, suspends and sleeps.
+type Interrupter struct {
+	Guests    stall.Guests
+	Lifecycle worker.Lifecycle
+	Locks     *lock.Table
+
+	steps sync.Map // CTID -> interruptible
 }
 
 // interruptible is a step in progress.
@@ -34,13 +35,13 @@ type interruptedError struct{ reason, result error }
 func (e interruptedError) Error() string   { return e.reason.Error() }
 func (e interruptedError) Unwrap() []error { return []error{e.reason, e.result} }
 
-// run calls do with a context that an interruption ends. The caller must hold the container's lock in the mode Step.
-func (in *interrupter) run(ctx context.Context, id int, operation string, do func(context.Context) error) error {
+// Run calls do with a context that an interruption ends. The caller must hold the container's lock in the mode Step.
+func (in *Interrupter) Run(ctx context.Context, id int, operation string, do func(context.Context) error) error {
 	work, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	in.steps.Store(id, interruptible{operation, cancel})
 	defer in.steps.Delete(id)
-	watched, stop := stall.Watch(work, in.guests, id, cancel)
+	watched, stop := stall.Watch(work, in.Guests, id, cancel)
 	defer stop()
 
 	err := do(watched)
@@ -54,8 +55,8 @@ func (in *interrupter) run(ctx context.Context, id int, operation string, do fun
 // giveWayTimeout is how long a forced stop waits for the work on its container to end.
 const giveWayTimeout = 3 * time.Second
 
-// handle responds with whether it has found the step.
-func (in *interrupter) handle(r *http.Request, req peer.InterruptRequest) (any, error) {
+// Handle serves api.RoutePeerInterrupt. It responds with whether it has found the step.
+func (in *Interrupter) Handle(r *http.Request, req peer.InterruptRequest) (any, error) {
 	id, err := rpc.CTID(r)
 	if err != nil {
 		return nil, err
@@ -74,13 +75,13 @@ func (in *interrupter) handle(r *http.Request, req peer.InterruptRequest) (any, 
 
 // killIfBusy kills the processes of a container unless the current work on it ends soon. Some work cannot be
 // interrupted, such as a dump or a system call that waits for the container, but it fails once the processes are gone.
-func (in *interrupter) killIfBusy(ctx context.Context, id int) error {
+func (in *Interrupter) killIfBusy(ctx context.Context, id int) error {
 	waiting, cancel := context.WithTimeout(ctx, giveWayTimeout)
 	defer cancel()
-	if in.locks.Await(waiting, id, lock.Step|lock.Migration) == nil || ctx.Err() != nil {
+	if in.Locks.Await(waiting, id, lock.Step|lock.Migration) == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
-	if err := in.lifecycle.StopProcesses(ctx, id, 0); errors.Is(err, stall.ErrNoProgress) {
+	if err := in.Lifecycle.StopProcesses(ctx, id, 0); errors.Is(err, stall.ErrNoProgress) {
 		return err
 	}
 	return nil // the reconciler repeats the kill, and reports other errors

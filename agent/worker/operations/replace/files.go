@@ -1,4 +1,4 @@
-package tasks
+package replace
 
 import (
 	"context"
@@ -8,13 +8,11 @@ import (
 	"os"
 	"os/exec"
 	"path"
-	"path/filepath"
 	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
@@ -84,15 +82,4 @@ func copyAttributes(from, to string) error {
 		}
 	}
 	return err
-}
-
-// renameDurably renames a directory, and syncs its content before and its new name afterwards.
-func renameDurably(from, to string) error {
-	if err := atomicfile.SyncFS(from); err != nil {
-		return err
-	}
-	if err := os.Rename(from, to); err != nil {
-		return fmt.Errorf("failed to move a directory into place: %w", err)
-	}
-	return atomicfile.SyncFS(filepath.Dir(to))
 }

@@ -1,4 +1,8 @@
-package tasks
+// Package replace has the tasks that replace the disks of a container: the switch to a snapshot, the reinstall, and the
+// move to another storage pool.
+//
+// The one rule for callers: after operations.ErrUnfinished, run the same task again.
+package replace
 
 import (
 	"context"
@@ -10,16 +14,11 @@ import (
 	"syscall"
 
 	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/operations"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
-
-// ErrUnfinished marks an error after which a task has neither succeeded nor failed. The caller must run it again.
-var ErrUnfinished = errors.New("the task is unfinished")
-
-// ErrProcessesEnded marks the failure of a task that has kept the files of a container, but not its processes.
-var ErrProcessesEnded = errors.New("its processes have ended, so it boots again")
 
 // replacement replaces the layer of a container, and the volumes that a switch restores, completely or not at all. The
 // rename of the next layer decides: before it every failure is undone, and after it the task can only be completed.
@@ -27,90 +26,77 @@ var ErrProcessesEnded = errors.New("its processes have ended, so it boots again"
 // A marker file holds the ID of the operation from when its next layer is complete. If the marker exists and the next
 // layer does not, the rename has happened.
 type replacement struct {
-	runner *Runner
-	op     *cluster.Operation
-	old    *cluster.Container
+	*operations.Task
+	volumes []string           // the sources of the volumes that are replaced with the layer
+	after   *cluster.Container // has the settings of those volumes afterwards
+
+	// usesNextLayer means that the next layer takes the reserved space, and may get processes, before the exchange.
+	usesNextLayer bool
+	// completeMemory follows the exchange. If it is nil, the saved memory is deleted.
+	completeMemory func(context.Context) error
+	// settleCopies puts further copies into place, or deletes them. It may be nil.
+	settleCopies func(replace bool) error
 }
 
 // exchangeTries is how often a replacement tries to stop the container and rename the layer. The first try ends the
 // processes, so giving up costs more than trying again.
 const exchangeTries = 3
 
-func markerPath(s worker.Snapshots, id int) string { return filepath.Join(s.SavedDir(id), "replacing") }
+func (r replacement) marker() string {
+	return filepath.Join(r.Snapshots.SavedDir(r.Container.ID), "replacing")
+}
 
 // images returns the directory for the copy of a snapshot's memory.
 func (r replacement) images() string {
-	return filepath.Join(r.runner.Snapshots.SavedDir(r.old.ID), worker.SnapshotMemory+".switch")
-}
-
-// withMemory reports whether the container continues with the memory of a snapshot.
-func (r replacement) withMemory() bool {
-	return r.op.Kind == cluster.OpSwitch && r.old.Snapshot(r.op.Task.Snapshot).Memory && !r.op.Task.DiscardMemory
-}
-
-// usesNextLayer reports whether the next layer takes the reserved space, and may get processes, before the exchange.
-func (r replacement) usesNextLayer() bool {
-	return r.withMemory() || r.op.Kind == cluster.OpMoveStorage
-}
-
-// volumes returns the sources of the volumes that are replaced with the layer.
-func (r replacement) volumes() (sources []string) {
-	if r.op.Kind == cluster.OpMoveStorage {
-		return r.op.Volumes
-	}
-	if r.op.Kind == cluster.OpSwitch {
-		for _, m := range r.old.Snapshot(r.op.Task.Snapshot).RestoredVolumes(r.op.Task) {
-			sources = append(sources, m.Source)
-		}
-	}
-	return sources
+	return filepath.Join(r.Snapshots.SavedDir(r.Container.ID), worker.SnapshotMemory+".switch")
 }
 
 // run calls attempt, which ends with exchange, unless an earlier run has exchanged the layers. It then completes or
 // undoes the replacement.
 func (r replacement) run(ctx context.Context, attempt func() error) error {
+	r.Outcome.AfterReported = func() { _ = os.Remove(r.marker()) } // if it stays, it names an operation that has ended
 	marked, exchanged, err := r.progress()
 	if err == nil && marked && !exchanged {
 		err = r.withdraw(ctx)
 	}
 	if err != nil {
-		return errors.Join(ErrUnfinished, err)
+		return errors.Join(operations.ErrUnfinished, err)
 	}
 	if !exchanged {
 		failure := attempt()
 		if marked, exchanged, err = r.progress(); err != nil {
-			return errors.Join(ErrUnfinished, err, failure)
+			return errors.Join(operations.ErrUnfinished, err, failure)
 		}
 		if !exchanged {
 			return errors.Join(failure, r.undo(context.WithoutCancel(ctx), marked))
 		}
 	}
 	if err := r.complete(ctx); err != nil {
-		return errors.Join(ErrUnfinished, err)
+		return errors.Join(operations.ErrUnfinished, err)
 	}
 	return nil
 }
 
 // progress reads from the disk how far the operation has come.
 func (r replacement) progress() (marked, exchanged bool, err error) {
-	id, err := os.ReadFile(markerPath(r.runner.Snapshots, r.old.ID))
+	id, err := os.ReadFile(r.marker())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
-		return false, false, fmt.Errorf("failed to read the progress of operation %s: %w", r.op.ID, err)
+		return false, false, fmt.Errorf("failed to read the progress of operation %s: %w", r.Op.ID, err)
 	}
-	if string(id) != r.op.ID {
+	if string(id) != r.Op.ID {
 		return false, false, nil
 	}
-	pending, err := r.runner.Layers.HasNextLayer(r.old.ID)
+	pending, err := r.Layers.HasNextLayer(r.Container.ID)
 	return true, !pending, err
 }
 
 func (r replacement) mark() error {
-	_, err := r.runner.Snapshots.CreateSavedDir(r.old.ID)
+	_, err := r.Snapshots.CreateSavedDir(r.Container.ID)
 	if err == nil {
-		err = atomicfile.WriteFile(markerPath(r.runner.Snapshots, r.old.ID), []byte(r.op.ID), 0o600)
+		err = atomicfile.WriteFile(r.marker(), []byte(r.Op.ID), 0o600)
 	}
 	if err != nil {
-		return fmt.Errorf("failed to record the progress of operation %s: %w", r.op.ID, err)
+		return fmt.Errorf("failed to record the progress of operation %s: %w", r.Op.ID, err)
 	}
 	return nil
 }
@@ -124,8 +110,8 @@ func (r replacement) exchange(ctx context.Context, next runtime.Spec) (err error
 		return err
 	}
 	for range exchangeTries {
-		if err = r.runner.Lifecycle.Kill(ctx, next.ID); err == nil {
-			err = r.runner.Layers.ExchangeLayer(next)
+		if err = r.Lifecycle.Kill(ctx, next.ID); err == nil {
+			err = r.Layers.ExchangeLayer(next)
 		}
 		if _, exchanged, unknown := r.progress(); exchanged || unknown != nil {
 			break
@@ -145,75 +131,73 @@ func (r replacement) exchangeWithMemory(ctx context.Context, current, next runti
 		return err
 	}
 	next.OnNextLayer = true
-	if err := r.runner.Layers.ReserveLayer(next, r.volumes()...); err != nil {
+	if err := r.Layers.ReserveLayer(next, r.volumes...); err != nil {
 		return err
 	}
-	if err := r.runner.Suspender.RestoreHeld(ctx, next, r.images()); err != nil {
+	if err := r.Suspender.RestoreHeld(ctx, next, r.images()); err != nil {
 		return fmt.Errorf(
 			"failed to restore the memory of the snapshot: %w; use --discard-memory to boot from its disk", err,
 		)
 	}
-	return r.runner.Layers.ExchangeLayer(next)
+	return r.Layers.ExchangeLayer(next)
 }
 
 // suspend ends the processes of the container, and saves them if they allow it. Processes that cannot be saved do not
 // prevent a switch, because the user has asked to discard them.
 func (r replacement) suspend(ctx context.Context, spec runtime.Spec) error {
-	st, err := r.runner.Inspector.Status(spec.ID)
+	st, err := r.Inspector.Status(spec.ID)
 	if err != nil {
 		return err
 	}
 	if st.Running {
-		err := r.runner.Suspender.Suspend(ctx, spec)
+		err := r.Suspender.Suspend(ctx, spec)
 		onlyLacksSpace := runtime.IsDiskFull(err) && !errors.Is(err, runtime.ErrBroken)
 		if ctx.Err() != nil || onlyLacksSpace {
 			return errors.Join(err, ctx.Err())
 		}
 		if err != nil {
-			r.runner.Log.Warn("failed to save the processes of a container before a switch", "container", spec.ID,
+			r.Log.Warn("failed to save the processes of a container before a switch", "container", spec.ID,
 				"error", err)
 		}
 	}
-	return r.runner.Lifecycle.Kill(ctx, spec.ID)
+	return r.Lifecycle.Kill(ctx, spec.ID)
 }
 
 // complete replaces the volumes and the saved memory, which belong to the former layer.
 func (r replacement) complete(ctx context.Context) (err error) {
-	if len(r.volumes()) > 0 {
-		after := r.old.InStorage(r.op.Storage, r.op.Volumes)
-		if r.op.Kind == cluster.OpSwitch {
-			after = r.old.AfterSwitch(r.op.Task)
-		}
-		next, err := r.runner.Spec(after)
+	if len(r.volumes) > 0 {
+		next, err := r.SpecOf(r.after)
 		if err == nil {
-			err = r.runner.Layers.ExchangeVolumes(next)
+			err = r.Layers.ExchangeVolumes(next)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	switch {
-	case r.op.Kind == cluster.OpMoveStorage:
-		err = r.completeMove(ctx)
-	case r.withMemory():
-		err = r.runner.Suspender.ReplaceMemory(ctx, r.old.ID, r.images())
-	default:
-		err = r.runner.Suspender.DropMemory(ctx, r.old.ID)
+	if r.settleCopies != nil {
+		if err := r.settleCopies(true); err != nil {
+			return err
+		}
+	}
+	if r.completeMemory != nil {
+		err = r.completeMemory(ctx)
+	} else {
+		err = r.Suspender.DropMemory(ctx, r.Container.ID)
 	}
 	if err != nil {
 		return err
 	}
-	return r.runner.Guard.Confirm(ctx, r.old)
+	return r.Guard.Confirm(ctx, r.Container)
 }
 
 // withdraw kills what was restored on the next layer and deletes the marker. Only then may that layer be deleted.
 func (r replacement) withdraw(ctx context.Context) error {
-	if r.usesNextLayer() {
-		if err := r.runner.Lifecycle.Kill(ctx, r.old.ID); err != nil {
+	if r.usesNextLayer {
+		if err := r.Lifecycle.Kill(ctx, r.Container.ID); err != nil {
 			return err
 		}
 	}
-	marker := markerPath(r.runner.Snapshots, r.old.ID)
+	marker := r.marker()
 	if err := os.Remove(marker); err != nil {
 		return err
 	}
@@ -222,34 +206,35 @@ func (r replacement) withdraw(ctx context.Context) error {
 
 // undo deletes what a failed attempt has prepared. The reconciler then thaws, resumes or boots the container.
 func (r replacement) undo(ctx context.Context, marked bool) error {
-	tr := r.runner
-	id := r.old.ID
-	memory, err := tr.Suspender.Suspension(id)
+	id := r.Container.ID
+	memory, err := r.Suspender.Suspension(id)
 	if err == nil && memory == runtime.Suspended { // processes that were saved must not be thawed as well
-		err = tr.Lifecycle.Kill(ctx, id)
+		err = r.Lifecycle.Kill(ctx, id)
 	}
 	if err == nil && marked {
 		err = r.withdraw(ctx)
 	}
 	if err != nil {
-		return errors.Join(ErrUnfinished, err)
+		return errors.Join(operations.ErrUnfinished, err)
 	}
-	err = errors.Join(tr.Checkpointer.ClearImages(ctx, r.images()), r.settleSnapshots(false),
-		tr.Layers.DropNextLayer(id))
-	if memory == "" && r.usesNextLayer() { // a crash may have interrupted the checkpoint
-		err = errors.Join(err, tr.Suspender.DropMemory(ctx, id))
+	if r.settleCopies != nil {
+		err = r.settleCopies(false)
 	}
-	st, unknown := tr.Inspector.Status(id)
+	err = errors.Join(err, r.Checkpointer.ClearImages(ctx, r.images()), r.Layers.DropNextLayer(id))
+	if memory == "" && r.usesNextLayer { // a crash may have interrupted the checkpoint
+		err = errors.Join(err, r.Suspender.DropMemory(ctx, id))
+	}
+	st, unknown := r.Inspector.Status(id)
 	if unknown != nil || st.Running {
 		return err
 	}
-	if spec, unknown := tr.Spec(r.old); unknown == nil && r.usesNextLayer() && r.old.HasLayer {
-		if err := tr.Layers.ReserveLayer(spec, r.volumes()...); err != nil { // the next boot tries again
-			tr.Log.Warn("failed to reserve the space of a layer after a switch", "container", id, "error", err)
+	if spec, unknown := r.SpecOf(r.Container); unknown == nil && r.usesNextLayer && r.Container.HasLayer {
+		if err := r.Layers.ReserveLayer(spec, r.volumes...); err != nil { // the next boot tries again
+			r.Log.Warn("failed to reserve the space of a layer after a switch", "container", id, "error", err)
 		}
 	}
-	if memory == "" && r.old.State == cluster.Running && r.old.Desired == cluster.WantRunning {
-		err = errors.Join(err, ErrProcessesEnded)
+	if memory == "" && r.Container.State == cluster.Running && r.Container.Desired == cluster.WantRunning {
+		err = errors.Join(err, operations.ErrProcessesEnded)
 	}
 	return err
 }

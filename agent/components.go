@@ -4,11 +4,11 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/server"
 	"github.com/vzcluster/vzcluster/agent/store"
-	"github.com/vzcluster/vzcluster/agent/worker/monitor"
-	"github.com/vzcluster/vzcluster/agent/worker/orphans"
+	"github.com/vzcluster/vzcluster/agent/worker/disks/orphans"
+	"github.com/vzcluster/vzcluster/agent/worker/disks/replica"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
-	"github.com/vzcluster/vzcluster/agent/worker/replica"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
+	"github.com/vzcluster/vzcluster/agent/worker/usage/monitor"
 )
 
 // Components are the parts of a running agent that the tests of other packages call. A witness has only the first

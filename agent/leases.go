@@ -7,8 +7,8 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
-	"github.com/vzcluster/vzcluster/agent/worker/floating"
 	"github.com/vzcluster/vzcluster/agent/worker/lease"
+	"github.com/vzcluster/vzcluster/agent/worker/network/floating"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	protocol "github.com/vzcluster/vzcluster/cluster/lease"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"

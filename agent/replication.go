@@ -4,8 +4,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/vzcluster/vzcluster/agent/worker/monitor"
-	"github.com/vzcluster/vzcluster/agent/worker/replica"
+	"github.com/vzcluster/vzcluster/agent/worker/disks/replica"
+	"github.com/vzcluster/vzcluster/agent/worker/usage/monitor"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -19,7 +19,8 @@ func (a *Agent) wireReplication(n *node) {
 	}
 	n.syncer = &replica.Syncer{
 		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Log: a.log, Guard: n.guard, Keeper: n.keeper, Spec: n.spec,
-		Runtime: rt, Locks: n.locks, Leases: n.renewer,
+		Checkpointer: rt.Checkpointer, Disks: rt.Disks, Inspector: rt.Inspector,
+		Locks: n.locks, Leases: n.renewer,
 		ScrubPeriod: time.Duration(a.cfg.Storage.ScrubMinutes) * time.Minute,
 	}
 	n.disks = &monitor.DiskWatcher{

@@ -33,35 +33,35 @@ import (
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/agent/timeline"
 	"github.com/vzcluster/vzcluster/agent/worker/applied"
-	backupdata "github.com/vzcluster/vzcluster/agent/worker/backup"
-	"github.com/vzcluster/vzcluster/agent/worker/cache"
-	"github.com/vzcluster/vzcluster/agent/worker/changes"
-	"github.com/vzcluster/vzcluster/agent/worker/dhcp"
+	"github.com/vzcluster/vzcluster/agent/worker/disks/cache"
+	"github.com/vzcluster/vzcluster/agent/worker/disks/filediff"
+	"github.com/vzcluster/vzcluster/agent/worker/disks/origin"
+	"github.com/vzcluster/vzcluster/agent/worker/disks/orphans"
+	"github.com/vzcluster/vzcluster/agent/worker/disks/pooledmemory"
+	"github.com/vzcluster/vzcluster/agent/worker/disks/pools"
+	"github.com/vzcluster/vzcluster/agent/worker/disks/replica"
+	"github.com/vzcluster/vzcluster/agent/worker/disks/shareddisks"
+	"github.com/vzcluster/vzcluster/agent/worker/disks/survey"
 	"github.com/vzcluster/vzcluster/agent/worker/local"
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
-	"github.com/vzcluster/vzcluster/agent/worker/meter"
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
-	"github.com/vzcluster/vzcluster/agent/worker/monitor"
-	"github.com/vzcluster/vzcluster/agent/worker/nat"
-	"github.com/vzcluster/vzcluster/agent/worker/netfault"
+	"github.com/vzcluster/vzcluster/agent/worker/network/capture"
+	"github.com/vzcluster/vzcluster/agent/worker/network/dhcp"
+	"github.com/vzcluster/vzcluster/agent/worker/network/nat"
+	"github.com/vzcluster/vzcluster/agent/worker/network/netfault"
 	"github.com/vzcluster/vzcluster/agent/worker/operations"
+	backupdata "github.com/vzcluster/vzcluster/agent/worker/operations/backup"
 	"github.com/vzcluster/vzcluster/agent/worker/operations/clone"
 	"github.com/vzcluster/vzcluster/agent/worker/operations/replace"
 	"github.com/vzcluster/vzcluster/agent/worker/operations/snapshot"
-	"github.com/vzcluster/vzcluster/agent/worker/origin"
-	"github.com/vzcluster/vzcluster/agent/worker/orphans"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
-	"github.com/vzcluster/vzcluster/agent/worker/pooledmemory"
-	"github.com/vzcluster/vzcluster/agent/worker/pools"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
-	"github.com/vzcluster/vzcluster/agent/worker/relief"
-	"github.com/vzcluster/vzcluster/agent/worker/replica"
 	"github.com/vzcluster/vzcluster/agent/worker/session"
-	"github.com/vzcluster/vzcluster/agent/worker/shareddisks"
 	"github.com/vzcluster/vzcluster/agent/worker/sleep"
-	"github.com/vzcluster/vzcluster/agent/worker/survey"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
-	"github.com/vzcluster/vzcluster/agent/worker/traffic"
+	"github.com/vzcluster/vzcluster/agent/worker/usage/meter"
+	"github.com/vzcluster/vzcluster/agent/worker/usage/monitor"
+	"github.com/vzcluster/vzcluster/agent/worker/usage/relief"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/lease"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -206,7 +206,9 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 		rt.Shared.SetRelease(n.shared.Release)
 	}
 	n.pooled = &pooledmemory.Keeper{
-		Runtime: rt, Host: host, Store: st, Locks: n.locks, Log: log, Publish: n.shared.Publish,
+		Checkpointer: rt.Checkpointer, Disks: rt.Disks, Images: rt.Images, Shared: rt.Shared, Sleeper: rt.Sleeper,
+		Snapshots: rt.Snapshots, Suspender: rt.Suspender,
+		Host: host, Store: st, Locks: n.locks, Log: log, Publish: n.shared.Publish,
 		Retry: a.deps.Timing.Quorum, Record: n.events.Record,
 	}
 	n.guard = &ownership.Guard{
@@ -257,7 +259,10 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 		Host: host, Store: st, Peers: peers, Log: log, Inspector: rt.Inspector, Execer: rt.Execer,
 	}
 	containerAPI := &local.ContainerAPI{
-		Runtime: rt, Host: host, Store: st, Log: log, Guard: n.guard, Spec: n.spec, Templates: n.templates,
+		Checkpointer: rt.Checkpointer, DiskStats: rt.DiskStats, Execer: rt.Execer, Images: rt.Images,
+		Inspector: rt.Inspector, Layers: rt.Layers, RootFS: rt.RootFS, Snapshots: rt.Snapshots,
+		Suspender: rt.Suspender, Updater: rt.Updater, Volumes: rt.Volumes,
+		Host: host, Store: st, Log: log, Guard: n.guard, Spec: n.spec, Templates: n.templates,
 		Locks: n.locks, DataDir: a.cfg.DataDir, CachedLayers: n.migrator.Runner.CachedLayers,
 	}
 	hostAPI := &local.HostAPI{
@@ -278,7 +283,7 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 	return paceTransfers(n.pacer.Transfers, []rpc.Handlers{
 		n.templates.Handlers(), n.reconciler.Handlers(), n.orphans.Handlers(), n.migrator.Handlers(),
 		n.backups.Handlers(), n.pools.Handlers(), surveyor.Handlers(), n.origin.Handlers(),
-		(&changes.Service{Origin: n.origin}).Handlers(), (&traffic.Service{Store: st, Sniff: rt.Sniff}).Handlers(),
+		(&filediff.Service{Origin: n.origin}).Handlers(), (&capture.Service{Store: st, Sniff: rt.Sniff}).Handlers(),
 		replica.Handlers(n.syncer, n.keeper),
 		n.renewer.Handlers(), n.standby.Handlers(), n.floating.Handlers(), n.translator.Handlers(),
 		n.anchors.Handlers(),
@@ -308,12 +313,16 @@ func (a *Agent) wireReconciler(n *node) {
 		},
 	}
 	n.origin = &origin.Service{
-		Runtime: rt, Host: a.cfg.Name, Store: n.store, Peers: n.peers, Guard: n.guard, Locks: n.locks,
+		Checkpointer: rt.Checkpointer, Disks: rt.Disks, Images: rt.Images, Layers: rt.Layers, Shared: rt.Shared,
+		Snapshots: rt.Snapshots, TemplateRoot: rt.TemplateRoot,
+		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Guard: n.guard, Locks: n.locks,
 		Templates: n.templates, Spec: n.spec, WorkDir: n.backups.Repositories.WorkDir,
 	}
 	scripts := &hooks.Scripts{Hooks: a.hooks(), Exec: rt.Execer.Exec, Log: a.log}
 	n.reconciler = &reconcile.Reconciler{
-		Runtime: rt, Host: a.cfg.Name, Store: n.store, Timing: a.deps.Timing, Log: a.log,
+		Checkpointer: rt.Checkpointer, Inspector: rt.Inspector, Lifecycle: rt.Lifecycle, RootFS: rt.RootFS,
+		Sleeper: rt.Sleeper, Suspender: rt.Suspender, Updater: rt.Updater,
+		Host: a.cfg.Name, Store: n.store, Timing: a.deps.Timing, Log: a.log,
 		Locks: n.locks, Applied: n.applied, Guard: n.guard, Spec: n.spec, Templates: n.templates, Scripts: scripts,
 		Leases: n.renewer, Limits: n.limits, Turns: n.pacer.Starts, Record: n.events.Record,
 		Withdraw:   n.pooled.Withdraw,
@@ -369,6 +378,7 @@ func (a *Agent) wireMigrator(n *node) {
 		Config: a.cfg, Store: n.store, Peers: n.peers, Log: a.log, Templates: n.templates, Reconciler: rc,
 		Locks: n.locks, Leases: n.renewer, Keeper: n.keeper, Guard: n.guard, Scripts: rc.Scripts, Scripted: rc.Scripted,
 		Spec: n.spec, RootFS: rt.RootFS, Suspender: rt.Suspender, Recheck: make(chan int, 64),
+		Snapshots: rt.Snapshots, Disks: rt.Disks, Pools: rt.Pools,
 		ReportUsage: n.meter.Flush, Cache: n.cache, Clones: n.shared, Record: n.events.Record,
 	}
 	runner, preflight := a.deps.Migrator(host)
@@ -430,7 +440,8 @@ func (a *Agent) wireMonitor(n *node) {
 		Host: host, Store: n.store, Disks: rt.DiskStats, SavedDir: rt.Snapshots.SavedDir, Bell: measured,
 	}
 	n.limits = &monitor.LimitWatcher{
-		Runtime: rt, Host: host, Store: n.store, Timing: timing, Applied: n.applied, Record: n.events.Record,
+		DiskStats: rt.DiskStats, Execer: rt.Execer, Memory: rt.Memory, Stats: rt.Stats, Updater: rt.Updater,
+		Host: host, Store: n.store, Timing: timing, Applied: n.applied, Record: n.events.Record,
 	}
 	n.limits.Open()
 	n.softLimits = &monitor.SoftLimitWatcher{

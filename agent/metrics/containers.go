@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/vzcluster/vzcluster/agent/worker/monitor"
+	"github.com/vzcluster/vzcluster/agent/worker/usage/monitor"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 )

@@ -18,7 +18,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/store"
-	"github.com/vzcluster/vzcluster/agent/worker/monitor"
+	"github.com/vzcluster/vzcluster/agent/worker/usage/monitor"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 )

@@ -36,7 +36,18 @@ import (
 
 // ContainerAPI serves the requests about the containers of this host.
 type ContainerAPI struct {
-	worker.Runtime
+	Checkpointer worker.Checkpointer
+	DiskStats    worker.DiskStats
+	Execer       worker.Execer
+	Images       runtime.Storage
+	Inspector    worker.Inspector
+	Layers       runtime.Layers
+	RootFS       worker.RootFS
+	Snapshots    worker.Snapshots
+	Suspender    worker.Suspender
+	Updater      worker.Updater
+	Volumes      worker.Volumes
+
 	Host      string
 	Store     *store.Store
 	Guard     *ownership.Guard

@@ -16,16 +16,17 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
-	"github.com/vzcluster/vzcluster/agent/worker/cache"
+	"github.com/vzcluster/vzcluster/agent/worker/disks/cache"
+	"github.com/vzcluster/vzcluster/agent/worker/disks/replica"
 	"github.com/vzcluster/vzcluster/agent/worker/lease"
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
-	"github.com/vzcluster/vzcluster/agent/worker/replica"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 )
 
@@ -46,6 +47,9 @@ type Host struct {
 	Scripted   *reconcile.ScriptedLifecycle
 	Spec       worker.SpecFunc
 	RootFS     worker.RootFS
+	Snapshots  worker.Snapshots
+	Disks      worker.Disks
+	Pools      *pool.Set
 	Suspender  worker.Suspender
 	Log        *slog.Logger
 	// Record adds an event to the timeline.

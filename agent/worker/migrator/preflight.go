@@ -14,7 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/spec"
-	"github.com/vzcluster/vzcluster/agent/worker/cache"
+	"github.com/vzcluster/vzcluster/agent/worker/disks/cache"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/migrate/preflight"
@@ -41,7 +41,7 @@ func (mv *manager) SourceInfo(id int, live bool) (migrate.SourceInfo, error) {
 		return migrate.SourceInfo{}, err
 	}
 	need, err := mv.engine.Facts.Requirements(spec, s.MigratingVolumes(s.Container(id))...)
-	disks := diskNeeds(mv.host.Reconciler.Runtime, s.Container(id), &need)
+	disks := diskNeeds(mv.host, s.Container(id), &need)
 	if saved, unknown := blockcopy.Occupied(mv.engine.Containers.Snapshots.SavedDir(id)); unknown == nil {
 		need.Shared = max(0, need.Saved-saved)
 	}

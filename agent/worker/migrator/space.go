@@ -14,7 +14,7 @@ import (
 
 // diskNeeds returns the value of migrate.SourceInfo.Disks. It adds the snapshots in storage pools to need, which has
 // only what lies in the data directory.
-func diskNeeds(rt worker.Runtime, c *cluster.Container, need *runtime.Requirements) map[string]migrate.DiskNeed {
+func diskNeeds(mh *Host, c *cluster.Container, need *runtime.Requirements) map[string]migrate.DiskNeed {
 	disks := map[string]migrate.DiskNeed{}
 	layer := need.Disk - need.Saved
 	for source, bytes := range need.Volumes {
@@ -25,7 +25,7 @@ func diskNeeds(rt worker.Runtime, c *cluster.Container, need *runtime.Requiremen
 
 	snapshots := map[string][]string{}
 	for _, snap := range c.Snapshots {
-		dir := worker.SnapshotDir(rt.Snapshots, c.ID, snap.Name)
+		dir := worker.SnapshotDir(mh.Snapshots, c.ID, snap.Name)
 		snapshots[""] = append(snapshots[""], filepath.Join(dir, runtime.LayerImage))
 		for i, m := range snap.Volumes {
 			snapshots[m.Source] = append(snapshots[m.Source], filepath.Join(dir, runtime.SnapshotVolumeImage(i)))
@@ -36,7 +36,7 @@ func diskNeeds(rt worker.Runtime, c *cluster.Container, need *runtime.Requiremen
 		for _, image := range images {
 			bytes, _ := blockcopy.Occupied(image) // the copy reports an image that cannot be read
 			d.Snapshots += bytes
-			if info, err := rt.Disks.StatImage(image); err == nil && info.Pool != runtime.LocalPool {
+			if info, err := mh.Disks.StatImage(image); err == nil && info.Pool != runtime.LocalPool {
 				need.Disk += bytes
 				need.Saved += bytes
 			}
@@ -87,7 +87,7 @@ func (mh *Host) describeSpace(ctx context.Context, p *migrate.TargetInfo, spec r
 
 // freeIn returns the free bytes of a storage pool, without those of cached copies.
 func (mh *Host) freeIn(ctx context.Context, name string) (int64, error) {
-	pool, err := mh.Reconciler.Pools.Get(name)
+	pool, err := mh.Pools.Get(name)
 	if err != nil {
 		return 0, err
 	}

@@ -22,10 +22,10 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	"github.com/vzcluster/vzcluster/agent/worker/lease"
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
-	"github.com/vzcluster/vzcluster/agent/worker/monitor"
 	"github.com/vzcluster/vzcluster/agent/worker/operations"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
+	"github.com/vzcluster/vzcluster/agent/worker/usage/monitor"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/sys/stall"
@@ -34,7 +34,14 @@ import (
 // Reconciler runs the containers of this host. A container has one goroutine while it needs work, and another one
 // that waits for its exit while it runs. Set all exported fields, then call Open.
 type Reconciler struct {
-	worker.Runtime
+	Checkpointer worker.Checkpointer
+	Inspector    worker.Inspector
+	Lifecycle    worker.Lifecycle
+	RootFS       worker.RootFS
+	Sleeper      worker.Sleeper
+	Suspender    worker.Suspender
+	Updater      worker.Updater
+
 	Host      string
 	Store     *store.Store
 	Locks     *lock.Table

@@ -277,7 +277,7 @@ func rules() []rule {
 			"it only observes, and publishes through the peer client",
 		},
 		{
-			"agent/metrics", append(shared, "agent/worker/monitor", "cluster/raftstore", "cluster/trust"),
+			"agent/metrics", append(shared, "agent/worker/usage/monitor", "cluster/raftstore", "cluster/trust"),
 			"it only reads what other parts know",
 		},
 		{"agent/notify", append(shared, "cluster/gossip"), "it only reads what other parts know, and reports it"},
@@ -307,17 +307,18 @@ func rules() []rule {
 			"the leader reaches the workers only through the store and peers",
 		},
 		{
+			"agent/worker/operations/backup",
+			append(shared, "agent/worker/...", "agent/ownership", "runtime/files/restic/...",
+				"runtime/disk/blockcopy", "runtime/rootfs/access", "runtime/disk/loop", "runtime/files/tarfile",
+				"runtime/rootfs/nested", "runtime/template"),
+			"it reaches the leader only through the store, and works on files itself",
+		},
+		{
 			"agent/worker/operations/...",
 			append(shared, "agent/worker/...", "agent/ownership", "runtime/disk/blockcopy",
 				"runtime/rootfs/idmap", "runtime/checkpoint/openfiles", "runtime/files/fstree",
 				"runtime/files/rootdir", "runtime/files/tarfile", "runtime/rootfs/nested"),
 			"it reaches the leader only through the store, and copies files between layers itself",
-		},
-		{
-			"agent/worker/backup", append(shared, "agent/worker/...", "agent/ownership", "runtime/files/restic/...",
-				"runtime/disk/blockcopy", "runtime/rootfs/access", "runtime/disk/loop", "runtime/files/tarfile",
-				"runtime/rootfs/nested", "runtime/template"),
-			"it reaches the leader only through the store, and works on files itself",
 		},
 		{
 			"agent/worker/...", append(shared, "agent/worker/...", "agent/hooks", "agent/spec", "agent/ownership",

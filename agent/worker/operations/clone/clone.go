@@ -14,8 +14,8 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/disks/origin"
 	"github.com/vzcluster/vzcluster/agent/worker/operations"
-	"github.com/vzcluster/vzcluster/agent/worker/origin"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/files/rootdir"

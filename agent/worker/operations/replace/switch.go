@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/worker/disks/pooledmemory"
 	"github.com/vzcluster/vzcluster/agent/worker/operations"
-	"github.com/vzcluster/vzcluster/agent/worker/pooledmemory"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"

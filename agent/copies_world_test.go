@@ -20,6 +20,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 )
 
 // The times of a copyWorld. The slack allows for a machine that is busy with other tests.
@@ -168,7 +169,7 @@ func (w *copyWorld) starting(host string) {
 	has := readWrites(e.ImagePaths(w.id, nil)[0])
 	if standby := c.HA.Standby; c.HA.Ready && w.running[standby] && time.Since(w.changed[standby]) > worldSlack {
 		newer := readWrites(filepath.Join(w.engines[standby].Dir, runtime.Standbys, fmt.Sprint(w.id),
-			runtime.LayerImage))
+			entry.Layer("")))
 		if len(newer) > len(has) && slices.Equal(newer[:len(has)], has) {
 			w.violate("it starts on %s with %d writes, while its standby has %d", host, len(has), len(newer))
 		}

@@ -31,11 +31,8 @@ func (s *Snapshot) Images() []string {
 	return images
 }
 
-// MemoryImage is the name of the disk that holds the memory of a snapshot that has been in a shared storage pool.
-const MemoryImage = "memory.img"
-
-// MemoryImage returns the path of that disk, like Images.
-func (s *Snapshot) MemoryImage() string { return path.Join(s.Name, MemoryImage) }
+// MemoryImage returns the path of the disk with the memory of a snapshot in a shared storage pool, like Images.
+func (s *Snapshot) MemoryImage() string { return path.Join(s.Name, "memory.img") }
 
 // Pools returns the stored forms of the storage pools of a container's layer and managed volumes, the layer's first.
 func (c *Container) Pools() []string {

@@ -20,6 +20,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 	"github.com/vzcluster/vzcluster/runtime/disk/changes"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 )
 
 const (
@@ -503,7 +504,7 @@ func (a *agent) Finish(_ context.Context, op string, r cluster.MoveResult) error
 }
 
 // newLayer names the image of a private layer, in a directory of its own.
-func newLayer(t *testing.T) string { return filepath.Join(t.TempDir(), runtime.LayerImage) }
+func newLayer(t *testing.T) string { return entry.Layer(t.TempDir()) }
 
 // hostOf returns a Host whose roles are all those that a fake has.
 func hostOf(fake any) Host {

@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 )
 
 // A cached copy keeps its snapshots. Two comparisons prove, without reading one, that it need not be sent again:
@@ -134,12 +135,12 @@ func (h Host) isMisplaced(spec runtime.Spec, snapshot string) bool {
 		return false
 	}
 	dir := filepath.Join(h.savedDir(spec.ID), runtime.SnapshotsDir, filepath.Base(snapshot))
-	layer, _ := h.StatImage(filepath.Join(dir, runtime.LayerImage)) // a missing image lies in no pool
+	layer, _ := h.StatImage(entry.Layer(dir)) // a missing image lies in no pool
 	if layer.Pool != cmp.Or(spec.Storage, runtime.LocalPool) {
 		return true
 	}
 	for i := 0; ; i++ {
-		volume, err := h.StatImage(filepath.Join(dir, runtime.SnapshotVolumeImage(i)))
+		volume, err := h.StatImage(entry.SnapshotVolume(dir, i))
 		if err != nil {
 			return !errors.Is(err, fs.ErrNotExist)
 		}

@@ -18,7 +18,7 @@ func IsDiskFull(err error) bool {
 	}
 	// The files and steps of a checkpoint are named after what they save, such as cgroups.
 	file, isFile := errors.AsType[*fs.PathError](err)
-	if isFile && strings.HasSuffix(file.Path, ".img") && IsNoSpace(file) {
+	if isFile && strings.HasSuffix(file.Path, ImageSuffix) && IsNoSpace(file) {
 		return true
 	}
 
@@ -85,7 +85,7 @@ func IsDiskFault(err error) bool {
 
 	// Opening a file of the host for writing fails with EPERM only if the file is immutable.
 	var path *fs.PathError
-	immutable := errors.As(err, &path) && strings.HasSuffix(path.Path, ".img") && errors.Is(err, syscall.EPERM)
+	immutable := errors.As(err, &path) && strings.HasSuffix(path.Path, ImageSuffix) && errors.Is(err, syscall.EPERM)
 	failing := errors.As(err, new(MountError)) || errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EROFS)
 	return immutable || failing || IsDiskFull(err)
 }

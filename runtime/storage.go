@@ -5,20 +5,17 @@ import (
 	"errors"
 	"io"
 	"os"
-	"strconv"
 	"time"
 )
 
-// A snapshot's copy of the private layer is the disk image SnapshotsDir/NAME/LayerImage in the container's
-// directory SavedDir.
+// A snapshot is the directory SavedDir/SnapshotsDir/NAME in the directory of its container.
 const (
 	SavedDir     = "saved"
 	SnapshotsDir = "snapshots"
-	LayerImage   = "layer.img"
 )
 
-// SnapshotVolumeImage returns the name, next to LayerImage, of the copy of a snapshot's volume with this index.
-func SnapshotVolumeImage(index int) string { return "volume-" + strconv.Itoa(index) + ".img" }
+// ImageSuffix ends the name of every disk image; see package entry.
+const ImageSuffix = ".img"
 
 // VolumeCopy is a disk image that holds, or is to hold, the files of a volume.
 type VolumeCopy struct {
@@ -27,22 +24,10 @@ type VolumeCopy struct {
 	Storage string // the storage pool of a new copy; empty: that of the original
 }
 
-// StashedPrefix begins the results of StashedImage and StashedSaved.
-const StashedPrefix = ".parked-"
-
-// StashedImage returns the name, in the containers' directory, of the layer that a migration has left there.
-func StashedImage(id int) string { return StashedPrefix + strconv.Itoa(id) + ".img" }
-
-// StashedSaved returns the name, beside StashedImage, of the SavedDir that a migration has left.
-func StashedSaved(id int) string { return StashedPrefix + strconv.Itoa(id) + ".saved" }
-
-// VolumeImage is the disk image in the directory of a volume.
-const VolumeImage = "volume.img"
-
 // LayerWork is the directory in the image of a layer that is the work directory of its overlay.
 const LayerWork = "work"
 
-// VolumeData is the directory in a VolumeImage that holds the files of the volume.
+// VolumeData is the directory in the image of a volume that holds its files.
 const VolumeData = "data"
 
 // Standbys is the subdirectory of the containers' directory that holds the standby copies, one directory per CTID.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 )
 
 // The images of the fake engine are plain files beside the directories that stand for layers and volumes. Only
@@ -25,9 +26,9 @@ func (*Engine) WatchWrites(int, []string) func() time.Duration {
 }
 
 func (e *Engine) ImagePaths(id int, volumes []string) []string {
-	images := []string{filepath.Join(e.Dir, fmt.Sprint(id), runtime.LayerImage)}
+	images := []string{filepath.Join(e.Dir, fmt.Sprint(id), entry.Layer(""))}
 	for _, name := range volumes {
-		images = append(images, filepath.Join(e.Dir, runtime.Volumes, name, runtime.VolumeImage))
+		images = append(images, filepath.Join(e.Dir, runtime.Volumes, name, entry.Volume("")))
 	}
 	return images
 }
@@ -37,7 +38,7 @@ func (e *Engine) Contents(image string) runtime.DiskContents {
 	return runtime.DiskContents{Used: e.Occupancy(id, nil, "").Used}
 }
 
-func (e *Engine) StashPath(id int) string { return filepath.Join(e.Dir, runtime.StashedImage(id)) }
+func (e *Engine) StashPath(id int) string { return entry.CachedLayer(e.Dir, id) }
 
 func (e *Engine) Stash(ctx context.Context, id int, _ []string) error {
 	if err := os.Rename(e.ImagePaths(id, nil)[0], e.StashPath(id)); err != nil {

@@ -4,12 +4,11 @@ import (
 	"context"
 	"errors"
 	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
@@ -73,9 +72,9 @@ func (g *Guard) Seeds(ctx context.Context, c *cluster.Container) (map[string]str
 		switch {
 		case o.FailedOver.IsZero():
 		case o.Record.Same(s.ContainerStamp(c)):
-			seeds[""] = filepath.Join(g.Store.OrphanDir(o.ID), runtime.LayerImage)
+			seeds[""] = entry.Layer(g.Store.OrphanDir(o.ID))
 		case slices.Contains(c.ReplicatedVolumes(), o.Record.Volume):
-			seeds[o.Record.Volume] = filepath.Join(g.Store.OrphanDir(o.ID), runtime.VolumeImage)
+			seeds[o.Record.Volume] = entry.Volume(g.Store.OrphanDir(o.ID))
 		}
 	}
 	return seeds, err

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 )
 
 // cachedRecords is the directory below Store.Dir that holds CTID.json for each layer that a migration has left.
@@ -24,9 +24,9 @@ func (s Store) cachedRecord(id int) string {
 	return filepath.Join(s.Dir, cachedRecords, strconv.Itoa(id)+".json")
 }
 
-func (s Store) cachedImage(id int) string { return filepath.Join(s.Dir, runtime.StashedImage(id)) }
+func (s Store) cachedImage(id int) string { return entry.CachedLayer(s.Dir, id) }
 
-func (s Store) cachedSaved(id int) string { return filepath.Join(s.Dir, runtime.StashedSaved(id)) }
+func (s Store) cachedSaved(id int) string { return entry.CachedSaved(s.Dir, id) }
 
 // hasCachedData reports whether a layer is cached, or only the snapshots because a standby has taken the layer.
 func (s Store) hasCachedData(id int) bool {
@@ -191,7 +191,7 @@ func (g *Guard) replaceCached(by cluster.Stamp) error {
 
 func (g *Guard) orphanCached(r cluster.OwnerRecord, why string) error {
 	if err := g.OrphanImage(r, "a migration left it; "+why, g.Store.cachedImage(r.Container),
-		runtime.LayerImage); err != nil {
+		entry.Layer("")); err != nil {
 		return err
 	}
 	return g.dropCached(r.Container)

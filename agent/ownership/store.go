@@ -23,6 +23,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
@@ -49,9 +50,9 @@ func (s Store) volumeDir(source string) string { return filepath.Join(s.Dir, run
 // imagePath returns where the image of a layer or volume is while its container is on this host.
 func (s Store) imagePath(of cluster.Stamp) string {
 	if of.Volume != "" {
-		return filepath.Join(s.volumeDir(of.Volume), runtime.VolumeImage)
+		return entry.Volume(s.volumeDir(of.Volume))
 	}
-	return filepath.Join(s.containerDir(of.Container), runtime.LayerImage)
+	return entry.Layer(s.containerDir(of.Container))
 }
 
 // recordPath returns the file of the record that has a stamp.

@@ -18,6 +18,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/disk/storage"
 	"github.com/vzcluster/vzcluster/runtime/engine/journal"
 	"github.com/vzcluster/vzcluster/runtime/rootfs"
@@ -115,7 +116,7 @@ func (directories) Mount(image, dir string, _ uint32, _ runtime.Space) error {
 }
 
 func baselineImage(at string) string {
-	return filepath.Join(filepath.Dir(rootPath(at)), runtime.LayerImage)
+	return entry.Layer(filepath.Dir(rootPath(at)))
 }
 
 func rootPath(at string) string {

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/files/rootdir"
 	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
 )
@@ -94,7 +95,7 @@ func (r *Roots) mountSnapshotOnHost(id int, template, image, to string) error {
 
 // shownImage returns the path of the copy that a mount point may have. It is deleted with the mount point.
 func (r *Roots) shownImage(id int, name string) string {
-	return r.path(id, hostMountsDir+"-"+name+".img")
+	return entry.Temporary(r.path(id), hostMountsDir+"-"+name)
 }
 
 func (r *Roots) mountImageOnHost(id int, template, image, to string, isCopy bool) error {

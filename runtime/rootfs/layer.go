@@ -13,16 +13,16 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/files/fstree"
 )
 
-// The private layer is the image runtime.LayerImage, mounted on layerDir. The next layer is built next to it.
+// The private layer is the image entry.Layer, mounted on layerDir. The next layer is built next to it.
 const (
-	layerDir  = "layer"
-	nextImage = "next.img"
-	nextDir   = "next"
-	upperDir  = "upper"           // in an image: the container's files
-	workDir   = runtime.LayerWork // in an image: overlayfs's own files
+	layerDir = "layer"
+	nextDir  = "next"
+	upperDir = "upper"           // in an image: the container's files
+	workDir  = runtime.LayerWork // in an image: overlayfs's own files
 )
 
 // Layers measures, resizes, copies and replaces private layers. It implements runtime.Layers.
@@ -47,7 +47,7 @@ func NewLayers(r *Roots, volatile []runtime.Dir) *Layers {
 
 // Layer implements runtime.Layers.
 func (l *Layers) Layer(id int) (string, error) {
-	if err := l.roots.mountImage(l.roots.path(id, runtime.LayerImage), l.roots.path(id, layerDir),
+	if err := l.roots.mountImage(entry.Layer(l.roots.path(id)), l.roots.path(id, layerDir),
 		runtime.Space{}); err != nil {
 		return "", fmt.Errorf("failed to mount the layer of container %d: %w", id, err)
 	}
@@ -56,7 +56,7 @@ func (l *Layers) Layer(id int) (string, error) {
 
 // OpenLayer opens the upper directory for reading. It leaves nothing mounted.
 func (l *Layers) OpenLayer(id int) (*os.File, error) {
-	root, err := l.storage.Open(l.roots.path(id, runtime.LayerImage))
+	root, err := l.storage.Open(entry.Layer(l.roots.path(id)))
 	if err != nil {
 		return nil, fmt.Errorf("failed to open the layer of container %d: %w", id, err)
 	}
@@ -75,7 +75,7 @@ func openDir(parent *os.File, name string) (*os.File, error) {
 
 // DiskUsage measures the layer. It returns fs.ErrNotExist for a container without one.
 func (l *Layers) DiskUsage(id int) (runtime.DiskUsage, error) {
-	u, err := l.storage.Usage(l.roots.path(id, runtime.LayerImage))
+	u, err := l.storage.Usage(entry.Layer(l.roots.path(id)))
 	if err != nil {
 		return u, fmt.Errorf("failed to measure the disk of container %d: %w", id, err)
 	}
@@ -148,7 +148,7 @@ func (l *Layers) WithHeadroom(id int, do func() error) error {
 
 // SetLimit changes the limit of a running container's layer.
 func (l *Layers) SetLimit(id int, limit runtime.Space) error {
-	if err := l.storage.Resize(l.roots.path(id, runtime.LayerImage), limit, true); err != nil {
+	if err := l.storage.Resize(entry.Layer(l.roots.path(id)), limit, true); err != nil {
 		return fmt.Errorf("failed to limit the disk of container %d: %w", id, err)
 	}
 	return nil
@@ -164,7 +164,7 @@ func (l *Layers) CheckResize(id int, c runtime.Change) error {
 	}
 	var err error
 	if c.Limits != nil && !c.Limits.KeepDisk {
-		err = check(l.roots.path(id, runtime.LayerImage), c.Limits.Disk)
+		err = check(entry.Layer(l.roots.path(id)), c.Limits.Disk)
 	}
 	for _, f := range c.Mounts {
 		if err == nil && f.IsLocalVolume() {
@@ -189,7 +189,7 @@ func (l *Layers) Resize(spec runtime.Spec) error {
 			spec.NotResized(runtime.DiskError{Volume: volume, Err: err})
 		}
 	}
-	report("", l.storage.Resize(l.roots.path(spec.ID, runtime.LayerImage), spec.Limits.Disk, false))
+	report("", l.storage.Resize(entry.Layer(l.roots.path(spec.ID)), spec.Limits.Disk, false))
 	for _, f := range spec.Mounts {
 		if f.IsLocalVolume() {
 			report(f.Source, l.volumes.resize(f))
@@ -203,7 +203,7 @@ func (l *Layers) NextImage(id int) (string, error) {
 	if err := l.roots.Create(id); err != nil {
 		return "", err
 	}
-	return l.roots.path(id, nextImage), l.DropNextLayer(id)
+	return entry.NextLayer(l.roots.path(id)), l.DropNextLayer(id)
 }
 
 // NextLayer implements runtime.Layers.
@@ -238,12 +238,12 @@ func (l *Layers) DropNextLayer(id int) error {
 	if err := l.dropNextVolumes(id); err != nil {
 		return err
 	}
-	return errors.Join(l.storage.Unmount(l.roots.path(id, nextDir)), l.storage.Remove(l.roots.path(id, nextImage)))
+	return errors.Join(l.storage.Unmount(l.roots.path(id, nextDir)), l.storage.Remove(entry.NextLayer(l.roots.path(id))))
 }
 
 // HasNextLayer implements runtime.Layers.
 func (l *Layers) HasNextLayer(id int) (bool, error) {
-	absent, err := missingEntry(l.roots.path(id, nextImage))
+	absent, err := missingEntry(entry.NextLayer(l.roots.path(id)))
 	return absent == "", err
 }
 
@@ -258,7 +258,7 @@ func (l *Layers) ReserveLayer(spec runtime.Spec, volumes ...string) error {
 		}
 		return l.reserve(next, limit)
 	}
-	err := reserve(l.roots.path(spec.ID, runtime.LayerImage), l.roots.path(spec.ID, nextImage), spec.Limits.Disk)
+	err := reserve(entry.Layer(l.roots.path(spec.ID)), entry.NextLayer(l.roots.path(spec.ID)), spec.Limits.Disk)
 	for _, source := range volumes {
 		if err == nil {
 			err = reserve(l.volumes.image(source), l.NextVolumeImage(spec.ID, source), volumeLimit(spec, source))
@@ -279,8 +279,8 @@ func (l *Layers) ExchangeLayer(spec runtime.Spec) error {
 }
 
 func (l *Layers) exchange(spec runtime.Spec) error {
-	layer := l.roots.path(spec.ID, runtime.LayerImage)
-	next := l.roots.path(spec.ID, nextImage)
+	layer := entry.Layer(l.roots.path(spec.ID))
+	next := entry.NextLayer(l.roots.path(spec.ID))
 	if spec.OnNextLayer { // its loop device keeps the image open under any name
 		return l.storage.Rename(next, layer)
 	}
@@ -326,7 +326,7 @@ func (l *Layers) reserve(image string, limit runtime.Space) error {
 
 // MissingLayer returns the path that the private layer lacks, or "" if the layer exists.
 func (l *Layers) MissingLayer(id int) (string, error) {
-	return missing(l.storage, l.roots.path(id, runtime.LayerImage))
+	return missing(l.storage, entry.Layer(l.roots.path(id)))
 }
 
 // missing returns the path of an image that does not exist. A storage pool that is not available is an error.

@@ -12,12 +12,13 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 )
 
 // save copies the layer of container 101 to a new image and returns its name.
 func save(t *testing.T, r *Roots, volatile ...runtime.Dir) string {
 	t.Helper()
-	image := filepath.Join(t.TempDir(), runtime.LayerImage)
+	image := entry.Layer(t.TempDir())
 	c, err := NewLayers(r, volatile).CopyLayer(spec(101), runtime.VolumeCopy{Image: image}, false)
 	must(t, err)
 	must(t, errors.Join(c.Pass(t.Context(), true), c.Finish(), c.Close()))

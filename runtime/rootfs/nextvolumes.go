@@ -5,22 +5,16 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
-	"strings"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
-// The next image of a volume is the file next.SOURCE.img beside the next layer. It is created after that layer and
+// nextVolume returns the next image of a volume. It is created after the next layer and
 // deleted before it. So if it exists without a next layer, the layer was exchanged, and the volume must follow.
-const (
-	nextVolumePrefix = "next."
-	nextVolumeSuffix = ".img"
-)
-
 func (r *Roots) nextVolume(id int, source string) string {
-	return r.path(id, nextVolumePrefix+filepath.Base(source)+nextVolumeSuffix)
+	return entry.NextVolume(r.path(id), source)
 }
 
 // nextVolumes returns the sources of the volumes for which a container has next images.
@@ -30,8 +24,7 @@ func (r *Roots) nextVolumes(id int) (sources []string, err error) {
 		return nil, nil
 	}
 	for _, e := range entries {
-		rest, isNext := strings.CutPrefix(e.Name(), nextVolumePrefix)
-		if source, isImage := strings.CutSuffix(rest, nextVolumeSuffix); isNext && isImage {
+		if source, ok := entry.SourceOfNext(e.Name()); ok {
 			sources = append(sources, source)
 		}
 	}
@@ -51,7 +44,7 @@ func (r *Roots) volumeImage(spec runtime.Spec, source string) string {
 // exchangeVolumes moves the next images of volumes into place, unless the next layer still exists. It returns their
 // sources.
 func (r *Roots) exchangeVolumes(id int) ([]string, error) {
-	if absent, err := missingEntry(r.path(id, nextImage)); absent == "" {
+	if absent, err := missingEntry(entry.NextLayer(r.path(id))); absent == "" {
 		return nil, err
 	}
 	sources, err := r.nextVolumes(id)

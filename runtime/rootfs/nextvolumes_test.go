@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 )
 
 // A restart keeps the volume until the layer is exchanged, and exchanges it from then on.
@@ -34,8 +35,8 @@ func TestVolumesFollowTheLayer(t *testing.T) {
 		must(t, r.Unmount(101))
 	}
 	write("old")
-	layer := filepath.Join(t.TempDir(), runtime.LayerImage)
-	volume := runtime.VolumeCopy{Source: "data.1", Image: filepath.Join(t.TempDir(), runtime.SnapshotVolumeImage(0))}
+	layer := entry.Layer(t.TempDir())
+	volume := runtime.VolumeCopy{Source: "data.1", Image: entry.SnapshotVolume(t.TempDir(), 0)}
 	c, err := l.CopyLayer(s, runtime.VolumeCopy{Image: layer}, false, volume)
 	must(t, err)
 	must(t, errors.Join(c.Pass(t.Context(), true), c.Finish(), c.Close()))

@@ -27,6 +27,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/anondev"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
 	"github.com/vzcluster/vzcluster/runtime/files/fstree"
 	"github.com/vzcluster/vzcluster/runtime/rootfs/idmap"
@@ -341,7 +342,7 @@ func (r *Roots) Remove(id int) error {
 		return nil
 	}
 	if err == nil {
-		err = errors.Join(r.storage.Remove(filepath.Join(gone, runtime.LayerImage)), r.storage.RemoveAll(gone))
+		err = errors.Join(r.storage.Remove(entry.Layer(gone)), r.storage.RemoveAll(gone))
 	}
 	if err != nil {
 		return fmt.Errorf("failed to delete the root of container %d: %w", id, err)
@@ -356,7 +357,7 @@ func (r *Roots) MoveOut(id int, to string) error {
 	}
 	r.closeUserNamespace(id)
 	r.devices.Forget(id)
-	unreserveIdle(r.storage, r.path(id, runtime.LayerImage))
+	unreserveIdle(r.storage, entry.Layer(r.path(id)))
 	if err := os.Rename(r.path(id), to); err != nil {
 		return fmt.Errorf("failed to move the directory of container %d: %w", id, err)
 	}
@@ -376,7 +377,7 @@ func (r *Roots) createLayer(spec runtime.Spec) error {
 	if err := r.Create(spec.ID); err != nil {
 		return err
 	}
-	if err := r.storage.In(spec.Storage).Create(r.path(spec.ID, runtime.LayerImage), spec.Limits.Disk); err != nil {
+	if err := r.storage.In(spec.Storage).Create(entry.Layer(r.path(spec.ID)), spec.Limits.Disk); err != nil {
 		return fmt.Errorf("failed to create the private layer of container %d: %w", spec.ID, err)
 	}
 	return nil
@@ -385,12 +386,12 @@ func (r *Roots) createLayer(spec runtime.Spec) error {
 // openLayer creates the private layer if needed and mounts it.
 func (r *Roots) openLayer(spec runtime.Spec) error {
 	if spec.OnNextLayer {
-		return r.mountImage(r.path(spec.ID, nextImage), r.path(spec.ID, layerDir), spec.Limits.Disk)
+		return r.mountImage(entry.NextLayer(r.path(spec.ID)), r.path(spec.ID, layerDir), spec.Limits.Disk)
 	}
 	if err := r.createLayer(spec); err != nil {
 		return err
 	}
-	return r.mountImage(r.path(spec.ID, runtime.LayerImage), r.path(spec.ID, layerDir), spec.Limits.Disk)
+	return r.mountImage(entry.Layer(r.path(spec.ID)), r.path(spec.ID, layerDir), spec.Limits.Disk)
 }
 
 // mountImage mounts the image of a layer (idempotent) and gives a new one its directories.

@@ -7,13 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/files/fstree"
 )
 
@@ -30,7 +30,7 @@ func (l *Layers) ReadDisks(spec runtime.Spec, volumes []string, withMemory bool)
 	if err := l.roots.createLayer(spec); err != nil {
 		return nil, err
 	}
-	layer, err := l.storage.Read(l.roots.path(spec.ID, runtime.LayerImage), l.excluded(withMemory)...)
+	layer, err := l.storage.Read(entry.Layer(l.roots.path(spec.ID)), l.excluded(withMemory)...)
 	if err != nil {
 		return nil, fmt.Errorf("failed to read the layer of container %d: %w", spec.ID, err)
 	}
@@ -62,7 +62,7 @@ func (l *Layers) WriteDisks(spec runtime.Spec, volumes []string, sizes []int64) 
 			return nil, err
 		}
 	}
-	image := l.roots.path(spec.ID, runtime.LayerImage)
+	image := entry.Layer(l.roots.path(spec.ID))
 	layer, err := l.storage.In(spec.Storage).Write(image, sizes[0], spec.Limits.Disk)
 	if err != nil {
 		return nil, fmt.Errorf("failed to write the layer of container %d: %w", spec.ID, err)
@@ -222,7 +222,7 @@ func removeFiles(parent *os.File, name string) error {
 
 // ImagePaths returns where the images of a container's layer and of the named volumes are, if they exist.
 func (l *Layers) ImagePaths(id int, volumes []string) []string {
-	images := []string{l.roots.path(id, runtime.LayerImage)}
+	images := []string{entry.Layer(l.roots.path(id))}
 	for _, name := range volumes {
 		images = append(images, l.volumes.image(name))
 	}
@@ -256,11 +256,11 @@ func (l *Layers) RemoveImages(path string) error { return l.storage.RemoveAll(pa
 
 // StashPath returns where the stashed image of a container is, if it exists.
 func (l *Layers) StashPath(id int) string {
-	return filepath.Join(l.roots.dir, runtime.StashedImage(id))
+	return entry.CachedLayer(l.roots.dir, id)
 }
 
 func (l *Layers) stashedSaved(id int) string {
-	return filepath.Join(l.roots.dir, runtime.StashedSaved(id))
+	return entry.CachedSaved(l.roots.dir, id)
 }
 
 // RenameImage is runtime.Storage.Rename.
@@ -272,7 +272,7 @@ func (l *Layers) Stash(id int, volumes []string) error {
 	if err := errors.Join(l.roots.Unmount(id), l.DropStashed(id)); err != nil {
 		return err
 	}
-	if err := l.storage.Rename(l.roots.path(id, runtime.LayerImage), l.StashPath(id)); err != nil {
+	if err := l.storage.Rename(entry.Layer(l.roots.path(id)), l.StashPath(id)); err != nil {
 		return fmt.Errorf("failed to stash the layer of container %d: %w", id, err)
 	}
 	_ = os.Rename(l.roots.path(id, runtime.SavedDir), l.stashedSaved(id)) // missing snapshots are sent again
@@ -302,7 +302,7 @@ func (l *Layers) Unstash(id int) error {
 		return err
 	}
 	_ = os.Rename(l.stashedSaved(id), l.roots.path(id, runtime.SavedDir)) // missing snapshots are sent again
-	err := l.storage.Rename(l.StashPath(id), l.roots.path(id, runtime.LayerImage))
+	err := l.storage.Rename(l.StashPath(id), entry.Layer(l.roots.path(id)))
 	if err != nil && !errors.Is(err, os.ErrNotExist) { // a standby may have taken it
 		return fmt.Errorf("failed to restore the stashed layer of container %d: %w", id, err)
 	}

@@ -11,12 +11,12 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 )
 
 // A volume is the disk image volumes/NAME/volume.img. Its files are in a directory of that image, so that the container
 // does not see lost+found. The image is mounted only through the containers that use it.
 const (
-	volumeFile = runtime.VolumeImage
 	volumeData = runtime.VolumeData
 )
 
@@ -28,7 +28,7 @@ type Volumes struct {
 }
 
 func (v *Volumes) image(name string) string {
-	return filepath.Join(v.dir, runtime.Volumes, filepath.Base(name), volumeFile)
+	return entry.Volume(filepath.Join(v.dir, runtime.Volumes, filepath.Base(name)))
 }
 
 // createDir creates the directory of a volume. Only root may enter it, because the files may have any owner and mode.

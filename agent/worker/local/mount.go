@@ -12,7 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/operation"
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 )
 
 // handleMount mounts the root of a stopped container, or a snapshot, on the host.
@@ -43,8 +43,7 @@ func (ca *ContainerAPI) handleMount(r *http.Request) (any, error) {
 			return nil, api.Errorf(api.CodeConflict, "try again afterwards", "snapshot %s is being cloned", snap.Name)
 		}
 		digest = snap.Digest
-		saved = filepath.Join(worker.SnapshotDir(ca.Snapshots, c.ID, snap.Name),
-			runtime.LayerImage)
+		saved = entry.Layer(worker.SnapshotDir(ca.Snapshots, c.ID, snap.Name))
 	} else if err := ca.checkIdle(c); err != nil {
 		return nil, err
 	}

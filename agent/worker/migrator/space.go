@@ -2,7 +2,6 @@ package migrator
 
 import (
 	"context"
-	"path/filepath"
 	"slices"
 
 	"github.com/vzcluster/vzcluster/agent/worker"
@@ -10,6 +9,7 @@ import (
 	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 )
 
 // diskNeeds returns the value of migrate.SourceInfo.Disks. It adds the snapshots in storage pools to need, which has
@@ -26,9 +26,9 @@ func diskNeeds(mh *Host, c *cluster.Container, need *runtime.Requirements) map[s
 	snapshots := map[string][]string{}
 	for _, snap := range c.Snapshots {
 		dir := worker.SnapshotDir(mh.Snapshots, c.ID, snap.Name)
-		snapshots[""] = append(snapshots[""], filepath.Join(dir, runtime.LayerImage))
+		snapshots[""] = append(snapshots[""], entry.Layer(dir))
 		for i, m := range snap.Volumes {
-			snapshots[m.Source] = append(snapshots[m.Source], filepath.Join(dir, runtime.SnapshotVolumeImage(i)))
+			snapshots[m.Source] = append(snapshots[m.Source], entry.SnapshotVolume(dir, i))
 		}
 	}
 	for key, images := range snapshots {

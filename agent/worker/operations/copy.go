@@ -12,6 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 )
 
 // CopyDisks copies the layer and volumes, as they are at one instant, to new images. If keep is not empty, the memory
@@ -107,7 +108,7 @@ func (t *Task) pausedFor(d time.Duration) { t.Outcome.Pause = max(t.Outcome.Paus
 // ImagesIn returns the images that the volumes of a snapshot have in its directory.
 func ImagesIn(dir string, volumes []cluster.Mount) (images []runtime.VolumeCopy) {
 	for i, m := range volumes {
-		image := filepath.Join(dir, runtime.SnapshotVolumeImage(i))
+		image := entry.SnapshotVolume(dir, i)
 		images = append(images, runtime.VolumeCopy{Source: m.Source, Image: image})
 	}
 	return images

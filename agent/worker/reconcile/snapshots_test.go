@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -215,7 +216,7 @@ func TestTaskResumesAfterAgentRestart(t *testing.T) {
 	writeLayerFile(h, c.ID, "etc/motd", "one")
 	m := h.Node()
 	h.Engine.With(func(e *agenttest.Engine) { e.IgnoreStop = true })
-	half := filepath.Join(h.Engine.SavedDir(c.ID), runtime.SnapshotsDir, "cut"+".new", runtime.LayerImage)
+	half := filepath.Join(h.Engine.SavedDir(c.ID), runtime.SnapshotsDir, "cut"+".new", entry.Layer(""))
 	agenttest.Must(t, os.MkdirAll(half, 0o755))
 	agenttest.Must(t, os.WriteFile(filepath.Join(half, "rubbish"), nil, 0o600))
 	_, err := m.Store.Commit(t.Context(), state.BeginTask{Operation: cluster.Operation{
@@ -232,7 +233,7 @@ func TestTaskResumesAfterAgentRestart(t *testing.T) {
 		}
 		return nil
 	})
-	dir := filepath.Join(h.Engine.SavedDir(c.ID), runtime.SnapshotsDir, "cut", runtime.LayerImage)
+	dir := filepath.Join(h.Engine.SavedDir(c.ID), runtime.SnapshotsDir, "cut", entry.Layer(""))
 	if _, err := os.Stat(filepath.Join(dir, "rubbish")); err == nil {
 		t.Error("what was half-made is part of it")
 	}

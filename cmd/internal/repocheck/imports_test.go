@@ -206,6 +206,7 @@ func rules() []rule {
 				"runtime/files/rootdir", "runtime/rootfs/nested", "runtime/rootfs/guest"),
 			"the engine knows adapters only through interfaces",
 		},
+		{"runtime/disk/entry", []string{"runtime"}, "every package that runs on a host may import it"},
 		{"runtime/disk/pool/pooltest", append(libraries, "runtime/testenv"), "it tests every kind of storage pool"},
 		{"runtime/disk/changes", append(libraries, "runtime/disk/writemap"), "bitmaps feed the change maps"},
 		{
@@ -428,7 +429,7 @@ func leavesFor(dir string) []string {
 	case isLeaf, !onHost, inClient, pure:
 		return portableLeaves()
 	default:
-		return append(portableLeaves(), hostLeaves()...)
+		return slices.Concat(portableLeaves(), hostLeaves(), []string{"runtime/disk/entry"})
 	}
 }
 

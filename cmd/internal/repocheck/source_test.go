@@ -100,6 +100,21 @@ func TestArchitectureTestSwitches(t *testing.T) {
 	report(t, sourceFaults(t, os.DirFS(repository), switchFaults))
 }
 
+// entryFaults reports code that spells the name of a disk. Checkpoints and templates have other files that end in .img.
+func entryFaults(name, text string) []string {
+	usesDisks := withinAny(path.Dir(name),
+		[]string{"agent/worker/...", "agent/ownership", "migrate", "runtime/disk/...", "runtime/rootfs/..."})
+	exempt := strings.HasSuffix(name, "_test.go") || within(path.Dir(name), "runtime/disk/pool/...")
+	if usesDisks && !exempt && strings.Contains(text, `.img"`) {
+		return []string{name + " spells the name of a disk; use runtime/disk/entry"}
+	}
+	return nil
+}
+
+func TestArchitectureEntries(t *testing.T) {
+	report(t, sourceFaults(t, os.DirFS(repository), entryFaults))
+}
+
 const maxColumns = 120
 
 // unbreakable matches a line that has a struct tag, or a word of more than 50 characters, such as a URL or JSON.

@@ -24,6 +24,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/disk/writemap"
 )
 
@@ -274,17 +275,11 @@ func (s *Store) Forget(path string) {
 // ForgetBelow is Forget for the images in a directory tree in which nothing is mounted.
 func (s *Store) ForgetBelow(dir string) {
 	_ = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, _ error) error {
-		if strings.HasSuffix(path, ".img") {
+		if entry.Is(path) {
 			s.Forget(path)
 		}
 		return nil
 	})
-}
-
-// imagePatterns match the images that can be the base of a copy. They lead into no mounted file system of a container.
-var imagePatterns = []string{
-	"*.img", "*/*.img", runtime.Volumes + "/*/*.img", runtime.Standbys + "/*/*.img", "orphans/*/data/*.img",
-	"*/" + runtime.SavedDir + "/" + runtime.SnapshotsDir + "/*/*.img",
 }
 
 // sweepTimeout is how long Sweep waits for the images. A file server that is down blocks the calls.
@@ -293,14 +288,11 @@ const sweepTimeout = 5 * time.Second
 // imageKeys returns the keys of the images below a directory.
 func imageKeys(dir string) map[string]bool {
 	used := map[string]bool{}
-	for _, pattern := range imagePatterns {
-		paths, _ := fs.Glob(os.DirFS(dir), pattern) // the pattern is valid
-		for _, path := range paths {
-			image, _ := os.Open(filepath.Join(dir, path)) // identify fails then
-			id, _ := identify(image)
-			used[id.key] = true
-			image.Close()
-		}
+	for _, path := range entry.All(dir) {
+		image, _ := os.Open(path) // identify fails then
+		id, _ := identify(image)
+		used[id.key] = true
+		image.Close()
 	}
 	return used
 }

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 )
@@ -90,9 +91,9 @@ func (c Copy) path(name string) string { return filepath.Join(c.Dir, name) }
 // Image returns the path of the image of a volume, or of the layer for "".
 func (c Copy) Image(volume string) string {
 	if volume == "" {
-		return c.path(runtime.LayerImage)
+		return entry.Layer(c.Dir)
 	}
-	return c.path("volume-" + filepath.Base(volume) + ".img")
+	return entry.StandbyVolume(c.Dir, volume)
 }
 
 func (c Copy) step(name string) error {

@@ -12,6 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 	"github.com/vzcluster/vzcluster/runtime/disk/changes"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool/directory"
 )
@@ -57,19 +58,11 @@ func (p place) retire() error {
 	return nil
 }
 
-// imagesIn lists the images of the layers, volumes and standby copies below the containers' directory.
-func imagesIn(dir string) []string {
-	layers, _ := filepath.Glob(filepath.Join(dir, "*", "*.img")) // the patterns are valid
-	volumes, _ := filepath.Glob(filepath.Join(dir, runtime.Volumes, "*", "*.img"))
-	standbys, _ := filepath.Glob(filepath.Join(dir, runtime.Standbys, "*", "*.img"))
-	return slices.Concat(layers, volumes, standbys)
-}
-
 // Capacity returns the bytes that the local images below dir may take together, those that they have taken included.
 func Capacity(dir string) (int64, error) {
 	total, err := directory.Available(NearestExisting(dir))
-	local := slices.DeleteFunc(imagesIn(dir), isEntryLink)
-	cached, _ := filepath.Glob(filepath.Join(dir, runtime.StashedPrefix+"*")) // the pattern is valid
+	local := slices.DeleteFunc(entry.Current(dir), isEntryLink)
+	cached := entry.Cached(dir)
 	local = append(local, slices.DeleteFunc(cached, isEntryLink)...)
 	taken, _ := blockcopy.Occupied(local...) // an image may be deleted meanwhile
 	total += taken
@@ -145,7 +138,7 @@ func (s Images) Occupancy(images []string, dir string) (o runtime.Occupancy) {
 // Shortfall returns the bytes that the images below dir should have reserved and have not. A copy of the directory
 // loses reservations, and so do fstrim and a snapshot of the host's file system.
 func Shortfall(dir string) (s runtime.Shortfall) {
-	for _, image := range imagesIn(dir) {
+	for _, image := range entry.Current(dir) {
 		one := directory.Shortfall(image)
 		s.Missing += one.Missing
 		s.Shared += one.Shared
@@ -157,7 +150,7 @@ func Shortfall(dir string) (s runtime.Shortfall) {
 // RenewReservations reserves what Shortfall counts, as far as that is possible while the images are in use.
 func RenewReservations(dir string, maps *changes.Store) error {
 	err := finishSeparations(dir)
-	for _, image := range imagesIn(dir) {
+	for _, image := range entry.Current(dir) {
 		if failed := maps.Keep(image, func() error { return renew(image) }); failed != nil {
 			err = errors.Join(err, fmt.Errorf("failed to reserve space for %s: %w", image, failed))
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool/directory"
 )
 
@@ -245,7 +246,7 @@ func shareEqual(from, to *os.File, offset int64, a, b []byte) runtime.Extents {
 // finishSeparations waits for the separations below the containers' directory, and repeats those that have failed or
 // that a former agent has left.
 func finishSeparations(dir string) (err error) {
-	images := imagesIn(dir)
+	images := entry.Current(dir)
 	snapshots, _ := filepath.Glob(filepath.Join(dir, "*", runtime.SavedDir, runtime.SnapshotsDir)) // a valid pattern
 	for _, below := range snapshots {
 		for _, image := range slices.Backward(blockcopy.ImagesBelow(below)) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool/directory"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
@@ -27,7 +28,7 @@ type original struct {
 
 func newOriginal(t *testing.T, kind string, s Images) *original {
 	o := &original{Images: s, t: t, host: hostDisk(t, kind, 400), kept: noise(30 * mib)}
-	o.image = filepath.Join(o.host, "101", runtime.LayerImage)
+	o.image = filepath.Join(o.host, "101", entry.Layer(""))
 	o.dir = mounted(t, s, o.image, limit(64))
 	must(t, writeSynced(filepath.Join(o.dir, "kept"), o.kept))
 	return o
@@ -44,7 +45,7 @@ func (o *original) change(mebibyte int) {
 }
 
 func (o *original) snapshot(name string) string {
-	return filepath.Join(o.host, "101", runtime.SavedDir, runtime.SnapshotsDir, name, runtime.LayerImage)
+	return filepath.Join(o.host, "101", runtime.SavedDir, runtime.SnapshotsDir, name, entry.Layer(""))
 }
 
 // copyTo copies the disk, which changes between the passes. It returns the copy before it is closed, and the disk that
@@ -176,7 +177,7 @@ func TestReservationHoldsAfterASnapshot(t *testing.T) {
 // A clone is written while it is separated from its original.
 func TestCloneInUseIsSeparated(t *testing.T) {
 	o := newOriginal(t, "xfs", Images{})
-	image := filepath.Join(o.host, "102", runtime.LayerImage)
+	image := filepath.Join(o.host, "102", entry.Layer(""))
 	c, _ := o.copyTo(image, runtime.CopyUse{}, 3)
 	must(t, errors.Join(c.Close(), o.Resize(image, limit(80), false)))
 	clone := &original{Images: o.Images, t: t, dir: mounted(t, o.Images, image, limit(80)), kept: o.kept}
@@ -217,7 +218,7 @@ func TestSnapshotsAreStoredAndSentOnce(t *testing.T) {
 			continue
 		}
 		target := &original{Images: to.Images, t: t, host: hostDisk(t, to.kind, 400)}
-		image := filepath.Join(target.host, "101", runtime.LayerImage)
+		image := filepath.Join(target.host, "101", entry.Layer(""))
 		from, err := o.Read(o.image)
 		must(t, err)
 		raw, err := to.Write(image, from.Size(), limit(64))

@@ -20,6 +20,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 )
 
 // The directory of a view holds these entries.
@@ -79,7 +80,7 @@ type View struct {
 func (v *View) Refused() bool { return v.guard != nil && v.guard.refused.Load() }
 
 // LayerImage returns the path of the copy of the layer.
-func (v *View) LayerImage() string { return filepath.Join(v.dir, imagesDir, "0.img") }
+func (v *View) LayerImage() string { return entry.Temporary(filepath.Join(v.dir, imagesDir), "0") }
 
 // Close unmounts and deletes the view.
 func (v *View) Close() error { return errors.Join(v.guard.close(), v.capturer.Clean(v.dir)) }
@@ -167,7 +168,7 @@ func (c *Capturer) open(r Request, needed map[fileID]bool) (disks []*disk, _ blo
 	var copies []runtime.RawImage
 	for i, live := range c.Disks.ImagePaths(r.Spec.ID, r.Volumes) {
 		d := &disk{
-			mountPoint: LayerDir, top: upperDir, image: filepath.Join(r.Dir, imagesDir, fmt.Sprint(i, ".img")),
+			mountPoint: LayerDir, top: upperDir, image: entry.Temporary(filepath.Join(r.Dir, imagesDir), fmt.Sprint(i)),
 			openLive: func() (*os.File, error) { return c.Images.Open(live) }, known: r.Known, needed: needed,
 			images: c.Images, keepTimes: r.KeepTimes,
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/disks/pooledmemory"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
@@ -40,7 +41,7 @@ func (sv *Service) FetchMemory(ctx context.Context, source *cluster.Container, s
 // withMemory calls use with the checkpoint of a snapshot.
 func (sv *Service) withMemory(ctx context.Context, id int, snapshot string, use func(dir string) error) error {
 	saved := worker.SnapshotDir(sv.Snapshots, id, snapshot)
-	if _, err := os.Lstat(filepath.Join(saved, cluster.MemoryImage)); err == nil {
+	if _, err := os.Lstat(entry.SnapshotMemory(saved)); err == nil {
 		done, err := sv.awaitDisk(ctx, id)
 		if err != nil {
 			return err

@@ -16,6 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 )
 
 // Root is a read-only copy of a container's root, without its mounts and the data of nested containers.
@@ -89,8 +90,8 @@ func (sv *Service) mountCurrent(ctx context.Context, c *cluster.Container, dir s
 
 // mountSnapshot mounts a writable copy of the layer of the snapshot in saved.
 func (sv *Service) mountSnapshot(ctx context.Context, saved, dir string) error {
-	image := filepath.Join(dir, runtime.LayerImage)
-	if err := sv.Layers.CopyImage(ctx, filepath.Join(saved, runtime.LayerImage), image, runtime.LocalPool); err != nil {
+	image := entry.Layer(dir)
+	if err := sv.Layers.CopyImage(ctx, entry.Layer(saved), image, runtime.LocalPool); err != nil {
 		return err
 	}
 	at := filepath.Join(dir, diskview.LayerDir)

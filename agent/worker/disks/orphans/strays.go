@@ -9,6 +9,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -50,10 +51,10 @@ func (st Strays) Run(ctx context.Context) error {
 
 func (st Strays) keep(disk runtime.StrayDisk) error {
 	record := cluster.OwnerRecord{Storage: disk.Pool}
-	name := runtime.LayerImage
+	name := entry.Layer("")
 	if disk.IsVolume {
 		record.Volume = "volume." + disk.Image[len(disk.Image)-8:] // the ID of a shared disk begins with its host
-		name = runtime.VolumeImage
+		name = entry.Volume("")
 	}
 	reason := "the storage pool " + disk.Pool + " has this disk, and the data directory has no record of it"
 	return st.Guard.OrphanImage(record, reason, disk.Image, name)

@@ -12,6 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
@@ -75,7 +76,7 @@ func open(images runtime.Storage, image string) (dir string, done func(), _ erro
 // OpenSnapshot returns the path of the checkpoint of the snapshot in a directory, wherever that is kept. Only this
 // process can use the path, until it calls done. The path does not exist if the snapshot has no memory.
 func OpenSnapshot(images runtime.Storage, snapshot string) (dir string, done func(), _ error) {
-	image := filepath.Join(snapshot, cluster.MemoryImage)
+	image := entry.SnapshotMemory(snapshot)
 	if !exists(image) {
 		return filepath.Join(snapshot, worker.SnapshotMemory), func() {}, nil
 	}

@@ -8,7 +8,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -27,6 +26,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
@@ -66,9 +66,8 @@ type revision struct {
 }
 
 const (
-	maxCopies   = 4              // at the same time
-	maxRetries  = 64             // the longest wait after a failure, as a multiple of Keeper.Retry
-	offeredGlob = "memory-*.img" // in the directory of a container, with the result of state.MemoryTerm
+	maxCopies  = 4  // at the same time
+	maxRetries = 64 // the longest wait after a failure, as a multiple of Keeper.Retry
 )
 
 // errBusy reports that a container has begun other work during a copy.
@@ -80,7 +79,7 @@ func (k *Keeper) path(id int, name string) string {
 
 // unfinished returns the memory disk that is being written. It lies outside of the container's directory, which may be
 // deleted or renamed meanwhile.
-func (k *Keeper) unfinished(id string) string { return k.path(0, "../.memory-"+id+".img") }
+func (k *Keeper) unfinished(id string) string { return entry.Temporary(k.path(0, ".."), ".memory-"+id) }
 
 // Run creates and offers memory disks until ctx ends.
 func (k *Keeper) Run(ctx context.Context) error {
@@ -183,7 +182,7 @@ func (k *Keeper) update(ctx context.Context, id int) error {
 
 // offered returns the memory disks of a container that the state may name.
 func (k *Keeper) offered(id int) []string {
-	images, _ := fs.Glob(os.DirFS(k.path(id, ".")), offeredGlob) // the pattern is valid
+	images := entry.OfferedMemories(k.path(id, "."))
 	for i, name := range images {
 		images[i] = k.path(id, name)
 	}
@@ -195,7 +194,7 @@ func (k *Keeper) updateOffer(ctx context.Context, s *state.State, c *cluster.Con
 	before, err := os.Lstat(checkpoint)
 	term := s.MemoryTerm(c)
 	wanted := err == nil && term != ""
-	image := k.path(c.ID, "memory-"+term+".img")
+	image := entry.OfferedMemory(k.path(c.ID, "."), term)
 	isOutdated := func(other string) bool { return !wanted || other != image }
 	isLost := s.PooledMemory(c) != "" && !exists(image) // the state may have gone back
 	if isLost || slices.ContainsFunc(k.offered(c.ID), isOutdated) {
@@ -286,7 +285,7 @@ func (k *Keeper) commit(ctx context.Context, c state.Command) error {
 func (k *Keeper) moveSnapshot(ctx context.Context, c *cluster.Container, snap cluster.Snapshot) (err error) {
 	dir := worker.SnapshotDir(k.Snapshots, c.ID, snap.Name)
 	checkpoint := filepath.Join(dir, worker.SnapshotMemory)
-	image := filepath.Join(dir, cluster.MemoryImage)
+	image := entry.SnapshotMemory(dir)
 	isUnrecorded := exists(image) && k.Store.State().DiskRefs(c).Snapshots[snap.MemoryImage()] == ""
 	if !exists(checkpoint) && !isUnrecorded {
 		return nil
@@ -383,7 +382,7 @@ func (k *Keeper) fetch(ctx context.Context, id int, ref string) (err error) {
 	if err != nil {
 		return err
 	}
-	image := k.path(id, "fetched-memory.img")
+	image := entry.Temporary(k.path(id, "."), "fetched-memory")
 	if err := k.Shared.Seize(ctx, map[string]string{image: ref}); err != nil {
 		return err
 	}

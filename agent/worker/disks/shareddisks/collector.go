@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 )
 
 // Collector works on the disks of removed hosts in the shared storage pools. It deletes those that a takeover has
@@ -81,7 +81,7 @@ func (c *Collector) clear(ctx context.Context, pool, host string) (done bool, _ 
 
 // rescue makes an orphan of a clone of a volume's disk.
 func (c *Collector) rescue(ctx context.Context, r cluster.OwnerRecord, ref string) error {
-	image := filepath.Join(c.Guard.Store.Dir, ".rescued.img")
+	image := entry.Temporary(c.Guard.Store.Dir, ".rescued")
 	if err := c.Shared.Seize(ctx, map[string]string{image: ref}); err != nil {
 		return err
 	}
@@ -89,5 +89,5 @@ func (c *Collector) rescue(ctx context.Context, r cluster.OwnerRecord, ref strin
 	reason := "its host " + v.LostWith + " was removed, and the shared storage pool had its data"
 	v.Host = c.Host
 	v.LostWith = ""
-	return c.Guard.OrphanImage(r, reason, image, runtime.VolumeImage)
+	return c.Guard.OrphanImage(r, reason, image, entry.Volume(""))
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -60,8 +61,7 @@ func (r *Registrar) Refs(id int, volumes []string) (refs cluster.DiskRefs, err e
 	}
 	refs.Snapshots = map[string]string{}
 	dir := r.snapshotsDir(id)
-	names, _ := fs.Glob(os.DirFS(dir), "*/*.img") // the pattern is valid
-	for _, name := range names {
+	for _, name := range entry.OfSnapshots(dir) {
 		ref, err := r.Shared.Ref(filepath.Join(dir, name))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return refs, err

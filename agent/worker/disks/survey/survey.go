@@ -22,6 +22,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
 
@@ -112,7 +113,7 @@ func poolOf(c *cluster.Container, volumes []string, index int) string {
 
 // cachedSnapshots returns the names of the snapshots in a cached copy.
 func (sv *Service) cachedSnapshots(id int) (names []string) {
-	dir := filepath.Join(filepath.Dir(sv.Disks.StashPath(id)), runtime.StashedSaved(id), runtime.SnapshotsDir)
+	dir := filepath.Join(entry.CachedSaved(filepath.Dir(sv.Disks.StashPath(id)), id), runtime.SnapshotsDir)
 	entries, _ := os.ReadDir(dir) // it may have none
 	for _, e := range entries {
 		names = append(names, e.Name())
@@ -174,9 +175,9 @@ func (sv *Service) measureSaved(
 	bases := map[string]int64{} // by the image of a snapshot: the bytes in use on its disk
 	for _, snapshot := range c.Snapshots {
 		at := filepath.Join(dir, runtime.SnapshotsDir, snapshot.Name)
-		bases[filepath.Join(at, runtime.LayerImage)] = disks[0].Used
+		bases[entry.Layer(at)] = disks[0].Used
 		for i, volume := range snapshot.Volumes {
-			image := filepath.Join(at, runtime.SnapshotVolumeImage(i))
+			image := entry.SnapshotVolume(at, i)
 			bases[image] = 0
 			if k := slices.Index(volumes, volume.Source); k >= 0 {
 				bases[image] = disks[k+1].Used

@@ -18,6 +18,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	restic "github.com/vzcluster/vzcluster/runtime/files/restic"
 	"github.com/vzcluster/vzcluster/runtime/files/restic/tree"
 	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
@@ -135,7 +136,7 @@ func (x *excerpt) try(ctx context.Context, name string, w io.Writer) (done bool,
 	if limit < runtime.MinDisk {
 		return false, tooLarge
 	}
-	image := filepath.Join(dir, "tree.img")
+	image := entry.Temporary(dir, "tree")
 	if err := x.from.mountNew(image, files.Dir, runtime.LocalPool, runtime.Space{}, limit); err != nil {
 		return false, err
 	}

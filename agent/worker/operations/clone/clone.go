@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/operations"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/files/rootdir"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
@@ -153,7 +154,7 @@ func (t task) cloneSnapshot(ctx context.Context) (err error) {
 	}
 	var names []string
 	if t.Params.Digest == "" { // otherwise the template has the files
-		names = append(names, runtime.LayerImage)
+		names = append(names, entry.Layer(""))
 	}
 	var volumes []runtime.VolumeCopy
 	for _, v := range operations.ImagesIn("", snap.Volumes) {
@@ -173,7 +174,7 @@ func (t task) cloneSnapshot(ctx context.Context) (err error) {
 	}
 	layer := ""
 	if t.Params.Digest == "" {
-		layer = filepath.Join(dir, runtime.LayerImage)
+		layer = entry.Layer(dir)
 	}
 	for i := range volumes {
 		volumes[i].Image = filepath.Join(dir, volumes[i].Image)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -17,6 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/operations"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
@@ -174,7 +174,7 @@ func (m *move) copySnapshots(ctx context.Context) error {
 			return err
 		}
 		for _, image := range m.imagesOf(snap) {
-			if err := m.Layers.CopyImage(ctx, image, nextOf(image), m.Op.Storage); err != nil {
+			if err := m.Layers.CopyImage(ctx, image, entry.NextOf(image), m.Op.Storage); err != nil {
 				return fmt.Errorf("failed to copy snapshot %q: %w", snap.Name, err)
 			}
 		}
@@ -185,8 +185,8 @@ func (m *move) copySnapshots(ctx context.Context) error {
 // imagesOf returns the images of a snapshot that a move takes along: all but those of the volumes that stay.
 func (m *move) imagesOf(snap cluster.Snapshot) []string {
 	dir := worker.SnapshotDir(m.Snapshots, m.Container.ID, snap.Name)
-	images := []string{filepath.Join(dir, runtime.LayerImage)}
-	memory := filepath.Join(dir, cluster.MemoryImage)
+	images := []string{entry.Layer(dir)}
+	memory := entry.SnapshotMemory(dir)
 	if _, err := os.Lstat(memory); err == nil {
 		images = append(images, memory)
 	}
@@ -199,23 +199,18 @@ func (m *move) imagesOf(snap cluster.Snapshot) []string {
 	return images
 }
 
-// nextOf returns the name of the copy that is to replace an image of a snapshot.
-func nextOf(image string) string {
-	return filepath.Join(filepath.Dir(image), "next."+filepath.Base(image))
-}
-
 // settleSnapshots replaces the images of the snapshots with the copies that a move has made, or deletes those copies.
 // It is idempotent.
 func (m *move) settleSnapshots(replace bool) (err error) {
 	for _, snap := range m.Container.Snapshots {
 		for _, image := range m.imagesOf(snap) {
-			if _, missing := os.Lstat(nextOf(image)); errors.Is(missing, fs.ErrNotExist) {
+			if _, missing := os.Lstat(entry.NextOf(image)); errors.Is(missing, fs.ErrNotExist) {
 				continue
 			}
 			if replace {
-				err = errors.Join(err, m.Images.Rename(nextOf(image), image))
+				err = errors.Join(err, m.Images.Rename(entry.NextOf(image), image))
 			} else {
-				err = errors.Join(err, m.Images.Remove(nextOf(image)))
+				err = errors.Join(err, m.Images.Remove(entry.NextOf(image)))
 			}
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -14,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
@@ -58,7 +58,7 @@ func switchTo(ctx context.Context, t *operations.Task, r replacement) error {
 	}
 	volumes := slices.DeleteFunc(operations.ImagesIn(dir, t.Container.Snapshot(t.Params.Snapshot).Volumes),
 		func(v runtime.VolumeCopy) bool { return !slices.Contains(r.volumes, v.Source) })
-	if _, err := t.Layers.NextLayer(ctx, next, filepath.Join(dir, runtime.LayerImage), volumes...); err != nil {
+	if _, err := t.Layers.NextLayer(ctx, next, entry.Layer(dir), volumes...); err != nil {
 		return err
 	}
 	if !r.usesNextLayer {

@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/operations"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
@@ -66,7 +67,7 @@ func take(ctx context.Context, t *operations.Task) (bytes int64, err error) {
 		return 0, fmt.Errorf("failed to create the snapshot directory: %w", err)
 	}
 	volumes := operations.ImagesIn(partial, t.Container.CopiedVolumes(t.Params.Volumes))
-	layer := runtime.VolumeCopy{Image: filepath.Join(partial, runtime.LayerImage)}
+	layer := runtime.VolumeCopy{Image: entry.Layer(partial)}
 	if err := t.CopyDisks(ctx, layer, volumes, partial); err != nil {
 		return 0, err
 	}

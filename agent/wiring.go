@@ -391,7 +391,7 @@ func (a *Agent) wireMigrator(n *node) {
 	}
 	n.migrator = &migrator.Service{
 		Host: host, Store: n.store, Log: a.log, Runner: runner, Preflight: preflight, Stats: rt.Stats,
-		MoveProgress: n.mover.Progress,
+		Inspector: rt.Inspector, MoveProgress: n.mover.Progress,
 	}
 }
 

@@ -726,3 +726,19 @@ func TestUnsuitableTargetRefuses(t *testing.T) {
 		t.Errorf("it is %s: %s", op.Status, op.Error)
 	}
 }
+
+func TestAbortAfterTheStopReportsTheRestart(t *testing.T) {
+	for _, mode := range []string{cluster.ModeNearLive, cluster.ModeOffline} {
+		r := newRun(t, mode)
+		r.hook = func(p Failpoint, _ string) error {
+			if p == FailpointSourceDelta {
+				return errors.New("the link is down")
+			}
+			return nil
+		}
+		r.complete("")
+		if ct := r.container(); ct.Host != "a" || ct.Restarted != 1 {
+			t.Errorf("%s: the container is on %s, restarted %d times", mode, ct.Host, ct.Restarted)
+		}
+	}
+}

@@ -130,11 +130,8 @@ func (src *Source) rollBack(ctx context.Context, op *cluster.Operation, spec run
 	case alive || !ct.ShouldRun():
 		return nil
 	}
-	lost := cluster.IsLiveMode(op.Mode) // other modes stop the container anyway
-	if lost {
-		if err := src.Coordinator.Restarted(ctx, op.ID, false); err != nil {
-			return err
-		}
+	if err := src.Coordinator.Restarted(ctx, op.ID, false); err != nil {
+		return err
 	}
 	if err := src.Hook.at(FailpointSourceLost, op.ID); err != nil {
 		return err
@@ -149,9 +146,6 @@ func (src *Source) rollBack(ctx context.Context, op *cluster.Operation, spec run
 	}
 	if err := src.Hook.at(FailpointSourceRestarted, op.ID); err != nil {
 		return err
-	}
-	if !lost {
-		return nil
 	}
 	return src.Coordinator.Restarted(ctx, op.ID, true)
 }

@@ -20,6 +20,8 @@ func TestCases(t *testing.T) {
 		"a clone expires in the queue":                      cloneExpiresInTheQueue,
 		"an interrupted stop still removes":                 interruptedStopRemoves,
 		"a limit is set while the container falls asleep":   limitIsSetDuringASleep,
+		"a sleep outlasts its timeout":                      sleepOutlastsItsTimeout,
+		"a preflight check meets a sleep":                   preflightMeetsASleep,
 		"clones delete their temporary snapshot":            clonesDeleteTheirSnapshot,
 		"clones outlast their request and their leader":     clonesOutlastTheirLeader,
 		"stopped clones leave nothing":                      stoppedClonesLeaveNothing,
@@ -59,12 +61,36 @@ func interruptedStopRemoves(s *subject) {
 	agenttest.WaitUntil(s.t, "it is in the trash", func() bool { return s.record().InTrash() })
 }
 
-func limitIsSetDuringASleep(s *subject) {
-	sleep := func(ctx context.Context, s *subject) error {
-		_, err := s.client().Action(ctx, s.name, "sleep", api.ActionRequest{})
+func sleepWithin(timeout time.Duration) activity {
+	return activity{run: func(ctx context.Context, s *subject) error {
+		_, err := s.client().Action(ctx, s.name, "sleep", api.ActionRequest{Wait: api.Duration(timeout)})
 		return err
+	}}
+}
+
+func sleepOutlastsItsTimeout(s *subject) {
+	release, result := s.hold(sleepWithin(3*time.Second), "suspend")
+	agenttest.WantError(s.t, <-result, api.CodeTimeout, "has not fallen asleep yet")
+	release()
+	agenttest.WaitUntil(s.t, "it sleeps", func() bool { return s.record().State == cluster.Sleeping })
+}
+
+// preflightMeetsASleep lets the check see the processes in the middle of their dump.
+func preflightMeetsASleep(s *subject) {
+	release, asleep := s.hold(sleepWithin(0), "suspend")
+	scan := func() []api.Blocker {
+		release()
+		return []api.Blocker{{What: "is being traced"}}
 	}
-	release, asleep := s.hold(activity{run: sleep}, "suspend")
+	s.scan.Store(&scan)
+	defer s.scan.Store(nil)
+	_, err := s.client().Snapshot(s.t.Context(), s.name, api.SnapshotRequest{Name: "new", Memory: true})
+	release()
+	agenttest.Must(s.t, errors.Join(err, <-asleep))
+}
+
+func limitIsSetDuringASleep(s *subject) {
+	release, asleep := s.hold(sleepWithin(0), "suspend")
 	set := s.start(activity{run: setLimit})
 	agenttest.WaitUntil(s.t, "the limit is recorded", func() bool { return s.record().Limits.RAM == 2*memory })
 	release()

@@ -29,6 +29,7 @@ type stage struct {
 	cluster               *agenttest.Cluster
 	leader, owner, target *agenttest.Host
 	gate                  atomic.Pointer[gate]
+	scan                  atomic.Pointer[func() []api.Blocker] // the preflight check; nil: it finds nothing
 	names                 atomic.Int64
 }
 
@@ -37,7 +38,12 @@ func newStage(t *testing.T, hosts int) *stage {
 	st := &stage{}
 	st.cluster = &agenttest.Cluster{
 		T: t, RealTiming: true,
-		SourceBlockers: func(int) []api.Blocker { return nil },
+		SourceBlockers: func(int) []api.Blocker {
+			if scan := st.scan.Load(); scan != nil {
+				return (*scan)()
+			}
+			return nil
+		},
 		OnMigration: func(*cluster.Operation) string {
 			_ = st.gate.Load().pass(t.Context(), "transfer")
 			return ""

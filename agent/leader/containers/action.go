@@ -244,7 +244,7 @@ func (cc *Controller) waitForDesired(
 	}
 	if force && stops(want) {
 		if err := cc.kill(ctx, now); err != nil && !errors.Is(err, peer.ErrDial) {
-			return nil, fmt.Errorf("failed to kill %s: %w", now.Ref(), err)
+			return nil, unlessLate(ctx, fmt.Errorf("failed to kill %s: %w", now.Ref(), err), now, "stopped")
 		}
 	}
 	if restart {
@@ -252,7 +252,7 @@ func (cc *Controller) waitForDesired(
 			nil); errors.Is(err, peer.ErrDial) {
 			return nil, errOwnerDown(now)
 		} else if err != nil {
-			return nil, err
+			return nil, unlessLate(ctx, err, now, "restarted")
 		}
 	}
 	last, err := cc.Wait(ctx, now.ID, Reached(want))

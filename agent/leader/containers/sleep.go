@@ -19,7 +19,7 @@ func sleep(ctx context.Context, cc *Controller, c *cluster.Container) (*cluster.
 		return nil, errNoAnswer(c)
 	}
 	if err := cc.Peers.Call(ctx, c.Host, api.RoutePeerSleep.With(c.ID), nil, nil); err != nil {
-		return nil, err
+		return nil, unlessLate(ctx, err, c, "fallen asleep")
 	}
 	defer waitForPool(ctx, cc.Store, c.ID)
 	return waitForSleep(ctx, cc, c, true)
@@ -34,9 +34,19 @@ func wake(ctx context.Context, cc *Controller, c *cluster.Container, cause strin
 	if now := cc.Store.State().Container(c.ID); err != nil && now != nil && now.Host != c.Host {
 		return wake(ctx, cc, now, cause)
 	} else if err != nil {
-		return nil, err
+		return nil, unlessLate(ctx, err, c, "woken")
 	}
 	return waitForSleep(ctx, cc, c, false)
+}
+
+// unlessLate returns the error of a call to the host of c, unless the request's own timeout has ended that call. The
+// host is not to blame then. Done completes "has not ... yet".
+func unlessLate(ctx context.Context, err error, c *cluster.Container, done string) error {
+	if ctx.Err() == nil {
+		return err
+	}
+	return api.Errorf(api.CodeTimeout, "it may still do so; see 'vzcluster show "+c.Key()+"'", "%s has not %s yet",
+		c.Ref(), done)
 }
 
 func errNoAnswer(c *cluster.Container) error {

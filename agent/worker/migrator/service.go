@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -26,6 +27,7 @@ type Service struct {
 
 	Store     *store.Store
 	Stats     worker.Stats
+	Inspector worker.Inspector
 	Log       *slog.Logger
 	Host      *Host
 	Runner    Runner
@@ -74,7 +76,32 @@ func (ms *Service) handleCheck(r *http.Request) (any, error) {
 	if to := r.URL.Query().Get("to"); to != "" {
 		keeps = ms.Host.keepsIdentity(to)
 	}
-	v, err := ms.Preflight.Check(r.Context(), id, keeps)
+	v, err := ms.check(r.Context(), id, keeps)
+	if err == nil && len(v.Blockers) == 0 {
+		return v, nil
+	}
+
+	// The scan takes no lock, so it may have met a sleep, a stop or a dump.
+	wasBusy := ms.Host.Locks.Held(id, lock.Step)
+	waiting, cancel := context.WithTimeout(r.Context(), stepPatience)
+	defer cancel()
+	if busy := ms.Host.Locks.Await(waiting, id, lock.Step); busy != nil {
+		return nil, api.Errorf(api.CodeLocked, "try again in a moment", "container %d is busy with other work", id)
+	}
+	if st, unknown := ms.Inspector.Status(id); unknown == nil && !st.Running {
+		return api.PreflightResult{}, nil // no process blocks anything
+	}
+	if wasBusy || err != nil {
+		return ms.check(r.Context(), id, keeps)
+	}
+	return v, nil
+}
+
+// stepPatience is how long a preflight check waits for the work that may have disturbed it.
+const stepPatience = 10 * time.Second
+
+func (ms *Service) check(ctx context.Context, id int, keeps runtime.KeepsIdentity) (api.PreflightResult, error) {
+	v, err := ms.Preflight.Check(ctx, id, keeps)
 	if err != nil {
 		return v, err
 	}

@@ -185,7 +185,7 @@ func confirmReplace(
 	}
 	if !c.Bool("yes") && !e.IsTerminal(e.Stdin) {
 		return false, command.Usagef(c,
-			"%s exists; use -y to replace it and move it to the trash, or --name NEW to restore a copy; "+
+			"%s exists; use -y to replace it, or --name NEW to restore a copy; "+
 				"if the quota is too small for both, -y deletes it", ct.Name)
 	}
 	return true, e.Confirm(c, "replace %s (%d) with %s, and move it to the trash, or delete it if the quota is too "+

@@ -159,7 +159,7 @@ func TestLeaderLost(t *testing.T) {
 	})
 	old.Start()
 	for _, h := range hosts { // a request would not show that, because the leader answers it
-		agenttest.WaitUntil(t, "each replica has the container", func() bool { return h.Node().Store.State().Count() == 4 })
+		agenttest.WaitUntil(t, "the replica has it", func() bool { return h.Node().Store.State().Count() == 4 })
 	}
 
 	// With two of three hosts down, reads come from the replica and say so. Writes fail with the reason.

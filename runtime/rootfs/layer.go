@@ -238,7 +238,8 @@ func (l *Layers) DropNextLayer(id int) error {
 	if err := l.dropNextVolumes(id); err != nil {
 		return err
 	}
-	return errors.Join(l.storage.Unmount(l.roots.path(id, nextDir)), l.storage.Remove(entry.NextLayer(l.roots.path(id))))
+	next := entry.NextLayer(l.roots.path(id))
+	return errors.Join(l.storage.Unmount(l.roots.path(id, nextDir)), l.storage.Remove(next))
 }
 
 // HasNextLayer implements runtime.Layers.

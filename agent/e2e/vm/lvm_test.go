@@ -43,6 +43,8 @@ func TestLVM(t *testing.T) {
 	run("appends", (*kit).countSyncedAppends)
 	run("plain", func(k *kit) { k.liveInLVM("plain") })
 	run("thin", func(k *kit) { k.liveInLVM("thin") })
+	run("restored", (*kit).restoreLogicalVolume)
+	run("health", (*kit).fillThinPool)
 	run("directory", (*kit).moveBetweenLVMAndDirectory)
 }
 
@@ -205,4 +207,45 @@ func (k *kit) moveBetweenLVMAndDirectory() {
 			k.t.Errorf("after a migration to %v, the note is %q, with %d restarts", to, note, c.Restarted)
 		}
 	}
+}
+
+// restoreLogicalVolume writes a backup over the disk of a highly available container. A device has no times that would
+// show it.
+func (k *kit) restoreLogicalVolume() {
+	c := k.run("restored", "busybox", "--host", "host1", "--disk", "32M", "--storage", "plain", "--ha")
+	layer := fmt.Sprintf("/var/lib/vzcluster/containers/%d/layer.img", c.ID)
+	stopWith := func(day string) {
+		k.inside("restored", "echo "+day+" >/day; sync")
+		k.vz("stop", "restored")
+		standby := fmt.Sprintf("/var/lib/vzcluster/containers/standbys/%d", c.ID)
+		k.waitFor("the last sync", func() error {
+			_, err := k.lab.Machines()[1].Run(k.t.Context(), "cd "+standby+
+				" && grep final state.json && debugfs -D -R 'cat /upper/day' layer.img | grep "+day, nil)
+			return err
+		})
+	}
+	stopWith("monday")
+	k.on("host1", "dd iflag=direct bs=1M of=/var/backup if="+layer)
+	k.vz("start", "restored")
+	stopWith("friday")
+	k.on("host1", "dd oflag=direct conv=nocreat bs=1M if=/var/backup of="+layer)
+
+	_, _ = k.try(nil, "start", "restored") // it fails on the owner
+	k.waitFor("the failover", func() error { _, err := k.try(nil, "exec", "restored", "--", "true"); return err })
+	if day := k.inside("restored", "cat /day"); day != "friday" {
+		k.t.Errorf("it runs with the files of %s", day)
+	}
+}
+
+// fillThinPool lets another program take nearly all of a thin pool.
+func (k *kit) fillThinPool() {
+	k.on("host1", `lvcreate --yes --type thin-pool --size 128M --name small vg &&
+		lvcreate --yes --thin --virtualsize 128M --name other vg/small`)
+	k.vz("storage", "create", "small", "--lvm", "vg/small", "--host", "host1")
+	k.on("host1", "dd if=/dev/zero of=/dev/vg/other bs=1M count=126 oflag=direct")
+	_, err := k.try(nil, "run", "late", "--template", "busybox", "--ram", "32M", "--disk", "32M", "--storage", "small")
+	if err == nil || !strings.Contains(err.Error(), "pool small") {
+		k.t.Errorf("a container in a nearly full thin pool: %v", err)
+	}
+	k.t.Log(err)
 }

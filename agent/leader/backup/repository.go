@@ -13,8 +13,8 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Repositories works on the repositories of targets from this host. agent/worker/operations/backup implements it. Every method
-// but Open fails if it finds another repository than BackupTarget.Repository. No error contains a secret.
+// Repositories works on the repositories of targets from this host. agent/worker/operations/backup implements it.
+// Every method but Open fails if it finds another repository than BackupTarget.Repository. No error contains a secret.
 type Repositories interface {
 	// Open returns the ID of the target's repository. If there is none, it creates one.
 	Open(ctx context.Context, t *cluster.BackupTarget) (id string, created bool, err error)

@@ -13,7 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 )
 
 // NoCOW is the flag FS_NOCOW_FL. Btrfs shares blocks only between files that agree on it.
@@ -113,7 +112,7 @@ func occupied(paths []string, atRest bool) (bytes int64, err error) {
 
 // isLink reports whether a name is the entry of a disk in a storage pool.
 func isLink(e fs.DirEntry) bool {
-	return e.Type() == fs.ModeSymlink && entry.Is(e.Name())
+	return e.Type() == fs.ModeSymlink && filepath.Ext(e.Name()) == runtime.ImageSuffix
 }
 
 // usedOn returns the bytes that the ext4 file system on a device had in use when it was last unmounted, or 0.

@@ -142,7 +142,7 @@ func (c Copy) load() (s state, st Status, err error) {
 	return s, st, nil
 }
 
-// verify is VerifyImage without the result Diverged. A sync that brings a new mount by the owner causes that result too,
+// verify is VerifyImage without the result Diverged. A sync that brings a new mount by the owner causes that too,
 // from its first write until its mark. Its journal exists for all of that time.
 func (c Copy) verify(image string) (runtime.Integrity, error) {
 	for range 2 { // the sync may end between the two checks

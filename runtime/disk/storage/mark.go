@@ -163,6 +163,7 @@ func (s Images) Verify(image string) (found runtime.Integrity, err error) {
 			return nil
 		}
 		now, err := markOf(d, old)
+		isSealed := s.Changes != nil && found == runtime.Intact
 		switch {
 		case errors.Is(err, position.ErrFormat):
 			found = runtime.Changed
@@ -170,7 +171,7 @@ func (s Images) Verify(image string) (found runtime.Integrity, err error) {
 			return err
 		case !now.Position.Includes(old.Position):
 			found = runtime.RolledBack
-		case found != runtime.Intact && !now.Position.Continues(old.Position):
+		case !isSealed && !now.Position.Continues(old.Position):
 			found = runtime.Diverged
 		}
 		return nil

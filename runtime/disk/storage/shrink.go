@@ -82,7 +82,7 @@ func checkPlain(path string, e fs.DirEntry, err error) error {
 
 // copyFiles replaces the image with a new one that has the files below source.
 func (r resize) copyFiles(source *os.File) error {
-	if err := r.checkRoomForCopy(); err != nil {
+	if err := r.checkCopyFits(); err != nil {
 		return err
 	}
 	return r.replace(r.image, func(p place) error {
@@ -103,8 +103,8 @@ func (r resize) copyFiles(source *os.File) error {
 	})
 }
 
-// checkRoomForCopy fails if the files exceed the new limit, or if the storage pool cannot hold them twice.
-func (r resize) checkRoomForCopy() error {
+// checkCopyFits fails if the files exceed the new limit, or if the storage pool cannot hold them twice.
+func (r resize) checkCopyFits() error {
 	if err := r.checkUse(); err != nil {
 		return err
 	}
@@ -126,7 +126,7 @@ func (r resize) copyBlocks() error {
 	if r.sb, _, err = r.disk.superblock(); err != nil { // the counts are current now
 		return err
 	}
-	if err := r.checkRoomForCopy(); err != nil {
+	if err := r.checkCopyFits(); err != nil {
 		return err
 	}
 	return r.replace(r.image, func(p place) error {

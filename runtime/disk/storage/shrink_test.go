@@ -12,7 +12,8 @@ func TestMostlyEmptyDiskShrinksWithAllMetadata(t *testing.T) {
 	const (
 		create = `mkdir -m 3750 d; echo x >d/f; ln d/f hard; ln -s /etc link; mkfifo fifo; mknod null c 1 3
 			truncate -s 1G sparse; fallocate -l 1M allocated; chown -h 70000:7 d/f link; chmod 4755 d/f; chmod 711 .; `
-		list = `find . -name lost+found -o -printf '%p %M %U %G %n %s %b %T@ %l\n' | sort; lsattr d/f; cat d/f`
+		list = `find . -name lost+found -o -printf '%p %M %U %G %n %s %b %l\n' | sort
+			lsattr d/f; stat -c %y d/f; cat d/f`
 	)
 	for _, c := range []struct {
 		more    string

@@ -241,7 +241,12 @@ func (t cephTrial) failOver(ctx context.Context, losesPower bool) (took time.Dur
 	if took, programs, err = t.timeToBoot(ctx, began); err != nil {
 		return 0, 0, err
 	}
-	return took, programs, v.runAll(ctx, powerOff, []string{"lab", "start", "--name", v.labName(), old.Host})
+	if !losesPower {
+		if err := v.do(ctx, powerOff...); err != nil {
+			return 0, 0, err
+		}
+	}
+	return took, programs, v.do(ctx, "lab", "start", "--name", v.labName(), old.Host)
 }
 
 // timeToBoot returns the time from the first run of rbd after a fault until the boot, and the number of those runs.

@@ -77,7 +77,8 @@ func (c crashCase) allows(outcome string, hostOf roles, owner string) bool {
 	case outcome == "continued":
 		return true
 	case c.scenario.mode == cluster.ModeOffline || c.scenario.mode == cluster.ModeNearLive:
-		return outcome == "connection lost"
+		wasAborted := outcome == "restarted" && owner == hostOf["source"]
+		return outcome == "connection lost" || wasAborted
 	case h.action == fault.Child && strings.HasPrefix(h.point, "criu.dump."):
 		return true
 	case c.scenario.mode == cluster.ModePostCopy: // the process that fetches the memory dies after the commit

@@ -76,13 +76,14 @@ func (ms *Service) handleCheck(r *http.Request) (any, error) {
 	if to := r.URL.Query().Get("to"); to != "" {
 		keeps = ms.Host.keepsIdentity(to)
 	}
+	wasBusy := ms.Host.Locks.Held(id, lock.Step)
 	v, err := ms.check(r.Context(), id, keeps)
 	if err == nil && len(v.Blockers) == 0 {
 		return v, nil
 	}
 
 	// The scan takes no lock, so it may have met a sleep, a stop or a dump.
-	wasBusy := ms.Host.Locks.Held(id, lock.Step)
+	wasBusy = wasBusy || ms.Host.Locks.Held(id, lock.Step)
 	waiting, cancel := context.WithTimeout(r.Context(), stepPatience)
 	defer cancel()
 	if busy := ms.Host.Locks.Await(waiting, id, lock.Step); busy != nil {

@@ -19,6 +19,14 @@ import (
 type mark struct {
 	Position position.Position
 	Stamp    [sha256.Size]byte // of a file's size and time; while they stay the same, so does the position
+
+	// Mounting means that this package may have mounted the image after Position.MountedAt.
+	Mounting bool
+	// Doubt is the runtime.Integrity of an image that did not match the mark, and that this package has mounted anyway.
+	// Those mounts add transactions and seals. It applies while the last mount has the time DoubtedAt, so it ends when
+	// the right image is put back.
+	Doubt     uint8
+	DoubtedAt uint32
 }
 
 // marking orders the uses of each mark and the mounts of its image, by the path of the image.
@@ -72,7 +80,8 @@ func markOf(d *pool.Disk, old mark) (now mark, err error) {
 	if info.Mode().IsRegular() { // a device has no times
 		now.Stamp = sha256.Sum256(fmt.Append(nil, info.Size(), info.ModTime().UnixNano()))
 		if now.Stamp == old.Stamp {
-			return old, nil
+			now.Position = old.Position
+			return now, nil
 		}
 	}
 	err = withAligned(position.BlockSize, func(buffer []byte) (err error) {
@@ -111,21 +120,38 @@ func (s Images) Mark(image string) error {
 		if err := d.Sync(); err != nil { // a power failure must not leave the image behind its mark
 			return err
 		}
-		oldMisleads := old != mark{} && !now.Position.Continues(old.Position)
-		return now.write(image, oldMisleads)
+		oldMisleads := old.Doubt != 0 || !now.Position.Continues(old.Position)
+		return now.write(image, old != mark{} && oldMisleads)
 	})
+}
+
+// announceMount precedes a mount, and durably stores in the mark what that mount would hide.
+func (s Images) announceMount(image string) error {
+	if readMark(image) == (mark{}) || s.Device(image) != 0 {
+		return nil
+	}
+	defer marking.Lock(image)()
+	m := readMark(image)
+	found, err := s.verify(image, m)
+	if err != nil || m == (mark{}) {
+		return err
+	}
+	m.Doubt = 0
+	if found == runtime.RolledBack || found == runtime.Diverged {
+		m.Doubt = uint8(found)
+	}
+	m.Mounting = m.Doubt == 0
+	return m.write(image, true)
 }
 
 // asOwnMount calls mount, and keeps Verify from taking that mount for one by another program.
 func (s Images) asOwnMount(image string, mount func() error) error {
 	defer marking.Lock(image)()
-	if err := mount(); err != nil {
-		return err
-	}
-	if err := s.markMount(image); err != nil { // at worst, another copy is kept as an orphan
+	err := mount()
+	if err := s.markMount(image); err != nil {
 		s.log().Warn("failed to record the mount of a disk", "image", image, "error", err)
 	}
-	return nil
+	return err
 }
 
 // markMount updates only the time of the mount, and only in a mark that exists.
@@ -136,12 +162,17 @@ func (s Images) markMount(image string) error {
 	}
 	return s.withUnshared(image, func(d *pool.Disk) error {
 		return withFirstBlock(d, func(block []byte) error {
-			mountedAt := position.MountTime(block)
-			if m.Position.MountedAt == mountedAt {
+			next := m
+			next.Mounting = false
+			if m.Doubt != 0 {
+				next.DoubtedAt = position.MountTime(block)
+			} else {
+				next.Position.MountedAt = position.MountTime(block)
+			}
+			if next == m {
 				return nil
 			}
-			m.Position.MountedAt = mountedAt
-			return m.write(image, true)
+			return next.write(image, !m.Mounting)
 		})
 	})
 }
@@ -150,28 +181,34 @@ func (s Images) markMount(image string) error {
 func (Images) Unmark(image string) error { return removeMarks(image) }
 
 // Verify implements runtime.Storage.
-func (s Images) Verify(image string) (found runtime.Integrity, err error) {
+func (s Images) Verify(image string) (runtime.Integrity, error) {
+	defer marking.Lock(image)()
+	return s.verify(image, readMark(image))
+}
+
+func (s Images) verify(image string, old mark) (found runtime.Integrity, err error) {
 	err = s.withUnshared(image, func(d *pool.Disk) error {
 		var mounted bool
 		found, mounted = s.Changes.Integrity(d.File)
-		if mounted {
-			return nil
+		if mounted && old.Doubt != 0 {
+			found = runtime.Integrity(old.Doubt)
 		}
-		defer marking.Lock(image)()
-		old := readMark(image)
-		if old == (mark{}) {
+		if mounted || old == (mark{}) {
 			return nil
 		}
 		now, err := markOf(d, old)
 		isSealed := s.Changes != nil && found == runtime.Intact
+		isExplained := isSealed || old.Mounting
 		switch {
 		case errors.Is(err, position.ErrFormat):
 			found = runtime.Changed
 		case err != nil:
 			return err
+		case old.Doubt != 0 && now.Position.MountedAt == old.DoubtedAt:
+			found = runtime.Integrity(old.Doubt)
 		case !now.Position.Includes(old.Position):
 			found = runtime.RolledBack
-		case !isSealed && !now.Position.Continues(old.Position):
+		case !isExplained && !now.Position.Continues(old.Position):
 			found = runtime.Diverged
 		}
 		return nil

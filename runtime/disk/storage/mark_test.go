@@ -190,6 +190,41 @@ func TestWritesOfAnotherProgramDoNotHideARestore(t *testing.T) {
 	}
 	must(t, run("umount", h.root))
 	h.wantDoubted("after a restore and writes by hand")
+	h.start()
+	h.stop()
+	h.wantDoubted("after a mount by the agent")
 	must(t, h.Mark(h.image))
 	h.wantRolledBack(false, "after a new mark")
+}
+
+// The checks before a migration or a resume mount the layer, and only the operation itself asks for its integrity.
+func TestOwnMountsDoNotHideARestore(t *testing.T) {
+	h := newEmptyOwner(t)
+	restore := h.backUp()
+	h.commit(1)
+	h.stop()
+	must(t, h.Mark(h.image))
+	putBack := h.backUp()
+	restore()
+	awaitNextSecond()
+	for range 3 {
+		h.start()
+		h.commit(1)
+		if found, err := h.Verify(h.image); found != runtime.RolledBack {
+			t.Errorf("while it is mounted, the integrity is %d: %v", found, err)
+		}
+		h.stop()
+		h.wantRolledBack(true, "after a mount")
+	}
+	putBack()
+	h.wantRolledBack(false, "after the newer image was put back")
+}
+
+func TestCrashDuringAMountRaisesNoDoubt(t *testing.T) {
+	h := newEmptyOwner(t)
+	h.stop()
+	must(t, h.Mark(h.image), h.announceMount(h.image))
+	awaitNextSecond()
+	must(t, run("mount", "-o", "loop", h.image, h.root), run("umount", h.root))
+	h.wantRolledBack(false, "after a mount that was announced")
 }

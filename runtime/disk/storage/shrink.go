@@ -25,10 +25,11 @@ const (
 
 // onCopy replaces the image with a resized copy, and returns the size of that in bytes. Files get other inode numbers.
 func (r resize) onCopy() (int64, error) {
-	isMostlyEmpty := r.sb.size >= smallestCopiedByFiles && r.sb.used.Files < r.sb.size/bytesPerCopiedFile
+	maxFiles := r.sb.size / bytesPerCopiedFile
+	isMostlyEmpty := r.sb.size >= smallestCopiedByFiles && r.sb.used.Files < maxFiles
 	isClean := !r.sb.hasErrors && !r.sb.needsRecovery
 	if isMostlyEmpty && isClean && r.disk.isFile() {
-		source, err := openPlainFiles(r.disk)
+		source, err := openPlainFiles(r.disk, maxFiles)
 		if err == nil {
 			defer source.Close()
 			return newLayout(r.limit).size(r.limit), r.copyFiles(source)
@@ -40,7 +41,7 @@ func (r resize) onCopy() (int64, error) {
 
 // openPlainFiles opens the root of an unused image, if cp can copy all of its files without a loss. Its device is
 // read-only, so that nobody can mount the image for writing until the root is closed.
-func openPlainFiles(p place) (*os.File, error) {
+func openPlainFiles(p place, maxNames int64) (*os.File, error) {
 	dev, err := loop.Attach(p.path(), loop.Options{ReadOnly: true})
 	if err != nil {
 		return nil, err
@@ -50,20 +51,35 @@ func openPlainFiles(p place) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := filepath.WalkDir(pathOf(root)+"/", checkPlain); err != nil {
+	var names int64
+	err = filepath.WalkDir(pathOf(root)+"/", func(path string, e fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		if names++; names > maxNames {
+			return errors.New("its files have many hard links")
+		}
+		return checkPlain(path, e)
+	})
+	if err != nil {
 		return nil, errors.Join(err, root.Close())
 	}
 	return root, nil
 }
 
-// checkPlain is an fs.WalkDirFunc that fails for a file with a flag of chattr, or with a very long path.
-func checkPlain(path string, e fs.DirEntry, err error) error {
+// checkPlain fails for a file with a flag of chattr or a very long path, and for a directory that is too large to be
+// listed in memory.
+func checkPlain(path string, e fs.DirEntry) error {
 	const setByKernel = 0x80000 | 0x1000 // FS_EXTENT_FL and FS_INDEX_FL
 	if len(path) > unix.PathMax/2 {
 		return unix.ENAMETOOLONG
 	}
+	info, err := e.Info()
 	if err != nil {
 		return err
+	}
+	if e.IsDir() && info.Size() > mib/4 {
+		return fmt.Errorf("the directory %q is large", e.Name())
 	}
 	if !e.IsDir() && !e.Type().IsRegular() {
 		return nil

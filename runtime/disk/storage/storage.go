@@ -113,6 +113,9 @@ func (s Images) mount(image string, minor uint32, do func(dev *os.File, options 
 		return err
 	}
 	d.Close()
+	if err := s.announceMount(image); err != nil {
+		s.log().Warn("failed to compare a disk with its mark before a mount", "image", image, "error", err)
+	}
 	if err := p.repair(); err != nil {
 		s.log().Warn("failed to repair a disk image; stop its container and run e2fsck on it", "image", p.path(),
 			"error", err)

@@ -115,6 +115,8 @@ type RestorePlan struct {
 	// Discard deletes the original once the data is complete, with the volumes that have the sources DiscardVolumes.
 	Discard        bool     `json:"discard,omitempty" since:"3"`
 	DiscardVolumes []string `json:"discard_volumes,omitempty" since:"3"`
+	// OriginalUse describes the name and the lifetime that the original had when the restore began.
+	OriginalUse string `json:"original_use,omitempty" since:"3"`
 }
 
 // CheckStandbyNotNeeded refuses to replace a container whose host is down and that can fail over, because a container

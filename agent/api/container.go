@@ -165,6 +165,8 @@ type ActionRequest struct {
 	Keep  bool     `json:"keep,omitempty"`  // stop: a container with rm does not go to the trash
 	// destroy: when the container is deleted, also delete the volumes that a clone or a restore has made for it
 	Volumes bool `json:"volumes,omitzero"`
+	// destroy: fail unless the container is in the trash
+	IfTrashed bool `json:"if_trashed,omitzero"`
 }
 
 // RestoreRequest restores a container from the trash.

@@ -44,7 +44,9 @@ func (t *TrashCollector) Tick(ctx context.Context, now time.Time) error {
 		if c.Remove && c.State == cluster.Stopping { // the stop that has trashed it is still waiting
 			continue
 		}
-		if _, err := t.Store.Commit(ctx, state.SetDesired{ID: c.ID, Desired: cluster.WantDestroyed}); err != nil {
+		purge := state.SetDesired{ID: c.ID, Desired: cluster.WantDestroyed}
+		purge.IfTrashed = s.Level() >= state.IfTrashedLevel
+		if _, err := t.Store.Commit(ctx, purge); err != nil {
 			return err
 		}
 		t.Log.Info("deleting a container from the trash", "container", c.ID, "name", c.Name, "destroyed", c.Trashed)

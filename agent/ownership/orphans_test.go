@@ -61,9 +61,11 @@ func TestInitKeepsOldContainers(t *testing.T) {
 	_, hosts := agenttest.NewCluster(t, 1)
 	ctx, h := t.Context(), hosts[0]
 	old := h.RunWithData("web")
+	_, err := h.Set(ctx, "web", api.SetRequest{"rm": true, "expires": cluster.MomentOf(time.Now().Add(time.Hour))})
+	agenttest.Must(t, err)
 	h.Act("web", "suspend", api.ActionRequest{})
 	h.ResetCluster()
-	_, err := h.Init(ctx, api.InitRequest{})
+	_, err = h.Init(ctx, api.InitRequest{})
 	agenttest.Must(t, err)
 	_, err = h.PutTemplate(ctx, "tiny", nil, strings.NewReader("a tiny root"))
 	agenttest.Must(t, err)
@@ -98,6 +100,9 @@ func TestInitKeepsOldContainers(t *testing.T) {
 	agenttest.Must(t, err)
 	if kept, _ := h.Engine.Suspension(old.ID); kept != "" {
 		t.Error("the discarded memory is still there")
+	}
+	if c, err := h.Container(ctx, "web"); err != nil || c.Remove || c.Expires != "" {
+		t.Errorf("the adopted container would be deleted again: %+v, %v", c, err)
 	}
 }
 

@@ -101,6 +101,10 @@ func (oa *orphanAPI) adopt(r *http.Request) (any, error) {
 		return nil, err
 	}
 	command.Orphan = orphan.Orphan
+	if settings := command.Orphan.Record.Settings; settings != nil { // rescued data must not end with its former life
+		settings.Expires = ""
+		settings.Remove = false
+	}
 	command.Present = orphan.Present
 	for _, other := range all {
 		mounted := func(v cluster.Volume) bool { return v.Source == other.Record.Volume }

@@ -14,7 +14,8 @@ import (
 )
 
 // CheckOriginal returns ErrConflict if the original has lost or gained a right since the restore began. The restore
-// must then fail, because the settings of the backup were admitted under the former rights.
+// must then fail, because the settings of the backup were admitted under the former rights. So it must
+// if a user has shown meanwhile that the original is still wanted.
 func CheckOriginal(p *cluster.RestorePlan, s *State) error {
 	if p.Swapped {
 		return nil
@@ -31,8 +32,31 @@ func CheckOriginal(p *cluster.RestorePlan, s *State) error {
 			"the settings of %s were changed during the restore, which would undo that change; "+
 				"repeat the restore if you want the settings of the backup", o.Ref())
 	}
+	if p.OriginalUse == "" {
+		return nil
+	}
+	if !o.InTrash() && useOf(o) != p.OriginalUse {
+		return cluster.Refuse(cluster.ErrConflict, "%s was renamed, undeleted or given another lifetime during the "+
+			"restore, so it was not replaced; repeat the restore if you still want it", o.Ref())
+	}
+	if len(p.Later) > 0 && o.Desired == cluster.WantSuspended { // in the trash it would keep its memory
+		remedy := "discard its memory with 'vzcluster stop --force"
+		if o.InTrash() {
+			remedy = "delete it with 'vzcluster trash empty"
+		}
+		return cluster.Refuse(cluster.ErrConflict, "%s is suspended, and is the only writer of a volume that the "+
+			"restored container needs; first %s %d'", o.Ref(), remedy, o.ID)
+	}
 	return nil
 }
+
+// useOf returns the value of cluster.RestorePlan.OriginalUse.
+func useOf(c *cluster.Container) string {
+	return fmt.Sprintf("name=%s trashed=%t rm=%t expires=%s", c.Name, c.InTrash(), c.Remove, c.Expires)
+}
+
+// GuardedLevel is the feature level of BeginRestore.Guarded.
+const GuardedLevel cluster.Level = 3
 
 // grantsOf returns a checksum of the settings with which an operator allows or restricts something. It omits what the
 // cluster changes by itself, and what a restore in place takes from the original.
@@ -73,6 +97,8 @@ type BeginRestore struct {
 	Tidy bool `json:"tidy,omitempty" since:"3"`
 	// Discard deletes the original and its replaced volumes in the end, so that the quotas need not allow both.
 	Discard bool `json:"discard,omitempty" since:"3"`
+	// Guarded adds the checks of CheckOriginal that the restores in an older log did not have.
+	Guarded bool `json:"guarded,omitempty" since:"3"`
 }
 
 // NeedsTidy reports whether Tidy has an effect, and all hosts understand it.
@@ -226,6 +252,13 @@ func (c BeginRestore) apply(s *State) (any, error) {
 	}
 	if err := c.addVolumes(r, &ct, original); err != nil {
 		return nil, err
+	}
+
+	if c.Guarded && original != nil {
+		op.Backup.Restore.OriginalUse = useOf(original)
+		if err := CheckOriginal(op.Backup.Restore, s); err != nil {
+			return nil, err
+		}
 	}
 
 	c.addTemplate(s, &ct)

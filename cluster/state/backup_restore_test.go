@@ -1,6 +1,7 @@
 package state
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -241,4 +242,46 @@ func TestRestoreInPlaceCannotGrowAFullProject(t *testing.T) {
 	larger.Limits.Disk += gib
 	begin.Manifest.Container = &larger
 	refuses(t, s, begin, cluster.ErrQuota)
+}
+
+func TestRestoreSparesAnOriginalThatIsWantedAgain(t *testing.T) {
+	trash := TrashContainer{ID: 101, At: at(10)}
+	set := func(key string, value any) []Command {
+		return []Command{SetContainer{ID: 101, Values: cluster.Values{key: value}}}
+	}
+	for name, c := range map[string]struct {
+		before, during []Command
+		fails          bool
+	}{
+		"a destroy":   {nil, []Command{trash}, false},
+		"an undelete": {[]Command{trash}, []Command{RestoreContainer{ID: 101}}, true},
+		"a rename":    {nil, set("name", "keep"), true},
+		"no --rm":     {set("rm", true), set("rm", false), true},
+		"more time":   {set("expires", cluster.MomentOf(at(50))), set("expires", cluster.MomentOf(at(59))), true},
+	} {
+		s, m := withWeb(t)
+		begin := beginRestore("r", m, cluster.RestoreOptions{Host: "h2", Replace: true})
+		begin.Guarded = true
+		s = must(t, must(t, s, diskQuotaOfAcme(1000*gib)), c.before...)
+		s = must(t, must(t, s, begin), c.during...)
+		s = must(t, s, EndTask{Operation: "r"}, FinishRestore{Operation: "r", At: at(12)})
+		failed := s.Operation("r").Status == cluster.OpFailed
+		if failed != c.fails || failed == s.Container(101).InTrash() {
+			t.Errorf("after %s, the restore is %s", name, s.Operation("r").Status)
+		}
+	}
+}
+
+func TestRestoreNeedsTheVolumeOfASuspendedOriginal(t *testing.T) {
+	s, _ := withWeb(t)
+	s = must(t, s, SetDesired{ID: 101, Desired: cluster.WantSuspended})
+	o := s.Container(101)
+	plan := &cluster.RestorePlan{Original: 101, OriginalCreated: o.Created, Grants: grantsOf(o), OriginalUse: useOf(o)}
+	if err := CheckOriginal(plan, s); err != nil {
+		t.Error(err)
+	}
+	plan.Later = map[int]cluster.Mount{0: o.Mounts[0]}
+	if err := CheckOriginal(plan, s); !errors.Is(err, cluster.ErrConflict) {
+		t.Errorf("the restored container would lack its volume: %v", err)
+	}
 }

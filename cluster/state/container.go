@@ -127,6 +127,8 @@ type SetDesired struct {
 	// TrashAt, if it is set, also moves the container to the trash, so that no interruption can come between the two.
 	TrashAt time.Time `json:"trash_at,omitzero" since:"3"`
 	Volumes bool      `json:"volumes,omitempty" since:"3"` // with WantDestroyed; see Container.DropsVolumes
+	// IfTrashed makes the command fail with ErrConflict unless the container is in the trash.
+	IfTrashed bool `json:"if_trashed,omitempty" since:"3"`
 }
 
 func (c SetDesired) apply(s *State) (any, error) {
@@ -152,6 +154,8 @@ func (c SetDesired) set(s *State) (*cluster.Container, error) {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "cannot combine a restart with the desired state %s", c.Desired)
 	case c.GraceMS < 0:
 		return nil, cluster.Refuse(cluster.ErrInvalid, "the stop timeout cannot be negative")
+	case c.IfTrashed && !old.InTrash():
+		return nil, ErrLeftTrash(old)
 	case c.Desired == old.Desired && !c.Restart && old.Held != cluster.WantRunning:
 		return old, nil
 	case old.Desired == cluster.WantDestroyed:

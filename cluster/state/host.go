@@ -457,7 +457,11 @@ func (c RemoveHost) apply(s *State) (any, error) {
 			if c.Lost {
 				kept = append(kept, s.markStaleWriter(ct, h)...)
 			}
-			s.remove(ct)
+			removed := *ct
+			if ct.Desired != cluster.WantDestroyed { // its layer becomes an orphan, and so must its volumes
+				removed.DropsVolumes = false
+			}
+			s.remove(&removed)
 		}
 		s.failTasksOn(c.Name, c.At)
 		s.loseVolumes(c.Name)

@@ -200,3 +200,19 @@ func TestCloneGetsACopyOfAReadOnlyVolume(t *testing.T) {
 		}
 	}
 }
+
+func TestRemovedHostKeepsTheOwnVolumesOfATrashedContainer(t *testing.T) {
+	s := must(t, withClone(t), TrashContainer{ID: 102, At: at(9), Expired: true})
+	own, other := s.VolumeStamp(s.Volume("acme/two-data")), s.VolumeStamp(s.Volume("acme/data"))
+	s = must(t, s, RemoveHost{Name: "h1", Force: true, At: at(10)})
+	if got, want := s.Judge("h1", own), s.Judge("h1", other); got.Disposition != want.Disposition {
+		t.Errorf("the ruling is %+v, want %+v", got, want)
+	}
+}
+
+func TestEmptyingTheTrashSparesAnUndeletedContainer(t *testing.T) {
+	s := must(t, withClone(t), TrashContainer{ID: 102, At: at(9)})
+	purge := SetDesired{ID: 102, Desired: cluster.WantDestroyed, IfTrashed: true}
+	must(t, s, purge)
+	refuses(t, must(t, s, RestoreContainer{ID: 102}), purge, cluster.ErrConflict)
+}

@@ -146,3 +146,11 @@ func (s *State) AfterDestroy(id int, trash bool) *State {
 	next.writes = nil
 	return &next
 }
+
+// ErrLeftTrash refuses to delete a container that was in the trash when its deletion was decided.
+func ErrLeftTrash(c *cluster.Container) error {
+	return cluster.Refuse(cluster.ErrConflict, "%s is no longer in the trash, so it was not deleted", c.Ref())
+}
+
+// IfTrashedLevel is the feature level of SetDesired.IfTrashed.
+const IfTrashedLevel cluster.Level = 3

@@ -106,6 +106,7 @@ func (c *Controller) restore(ctx context.Context, begin state.BeginRestore) (op 
 			return err
 		}
 		begin.Tidy = begin.NeedsTidy(c.Store.State())
+		begin.Guarded = c.Store.State().Level() >= state.GuardedLevel
 		if o.Replace {
 			_, _, refused := c.Store.State().Apply(begin)
 			begin.Discard = errors.Is(refused, cluster.ErrQuota)

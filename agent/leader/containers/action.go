@@ -87,7 +87,10 @@ func (cc *Controller) act(
 	defer cancel()
 
 	req.Volumes = req.Volumes && len(c.OwnVolumes) > 0 // it needs a feature level
-	trashable := cc.Trash && !c.InTrash() && !c.Waiting()
+	if req.IfTrashed && !c.InTrash() {
+		return nil, state.ErrLeftTrash(c)
+	}
+	trashable := cc.Trash && !c.Waiting() // a repeated request leaves it in the trash
 	if action == "destroy" && !req.Now && trashable {
 		return cc.trash(ctx, c, req)
 	}
@@ -110,6 +113,7 @@ func (cc *Controller) act(
 	restart := action == "restart" || startsFailed
 	set := state.SetDesired{ID: c.ID, Desired: want, Restart: restart, GraceMS: time.Duration(req.Grace).Milliseconds()}
 	set.Volumes = req.Volumes
+	set.IfTrashed = req.IfTrashed && cc.Store.State().Level() >= state.IfTrashedLevel
 	endsLife := action == "stop" && c.Remove && !req.Keep && c.Desired != cluster.WantStopped
 	if endsLife {
 		set.TrashAt = time.Now().UTC()

@@ -59,7 +59,7 @@ func requestFields() map[reflect.Type]fields {
 		reflect.TypeFor[api.TOTPRequest]():      {anyone: "Password Seed Code"},
 		reflect.TypeFor[api.APITokenRequest]():  {anyone: "TTL"}, // the state limits it
 
-		reflect.TypeFor[api.ActionRequest]():    {anyone: "Wait Force Now Grace Keep Volumes"},
+		reflect.TypeFor[api.ActionRequest]():    {anyone: "Wait Force Now Grace Keep Volumes IfTrashed"},
 		reflect.TypeFor[api.RestoreRequest]():   {anyone: "Name"},
 		reflect.TypeFor[api.TaskRequest]():      {anyone: "Wait"},
 		reflect.TypeFor[api.FailoverRequest]():  {anyone: "TaskRequest Force"},

@@ -86,6 +86,7 @@ func TestTrashAndRestore(t *testing.T) {
 	if cs, err := h.Containers(t.Context()); err != nil || len(cs) != 0 {
 		t.Errorf("ls shows %v, %v", cs, err)
 	}
+	h.Act("101", "destroy", api.ActionRequest{}) // a repetition does not delete it
 	trash, err := h.Trash(t.Context())
 	if err != nil || len(trash) != 1 || trash[0].ID != c.ID {
 		t.Fatalf("the trash has %+v, %v", trash, err)
@@ -102,6 +103,7 @@ func TestTrashAndRestore(t *testing.T) {
 	if back.ID != c.ID || back.InTrash() || back.State != cluster.Stopped {
 		t.Errorf("back is %+v", back)
 	}
+	h.WantRejected("101", "destroy", api.ActionRequest{Now: true, IfTrashed: true}, api.CodeConflict, "no longer")
 	h.Act("old", "start", api.ActionRequest{})
 	h.Act("old", "destroy", api.ActionRequest{})
 	h.Act("101", "destroy", api.ActionRequest{Now: true}) // out of the trash

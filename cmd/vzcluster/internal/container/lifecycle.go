@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -71,7 +72,7 @@ func waitFlag() cli.Flag {
 }
 
 func start(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-	if err := runAction(ctx, e, c, cl, "start"); err != nil || !c.Bool("wait") {
+	if err := runAction(ctx, e, c, cl, "start", nil); err != nil || !c.Bool("wait") {
 		return err
 	}
 	wait, err := flags.Value(c, "timeout", cluster.ParseDuration)
@@ -179,11 +180,12 @@ Example:
 // lifecycleAction returns a command action that calls runAction.
 func lifecycleAction(what string) command.Action {
 	return func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-		return runAction(ctx, e, c, cl, what)
+		return runAction(ctx, e, c, cl, what, nil)
 	}
 }
 
 func destroy(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	var confirmed []string // CTIDs, because names and labels can change during the questions
 	if !c.Bool("yes") {
 		if !e.IsTerminal(e.Stdin) {
 			return command.Usagef(c, "cannot ask for confirmation without a terminal; use -y to confirm")
@@ -201,14 +203,17 @@ func destroy(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 				ct.State, ct.Host); err != nil {
 				return err
 			}
+			confirmed = append(confirmed, strconv.Itoa(ct.ID))
 		}
 	}
-	return runAction(ctx, e, c, cl, "destroy")
+	return runAction(ctx, e, c, cl, "destroy", confirmed)
 }
 
 // runAction applies an action such as "stop" to each selected container and prints the results. An unknown name fails
-// the command before anything is changed.
-func runAction(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, what string) error {
+// the command before anything is changed. If names is nil, the command line selects the containers.
+func runAction(
+	ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, what string, names []string,
+) error {
 	wait, err := flags.Value(c, "timeout", cluster.ParseDuration)
 	if err != nil {
 		return err
@@ -223,9 +228,10 @@ func runAction(ctx context.Context, e *command.Env, c *cli.Context, cl *client.C
 		}
 		r.Grace = api.Duration(max(grace, time.Millisecond)) // 0 would be the default
 	}
-	names, err := command.SelectArgs(ctx, c, cl)
-	if err != nil {
-		return err
+	if names == nil {
+		if names, err = command.SelectArgs(ctx, c, cl); err != nil {
+			return err
+		}
 	}
 	done, failed := forEach(ctx, e, names,
 		func(name string) (api.Container, error) { return cl.Action(ctx, name, what, r) })

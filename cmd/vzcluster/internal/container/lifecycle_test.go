@@ -198,11 +198,11 @@ func TestDestroyAsks(t *testing.T) {
 		"y\n": true, "YES\n": true, "n\n": false, "\n": false, "": false, "yo\n": false,
 	} {
 		f.Requests = nil
-		r := f.RunWith(clitest.OnTerminal, answer, "destroy", "101")
+		r := f.RunWith(clitest.OnTerminal, answer, "destroy", "web")
 		if !strings.HasPrefix(r.Stderr, question) {
 			t.Errorf("asked %q, want %q", r.Stderr, question)
 		}
-		done := strings.Contains(strings.Join(f.Requests, "\n"), "/destroy")
+		done := strings.Contains(strings.Join(f.Requests, "\n"), "/101/destroy") // the name may have passed on
 		if done != yes || (r.Code == 0) != yes || yes != (r.Stdout == "destroyed web\n") {
 			t.Errorf("answer %q: destroyed %v, %+v", answer, done, r)
 		}

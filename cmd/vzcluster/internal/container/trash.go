@@ -93,7 +93,7 @@ func emptyTrash(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 	text := ""
 	for _, ct := range cs {
 		if _, err := cl.Action(ctx, strconv.Itoa(ct.ID), "destroy",
-			api.ActionRequest{Wait: api.Duration(wait), Now: true}); err != nil {
+			api.ActionRequest{Wait: api.Duration(wait), Now: true, IfTrashed: true}); err != nil {
 			return err
 		}
 		text += "deleted " + cl.NameOf(ct.Project, ct.Name) + "\n"

@@ -20,7 +20,8 @@ func TestTrash(t *testing.T) {
 	for args, want := range map[string]string{
 		"trash restore web":        `POST /v1/trash/web/restore {}`,
 		"undelete 101 --name back": `POST /v1/trash/101/restore {"name":"back"}`,
-		"trash empty -y":           `POST /v1/containers/101/destroy {"timeout":"1m0s","force":false,"now":true}`,
+		"trash empty -y": `POST /v1/containers/101/destroy ` +
+			`{"timeout":"1m0s","force":false,"now":true,"if_trashed":true}`,
 	} {
 		r := f.Run(strings.Fields(args)...)
 		if sent := f.Requests[len(f.Requests)-1]; r.Code != 0 || sent != want {

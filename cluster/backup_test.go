@@ -78,3 +78,15 @@ func TestTargetURLs(t *testing.T) {
 		}
 	}
 }
+
+func TestRetentionFollowsARename(t *testing.T) {
+	all := []Backup{
+		{ID: "old", Time: at(1), Name: "web", Container: 101, Schedule: "s"},
+		{ID: "new", Time: at(2), Name: "www", Container: 101, Schedule: "s"},
+		{ID: "other", Time: at(0), Name: "www", Container: 102, Schedule: "s"},
+	}
+	p := BackupSchedule{Schedule: Schedule{Name: "s", Keep: Retention{Last: 1}}}
+	if got := p.Expired("", all); !slices.Equal(got, []string{"old"}) {
+		t.Errorf("%q have expired", got)
+	}
+}

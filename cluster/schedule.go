@@ -146,7 +146,8 @@ type BackupSchedule struct {
 }
 
 // Expired returns the IDs of the backups that the schedule made in a cluster and no longer keeps. Backups of the same
-// project, name and origin form one series. So a restore in place continues it, and a new container does not.
+// project, name and origin form one series. So a restore in place continues it, and a new container does not. A
+// renamed container counts with the name in its newest backup.
 func (p *BackupSchedule) Expired(cluster string, all []Backup) (ids []string) {
 	type key struct {
 		name    string
@@ -154,9 +155,14 @@ func (p *BackupSchedule) Expired(cluster string, all []Backup) (ids []string) {
 		origin  Origin
 	}
 	series := map[key][]Backup{}
+	newestName := map[key]string{} // by the project and the container itself
 	for _, b := range slices.SortedFunc(slices.Values(all), func(a, b Backup) int { return b.Time.Compare(a.Time) }) {
 		if b.Schedule == p.Name && b.Cluster == cluster {
-			k := key{b.Key(), b.ProjectCreated.UnixNano(), b.Lineage()}
+			container := key{b.Project, b.ProjectCreated.UnixNano(), Origin{b.Container, b.Created.UnixNano()}}
+			if newestName[container] == "" || b.Container == 0 {
+				newestName[container] = b.Key()
+			}
+			k := key{newestName[container], b.ProjectCreated.UnixNano(), b.Lineage()}
 			series[k] = append(series[k], b)
 		}
 	}

@@ -561,6 +561,8 @@ var (
 	RoutePeerLeave = peerRoute("POST /v1/local/leave", "Prepare the host for its removal")
 	RoutePeerBlob  = peerRoute("GET /v1/blobs/{digest}", "Download a template archive, or its image (?bundle=DIGEST)",
 		Paced)
+	RoutePeerTemplateFetch = peerRoute("POST /v1/local/templates/{digest}/fetch", "Get a copy of a template")
+
 	RoutePeerTemplateGC = peerRoute("POST /v1/local/templates/gc", "Delete unused template copies")
 	RoutePeerUpload     = peerRoute("POST /v1/local/uploads",
 		"Hold a project's turn to upload a template (?project=NAME)")

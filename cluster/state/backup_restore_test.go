@@ -262,7 +262,8 @@ func TestRestoreSparesAnOriginalThatIsWantedAgain(t *testing.T) {
 		s, m := withWeb(t)
 		begin := beginRestore("r", m, cluster.RestoreOptions{Host: "h2", Replace: true})
 		begin.Guarded = true
-		s = must(t, must(t, s, diskQuotaOfAcme(1000*gib)), c.before...)
+		s = must(t, s, SetQuota{Project: "acme", Change: cluster.QuotaChange{Containers: new(int64(2))}})
+		s = must(t, s, c.before...)
 		s = must(t, must(t, s, begin), c.during...)
 		s = must(t, s, EndTask{Operation: "r"}, FinishRestore{Operation: "r", At: at(12)})
 		failed := s.Operation("r").Status == cluster.OpFailed

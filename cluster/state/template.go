@@ -272,3 +272,17 @@ func (c DropNameless) apply(s *State) (any, error) {
 	s.dropUnused(c.Digest)
 	return nil, nil
 }
+
+// TemplatesOnlyOn returns the templates, also replaced ones, of which a host has a copy and no other that stays on.
+func (s *State) TemplatesOnlyOn(host string) (only []*cluster.Template) {
+	stays := func(name string) bool {
+		h := s.Host(name)
+		return name != host && h != nil && (h.State == cluster.HostActive || h.State == cluster.HostCordoned)
+	}
+	for _, t := range slices.AppendSeq(s.Templates(), maps.Values(s.replaced)) {
+		if slices.Contains(t.Hosts, host) && !slices.ContainsFunc(t.Hosts, stays) {
+			only = append(only, t)
+		}
+	}
+	return only
+}

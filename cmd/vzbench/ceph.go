@@ -274,6 +274,7 @@ func (t cephTrial) timeToBoot(ctx context.Context, fault time.Time) (took time.D
 		if at.After(fault) && at.Before(boot) && !isOther {
 			took = max(took, boot.Sub(at))
 			programs++
+			logf("%.2f s before the boot: rbd %s %s", boot.Sub(at).Seconds(), command, argument)
 		}
 	}
 	if programs == 0 {

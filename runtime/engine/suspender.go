@@ -212,7 +212,9 @@ func (su *Suspender) finishResume(ctx context.Context, s runtime.Spec) error {
 	}
 	// The limit may have changed since the checkpoint. If it cannot be applied now, the next start from disk applies
 	// it.
-	_ = su.disks.SetLimit(s.ID, s.Limits.Disk)
+	if err := su.disks.SetLimit(s.ID, s.Limits.Disk); err != nil && s.NotResized != nil {
+		s.NotResized(runtime.DiskError{Err: err})
+	}
 	return su.checkpointer.ClearImages(ctx, filepath.Join(su.dir.saved(s.ID), memoryOld))
 }
 

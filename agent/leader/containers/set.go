@@ -208,13 +208,20 @@ func (cc *Controller) applyRemaining(ctx context.Context, old, now *cluster.Cont
 			fmt.Sprintf("the container no longer mounts a volume or directory of %s but stays pinned there; "+
 				"run 'vzcluster set %s --pin none' to allow migration", now.Rules.Pinned, now.Key()))
 	}
-	if now.State != cluster.Running {
+	runs := now.State == cluster.Running
+	hasSavedMemory := now.State == cluster.Sleeping || now.State == cluster.Suspended
+	if !runs && !hasSavedMemory && now.State != cluster.Starting {
 		return notes
 	}
-	if fault := now.DHCPFault(); fault != "" {
+	if fault := now.DHCPFault(); runs && fault != "" {
 		notes = append(notes, fault)
 	}
-	if now.Hostname != old.Hostname {
+	if hasSavedMemory && now.Limits.Disk != old.Limits.Disk {
+		notes = append(notes, "the disk gets its size when the container continues; if that fails, it needs a restart")
+	}
+	if now.Hostname != old.Hostname && !runs {
+		notes = append(notes, fmt.Sprintf("the hostname %s needs a restart", now.Hostname))
+	} else if now.Hostname != old.Hostname {
 		wait, cancel := context.WithTimeout(ctx, rpc.DefaultWait)
 		defer cancel()
 		if err := cc.Peers.Call(wait, now.Host, api.RoutePeerHostname.With(now.ID),

@@ -171,6 +171,9 @@ func (au *Automation) managePower(ctx context.Context, a cluster.Automation, now
 		if !canPark || s.Reserved(host.Name) != (cluster.Resources{}) || slices.Contains(awaited, host.Name) {
 			continue
 		}
+		if s.CheckNoUnusedVolumes(host.Name) != nil { // a request for such a volume would not wake the host
+			continue
+		}
 		since[host.Name] = now
 		if t, ok := au.emptySince[host.Name]; ok {
 			since[host.Name] = t

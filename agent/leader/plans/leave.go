@@ -22,7 +22,11 @@ func (ex *Executor) removeHost(ctx context.Context, plan *cluster.Operation, not
 			return false, ex.end(ctx, plan.ID, cluster.OpDone, strings.Join(notes, "; "))
 		}
 		if h.State != cluster.HostLeaving {
-			if err := ex.Planner.checkLeave(s, h.Name); err != nil {
+			err := ex.Planner.checkLeave(s, h.Name)
+			if err == nil {
+				err = ex.Power.HandOverTemplates(ctx, h.Name)
+			}
+			if err != nil {
 				return false, ex.end(ctx, plan.ID, cluster.OpFailed, err.Error()+"; it stays cordoned")
 			}
 		}

@@ -3,6 +3,7 @@ package plans_test
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/agenttest"
@@ -68,5 +69,18 @@ func TestMaintenanceAwaitsMigrations(t *testing.T) {
 	agenttest.Must(t, err)
 	if c.Host != "host1" || c.State != cluster.Running {
 		t.Errorf("web0 is %s on %s, which is maintained", c.State, c.Host)
+	}
+}
+
+func TestLeavingHostHandsOverItsTemplates(t *testing.T) {
+	t.Parallel()
+	_, hosts := agenttest.NewCluster(t, 2)
+	only, err := hosts[1].PutTemplate(t.Context(), "only", nil, strings.NewReader("on one host"))
+	agenttest.Must(t, err)
+	op, err := hosts[0].Leave(t.Context(), "host2", api.PlanRequest{})
+	agenttest.Must(t, err)
+	hosts[1].WaitUntilLeft()
+	if op = hosts[0].Finished(op.ID); op.Status != cluster.OpDone || !hosts[0].TemplateStore.Has(only.Digest) {
+		t.Errorf("the template is lost, or the host has not left: %+v", op)
 	}
 }

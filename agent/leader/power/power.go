@@ -197,7 +197,11 @@ func (pc *Controller) startSwitch(ctx context.Context, h *cluster.Host, on bool)
 	pc.running.Go(func() {
 		defer pc.switching.Delete(h.Name)
 		if !on {
-			ended, err := pc.ReleaseFlows(ctx, h.Name, true)
+			var ended int
+			err := pc.HandOverTemplates(ctx, h.Name)
+			if err == nil {
+				ended, err = pc.ReleaseFlows(ctx, h.Name, true)
+			}
 			if err != nil {
 				pc.recordState(ctx, h, cluster.HostActive, "failed to park: "+err.Error())
 				return

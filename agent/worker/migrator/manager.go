@@ -178,6 +178,13 @@ func (mv *manager) spec(ctx context.Context, ct *cluster.Container) (runtime.Spe
 	if err := mv.host.Templates.Ensure(ctx, ct.Digest); err != nil {
 		return runtime.Spec{}, err
 	}
+	if ct.Host != mv.host.Config.Name {
+		for _, digest := range ct.Digests() { // the snapshots must not depend on the source
+			if err := mv.host.Templates.Ensure(ctx, digest); err != nil {
+				mv.host.Log.Warn("failed to fetch the template of a snapshot", "container", ct.ID, "error", err)
+			}
+		}
+	}
 	return mv.host.Spec(ct)
 }
 

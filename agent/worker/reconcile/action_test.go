@@ -2,6 +2,7 @@ package reconcile_test
 
 import (
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -148,4 +149,14 @@ func TestTrashIsEmptied(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+func TestSetSaysWhatASuspendedContainerWillNotNotice(t *testing.T) {
+	t.Parallel()
+	h, _ := agenttest.OneHost(t)
+	h.Act("web", "suspend", api.ActionRequest{})
+	c, err := h.Set(t.Context(), "web", api.SetRequest{"hostname": "other"})
+	if err != nil || !slices.Contains(c.Notes, "the hostname other needs a restart") {
+		t.Errorf("the notes are %q: %v", c.Notes, err)
+	}
 }

@@ -216,7 +216,7 @@ func TestTaskResumesAfterAgentRestart(t *testing.T) {
 	writeLayerFile(h, c.ID, "etc/motd", "one")
 	m := h.Node()
 	h.Engine.With(func(e *agenttest.Engine) { e.IgnoreStop = true })
-	half := filepath.Join(h.Engine.SavedDir(c.ID), runtime.SnapshotsDir, "cut"+".new", entry.Layer(""))
+	half := filepath.Join(h.Engine.SavedDir(c.ID), runtime.SnapshotsDir, "cut_partial.new", entry.Layer(""))
 	agenttest.Must(t, os.MkdirAll(half, 0o755))
 	agenttest.Must(t, os.WriteFile(filepath.Join(half, "rubbish"), nil, 0o600))
 	_, err := m.Store.Commit(t.Context(), state.BeginTask{Operation: cluster.Operation{
@@ -302,4 +302,15 @@ func TestCloneWithVolumes(t *testing.T) {
 			t.Errorf("%s has %s, want %s", r.Name, got, want)
 		}
 	}
+}
+
+func TestSnapshotSparesOneWithASimilarName(t *testing.T) {
+	t.Parallel()
+	h, _ := agenttest.OneHost(t)
+	for _, name := range []string{"v1.new", "v1"} {
+		_, err := h.Snapshot(t.Context(), "web", api.SnapshotRequest{Name: name})
+		agenttest.Must(t, err)
+	}
+	_, err := h.SwitchSnapshot(t.Context(), "web", "v1.new", api.SwitchRequest{})
+	agenttest.Must(t, err)
 }

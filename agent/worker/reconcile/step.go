@@ -410,11 +410,11 @@ func (rc *Reconciler) startContainer(
 	if err := rc.RootFS.UnmountOnHost(c.ID, ""); err != nil { // a user may have mounted it
 		return "", err
 	}
+	want.NotResized = func(e runtime.DiskError) { disks.Add(c, e) }
 	if suspended {
 		return spec.Fingerprint(want.NICs), rc.Lifecycle.Start(ctx, want)
 	}
 	*disks = applied.Disks{LayerSpace: c.Limits.DiskSpace()}
-	want.NotResized = func(e runtime.DiskError) { disks.Add(c, e) }
 	return spec.Fingerprint(want.NICs), rc.Scripted.Start(ctx, c, want)
 }
 

@@ -60,12 +60,13 @@ type Cache struct {
 // Handlers returns the handlers of the routes that tc serves.
 func (tc *Cache) Handlers() rpc.Handlers {
 	return rpc.Handlers{
-		api.RouteTemplatePut:    rpc.LimitStalls(rpc.StallTimeout, rpc.JSON(tc.handleImport)),
-		api.RoutePeerUpload:     tc.handleTurn,
-		api.RouteTemplateBuild:  rpc.JSON(tc.handleBuild),
-		api.RouteRecipes:        rpc.JSON(tc.handleRecipes),
-		api.RoutePeerBlob:       tc.handleBlob,
-		api.RoutePeerTemplateGC: rpc.WithBody(tc.handleCollect),
+		api.RouteTemplatePut:       rpc.LimitStalls(rpc.StallTimeout, rpc.JSON(tc.handleImport)),
+		api.RoutePeerUpload:        tc.handleTurn,
+		api.RouteTemplateBuild:     rpc.JSON(tc.handleBuild),
+		api.RouteRecipes:           rpc.JSON(tc.handleRecipes),
+		api.RoutePeerBlob:          tc.handleBlob,
+		api.RoutePeerTemplateFetch: rpc.JSON(tc.handleFetch),
+		api.RoutePeerTemplateGC:    rpc.WithBody(tc.handleCollect),
 	}
 }
 
@@ -237,6 +238,20 @@ func (tc *Cache) Ensure(ctx context.Context, digest string) error {
 	defer stall.Exempt(ctx)()
 	_, err, _ := tc.fetching.Do(digest, func() (any, error) { return nil, tc.fetch(ctx, digest) })
 	return err
+}
+
+func (tc *Cache) handleFetch(r *http.Request) (any, error) {
+	digest := r.PathValue("digest")
+	known, cancel := context.WithTimeout(r.Context(), store.ReadTimeout) // the replica may be behind
+	defer cancel()
+	if tc.Store.WaitFor(known, func(s *state.State) bool { return s.TemplateByDigest(digest) != nil }) != nil {
+		return nil, rpc.NotFound("template", digest, "vzcluster template ls")
+	}
+	if err := tc.Ensure(r.Context(), digest); err != nil {
+		return nil, err
+	}
+	_, err := tc.Store.Commit(r.Context(), state.AddTemplateCopy{Digest: digest, Host: tc.Host})
+	return nil, err
 }
 
 // Use reports whether a template is on this host, and if so marks it as recently used. It waits for deletions in

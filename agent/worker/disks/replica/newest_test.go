@@ -214,6 +214,7 @@ func TestDiskThatWasMountedByHandDoesNotOverwriteTheStandby(t *testing.T) {
 	r.Sync("new")
 	waitForFinalSync(r)
 	r.Owner.Engine.Integrity.Store(r.Images(r.Owner)[0], runtime.Diverged)
+	r.WriteImages(r.Images(r.Owner)[:1], "old")
 	r.Owner.Act("web", "start", api.ActionRequest{})
-	r.Standby.WantOrphans("web", "web-data")
+	r.Standby.WantOrphans("web")
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
-// partialSuffix ends the name of a snapshot that is not complete yet.
-const partialSuffix = ".new"
+// partialSuffix ends the name of a snapshot that is not complete yet. No valid name has an underscore.
+const partialSuffix = "_partial.new"
 
 // Create is the operations.Func of cluster.OpSnapshot.
 func Create(ctx context.Context, t *operations.Task) error {

@@ -3,6 +3,7 @@ package container
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -193,7 +194,8 @@ func reinstall(ctx context.Context, e *command.Env, c *cli.Context, cl *client.C
 	if len(r.Keep) > 0 {
 		what += " except " + strings.Join(r.Keep, ", ")
 	}
-	if err := e.Confirm(c, "reinstall %s and delete %s?", strings.Join(names, ", "), what); err != nil {
+	question := fmt.Sprintf("reinstall %s and delete %s?", strings.Join(names, ", "), what)
+	if names, err = confirmFor(ctx, e, c, cl, names, question); err != nil {
 		return err
 	}
 	return forNamed(ctx, e, c, names, func(name string) (api.Container, error) { return cl.Reinstall(ctx, name, r) })

@@ -3,6 +3,7 @@ package container
 import (
 	"context"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
@@ -67,7 +68,7 @@ func failOver(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cl
 		return err
 	}
 	started := time.Now()
-	ct, err := cl.Failover(ctx, c.Args().First(), api.FailoverRequest{TaskRequest: task, Force: c.Bool("force")})
+	ct, err := cl.Failover(ctx, strconv.Itoa(old.ID), api.FailoverRequest{TaskRequest: task, Force: c.Bool("force")})
 	if err != nil {
 		return err
 	}

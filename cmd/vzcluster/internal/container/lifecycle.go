@@ -184,6 +184,25 @@ func lifecycleAction(what string) command.Action {
 	}
 }
 
+// confirmFor asks a question about containers, unless -y is given. It returns what to call them afterwards: a name can
+// pass to another container during the question, so they are CTIDs then.
+func confirmFor(
+	ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, names []string, question string,
+) ([]string, error) {
+	if asks := !c.Bool("yes") && e.IsTerminal(e.Stdin); !asks {
+		return names, e.Confirm(c, "%s", question)
+	}
+	var ids []string
+	for _, name := range names {
+		ct, err := cl.Container(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		ids = append(ids, strconv.Itoa(ct.ID))
+	}
+	return ids, e.Ask("%s", question)
+}
+
 func destroy(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 	var confirmed []string // CTIDs, because names and labels can change during the questions
 	if !c.Bool("yes") {

@@ -258,3 +258,16 @@ func TestStartWaits(t *testing.T) {
 		}
 	}
 }
+
+func TestConfirmedCommandsNameTheContainerByItsID(t *testing.T) {
+	f := newAgent(t, map[api.Route]any{
+		api.RouteContainer: clitest.Web(), api.RouteReinstall: clitest.Web(), api.RouteSnapshotSwitch: clitest.Web(),
+		api.RouteSnapshotDelete: clitest.Web(),
+	})
+	for _, args := range []string{"reinstall web", "snapshot switch web s", "snapshot rm web s"} {
+		f.RunWith(clitest.OnTerminal, "y\n", strings.Fields(args)...)
+		if sent := f.Requests[len(f.Requests)-1]; !strings.Contains(sent, "/containers/101/") {
+			t.Errorf("%s sends %s", args, sent)
+		}
+	}
+}

@@ -2,6 +2,7 @@ package container
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -88,24 +89,27 @@ Examples:
 				Flags: []cli.Flag{&cli.BoolFlag{
 					Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation on a terminal",
 				}},
-				Action: command.WithClient(2,
-					2, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-						if e.IsTerminal(e.Stdin) {
-							if err := e.Confirm(c, "permanently delete snapshot %s of %s?", c.Args().Get(1),
-								c.Args().First()); err != nil {
-								return err
-							}
-						}
-						ct, err := cl.DeleteSnapshot(ctx, c.Args().First(), c.Args().Get(1))
-						if err != nil {
-							return err
-						}
-						return e.Show(c, ct.Snapshots, snapshotView(ct.Snapshots))
-					}),
+				Action: command.WithClient(2, 2, deleteSnapshot),
 			},
 			snapshotScheduleCommand(),
 		}...),
 	}
+}
+
+func deleteSnapshot(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) (err error) {
+	names := []string{c.Args().First()}
+	snapshot := c.Args().Get(1)
+	if e.IsTerminal(e.Stdin) {
+		question := fmt.Sprintf("permanently delete snapshot %s of %s?", snapshot, names[0])
+		if names, err = confirmFor(ctx, e, c, cl, names, question); err != nil {
+			return err
+		}
+	}
+	ct, err := cl.DeleteSnapshot(ctx, names[0], snapshot)
+	if err != nil {
+		return err
+	}
+	return e.Show(c, ct.Snapshots, snapshotView(ct.Snapshots))
 }
 
 func createSnapshot(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
@@ -157,8 +161,9 @@ func switchSnapshot(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 	r := api.SwitchRequest{
 		TaskRequest: task, DiscardMemory: c.Bool("discard-memory"), SkipVolumes: c.StringSlice("skip-volume"),
 	}
-	if err := e.Confirm(c, "restore %s to snapshot %s and discard its current state, also in the snapshot's volumes?",
-		strings.Join(names, ", "), snapshot); err != nil {
+	question := fmt.Sprintf("restore %s to snapshot %s and discard its current state, also in the snapshot's volumes?",
+		strings.Join(names, ", "), snapshot)
+	if names, err = confirmFor(ctx, e, c, cl, names, question); err != nil {
 		return err
 	}
 	return forNamed(ctx, e, c, names, func(name string) (api.Container, error) {

@@ -43,12 +43,12 @@ func TestSnapshotCommands(t *testing.T) {
 	if r := f.Run("snapshot", "ls", "web"); r.Stdout != want {
 		t.Errorf("%+v, want\n%s", r, want)
 	}
-	f.Requests = nil
 	for _, args := range []string{"snapshot switch web before", "reinstall web"} {
+		f.Requests = nil
 		if r := f.Run(strings.Fields(args)...); r.Code != 2 || len(f.Requests) != 0 {
 			t.Errorf("%s without a terminal: %+v after %v", args, r, f.Requests)
 		}
-		if r := f.RunWith(clitest.OnTerminal, "n\n", strings.Fields(args)...); r.Code != 1 || len(f.Requests) != 0 {
+		if r := f.RunWith(clitest.OnTerminal, "n\n", strings.Fields(args)...); r.Code != 1 || len(f.Requests) != 1 {
 			t.Errorf("%s, answered with no: %+v after %v", args, r, f.Requests)
 		}
 	}

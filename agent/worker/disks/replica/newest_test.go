@@ -216,5 +216,5 @@ func TestDiskThatWasMountedByHandDoesNotOverwriteTheStandby(t *testing.T) {
 	r.Owner.Engine.Integrity.Store(r.Images(r.Owner)[0], runtime.Diverged)
 	r.WriteImages(r.Images(r.Owner)[:1], "old")
 	r.Owner.Act("web", "start", api.ActionRequest{})
-	r.Standby.WantOrphans("web")
+	r.Standby.WantOrphans("web", "web-data")
 }

@@ -46,6 +46,7 @@ const (
 	kindBase     = 5 // length bytes are those of the base at the same offset; only in a tree
 	kindMap      = 6 // length bytes of a runtime.ChangeMap.Delta follow; the records of a disk are joined
 	kindSample   = 7 // asks for the checksum of the chunk at offset; only in an offer
+	kindUnused   = 8 // no checksums are wanted from offset up to the 64-bit offset that follows; only in an offer
 	headerSize   = 1 + 2 + 4 + 8
 )
 

@@ -48,6 +48,7 @@ type senderMap struct {
 	sent    runtime.ChangeMap    // the last one that the receiver has got
 	copied  runtime.ChangeMap    // as the last round began; the receiver has each region that keeps its tag
 	assumed runtime.Extents      // the receiver has sent no checksums for these
+	unread  runtime.Extents      // nor for these, which were free at the offer
 	recheck runtime.Extents      // their tags count as unknown in the first round
 	relied  bool                 // a region was left out because of its tag
 	omitted runtime.Extents      // free blocks that the receiver lacks; it gets no tags for their regions
@@ -67,7 +68,9 @@ func (m *senderMap) take(d runtime.DiskReader) (runtime.Changes, error) {
 	c, err := d.Changes()
 	if earlier := m.peeked; earlier != nil {
 		c.Extents = slices.Concat(earlier.Extents, c.Extents)
-		c.Unused = slices.Concat(earlier.Unused, c.Unused)
+		if !c.All {
+			c.Unused = earlier.Unused
+		}
 		c.All = c.All || earlier.All
 		c.Busy = c.Busy || earlier.Busy
 	}
@@ -126,6 +129,7 @@ func (m *senderMap) changes(d runtime.DiskReader, known func() runtime.Extents) 
 			c.Extents = slices.Concat(c.Extents, cheapParts(c.Unused))
 			m.omitted = slices.Concat(m.omitted, c.Unused.Without(unchanged)).Merged()
 		}
+		c.Extents = slices.Concat(c.Extents, m.unread.Without(c.Unused)) // they may be holes in use now
 		// The receiver may have data where the disk has a hole.
 		c.Extents = slices.Concat(c.Extents, known(), m.assumed).Without(unchanged)
 	}
@@ -138,13 +142,18 @@ func (m *senderMap) changes(d runtime.DiskReader, known func() runtime.Extents) 
 
 // isAssumed reports whether the receiver has left out the checksum for an offset.
 func (m *senderMap) isAssumed(offset int64) bool {
-	i, _ := slices.BinarySearchFunc(m.assumed, offset, func(e runtime.Extent, offset int64) int {
+	return covers(m.assumed, offset) || covers(m.unread, offset)
+}
+
+// covers reports whether one of some sorted extents has an offset.
+func covers(sorted runtime.Extents, offset int64) bool {
+	i, _ := slices.BinarySearchFunc(sorted, offset, func(e runtime.Extent, offset int64) int {
 		if e.End <= offset {
 			return -1
 		}
 		return 1
 	})
-	return i < len(m.assumed) && m.assumed[i].Start <= offset
+	return i < len(sorted) && sorted[i].Start <= offset
 }
 
 // receiverMap is the change map of an image that is being written. The zero value keeps none.
@@ -153,6 +162,7 @@ type receiverMap struct {
 	has      runtime.ChangeMap  // of the image
 	offered  runtime.ChangeMap  // the last one of the sender
 	sample   runtime.Extents    // that the sender has asked for
+	unused   runtime.Extents    // the sender wants no checksums for these
 	unsealed bool
 }
 

@@ -40,6 +40,7 @@ func (r *Receiver) Consider(ctx context.Context, in io.Reader) error {
 	for i := range r.maps {
 		r.maps[i].offered = runtime.ChangeMap{}
 		r.maps[i].sample = nil
+		r.maps[i].unused = nil
 	}
 	_, err := r.Read(ctx, in, func(int, int64, []byte) error {
 		return errors.New("the stream has data where a map of changed blocks is expected")
@@ -76,6 +77,7 @@ func (r *Receiver) Checksums(ctx context.Context, w io.Writer) error {
 			return err
 		}
 		m := &r.maps[i]
+		data = data.Without(m.unused)
 		if same := m.has.Same(m.offered, r.sizes[i]); len(same) > 0 {
 			data = append(data.Without(same), m.sample...)
 			_ = writeMap(out, i, r.sizes[i], runtime.ChangeMap{}, m.has)
@@ -254,6 +256,8 @@ func (r *Receiver) read(ctx context.Context, in io.Reader, write WriteFunc) (Rec
 				clear(data)
 			case kindMap:
 				return pass.maps.read(in, h, r.sizes)
+			case kindUnused:
+				return r.maps[h.disk].readUnused(in, h, r.sizes[h.disk])
 			case kindSample:
 				m := &r.maps[h.disk]
 				if len(m.sample) >= maxSample {

@@ -81,6 +81,9 @@ func (s *Sender) Offer(w io.Writer, compareAll bool) error {
 		if err := m.requestSample(w, i, d); err != nil {
 			return err
 		}
+		if err := m.announceUnused(w, i); err != nil {
+			return err
+		}
 	}
 	return header{kind: kindEnd}.write(w, nil)
 }

@@ -256,7 +256,7 @@ func (r *reader) Changes() (runtime.Changes, error) {
 		for i, e := range c.Unused {
 			c.Unused[i] = runtime.Extent{Start: e.Start / mib * mib, End: (e.End + mib - 1) / mib * mib}
 		}
-		c.Unused = c.Unused.Without(c.Extents)
+		c.Unused = c.Unused.Without(used)
 	}
 	return c, err
 }

@@ -402,6 +402,17 @@ func TestOlderDiskRepairsTheFreeBlocksOfANewerCopy(t *testing.T) {
 	standby.copyTo(cache)
 }
 
+func TestFreeRegionsAreNotCompared(t *testing.T) {
+	a, b := newOwner(t), newDiskHost(t)
+	must(t, os.Remove(filepath.Join(a.root, "data")))
+	a.stop()
+	must(t, run("cp", "--sparse=never", a.image, b.image)) // it has neither holes nor a map
+	a.start()
+	if read := a.copyTo(b); read > fewBytes {
+		t.Errorf("the source read %d MiB of a deleted file", read/mib)
+	}
+}
+
 func TestFewFreeBlocksCostNoComparison(t *testing.T) {
 	a, b := newOwner(t), newDiskHost(t)
 	f, err := os.OpenFile(filepath.Join(a.root, "data"), os.O_WRONLY, 0)

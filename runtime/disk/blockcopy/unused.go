@@ -1,0 +1,51 @@
+package blockcopy
+
+import (
+	"encoding/binary"
+	"fmt"
+	"io"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// A free region is not sent, so its copy has no tag. The offer names such regions, and the receiver does not read them.
+// It would otherwise read all free space of a logical volume at every exchange, because a device has no holes.
+
+// wholeRegions returns the regions that lie completely within some extents.
+func wholeRegions(extents runtime.Extents) (whole runtime.Extents) {
+	const size = runtime.RegionSize
+	for _, e := range extents.Merged() {
+		inner := runtime.Extent{Start: (e.Start + size - 1) / size * size, End: e.End / size * size}
+		if inner.Start < inner.End {
+			whole = append(whole, inner)
+		}
+	}
+	return whole
+}
+
+// announceUnused writes the part of an offer that names the free regions of a disk. It follows peek.
+func (m *senderMap) announceUnused(w io.Writer, index int) error {
+	m.unread = wholeRegions(m.peeked.Unused)
+	for _, e := range m.unread {
+		end := binary.BigEndian.AppendUint64(nil, uint64(e.End))
+		if err := (header{kind: kindUnused, disk: index, offset: e.Start, length: len(end)}).write(w, end); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// readUnused reads the rest of a record of kindUnused, for an image with a size in bytes.
+func (m *receiverMap) readUnused(in io.Reader, h header, size int64) error {
+	var end [8]byte
+	if err := readFull(in, end[:]); err != nil {
+		return err
+	}
+	e := runtime.Extent{Start: h.offset, End: int64(binary.BigEndian.Uint64(end[:]))}
+	isOnDisk := e.Start < e.End && e.End <= size
+	if !isOnDisk || int64(len(m.unused)) >= size/runtime.RegionSize {
+		return fmt.Errorf("the stream names free regions that disk %d cannot have", h.disk)
+	}
+	m.unused = append(m.unused, e)
+	return nil
+}

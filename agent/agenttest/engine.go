@@ -216,6 +216,12 @@ func (e *Engine) SetHostname(_ context.Context, s runtime.Spec) error {
 	return nil
 }
 
+// Hostname returns the one that the processes of a container have.
+func (e *Engine) Hostname(id int) (name string) {
+	e.with(id, func(c *fakeContainer) { name = c.spec.Hostname })
+	return name
+}
+
 func (e *Engine) Root(_ context.Context, s runtime.Spec) (at string, err error) {
 	e.With(func(e *Engine) {
 		at = filepath.Join(e.Dir, fmt.Sprint(s.ID), "root")

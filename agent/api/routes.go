@@ -605,9 +605,7 @@ var (
 	RoutePeerSync      = peerRoute("POST /v1/local/containers/{id}/sync", "Wait until the host has applied a change")
 	RoutePeerInterrupt = peerRoute("POST /v1/local/containers/{id}/interrupt",
 		"Interrupt a task, a suspend or a sleep")
-	RoutePeerKill     = peerRoute("POST /v1/local/containers/{id}/kill", "Kill the container's processes")
-	RoutePeerHostname = peerRoute("POST /v1/local/containers/{id}/hostname",
-		"Set the hostname of a running container")
+	RoutePeerKill        = peerRoute("POST /v1/local/containers/{id}/kill", "Kill the container's processes")
 	RoutePeerCheckChange = peerRoute("POST /v1/local/containers/{id}/check-change",
 		"Check that the host could start the container with new settings")
 	RoutePeerSleep = peerRoute("POST /v1/local/containers/{id}/sleep", "Put the container to sleep")

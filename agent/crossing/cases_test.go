@@ -22,6 +22,8 @@ func TestCases(t *testing.T) {
 		"a limit is set while the container falls asleep":   limitIsSetDuringASleep,
 		"a sleep outlasts its timeout":                      sleepOutlastsItsTimeout,
 		"a preflight check meets a sleep":                   preflightMeetsASleep,
+		"a limit is set during a suspend":                   limitIsSetDuringASuspend,
+		"a hostname outlasts its request":                   hostnameOutlastsItsRequest,
 		"clones delete their temporary snapshot":            clonesDeleteTheirSnapshot,
 		"clones outlast their request and their leader":     clonesOutlastTheirLeader,
 		"stopped clones leave nothing":                      stoppedClonesLeaveNothing,
@@ -98,6 +100,26 @@ func limitIsSetDuringASleep(s *subject) {
 	if ram := s.owner.Engine.Limits(s.id).RAM; ram != 2*memory {
 		s.t.Errorf("after the wake, the limit is %d", ram)
 	}
+}
+
+func limitIsSetDuringASuspend(s *subject) {
+	suspend := func(ctx context.Context, s *subject) error {
+		_, err := s.client().Action(ctx, s.name, "suspend", api.ActionRequest{})
+		return err
+	}
+	release, suspended := s.hold(activity{run: suspend}, "suspend")
+	set := s.start(activity{run: setLimit})
+	agenttest.WaitUntil(s.t, "the limit is recorded", func() bool { return s.record().Limits.RAM == 2*memory })
+	release()
+	agenttest.Must(s.t, errors.Join(<-suspended, <-set))
+}
+
+// hostnameOutlastsItsRequest only commits the change, like a leader that dies afterwards.
+func hostnameOutlastsItsRequest(s *subject) {
+	set := state.SetContainer{ID: s.id, Values: cluster.Values{"hostname": "other"}}
+	_, err := s.leader.Node().Store.Commit(s.t.Context(), set)
+	agenttest.Must(s.t, err)
+	agenttest.WaitUntil(s.t, "the guest has it", func() bool { return s.owner.Engine.Hostname(s.id) == "other" })
 }
 
 // cloneTwice makes two clones of the current state, and waits for them at most for some time.

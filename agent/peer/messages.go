@@ -25,15 +25,11 @@ type InterruptRequest struct {
 // SyncRequest asks a container's host to respond once it has applied the epoch and, if set, the limits, NICs and DNS
 // settings.
 type SyncRequest struct {
-	Epoch   uint64          `json:"epoch"`
-	Limits  *cluster.Limits `json:"limits,omitempty"`
-	Network string          `json:"network,omitempty"` // a fingerprint
-	DNS     *string         `json:"dns,omitempty"`     // a fingerprint
-}
-
-// HostnameRequest asks a container's host to change the hostname of the running container.
-type HostnameRequest struct {
-	Hostname string `json:"hostname"`
+	Epoch    uint64          `json:"epoch"`
+	Limits   *cluster.Limits `json:"limits,omitempty"`
+	Network  string          `json:"network,omitempty"` // a fingerprint
+	DNS      *string         `json:"dns,omitempty"`     // a fingerprint
+	Hostname string          `json:"hostname,omitempty"`
 }
 
 // RestorableRequest asks a container's host whether it can restore saved memory.

@@ -30,6 +30,10 @@ func errNotRunning(id int, c *cluster.Container) error {
 	if c != nil {
 		name = c.Key()
 		ref = c.Ref()
+		if c.InTrash() {
+			return api.Errorf(api.CodeConflict, fmt.Sprintf("restore it with 'vzcluster trash restore %d'", id),
+				"%s is in the trash", ref)
+		}
 		if c.State == cluster.Sleeping {
 			return api.Errorf(api.CodeConflict, "wake it with 'vzcluster start "+name+"'", "%s is sleeping", ref)
 		}

@@ -96,6 +96,8 @@ func (s *step) outcome(c *call, failed bool) commands.Outcome {
 		return commands.Done
 	case s.fault != nil, c.interrupted, c.hung, c.code == exitTimeout, c.code == exitNoLeader:
 		return commands.Unknown
+	case strings.Contains(c.message(), "exec session was lost") && len(s.calls) > 1:
+		return commands.Unknown
 	}
 	return commands.Refused
 }

@@ -193,11 +193,39 @@ func (cc *Controller) syncHost(ctx context.Context, old, now *cluster.Container,
 	if cc.Peers.Down(wait, now.Host) {
 		return rpc.ErrHostDown(now.Host)
 	}
+	wait, supersede := context.WithCancelCause(wait)
+	defer supersede(nil)
+	go func() {
+		if cc.Store.WaitFor(wait, func(s *state.State) bool { return isSuperseded(s, now.ID, req) }) == nil {
+			supersede(errSuperseded)
+		}
+	}()
 	err := cc.Peers.Call(wait, now.Host, api.RoutePeerSync.With(now.ID), req, nil)
+	if errors.Is(context.Cause(wait), errSuperseded) {
+		return nil
+	}
 	if api.CodeOf(err) == api.CodeRefused {
 		return errors.Join(err, cc.rollback(ctx, old, now))
 	}
 	return err
+}
+
+var errSuperseded = errors.New("a later request has changed the same setting")
+
+// isSuperseded reports whether a container no longer has the values that a request waits for. Its host may then never
+// apply them.
+func isSuperseded(s *state.State, id int, req peer.SyncRequest) bool {
+	c := s.Container(id)
+	switch {
+	case c == nil:
+		return true
+	case req.Hostname != "":
+		return req.Hostname != c.Hostname
+	case req.DNS != nil:
+		return *req.DNS != spec.ResolverFingerprint(c)
+	}
+	network, err := spec.NetworkFingerprint(s, c)
+	return err == nil && network != req.Network
 }
 
 // applyRemaining applies a new hostname and returns notes for the user, such as which changes need a restart.
@@ -219,14 +247,11 @@ func (cc *Controller) applyRemaining(ctx context.Context, old, now *cluster.Cont
 	if hasSavedMemory && now.Limits.Disk != old.Limits.Disk {
 		notes = append(notes, "the disk gets its size when the container continues; if that fails, it needs a restart")
 	}
-	if now.Hostname != old.Hostname && !runs {
-		notes = append(notes, fmt.Sprintf("the hostname %s needs a restart", now.Hostname))
-	} else if now.Hostname != old.Hostname {
-		wait, cancel := context.WithTimeout(ctx, rpc.DefaultWait)
-		defer cancel()
-		if err := cc.Peers.Call(wait, now.Host, api.RoutePeerHostname.With(now.ID),
-			peer.HostnameRequest{Hostname: now.Hostname}, nil); err != nil {
-			cc.Log.Warn("failed to change the hostname of a running container", "container", now.ID, "error", err)
+	if now.Hostname != old.Hostname && hasSavedMemory { // only the host that has saved it knows the former one
+		notes = append(notes, fmt.Sprintf("the hostname %s may need a restart", now.Hostname))
+	}
+	if now.Hostname != old.Hostname && runs {
+		if err := cc.syncHost(ctx, old, now, peer.SyncRequest{Epoch: now.Epoch, Hostname: now.Hostname}); err != nil {
 			notes = append(notes, fmt.Sprintf("the hostname %s needs a restart: %v", now.Hostname, err))
 		}
 	}

@@ -27,6 +27,9 @@ type State struct {
 	DNS          string         `json:"dns,omitempty"`        // fingerprint of its own resolver settings, if any
 	DNSError     string         `json:"unresolved,omitempty"` // why DNS could not be applied
 
+	Hostname      string `json:"hostname,omitempty"`       // the last one that its processes were given; empty: unknown
+	HostnameError string `json:"hostname_error,omitempty"` // why Hostname could not be applied
+
 	Unreported Unreported `json:"unreported,omitzero"`
 	Disks      Disks      `json:"disks,omitzero"`
 	Backoff    Backoff    `json:"backoff,omitzero"`

@@ -75,7 +75,6 @@ func (ca *ContainerAPI) Handlers() rpc.Handlers {
 		api.RoutePeerDisk:        rpc.JSON(ca.handleDisk),
 		api.RoutePeerCheckChange: rpc.WithBody(ca.handleCheckChange),
 		api.RoutePeerRestorable:  rpc.WithBody(ca.handleRestorable),
-		api.RoutePeerHostname:    rpc.WithBody(ca.handleHostname),
 	}
 }
 

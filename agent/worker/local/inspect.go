@@ -295,29 +295,6 @@ func (ca *ContainerAPI) handleCheckChange(r *http.Request, req runtime.Change) (
 	return struct{}{}, err
 }
 
-// handleHostname sets a container's hostname. The request carries the name because the local state may lag.
-func (ca *ContainerAPI) handleHostname(r *http.Request, req peer.HostnameRequest) (any, error) {
-	id, err := rpc.CTID(r)
-	if err != nil {
-		return nil, err
-	}
-	c, err := ca.Store.Owned(r.Context(), id)
-	if err != nil {
-		return nil, err
-	}
-	ctx, done, err := ca.Locks.Share(r.Context(), c, lock.Root, "a change of the hostname")
-	if err != nil {
-		return nil, err
-	}
-	defer done()
-	spec, err := ca.Spec(c)
-	if err != nil {
-		return nil, err
-	}
-	spec.Hostname = req.Hostname
-	return nil, ca.Updater.SetHostname(ctx, spec)
-}
-
 func newProcess(p runtime.ProcessInfo) api.Process {
 	return api.Process{
 		PID: p.PID, Inside: p.Inside, State: p.State, CPU: api.Duration(p.CPU), RAM: p.RAM, Threads: p.Threads,

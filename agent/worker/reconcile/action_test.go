@@ -156,7 +156,7 @@ func TestSetSaysWhatASuspendedContainerWillNotNotice(t *testing.T) {
 	h, _ := agenttest.OneHost(t)
 	h.Act("web", "suspend", api.ActionRequest{})
 	c, err := h.Set(t.Context(), "web", api.SetRequest{"hostname": "other"})
-	if err != nil || !slices.Contains(c.Notes, "the hostname other needs a restart") {
+	if err != nil || !slices.Contains(c.Notes, "the hostname other may need a restart") {
 		t.Errorf("the notes are %q: %v", c.Notes, err)
 	}
 }

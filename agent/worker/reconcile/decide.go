@@ -43,6 +43,7 @@ const (
 	doHandleExit  verb = "handle-exit"   // init exited: tear down and record why
 	doUpdate      verb = "update"        // apply new limits
 	doConnect     verb = "connect"       // update its network interfaces
+	doRename      verb = "rename"        // update its hostname
 	doResolve     verb = "resolve"       // update its name servers
 	doReport      verb = "report"        // report the observed state
 	doReportStart verb = "report-start"  // report a start that happened without a leader
@@ -186,12 +187,21 @@ func adoptMigrated(host string, c *cluster.Container, l observedState) action {
 // adopted returns the applied state of a container that was found running. If a migration has brought it, it has the
 // epoch of the commit, so that a restart that was requested since is still carried out.
 func adopted(c *cluster.Container, before applied.State) applied.State {
-	a := applied.State{Generation: c.Generation, Epoch: c.Epoch}
+	a := applied.State{Generation: c.Generation, Epoch: c.Epoch, Hostname: savedHostname(c, before)}
 	if c.Arrival.Generation == c.Generation && before.Generation != c.Generation && c.State == cluster.Running {
 		a.Epoch = min(c.Arrival.Epoch, c.Epoch)
 		a.DNS = migratedDNS
 	}
 	return a
+}
+
+// savedHostname returns the hostname of processes that continue. If the host does not know it, that is the current one,
+// so that a hostname which the guest has set itself stays.
+func savedHostname(c *cluster.Container, before applied.State) string {
+	if before.Generation == c.Generation && before.Hostname != "" {
+		return before.Hostname
+	}
+	return c.Hostname
 }
 
 func keepRunning(c *cluster.Container, l observedState) action {
@@ -212,6 +222,8 @@ func keepRunning(c *cluster.Container, l observedState) action {
 		return action{Do: doConnect}
 	case l.Applied.DNS != spec.ResolverFingerprint(c):
 		return action{Do: doResolve}
+	case l.Applied.Hostname != c.Hostname:
+		return action{Do: doRename}
 	case c.State == cluster.Running: // keep the detail, which may describe an earlier fault
 		return action{Do: doNothing}
 	case c.State == cluster.Sleeping && l.Applied.Woke != nil: // package sleep reports it

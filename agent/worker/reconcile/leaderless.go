@@ -230,7 +230,7 @@ func (lb *LeaderlessBoot) launch(
 	rc := lb.rc
 	done := applied.State{
 		Generation: c.Generation, Epoch: c.Epoch, Limits: c.Limits, Guarantee: c.Rules.Guarantee,
-		DNS: spec.ResolverFingerprint(c), Unreported: how,
+		DNS: spec.ResolverFingerprint(c), Hostname: c.Hostname, Unreported: how,
 	}
 	if memory != "" {
 		done.DNS = unknownDNS

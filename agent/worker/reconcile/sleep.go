@@ -292,7 +292,7 @@ func (ss *SleepSteps) wake(
 	}
 	done := applied.State{
 		Generation: c.Generation, Epoch: l.Sleep.Epoch, Limits: c.Limits, Guarantee: c.Rules.Guarantee, DNS: unknownDNS,
-		Backoff: applied.Backoff{Started: uptime()},
+		Backoff: applied.Backoff{Started: uptime()}, Hostname: savedHostname(c, l.Applied),
 	}
 	if l.Applied.Current(c) {
 		done.DNS = l.Applied.DNS

@@ -126,6 +126,8 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 		return true, rc.updateNetwork(s, c, l.Applied)
 	case doResolve:
 		return true, rc.updateResolver(ctx, c, l.Applied)
+	case doRename:
+		return true, rc.updateHostname(ctx, c, l.Applied)
 	case doReport:
 		_, err := rc.report(ctx, c, a.State, a.Detail)
 		return false, err
@@ -173,7 +175,8 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 // keepsRoot reports whether a transition lets others go on using the container's root.
 func keepsRoot(do verb) bool {
 	switch do {
-	case doNothing, doReport, doReportStart, doAdopt, doUpdate, doConnect, doResolve, doStandIn, doEndStandIn:
+	case doNothing, doReport, doReportStart, doAdopt, doUpdate, doConnect, doResolve, doRename,
+		doStandIn, doEndStandIn:
 		return true
 	}
 	return false
@@ -332,10 +335,11 @@ func (rc *Reconciler) start(
 	rc.kills.take(c.ID) // discard one that is left from an earlier run
 	done := applied.State{
 		Generation: now.Generation, Epoch: now.Epoch, Limits: now.Limits, Guarantee: now.Rules.Guarantee,
-		DNS: spec.ResolverFingerprint(now),
+		DNS: spec.ResolverFingerprint(now), Hostname: now.Hostname,
 	}
 	if l.Memory != "" { // a resumed container keeps its files
 		done.DNS = unknownDNS
+		done.Hostname = savedHostname(now, l.Applied)
 	}
 	started := time.Now()
 	resuming := l.Memory == runtime.Suspended || l.Running

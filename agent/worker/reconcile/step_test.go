@@ -48,7 +48,9 @@ func TestUpToDate(t *testing.T) {
 	for _, tc := range []struct{ watched, want bool }{{true, true}, {false, false}} {
 		rc := &Reconciler{Host: c.Host, Locks: &lock.Table{}}
 		rc.Applied = recordsWith(t, c.ID,
-			applied.State{Generation: c.Generation, Epoch: c.Epoch, Limits: c.Limits, Network: network})
+			applied.State{
+				Generation: c.Generation, Epoch: c.Epoch, Limits: c.Limits, Network: network, Hostname: c.Hostname,
+			})
 		if tc.watched {
 			rc.exits.Store(c.ID, &exit{})
 		}

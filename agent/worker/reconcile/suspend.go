@@ -39,6 +39,7 @@ func (rc *Reconciler) suspend(ctx context.Context, c *cluster.Container) error {
 	rc.Log.Error("failed to suspend a container", "container", c.ID, "error", err)
 	rc.Record(c.NewEvent(cluster.TypeTaskFailed, "was not suspended", runtime.Explain(err, rc.Host)))
 	a := applied.State{Generation: c.Generation, Epoch: c.Epoch, Limits: c.Limits}
+	a.Hostname = rc.Applied.Get(c.ID).Hostname
 	if errors.Is(err, runtime.ErrBroken) {
 		if err := rc.Lifecycle.Kill(ctx, c.ID); err != nil {
 			return err

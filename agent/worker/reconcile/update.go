@@ -41,7 +41,8 @@ func (rc *Reconciler) handleSync(r *http.Request, req peer.SyncRequest) (any, er
 		hasLimits := req.Limits == nil || a.Limits == *req.Limits
 		hasNetwork := req.Network == "" || a.Network == req.Network
 		hasDNS := req.DNS == nil || a.DNS == *req.DNS
-		hasSettings := hasLimits && hasNetwork && hasDNS
+		hasHostname := req.Hostname == "" || a.Hostname == req.Hostname
+		hasSettings := hasLimits && hasNetwork && hasDNS && hasHostname
 		if a.Epoch >= req.Epoch && hasSettings {
 			if a.LimitsError != "" && req.Limits != nil {
 				return nil, api.Errorf(api.CodeRefused, "nothing was changed", "%s", a.LimitsError)
@@ -51,6 +52,9 @@ func (rc *Reconciler) handleSync(r *http.Request, req peer.SyncRequest) (any, er
 			}
 			if a.DNSError != "" && req.DNS != nil {
 				return nil, api.Errorf(api.CodeRefused, "nothing was changed", "%s", a.DNSError)
+			}
+			if a.HostnameError != "" && req.Hostname != "" {
+				return nil, api.Errorf(api.CodeFailed, "", "%s", a.HostnameError)
 			}
 			return nil, nil
 		}
@@ -71,7 +75,7 @@ func isOvertaken(host string, c *cluster.Container, a applied.State, req peer.Sy
 	if c == nil || c.Host != host {
 		return true
 	}
-	if c.Epoch > req.Epoch && c.Desired != cluster.WantRunning {
+	if c.Epoch >= req.Epoch && c.Desired != cluster.WantRunning {
 		return true
 	}
 	hasNoProcesses := a.Asleep != nil || a.Failed != ""
@@ -147,6 +151,29 @@ func (rc *Reconciler) updateResolver(ctx context.Context, c *cluster.Container, 
 	if err != nil {
 		a.DNSError = "failed to write /etc/resolv.conf in the container: " + err.Error()
 		rc.Log.Warn("failed to update the resolver of a container", "container", c.ID, "error", err)
+	}
+	return rc.Applied.Record(c.ID, a)
+}
+
+// updateHostname applies a changed hostname. It records a failure for handleSync.
+func (rc *Reconciler) updateHostname(ctx context.Context, c *cluster.Container, a applied.State) error {
+	want, err := rc.Spec(c)
+	if err != nil {
+		return err
+	}
+	if savedHostname(c, a) != c.Hostname {
+		_, err = stall.Run(&rc.stalls, c.ID, stall.Timeout, func() (any, error) {
+			return nil, rc.Updater.SetHostname(ctx, want)
+		})
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	a.Hostname = c.Hostname
+	a.HostnameError = ""
+	if err != nil {
+		a.HostnameError = err.Error()
+		rc.Log.Warn("failed to change the hostname of a running container", "container", c.ID, "error", err)
 	}
 	return rc.Applied.Record(c.ID, a)
 }

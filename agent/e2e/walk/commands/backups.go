@@ -155,6 +155,13 @@ func (c *change) restoreContainer(saved model.Facts) bool {
 	if replaced := c.world.Named(model.Container, project, name); replaced != "" {
 		c.replace(replaced)
 	}
+	for _, id := range c.world.IDs(model.Container) { // the original may be in the trash already
+		ct := c.world.Get(model.Container, id)
+		isNamesake := ct["project"] == project && ct["name"] == name
+		if isNamesake && ct[model.Trashed] != model.No {
+			c.replace(id)
+		}
+	}
 
 	id, ct := c.bear(project, name, saved)
 	if ct == nil {

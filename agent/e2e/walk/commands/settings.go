@@ -139,6 +139,8 @@ func drawSet(d *draw) bool {
 		d.mayFail(!mountsChange)
 	case d.chance(0.15) && d.ct[model.Mount+path] != "":
 		d.flag("unbind", path)
+		_, writes := model.Source(d.ct[model.Mount+path])
+		d.mayFail(writes && d.ct[model.State] != model.Stopped)
 		d.mayFail(!mountsChange)
 	case d.chance(0.15):
 		d.drawNetworkChange()

@@ -65,6 +65,7 @@ func drawResizeVolume(d *draw) bool {
 	volume := d.World.Get(model.Volume, d.pick(d.World.IDs(model.Volume)...))
 	d.add(FullName(volume), d.pick("24M", "32M", "48M"))
 	d.mayFail(!d.fits(volume["project"], 0, 1))
+	d.mayFail(d.arg(1) < volume["size"]) // a quota forbids it once the volume has data; all sizes have two digits
 	return volume != nil
 }
 

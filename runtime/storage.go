@@ -283,7 +283,7 @@ type Changes struct {
 	Extents Extents
 	// All means that any byte may have changed. Extents then covers the data in use; the rest is zero or unused.
 	All bool
-	// Unused holds, with All, the free blocks that may not be zero. A hole that a file uses is not among them.
+	// Unused holds only free blocks: with All those that may not be zero, and otherwise those that were discarded.
 	Unused Extents
 	// Busy means that a write had not completed. A later call reports it.
 	Busy bool

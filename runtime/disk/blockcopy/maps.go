@@ -69,7 +69,7 @@ func (m *senderMap) take(d runtime.DiskReader) (runtime.Changes, error) {
 	if earlier := m.peeked; earlier != nil {
 		c.Extents = slices.Concat(earlier.Extents, c.Extents)
 		if !c.All {
-			c.Unused = earlier.Unused
+			c.Unused = slices.Concat(earlier.Unused, c.Unused)
 		}
 		c.All = c.All || earlier.All
 		c.Busy = c.Busy || earlier.Busy
@@ -132,6 +132,9 @@ func (m *senderMap) changes(d runtime.DiskReader, known func() runtime.Extents) 
 		c.Extents = slices.Concat(c.Extents, m.unread.Without(c.Unused)) // they may be holes in use now
 		// The receiver may have data where the disk has a hole.
 		c.Extents = slices.Concat(c.Extents, known(), m.assumed).Without(unchanged)
+	}
+	if !c.All && m.disk != nil {
+		m.omitDiscarded(c.Unused)
 	}
 	if len(m.omitted) > 0 && len(c.Extents) > 0 {
 		m.omitted = m.omitted.Without(c.Extents)

@@ -49,3 +49,21 @@ func (m *receiverMap) readUnused(in io.Reader, h header, size int64) error {
 	m.unused = append(m.unused, e)
 	return nil
 }
+
+// maxOmitted is the number of omitted extents above which only their regions are kept. A session of syncs lasts months.
+const maxOmitted = 4096
+
+// omitDiscarded notes blocks in which the receiver keeps its data. Zeros for them could take as long as a full copy.
+func (m *senderMap) omitDiscarded(discarded runtime.Extents) {
+	if len(discarded) == 0 {
+		return
+	}
+	m.omitted = append(m.omitted, discarded...)
+	if len(m.omitted) > maxOmitted {
+		const size = runtime.RegionSize
+		for i, e := range m.omitted {
+			m.omitted[i] = runtime.Extent{Start: e.Start / size * size, End: (e.End + size - 1) / size * size}
+		}
+	}
+	m.omitted = m.omitted.Merged()
+}

@@ -30,7 +30,8 @@ type Tracker struct {
 
 	mu       sync.Mutex
 	extents  runtime.Extents
-	merged   int   // length of extents after it was last merged
+	discards runtime.Extents
+	merged   int   // length of both after they were last merged
 	surplus  int64 // sectors seen in events minus sectors counted by the device
 	overflow bool
 }
@@ -116,9 +117,11 @@ func (t *Tracker) collect() (c runtime.Changes, err error) {
 		t.surplus = 0
 	} else {
 		c.Extents = t.extents.Merged()
+		c.Unused = t.discards.Merged()
 	}
 	t.counted = counted
 	t.extents = nil
+	t.discards = nil
 	t.merged = 0
 	t.overflow = false
 	return c, nil
@@ -153,14 +156,20 @@ func (t *Tracker) drain() {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	complete := t.trace.read(func(sector, sectors int64) {
-		t.extents = append(t.extents, runtime.Extent{Start: sector * SectorSize, End: (sector + sectors) * SectorSize})
+	complete := t.trace.read(func(sector, sectors int64, isDiscard bool) {
+		e := runtime.Extent{Start: sector * SectorSize, End: (sector + sectors) * SectorSize}
+		if isDiscard {
+			t.discards = append(t.discards, e)
+			return
+		}
+		t.extents = append(t.extents, e)
 		t.surplus += sectors
 	})
 	t.overflow = t.overflow || !complete
-	if len(t.extents) > 2*t.merged+4096 { // bounds the memory by the size of the device, not by the time
+	if len(t.extents)+len(t.discards) > 2*t.merged+4096 { // bounds the memory by the size of the device, not by the time
 		t.extents = t.extents.Merged()
-		t.merged = len(t.extents)
+		t.discards = t.discards.Merged()
+		t.merged = len(t.extents) + len(t.discards)
 	}
 }
 

@@ -91,9 +91,9 @@ func FindTracepoint(name string) (tp Tracepoint, err error) {
 	return tp, nil
 }
 
-// filter selects the requests that change the device. It leaves out reads, and discards, whose blocks are unused.
+// filter selects the requests that change the device.
 func filter(device uint64) string {
-	return fmt.Sprintf(`dev == %d && nr_sector > 0 && !(rwbs ~ "R*") && !(rwbs ~ "D*")`, KernelNumber(device))
+	return fmt.Sprintf(`dev == %d && nr_sector > 0 && !(rwbs ~ "R*")`, KernelNumber(device))
 }
 
 // trace is the tracepoint of one device, opened on every CPU.
@@ -176,11 +176,13 @@ func (t *trace) close() {
 }
 
 // read passes the buffered events to visit. It returns false if events may have been lost.
-func (t *trace) read(visit func(sector, sectors int64)) (complete bool) {
+func (t *trace) read(visit func(sector, sectors int64, isDiscard bool)) (complete bool) {
 	complete = true
 	for _, r := range t.rings {
 		complete = r.read(func(raw []byte) {
-			visit(int64(binary.NativeEndian.Uint64(raw[t.Sector:])), int64(binary.NativeEndian.Uint32(raw[t.Sectors:])))
+			sector := binary.NativeEndian.Uint64(raw[t.Sector:])
+			sectors := binary.NativeEndian.Uint32(raw[t.Sectors:])
+			visit(int64(sector), int64(sectors), raw[t.Operation] == 'D')
 		}) && complete
 	}
 	return complete

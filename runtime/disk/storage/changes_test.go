@@ -472,3 +472,37 @@ func TestMapOfAnEarlierBuildIsNotTrusted(t *testing.T) {
 		t.Errorf("the source read only %d MiB", read/mib)
 	}
 }
+
+// A file gets free blocks without a write from fallocate, so the sample sees whatever they held.
+func TestEqualTagsMeanEqualBytesAfterDiscards(t *testing.T) {
+	from, to := newOwner(t), newDiskHost(t)
+	for move := range 3 {
+		c := from.begin(to)
+		must(t, c.Pass(t.Context(), false))
+		must(t, run("sh", "-ec", `cd "$0"; head -c 5000K /dev/urandom >new; mv new data; sync -f .; fstrim .`,
+			from.root))
+		from.finish(c, to)
+		must(t, c.Close())
+		from.stop()
+		ours, theirs := readImage(t, from.image), readImage(t, to.image)
+		for _, e := range from.ChangeMap(from.image).Same(to.ChangeMap(to.image), int64(len(ours))) {
+			for at := e.Start; at < e.End; at += mib {
+				if !bytes.Equal(ours[at:at+mib], theirs[at:at+mib]) {
+					t.Fatalf("after move %d, region %d differs", move, at/mib)
+				}
+			}
+		}
+		to.start()
+		from, to = to, from
+	}
+}
+
+// A thin image discards the blocks of each deleted file, and fstrim does that on any image.
+func TestOlderDiskRepairsTheDiscardedBlocksOfANewerCopy(t *testing.T) {
+	owner, standby, cache := newOwner(t), newDiskHost(t), newDiskHost(t)
+	owner.copyTo(standby)
+	must(t, run("sh", "-ec", `cd "$0"; rm data; sync -f .; fstrim .`, owner.root))
+	owner.copyTo(cache)
+	standby.start()
+	standby.copyTo(cache)
+}

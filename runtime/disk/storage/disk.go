@@ -130,6 +130,7 @@ func (d *disk) Changes() (runtime.Changes, error) {
 		}
 		// A block that is free now is written before it is used again, and the next call reports that write.
 		c.Extents = data
+		c.Unused = nil
 		if d.root != nil && d.mayHaveUnused(data) {
 			c.Extents = data.Without(freeExtents(d.root))
 			c.Unused = data.Without(c.Extents)

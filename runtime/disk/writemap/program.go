@@ -41,14 +41,17 @@ func instructions(tp blocktrace.Tracepoint, devices *ebpf.Map) asm.Instructions 
 	regionShift := int32(bits.TrailingZeros(runtime.RegionSize / blocktrace.SectorSize))
 	all := slices.Concat(
 		asm.Instructions{
-			// Reads and discards change no block that is in use.
 			asm.LoadMem(asm.R0, asm.R1, int16(tp.Operation), asm.Byte),
 			asm.JEq.Imm(asm.R0, 'R', "exit"),
-			asm.JEq.Imm(asm.R0, 'D', "exit"),
 			asm.LoadMem(mask, asm.R1, int16(tp.Sectors), asm.Word),
 			asm.JEq.Imm(mask, 0, "exit"),
 			asm.LoadMem(first, asm.R1, int16(tp.Sector), asm.DWord),
-			asm.LoadMem(asm.R0, asm.R1, int16(tp.Device), asm.Word),
+			asm.Mov.Reg(last, first),
+			asm.Add.Reg(last, mask),
+			// A discard sets bits too, because an older copy may still use its blocks. The device counts it elsewhere.
+			asm.JNE.Imm(asm.R0, 'D', "counted"),
+			asm.Mov.Imm(mask, 0),
+			asm.LoadMem(asm.R0, asm.R1, int16(tp.Device), asm.Word).WithSymbol("counted"),
 			asm.LoadMapPtr(array, devices.FD()),
 		},
 		lookUp("exit"),
@@ -56,8 +59,6 @@ func instructions(tp blocktrace.Tracepoint, devices *ebpf.Map) asm.Instructions 
 		lookUp("exit"),
 		asm.Instructions{
 			asm.StoreXAdd(asm.R0, mask, asm.DWord),
-			asm.Mov.Reg(last, first),
-			asm.Add.Reg(last, mask),
 			asm.Sub.Imm(last, 1),
 			asm.RSh.Imm(last, regionShift),
 			asm.RSh.Imm(first, regionShift),

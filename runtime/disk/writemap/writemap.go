@@ -25,11 +25,11 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/sys/bpffs"
 )
 
-// Names of the pins. Change their number with the program or the layout of the arrays, and remove the former pins.
+// Names of the pins. Change their number with the program or the layout of the arrays.
 const (
-	devicesPin = "writemap-1-devices"
-	programPin = "writemap-1-program"
-	linkPin    = "writemap-1-link" // created last
+	devicesPin = "writemap-2-devices"
+	programPin = "writemap-2-program"
+	linkPin    = "writemap-2-link" // created last
 )
 
 const maxDevices = 1 << 14
@@ -124,8 +124,9 @@ func attach(pins string) error {
 	}
 	defer attached.Close()
 
-	for _, name := range []string{devicesPin, programPin} {
-		_ = os.Remove(filepath.Join(pins, name)) // left by a crash; Pin reports one that stays
+	left, _ := fs.Glob(os.DirFS(pins), "writemap-*") // by a crash or another build; the pattern is valid
+	for _, name := range left {
+		_ = os.Remove(filepath.Join(pins, name)) // Pin reports one that stays
 	}
 	if err := devices.Pin(filepath.Join(pins, devicesPin)); err != nil {
 		return err

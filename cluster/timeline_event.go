@@ -17,7 +17,7 @@ func (c *Container) NewEvent(t EventType, message, detail string) TimelineEvent 
 
 // MismatchEvent returns the event for a sample of blocks in which the copy on a host differed from the disks of c.
 func (c *Container) MismatchEvent(host string) TimelineEvent {
-	return c.NewEvent(TypeStorageMismatch, "the copy of its disks on "+host+" had an unrecorded difference",
+	return c.NewEvent(TypeStorageMismatch, "had an unrecorded difference in its copy on "+host,
 		"all of its data is compared now; check the disks of "+c.Host+" and "+host+" for faults")
 }
 

@@ -186,7 +186,7 @@ func (g *Guard) replaceCached(by cluster.Stamp) error {
 	if !exists(g.Store.cachedImage(by.Container)) || deleted || by.Covers(r.Stamp) {
 		return nil
 	}
-	return g.orphanCached(r, "it has writes that a later copy lacks")
+	return g.orphanCached(r, "it may have writes that a later copy lacks")
 }
 
 func (g *Guard) orphanCached(r cluster.OwnerRecord, why string) error {

@@ -42,6 +42,8 @@ func (s *State) abandon(c *cluster.Container, f CommitFailover) {
 		why += " and lost no synced writes"
 	case f.LossMS > 0:
 		why += "; this copy has its snapshots, and any writes after the last sync"
+	case len(c.Snapshots) == 0:
+		why += " and lost no writes"
 	default:
 		why += " and lost no writes; only this copy has its snapshots"
 	}

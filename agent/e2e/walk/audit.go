@@ -123,7 +123,8 @@ func (o *observer) remains(ctx context.Context) (left []string, err error) {
 		}
 	}
 	for _, p := range o.projects {
-		if u := p.Usage; u.Containers != 0 || u.RAM != 0 || u.Disk != 0 || u.Addresses != 0 {
+		const builtIn = 16 << 10 // bytes of the hidden templates that mark imported containers, which stay
+		if u := p.Usage; u.Containers != 0 || u.RAM != 0 || u.Disk > builtIn || u.Addresses != 0 {
 			left = append(left, fmt.Sprintf("the usage %+v of project %s", u, p.Name))
 		}
 	}

@@ -226,6 +226,13 @@ func (s scripted) Stop(ctx context.Context, id int, timeout time.Duration) error
 // Start leaves the container stopped and returns nil if its script fails or its data is missing. Otherwise the
 // migration would retry forever and keep the container locked against repairs. The reconciler then sees it stopped.
 func (s scripted) Start(ctx context.Context, spec runtime.Spec) error {
+	// The target learns of its commit from the leader. A report with the generation in its replica would be refused.
+	catchUp, cancel := context.WithTimeout(ctx, store.ReadTimeout)
+	defer cancel()
+	_ = s.host.Store.WaitFor(catchUp, func(now *state.State) bool {
+		c := now.Container(spec.ID)
+		return c == nil || c.Host == s.host.Config.Name
+	})
 	c := s.host.Store.State().Container(spec.ID)
 	if err := s.host.admit(ctx, c); err != nil {
 		return err

@@ -178,7 +178,7 @@ func (in *incoming) greet(ctx context.Context) error {
 	}
 	defer w.Close()
 	if st.Altered {
-		in.Record(c.NewEvent(cluster.TypeStorageMismatch, "its standby's copy on "+in.Host+" was changed or restored",
+		in.Record(c.NewEvent(cluster.TypeStorageMismatch, "has a standby copy on "+in.Host+" that was changed",
 			"all of its data is compared now"))
 	}
 	return in.receiveSyncs(ctx, c, now.stamps(), w)

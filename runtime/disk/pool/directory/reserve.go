@@ -145,7 +145,7 @@ func NeedSpace(image string, bytes int64) error {
 func NoSpace(bytes, free int64) error {
 	return noSpace{runtime.UnsupportedError(fmt.Sprintf("no space is left on the disk of this host: "+
 		"the container's disk needs %s more and %s is available; "+
-		"free some space, or choose a smaller size", Amount(bytes), Amount(free)))}
+		"free some space, or use another storage pool", Amount(bytes), Amount(free)))}
 }
 
 // InPool adds the name of a storage pool to an error of NoSpace. It returns other errors unchanged.

@@ -201,13 +201,22 @@ func (cc *Controller) syncHost(ctx context.Context, old, now *cluster.Container,
 		}
 	}()
 	err := cc.Peers.Call(wait, now.Host, api.RoutePeerSync.With(now.ID), req, nil)
-	if errors.Is(context.Cause(wait), errSuperseded) {
-		return nil
-	}
 	if api.CodeOf(err) == api.CodeRefused {
 		return errors.Join(err, cc.rollback(ctx, old, now))
 	}
-	return err
+	if err == nil || !errors.Is(context.Cause(wait), errSuperseded) {
+		return err
+	}
+	s := cc.Store.State()
+	latest := s.Container(now.ID)
+	if req.Network == "" || latest == nil {
+		return nil
+	}
+	// The later change may be one of another field, so the host can still refuse this one.
+	if req.Network, err = spec.NetworkFingerprint(s, latest); err != nil {
+		return err
+	}
+	return cc.syncHost(ctx, old, now, req)
 }
 
 var errSuperseded = errors.New("a later request has changed the same setting")

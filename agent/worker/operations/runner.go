@@ -51,6 +51,12 @@ func (r *Runner) Run(ctx context.Context, c *cluster.Container) error {
 			return err
 		}
 	}
+	if a := r.Applied.Get(c.ID).State; failure == nil && t.Outcome.OtherMemory && a.Hostname != "" {
+		a.Hostname = "" // it was that of the former processes
+		if err := r.Applied.Record(c.ID, a); err != nil {
+			return err
+		}
+	}
 	if _, err := r.Store.Commit(ctx, r.report(t, failure)); err != nil {
 		return err
 	}

@@ -68,7 +68,7 @@ type Outcome struct {
 
 	MayBeDown     bool   // also after a success, the container may need a start
 	NeverStops    bool   // a container that is down after a failure has exited by itself
-	OtherMemory   bool   // a failed restore says nothing about the container's own processes
+	OtherMemory   bool   // the task may restore other processes than those that the container had
 	AfterReported func() // runs once the result is committed; it may be nil
 }
 

@@ -124,6 +124,9 @@ func (m *senderMap) changes(d runtime.DiskReader, known func() runtime.Extents) 
 			return c, err
 		}
 		unchanged := after.Same(m.copied, d.Size())
+		if m.hasLargeNewHoles(c, unchanged) {
+			return c, errTrimmed
+		}
 		m.relied = m.relied || len(unchanged) > 0
 		if m.disk != nil {
 			c.Extents = slices.Concat(c.Extents, cheapParts(c.Unused))

@@ -2,8 +2,10 @@ package blockcopy
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -66,4 +68,14 @@ func (m *senderMap) omitDiscarded(discarded runtime.Extents) {
 		}
 	}
 	m.omitted = m.omitted.Merged()
+}
+
+var errTrimmed = errors.New("much of a disk was trimmed while it was copied; try again")
+
+// hasLargeNewHoles reports whether a round with All would send gigabytes of zeros, only because the receiver has not
+// described those parts. fstrim gives all free space new tags. A new exchange shows where the receiver has holes too.
+func (m *senderMap) hasLargeNewHoles(c runtime.Changes, unchanged runtime.Extents) bool {
+	const large = 4 << 30 // bytes
+	undescribed := slices.Concat(m.assumed, m.unread)
+	return undescribed.Without(slices.Concat(unchanged, c.Extents, c.Unused)).Length() > large
 }

@@ -14,7 +14,7 @@ GIT_ENV = GIT_OPTIONAL_LOCKS=0 GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0=safe.director
 VERSION ?= $(shell $(GIT_ENV) sh $(PACKAGING)/version.sh)
 
 # The tests build programs too. With the same settings everywhere, each package is compiled only once.
-TEST_TARGETS = test-unit test-race test test-rest test-long test-kernels fixtures
+TEST_TARGETS = test-unit test-race test test-rest test-extra test-long test-kernels fixtures
 # Only a debugger reads DWARF, and the compiler needs a tenth less time without it.
 COMPILE = -trimpath -tags=urfave_cli_no_docs -gcflags=all=-dwarf=false
 build demo check $(TEST_TARGETS): export CGO_ENABLED = 0
@@ -25,10 +25,10 @@ check $(TEST_TARGETS): export GOFLAGS += -buildvcs=false
 build demo check $(TEST_TARGETS): export GOGC ?= 300
 
 # Only long runs use random seeds.
-test-unit test-race test test-rest: export RAPID_SEED = 1
+test-unit test-race test test-rest test-extra: export RAPID_SEED = 1
 
 # These targets install what their tests need, so a missing prerequisite is a failure. See runtime/testenv.
-test-all test-rest test-long fixtures: export VZCLUSTER_TEST_STRICT = 1
+test-all test-rest test-extra test-long fixtures: export VZCLUSTER_TEST_STRICT = 1
 
 # OBSTACLE sets the shell variable why, and fails, if containers cannot run on this machine.
 OBSTACLE = why=$$(sh runtime/testenv/machine.sh --setup)
@@ -163,7 +163,7 @@ test-race: need-go ## run the unit tests with the race detector (needs a C compi
 	CGO_ENABLED=1 $(GO) test -short -race -parallel 3 -timeout 20m \
 		-skip '^TestSimulation(Replays)?$$|^TestArchitecture' $$($(CONCURRENT))
 
-# cmd/vztest divides the tests into two tiers. Where containers cannot run, few tests of either tier remain, so this
+# cmd/vztest divides the tests into three tiers. Where containers cannot run, few tests of any tier remain, so this
 # target runs them all and installs nothing.
 SUBMAKE = $(MAKE) # make -n would run a line that names MAKE
 VZTEST = $(STEP) 'compiling and running the tests' $(GO) run ./cmd/vztest
@@ -188,13 +188,17 @@ test-programs:
 test-compile:
 	@$(STEP) 'downloading modules and compiling all packages' $(GO) build ./...
 
-test-rest: need-containers machines dashboard docs ## run the tests that make test leaves out (needs root)
+test-rest: need-containers machines dashboard docs ## run most tests that make test leaves out (needs root)
 	cd $(WEB) && npm test --silent
 	$(VZTEST) -tier rest -race
 
-test-all: ## run test and test-rest: also QEMU machines, a browser and the race detector (needs root)
+test-extra: need-containers machines dashboard ## run the slowest end-to-end tests, with the browser (needs root)
+	$(VZTEST) -tier extra
+
+test-all: ## run test, test-rest and test-extra: also QEMU machines, a browser and the race detector (needs root)
 	@$(MAKE) test RACE=1
 	@$(MAKE) test-rest
+	@$(MAKE) test-extra
 
 # The packages take turns, because a campaign uses the whole machine. See docs/internals/testing.md.
 test-long: need-containers machines dashboard package ## run the long tests; PKG and RUN select (needs root)

@@ -1,4 +1,4 @@
-# Runs the same make targets as .ci/run, as separate jobs.
+# Runs the make targets of .ci/run and `make test-extra`, as separate jobs.
 name: CI
 
 on:

@@ -22,7 +22,7 @@ func main() {
 }
 
 func run() error {
-	tier := flag.String("tier", firstTier, "the tests to run: first, rest or all")
+	tier := flag.String("tier", firstTier, "the tests to run: first, rest, extra or all")
 	race := flag.Bool("race", false, "use the race detector for concurrent packages that need no root")
 	list := flag.Bool("list", false, "print the tests instead of running them")
 	kernels := flag.String("kernels", "",

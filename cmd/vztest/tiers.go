@@ -9,7 +9,8 @@ import (
 // The values of -tier.
 const (
 	firstTier = "first" // make test
-	restTier  = "rest"  // what make test-all adds
+	restTier  = "rest"  // make test-rest
+	extraTier = "extra" // make test-extra, which .ci/run leaves out
 	allTiers  = "all"
 )
 
@@ -26,6 +27,26 @@ var mainEndToEnd = []string{
 	"TestCordonedHostTakesNothingNew", "TestDrain", "TestConsolidate", "TestHAFailover", "TestSleep",
 	"TestSharedStorage", "TestShortWalk",
 }
+
+// extraEndToEnd lists the end-to-end tests of the third tier. Each takes more than 20 seconds on two cores.
+var extraEndToEnd = []string{
+	"TestDashboard", "TestFromOneContainerToMany", "TestFeatures", "TestDoctorLive", "TestBackupDrill",
+
+	// Further guests and states in a migration
+	"TestTemplatesBuild", "TestNewerSystemdSurvivesMigration", "TestWorkloads", "TestProcessStateIsRefused",
+	"TestSessionsMigrate", "TestForkedWorkersKeepSharingOrAreRefused", "TestNoRequestFails", "TestStagedMemory",
+	"TestMigrationKeepsACLsAndHoles", "TestDeletedFilesSurviveEveryRestore", "TestRenamedDirectories",
+	"TestWaitsDoNotEndEarly", "TestContainersMoveBetweenWaysOfIdmapping", "TestCPUClasses",
+	"TestEveryPageSurvivesMigrations", "TestMigrationThroughRouter", "TestFlowsThroughNAT",
+
+	// Further faults
+	"TestPlansOutliveTheirLeaders", "TestRestoredAgainAfterTheCommit", "TestAgentsAreKilledDuringMigration",
+	"TestAFailedCheckpointIsRemembered", "TestPartition", "TestFullDisk", "TestEveryNetworkObjectIsRepaired",
+	"TestFaultsOfSharedStorage", "TestSavedMemoryOnSharedStorage", "TestSharedStorageWithoutAStandby",
+}
+
+// extra lists the other tests of the third tier.
+var extra = []testID{{"agent/e2e/vm", "TestSQLiteMigrates"}}
 
 // deferred lists tests that run in the second tier, and without the race detector.
 var deferred = []testID{
@@ -48,6 +69,8 @@ var deferred = []testID{
 	{"runtime/engine", "TestDumpAvoidsCostlyCalls"},
 	{"runtime/engine", "TestDumpLeavesSIGTRAPIgnored"},
 	{"runtime/engine", "TestFamiliesAreKept"},
+	{"runtime/engine", "TestOmittedMemory"},
+	{"runtime/engine", "TestSuspendLeavesOutZeroPagesAndCompresses"},
 	{"runtime/engine", "TestOwnMountsAtExternalPathsAreKept"},
 	{"runtime/engine", "TestStatesOfCommonServicesAreKept"},
 	{"runtime/engine", "TestStatesThatPlainCRIULosesAreKept"},
@@ -67,6 +90,7 @@ var deferred = []testID{
 	{"agent/crossing", "TestEveryOperationOutlastsEveryDisturbance"},
 
 	// They copy and compare large images.
+	{"runtime/disk/storage", "TestEqualTagsMeanEqualBytesAfterDiscards"},
 	{"runtime/disk/storage", "TestDoubtfulCopyIsCompared"},
 	{"runtime/disk/storage", "TestDamageBelowTheFileSystemIsRepaired"},
 	{"runtime/disk/storage", "TestCopiesAreExactUnderLoad"},
@@ -99,8 +123,8 @@ type stage struct {
 
 // plan returns the stages of a tier, in order. Each test belongs to exactly one stage of one tier.
 func plan(tests []test, tier string, race bool) ([]stage, error) {
-	if !slices.Contains([]string{firstTier, restTier, allTiers}, tier) {
-		return nil, fmt.Errorf("there is no tier %q; use %s, %s or %s", tier, firstTier, restTier, allTiers)
+	if tiers := []string{firstTier, restTier, extraTier, allTiers}; !slices.Contains(tiers, tier) {
+		return nil, fmt.Errorf("there is no tier %q; use one of %s", tier, strings.Join(tiers, ", "))
 	}
 
 	// The end-to-end tests run alone: their labs use the same user IDs and device numbers as the tests of adapters.
@@ -110,6 +134,7 @@ func plan(tests []test, tier string, race bool) ([]stage, error) {
 	agents := stage{title: "clusters in one process", tier: restTier, packagesAtOnce: 2, race: race}
 	slow := stage{title: "QEMU machines and slow tests", tier: restTier, packagesAtOnce: 2}
 	otherLabs := stage{title: "other end-to-end tests", tier: restTier, packagesAtOnce: 1}
+	extras := stage{title: "slowest end-to-end tests", tier: extraTier, packagesAtOnce: 1}
 
 	for _, t := range tests {
 		canRace := t.concurrent && !t.root
@@ -117,6 +142,8 @@ func plan(tests []test, tier string, race bool) ([]stage, error) {
 		switch {
 		case t.dir == endToEndDir && slices.Contains(mainEndToEnd, t.name):
 			s = &mainLabs
+		case t.dir == endToEndDir && slices.Contains(extraEndToEnd, t.name), slices.Contains(extra, t.testID):
+			s = &extras
 		case t.dir == endToEndDir:
 			s = &otherLabs
 		case strings.HasPrefix(t.dir, endToEndDir+"/"), slices.Contains(deferred, t.testID):
@@ -129,7 +156,7 @@ func plan(tests []test, tier string, race bool) ([]stage, error) {
 		s.tests = append(s.tests, t)
 	}
 
-	return slices.DeleteFunc([]stage{units, raced, mainLabs, agents, slow, otherLabs}, func(s stage) bool {
+	return slices.DeleteFunc([]stage{units, raced, mainLabs, agents, slow, otherLabs, extras}, func(s stage) bool {
 		wanted := tier == allTiers || tier == s.tier
 		return !wanted || len(s.tests) == 0
 	}), nil
@@ -137,8 +164,8 @@ func plan(tests []test, tier string, race bool) ([]stage, error) {
 
 // checkTables returns an error if a table names a test that does not exist, as after a rename.
 func checkTables(tests []test) error {
-	listed := slices.Concat(deferred, notInMachines)
-	for _, name := range mainEndToEnd {
+	listed := slices.Concat(deferred, extra, notInMachines)
+	for _, name := range slices.Concat(mainEndToEnd, extraEndToEnd) {
 		listed = append(listed, testID{endToEndDir, name})
 	}
 	for _, id := range listed {

@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -39,8 +40,10 @@ func TestEveryTestIsInOneTier(t *testing.T) {
 		must(t, err)
 		rest, err := plan(tests, restTier, true)
 		must(t, err)
+		extras, err := plan(tests, extraTier, false)
+		must(t, err)
 		runs := map[testID]int{}
-		for _, s := range append(first, rest...) {
+		for _, s := range slices.Concat(first, rest, extras) {
 			for _, planned := range s.tests {
 				runs[planned.testID]++
 			}

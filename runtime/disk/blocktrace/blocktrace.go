@@ -166,7 +166,7 @@ func (t *Tracker) drain() {
 		t.surplus += sectors
 	})
 	t.overflow = t.overflow || !complete
-	if len(t.extents)+len(t.discards) > 2*t.merged+4096 { // bounds the memory by the size of the device, not by the time
+	if len(t.extents)+len(t.discards) > 2*t.merged+4096 { // bounds the memory by the size of the device
 		t.extents = t.extents.Merged()
 		t.discards = t.discards.Merged()
 		t.merged = len(t.extents) + len(t.discards)

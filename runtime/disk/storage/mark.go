@@ -215,4 +215,3 @@ func (s Images) verify(image string, old mark) (found runtime.Integrity, err err
 	})
 	return found, err
 }
-

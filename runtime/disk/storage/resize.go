@@ -175,7 +175,6 @@ func (r resize) growInPlace() error {
 	return guarded(f.File, func(file string) error { return run("resize2fs", file, fmt.Sprintf("%dK", r.to>>10)) })
 }
 
-
 func ioctl(f *os.File, request uintptr, arg unsafe.Pointer) error {
 	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, f.Fd(), request, uintptr(arg)); errno != 0 {
 		return errno

@@ -177,7 +177,6 @@ func (r resize) copyBlocks() error {
 	})
 }
 
-
 // forgetInodeNumbers repairs the overlay of a layer whose inodes have moved. A volume has no such directory. That must
 // precede the replacement of the image, because the first mount of the overlay makes the damage permanent.
 func forgetInodeNumbers(root string) error {

@@ -185,7 +185,8 @@ func (c *change) restoreContainer(saved model.Facts) bool {
 	if c.Has("ip") {
 		ct["ip"] = model.With(c.value("ip"))
 	}
-	if c.value("start") == "true" {
+	ct.Forget("disabled") // it also gets that from the container that it replaces
+	if c.value("start") == "true" && c.seen.Get(model.Container, id)["disabled"] != "true" {
 		ct.Boot()
 	}
 	return true

@@ -199,7 +199,7 @@ func clone(c *change) bool {
 func resetForClone(ct model.Facts, otherProject bool) {
 	maps.Copy(ct, model.Facts{
 		"hostname": ct["name"], "publish": "", "scripts": "", "allow-source": "", "filter-off": "", "ha": "false",
-		"expires": "never", "rm": "false", "disabled": "false",
+		"expires": "never", "rm": "false",
 	})
 	ct.Forget("rpo", "max-lag", "template", model.Digest) // its files may have become a template
 	if otherProject {

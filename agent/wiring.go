@@ -130,7 +130,7 @@ func (a *Agent) wireLeader(n *node) {
 		automation := &plans.Automation{
 			Store: st, Peers: peers, Placement: placer, Power: switcher, Standbys: assigner, Timing: timing,
 		}
-		backups := &backup.Duty{Controller: n.services.Backups, Runner: runner, Log: log, Dead: voters.Dead}
+		backups := &backup.Duty{Controller: n.services.Backups, Runner: runner, Dead: voters.Dead}
 		scheduled := &snapshots.Duty{
 			Store: st, Log: log, Alive: peers.Alive, Dead: voters.Dead, Size: changer.SnapshotSize,
 		}

@@ -106,11 +106,8 @@ func (g *Guard) forgetRolledBack(c *cluster.Container) error {
 			return &OutdatedError{c}
 		}
 		hasMemory := g.HasMemory != nil && g.HasMemory(c.ID)
-		if isOlder && hasMemory {
-			return runtime.ResumeError{
-				Err:    errors.New("its disks are older than that memory, as after a restore from a backup"),
-				Remedy: "put the newer disks back, or discard the memory with 'vzcluster stop --force " + c.Key() + "'",
-			}
+		if hasMemory {
+			return errMemoryOnOtherDisks(c, isOlder)
 		}
 		g.Log.Warn("found a disk that another program has restored or mounted; its other copies are kept as orphans",
 			"image", g.Store.imagePath(disk))
@@ -119,6 +116,20 @@ func (g *Guard) forgetRolledBack(c *cluster.Container) error {
 		}
 	}
 	return nil
+}
+
+func errMemoryOnOtherDisks(c *cluster.Container, areOlder bool) error {
+	discard := "discard the memory with 'vzcluster stop --force " + c.Key() + "'"
+	if areOlder {
+		return runtime.ResumeError{
+			Err:    errors.New("its disks are older than that memory, as after a restore from a backup"),
+			Remedy: "put the newer disks back, or " + discard,
+		}
+	}
+	return runtime.ResumeError{
+		Err:    errors.New("another program has mounted its disks for writing since that memory was saved"),
+		Remedy: discard,
+	}
 }
 
 // open begins a branch for each disk that this agent has not used yet. It returns an *OutdatedError instead if the

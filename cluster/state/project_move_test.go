@@ -123,3 +123,11 @@ func TestChangeProjectRefusesASnapshotOfAVolumeThatStays(t *testing.T) {
 		}
 	}
 }
+
+func TestTemplateOfTheNewProjectIsNoNewerVersion(t *testing.T) {
+	namesake := PutTemplate{cluster.Template{Name: "own", Project: "b", Digest: digest("d"), Hosts: []string{"h1"}}}
+	s, moved := apply[*cluster.Container](t, movable(t, namesake), ChangeProject{ID: 101, Project: "b"})
+	if newer := s.NewerTemplate(moved); newer != nil {
+		t.Errorf("a reinstall would take %s", newer.Key())
+	}
+}

@@ -137,8 +137,8 @@ func (s *State) checkTask(ct *cluster.Container, kind cluster.OperationKind, t *
 		if t.Template == "" {
 			from.Template = ct.Template
 			from.Digest = ct.Digest
-			if newer := s.NewerTemplate(ct); newer != nil {
-				from.Digest = newer.Digest
+			if named := s.TemplateFor(ct.Project, ct.Template); named != nil { // existing logs rely on this choice
+				from.Digest = named.Digest
 			}
 		}
 		if err := s.resolveTemplate(&from); err != nil {

@@ -37,9 +37,14 @@ func (s *State) TemplateOf(c *cluster.Container, digest string) *cluster.Templat
 	return nil
 }
 
-// NewerTemplate returns the version that has replaced the template of a container under the same name, or nil.
+// NewerTemplate returns the version that has replaced the template of a container under the same name, or nil. A
+// template of another project is no newer version, even if the name now means that one.
 func (s *State) NewerTemplate(c *cluster.Container) *cluster.Template {
-	if t := s.TemplateFor(c.Project, c.Template); t != nil && t.Digest != c.Digest {
+	own := s.TemplateOf(c, c.Digest)
+	if own == nil || own.Nameless {
+		return nil
+	}
+	if t := s.templates[cluster.Qualify(own.Project, c.Template)]; t != nil && t.Digest != c.Digest {
 		return t
 	}
 	return nil
@@ -285,4 +290,16 @@ func (s *State) TemplatesOnlyOn(host string) (only []*cluster.Template) {
 		}
 	}
 	return only
+}
+
+// LastTemplatesOn returns the templates, also replaced ones, that the cluster would lose with a host.
+func (s *State) LastTemplatesOn(host string) []*cluster.Template {
+	remains := func(name string) bool {
+		h := s.Host(name)
+		return name != host && h != nil && h.State != cluster.HostLeaving
+	}
+	return slices.DeleteFunc(s.TemplatesOnlyOn(host), func(t *cluster.Template) bool {
+		isBuiltIn := cluster.ImportedArchive(t.Digest) != nil
+		return isBuiltIn || slices.ContainsFunc(t.Hosts, remains)
+	})
 }

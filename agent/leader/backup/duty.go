@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"time"
 
@@ -20,7 +19,6 @@ import (
 // the state, so the next leader continues where it stopped.
 type Duty struct {
 	*Controller
-	Log    *slog.Logger
 	Dead   func(host string) bool // is called only by Tick
 	Runner *operations.Runner
 }

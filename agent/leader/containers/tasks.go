@@ -218,6 +218,13 @@ func (cc *Controller) Reinstall(ctx context.Context, ct string, req api.Reinstal
 		return nil, err
 	}
 	task := cluster.Task{Template: req.Template, Keep: req.Keep}
+	if req.Template == "" {
+		task.Template = c.Template
+		task.Digest = c.Digest
+		if newer := cc.Store.State().NewerTemplate(c); newer != nil {
+			task.Digest = newer.Digest
+		}
+	}
 	for i, p := range task.Keep {
 		task.Keep[i] = strings.TrimSuffix(p, "/")
 	}

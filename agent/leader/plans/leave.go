@@ -26,6 +26,9 @@ func (ex *Executor) removeHost(ctx context.Context, plan *cluster.Operation, not
 			if err == nil {
 				err = ex.Power.HandOverTemplates(ctx, h.Name)
 			}
+			if err == nil {
+				err = ex.Planner.checkTemplatesRemain(ex.Store.State(), h.Name)
+			}
 			if err != nil {
 				return false, ex.end(ctx, plan.ID, cluster.OpFailed, err.Error()+"; it stays cordoned")
 			}
@@ -63,4 +66,17 @@ func (ex *Executor) removeHost(ctx context.Context, plan *cluster.Operation, not
 		}
 	}
 	return false, nil
+}
+
+// checkTemplatesRemain returns an error if a host has the last copy of a template.
+func (pl *Planner) checkTemplatesRemain(s *state.State, host string) error {
+	last := s.LastTemplatesOn(host)
+	if len(last) == 0 {
+		return nil
+	}
+	remedy := "start or add another host that runs containers, which can then fetch the template"
+	if !pl.Peers.Alive(host) {
+		remedy = "start the host, or give the template up with 'vzcluster host leave " + host + " --force'"
+	}
+	return api.Errorf(api.CodeConflict, remedy, "host %s has the only copy of template %s", host, last[0].Key())
 }

@@ -84,3 +84,16 @@ func TestLeavingHostHandsOverItsTemplates(t *testing.T) {
 		t.Errorf("the template is lost, or the host has not left: %+v", op)
 	}
 }
+
+func TestHostThatIsDownDoesNotLeaveWithTheLastCopyOfATemplate(t *testing.T) {
+	t.Parallel()
+	_, hosts := agenttest.NewCluster(t, 2)
+	_, err := hosts[1].PutTemplate(t.Context(), "only", nil, strings.NewReader("on one host"))
+	agenttest.Must(t, err)
+	hosts[1].Stop()
+	agenttest.WaitUntil(t, "host2 is down", func() bool { return !hosts[0].Node().Peers.Alive("host2") })
+	_, err = hosts[0].Leave(t.Context(), "host2", api.PlanRequest{})
+	if err == nil || !strings.Contains(err.Error(), "the only copy of template only") {
+		t.Errorf("want a refusal that names the template, got %v", err)
+	}
+}

@@ -474,7 +474,10 @@ func (pl *Planner) checkLeave(s *state.State, host string) error {
 		return api.Errorf(api.CodeConflict, "wait until the other hosts are back; 'vzcluster host ls' shows them",
 			"without host %s there would be no quorum: other voters are down", host)
 	}
-	return s.CheckNoUnusedVolumes(host)
+	if err := s.CheckNoUnusedVolumes(host); err != nil || pl.Peers.Alive(host) {
+		return err
+	}
+	return pl.checkTemplatesRemain(s, host) // a host that is up hands them over
 }
 
 func (pl *Planner) othersAlive(s *state.State, host string) bool {

@@ -28,7 +28,7 @@ func (pc *Controller) HandOverTemplates(ctx context.Context, host string) error 
 		}
 		if err != nil {
 			return fmt.Errorf("%s has the only copy of template %s, and no other host could fetch it: %w; "+
-				"repair that, or run 'vzcluster template rm %[2]s'", host, t.Key(), err)
+				"repair that, and try again", host, t.Key(), err)
 		}
 	}
 	return nil

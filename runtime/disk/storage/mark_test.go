@@ -223,8 +223,8 @@ func TestOwnMountsDoNotHideARestore(t *testing.T) {
 func TestCrashDuringAMountRaisesNoDoubt(t *testing.T) {
 	h := newEmptyOwner(t)
 	h.stop()
-	must(t, h.Mark(h.image), h.announceMount(h.image))
 	awaitNextSecond()
+	must(t, h.Mark(h.image), h.announceMount(h.image))
 	must(t, run("mount", "-o", "loop", h.image, h.root), run("umount", h.root))
 	h.wantRolledBack(false, "after a mount that was announced")
 }

@@ -198,6 +198,8 @@ func TestSavedMemoryDoesNotRunOnRestoredDisks(t *testing.T) {
 	}
 	h.Engine.Integrity.Store(layer, runtime.RolledBack)
 	h.WantRejected("web", "resume", api.ActionRequest{}, api.CodeFailed, "older than that memory", "stop --force web")
+	h.Engine.Integrity.Store(layer, runtime.Diverged)
+	h.WantRejected("web", "resume", api.ActionRequest{}, api.CodeFailed, "has mounted its disks", "stop --force web")
 	h.Act("web", "stop", api.ActionRequest{Force: true})
 	h.Act("web", "start", api.ActionRequest{})
 

@@ -187,13 +187,7 @@ func releaseVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 func removeVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 	name := c.Args().First()
 	if !c.Bool("yes") {
-		v, err := findVolume(ctx, cl, name)
-		if err == nil && v.Managed() && v.HasData {
-			err = e.Confirm(c, "permanently delete volume %s and its files?", name)
-		} else if err == nil && e.IsTerminal(e.Stdin) {
-			err = e.Ask("delete volume %s? No files are lost.", name)
-		}
-		if err != nil {
+		if err := confirmVolumeRemoval(ctx, e, c, cl, name); err != nil {
 			return err
 		}
 	}
@@ -202,6 +196,27 @@ func removeVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 	}
 	return e.Show(c, map[string]string{"removed": name},
 		view.View{Names: []string{name}, Text: "removed " + name + "\n"})
+}
+
+// confirmVolumeRemoval asks the user. The answer holds only for the volume that had the name at that time.
+func confirmVolumeRemoval(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, name string) error {
+	asked, err := findVolume(ctx, cl, name)
+	if err == nil && asked.Managed() && asked.HasData {
+		err = e.Confirm(c, "permanently delete volume %s and its files?", name)
+	} else if err == nil && e.IsTerminal(e.Stdin) {
+		err = e.Ask("delete volume %s? No files are lost.", name)
+	}
+	if err != nil {
+		return err
+	}
+	now, err := findVolume(ctx, cl, name)
+	if err != nil {
+		return err
+	}
+	if now.Source != asked.Source || now.HasData != asked.HasData {
+		return api.Errorf(api.CodeConflict, "run the command again", "volume %s has changed since the question", name)
+	}
+	return nil
 }
 
 func volumeView(vs []api.Volume, cs []api.Container) view.View {

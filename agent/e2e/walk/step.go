@@ -31,6 +31,9 @@ const hangLimit = 100 * time.Second
 // alarming matches what neither a command nor an agent may ever print.
 var alarming = regexp.MustCompile(`panic|goroutine \d+|internal error|nil pointer|%!\w`)
 
+// cutShort matches the errors of work in a guest that another command has ended.
+var cutShort = regexp.MustCompile(`exec session was lost|copy was interrupted`)
+
 // step is up to three commands that run at once, with what happened around them.
 type step struct {
 	calls   []*call
@@ -96,7 +99,7 @@ func (s *step) outcome(c *call, failed bool) commands.Outcome {
 		return commands.Done
 	case s.fault != nil, c.interrupted, c.hung, c.code == exitTimeout, c.code == exitNoLeader:
 		return commands.Unknown
-	case strings.Contains(c.message(), "exec session was lost") && len(s.calls) > 1:
+	case cutShort.MatchString(c.message()) && len(s.calls) > 1:
 		return commands.Unknown
 	}
 	return commands.Refused

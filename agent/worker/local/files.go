@@ -115,6 +115,9 @@ func (ca *ContainerAPI) handleFilesPut(w http.ResponseWriter, r *http.Request) {
 	rpc.Respond(w, reply, rpc.FilterError(r.Context(), err))
 }
 
+// copyGrace is how long an interrupted transfer may continue, so that a short one ends whole.
+const copyGrace = 500 * time.Millisecond
+
 // withPath calls do with the container's root and the requested path. It interrupts the transfer if the reconciler
 // revokes the root lock.
 func (ca *ContainerAPI) withPath(
@@ -137,13 +140,16 @@ func (ca *ContainerAPI) withPath(
 		if err := ca.checkMounts(c, root, name); err != nil {
 			return err
 		}
-		past := func() {
-			_ = out.SetReadDeadline(time.Unix(1, 0))
-			_ = out.SetWriteDeadline(time.Unix(1, 0))
+		interrupt := func() {
+			setDeadline := out.SetWriteDeadline
+			if write { // the client must still get the answer
+				setDeadline = out.SetReadDeadline
+			}
+			_ = setDeadline(time.Now().Add(copyGrace))
 		}
-		defer context.AfterFunc(ctx, past)()
+		defer context.AfterFunc(ctx, interrupt)()
 		err := do(root, name)
-		if ctx.Err() != nil && r.Context().Err() == nil {
+		if err != nil && ctx.Err() != nil {
 			return api.Errorf(api.CodeConflict, "copy it again",
 				"the copy was interrupted because %s was started, stopped or migrated", c.Ref())
 		}

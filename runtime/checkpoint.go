@@ -216,7 +216,8 @@ type File struct {
 	Events   bool   // has inotify or fanotify events that nothing reads
 	Packets  bool   // a pipe in packet mode (O_DIRECT)
 	Thread   bool   // a file in /proc/PID/task/TID of a thread other than the first
-	Counting bool   // an eventfd in semaphore mode
+	Counting bool   // an eventfd in semaphore mode, on a kernel whose fdinfo does not show that
+	OnlyPath bool   // O_PATH of a socket's file, a pipe or a pseudo-terminal, which a restore creates anew
 }
 
 // Scan describes the state of a container that a checkpoint has to save.

@@ -128,7 +128,7 @@ func TestThePreflightAgreesWithCRIU(t *testing.T) {
 		"opening": "", "waiting": "", "ghost": "",
 		"full": "", "terminal": "", "shm": "", "aio": "", "lease": "", "stopped": "", "zombie": "", "fanotify": "",
 		"tty":   "",
-		"pager": "", "semaphore": "semaphore",
+		"pager": "", "semaphore": "",
 		"io_uring": "io_uring", "bpf-map": "BPF map", "tun": "", "cgroup-ns": "cgroup namespace",
 		"bpf-prog": "BPF program", "uffd": "userfaultfd", "perf": "perf event", "watcher": "outside the container",
 		"mptcp": "MPTCP", "sctp": "SCTP", "vsock": "VSOCK", "alg": "ALG", "key": "KEY", "unread": "netlink",
@@ -151,7 +151,7 @@ func TestThePreflightAgreesWithCRIU(t *testing.T) {
 			blockers := preflight.Check(scan)
 			refusal := h.dump(t)
 			t.Logf("criu: %q, preflight: %v", refusal, blockers)
-			if silentlyWrong := kind == "semaphore" || kind == "inotify"; silentlyWrong && refusal == "" {
+			if silentlyWrong := kind == "inotify"; silentlyWrong && refusal == "" {
 				refusal = "CRIU loses a part of it"
 			}
 			if kind == "thread-file" && refusal == "" {

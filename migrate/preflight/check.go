@@ -274,7 +274,9 @@ func fileBlocker(f runtime.File) (what, remedy string) {
 	case f.Thread:
 		return "it has " + f.Target + " open, which belongs to a single thread", orOffline
 	case f.Counting:
-		return "it has an eventfd in semaphore mode, which a checkpoint does not preserve", orOffline
+		return "it has an eventfd in semaphore mode, which a checkpoint keeps only on a newer kernel", orOffline
+	case f.OnlyPath:
+		return "it has " + f.Target + " open with O_PATH", orOffline
 	case f.Outside:
 		return "it has a pidfd for a single thread or for a process outside the container", orOffline
 	case f.Detached:

@@ -19,7 +19,7 @@ import (
 func TestStatesThatPlainCRIULosesAreKept(t *testing.T) {
 	states := []string{
 		"counters", "terminals", "controlling-terminal", "tun", "datagrams-and-segments", "covered-watches",
-		"grown-mapping",
+		"grown-mapping", "paths", "signal-driven", "two-devpts", "idle-cork", "personalities", "removed-segment",
 	}
 	for _, state := range states {
 		t.Run(state, func(t *testing.T) {

@@ -29,7 +29,7 @@ func TestStateOfThreadsThatWouldBeLostIsRefused(t *testing.T) {
 		found += fmt.Sprintln(p.Obstacles)
 	}
 	want := []string{
-		"in another namespace", "table of file descriptors", "personality", "PR_SET_PDEATHSIG", "than SIGCHLD",
+		"in another namespace", "table of file descriptors", "PR_SET_PDEATHSIG", "than SIGCHLD",
 		"CLONE_FS", "lock on /shared/locked",
 	}
 	if goruntime.GOARCH == "amd64" {

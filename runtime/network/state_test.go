@@ -355,3 +355,20 @@ func TestPlugChecksPreparedRules(t *testing.T) {
 		t.Errorf("%v: %s", err, out)
 	}
 }
+
+func TestInterfacesWithoutPeersKeepCarrierAndLinkLocalAddress(t *testing.T) {
+	n, a, b := migrationPair(t, `echo 0 >/proc/sys/net/ipv6/conf/default/accept_dad
+		for name in fresh changed; do
+			ip link add $name up type bridge
+			until ip -6 addr show dev $name -tentative | grep -q fe80; do sleep 0.01; done
+		done
+		ip link set changed address 02:00:00:00:00:07`)
+	const describe = `for name in fresh changed; do
+		ip link show $name | grep -c LOWER_UP || true; ip -6 addr show dev $name | grep -o 'fe80[^ ]*'
+	done`
+	want := a.sh(t, describe)
+	must(t, b.restoreState(n, a.networkState(t, n), true))
+	if got := b.sh(t, describe); got != want {
+		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
+}

@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+	"github.com/vzcluster/vzcluster/runtime/sys/taskinfo"
 )
 
 // files reads a process's descriptors. Of those that differ only in their targets and cannot block a checkpoint by
@@ -76,7 +77,7 @@ func (s *reader) inspect(pid int, d proc.Descriptor) runtime.File {
 	case strings.HasPrefix(d.Target, "/"):
 		s.inspectNamed(&f, at, proc.FDInfoHead(pid, d.FD))
 	case d.Target == "anon_inode:[eventfd]":
-		f.Counting = proc.FDInfoHead(pid, d.FD).Int("eventfd-semaphore") == 1
+		f.Counting = isHiddenSemaphore(pid, d.FD)
 	case d.IsPidfd():
 		f.Outside = s.unrestorablePidfd(proc.FDInfoHead(pid, d.FD))
 	case isQueue(d):
@@ -84,10 +85,26 @@ func (s *reader) inspect(pid int, d proc.Descriptor) runtime.File {
 		// Trigger that now: during the dump, the final sync of the private layer could miss it.
 		proc.FDInfoHead(pid, d.FD)
 		f.Events = !Queue{pid, d.FD}.empty()
-	case d.IsPipe(): // only the write end shows the mode
-		f.Packets = proc.FDInfoHead(pid, d.FD).Flags()&unix.O_DIRECT != 0
+	case d.IsPipe():
+		flags := proc.FDInfoHead(pid, d.FD).Flags()
+		f.Packets = flags&unix.O_DIRECT != 0 // only the write end shows the mode
+		f.OnlyPath = flags&unix.O_PATH != 0
 	}
 	return f
+}
+
+// isHiddenSemaphore reports whether an eventfd is in semaphore mode on a kernel that does not show that to CRIU.
+func isHiddenSemaphore(pid, n int) bool {
+	kernel, err := taskinfo.Open() // another check reports the error
+	if err != nil || proc.FDInfoHead(pid, n).Text("eventfd-semaphore") != "" {
+		return false
+	}
+	fd, err := proc.Dup(pid, n)
+	if err != nil {
+		return false
+	}
+	defer unix.Close(fd)
+	return kernel.IsSemaphore(fd)
 }
 
 // protocol returns the kernel's protocol name of a socket.
@@ -120,7 +137,10 @@ func (s *reader) inspectNamed(f *runtime.File, at string, info proc.Fields) {
 		return
 	}
 	switch st.Mode & unix.S_IFMT {
+	case unix.S_IFSOCK:
+		f.OnlyPath = true
 	case unix.S_IFCHR:
+		f.OnlyPath = kind == "devpts" && info.Flags()&unix.O_PATH != 0
 		f.Device = fmt.Sprintf("char %d:%d", st.Rdev_major, st.Rdev_minor)
 	case unix.S_IFBLK:
 		f.Device = fmt.Sprintf("block %d:%d", st.Rdev_major, st.Rdev_minor)

@@ -110,7 +110,6 @@ static void *with_dependent_child(void *unused) {
 	}
 	close(ready[1]);
 	CHECK(read(ready[0], ready, 1) == 0);
-	CHECK(personality(PER_LINUX32) >= 0);
 	pthread_barrier_wait(&started);
 	return idle(NULL), NULL;
 }

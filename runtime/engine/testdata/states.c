@@ -342,11 +342,19 @@ static void join(pid_t child) {
 	if (WEXITSTATUS(status) != PASSED) _exit(0); // the child has written the result
 }
 
+// On other kernels, the preflight check refuses an eventfd in that mode.
+static int shows_semaphore_mode(int eventfd) {
+	char command[80];
+	sprintf(command, "grep -q semaphore /proc/%d/fdinfo/%d", getpid(), eventfd);
+	return !system(command);
+}
+
 // The timer has expired eleven times, and its signal is blocked.
 static void counters(void) {
 	eventfd_t count = 1UL << 40;
 	int counter = eventfd(0, EFD_NONBLOCK);
 	CHECK(!eventfd_write(counter, count));
+	int semaphore = shows_semaphore_mode(counter) ? eventfd(5, EFD_SEMAPHORE) : eventfd(1, 0);
 	sigset_t signals;
 	sigemptyset(&signals);
 	sigaddset(&signals, SIGRTMIN);
@@ -357,6 +365,8 @@ static void counters(void) {
 	CHECK(!timer_settime(timer, TIMER_ABSTIME, &times, NULL));
 	await_checkpoints();
 
+	eventfd_t taken;
+	CHECK(!eventfd_read(semaphore, &taken) && taken == 1);
 	siginfo_t info;
 	CHECK(!eventfd_read(counter, &count) && count == 1UL << 40);
 	CHECK(sigtimedwait(&signals, &info, &(struct timespec){0}) == SIGRTMIN && info.si_overrun == 10);
@@ -528,6 +538,7 @@ static void sparse_memfd(void) {
 
 #include "family.h"
 #include "sockets.h"
+#include "descriptors.h"
 
 // System V objects are older than limits that would refuse or remove them.
 static void ipc_limits(void) {
@@ -562,6 +573,12 @@ int main(int argc, char **argv) {
 	if (!strcmp(argv[1], "datagrams-and-segments")) datagrams_and_segments();
 	if (!strcmp(argv[1], "covered-watches")) covered_watches();
 	if (!strcmp(argv[1], "grown-mapping")) grown_mapping();
+	if (!strcmp(argv[1], "paths")) paths();
+	if (!strcmp(argv[1], "signal-driven")) signal_driven();
+	if (!strcmp(argv[1], "two-devpts")) two_devpts();
+	if (!strcmp(argv[1], "idle-cork")) idle_cork();
+	if (!strcmp(argv[1], "personalities")) personalities();
+	if (!strcmp(argv[1], "removed-segment")) removed_segment();
 	if (!strcmp(argv[1], "costly")) costly();
 	if (!strcmp(argv[1], "kept-sockets")) kept_sockets();
 	if (!strcmp(argv[1], "full-queues")) full_queues();

@@ -91,6 +91,12 @@ func (r *Reader) NextWatch(fd int) (int, error) {
 	return int(next), v.Err
 }
 
+// IsSemaphore reports whether an eventfd has EFD_SEMAPHORE. Fd is a descriptor of this process.
+func (r *Reader) IsSemaphore(fd int) bool {
+	v := r.View()
+	return v.Follow(v.file(fd), "eventfd_ctx.flags")&unix.EFD_SEMAPHORE != 0
+}
+
 // WriteErrors returns the descriptors of a process, open for writing, whose next fsync would report an error from an
 // earlier write-back. It skips files that are closed meanwhile. It uses no file system, so it cannot hang.
 func (r *Reader) WriteErrors(pid int) (failed []int) {

@@ -177,6 +177,11 @@ func (i iface) create(all []iface, here indexMap) error {
 	}
 	m := i.describe(here)
 	data := reported.encode(oneOf(kinds()[i.Kind]...))
+	if i.isUnusedBridge(all) {
+		m = slices.Concat(linkHead(here[i.Index], 0, 0), i.named())
+		reported.remove(unix.IFLA_BR_PRIORITY)
+		data = reported.encode(oneOf(kinds()[i.Kind]...))
+	}
 	if i.Kind == "veth" {
 		peer := slices.IndexFunc(all, func(p iface) bool { return p.Index == i.Link })
 		if peer < 0 {
@@ -194,6 +199,13 @@ func (i iface) create(all []iface, here indexMap) error {
 	}
 	return execute(unix.NETLINK_ROUTE, unix.RTM_NEWLINK, unix.NLM_F_CREATE|unix.NLM_F_EXCL,
 		append(m, attr(unix.IFLA_LINKINFO, info)...))
+}
+
+// isUnusedBridge reports whether a bridge has the carrier of a new one. Setting its MAC or its priority would take that
+// carrier away until it gets a port. Its MAC is still random, and its first port replaces it.
+func (i iface) isUnusedBridge(all []iface) bool {
+	hasPorts := slices.ContainsFunc(all, func(p iface) bool { return p.Master == i.Index })
+	return i.Kind == "bridge" && i.Carrier && !hasPorts
 }
 
 func (i iface) describe(here indexMap) []byte {

@@ -22,6 +22,7 @@ import (
 type Layout struct {
 	Interfaces []iface
 	Listed     map[string][][]byte // by listing name
+	LinkLocal  [][]byte            `json:",omitempty"` // see linkLocalListing
 
 	IPsecDefaults []byte `json:",omitempty"` // struct xfrm_userpolicy_default, if it blocks a direction
 }
@@ -55,8 +56,39 @@ func (l *Layout) Read(nics []runtime.NIC) (err error) {
 			return err
 		}
 	}
+	if l.LinkLocal, err = l.readLinkLocal(bound); err != nil {
+		return err
+	}
 	l.Listed, err = readListings(bound)
 	return err
+}
+
+// readLinkLocal leaves out the interfaces that share the MAC of a NIC, because a clone gives those other addresses.
+func (l Layout) readLinkLocal(bound *budget.Budget) ([][]byte, error) {
+	var own []uint32
+	for _, i := range l.Interfaces {
+		sharesMAC := func(nic iface) bool { return nic.IsNIC && slices.Equal(nic.MAC, i.MAC) }
+		if i.createdInside() && !slices.ContainsFunc(l.Interfaces, sharesMAC) {
+			own = append(own, i.Index)
+		}
+	}
+	if len(own) == 0 {
+		return nil, nil
+	}
+	return linkLocalListing(own).read(bound)
+}
+
+func (l Layout) writeLinkLocal(here indexMap, pid int) error {
+	var interfaces []uint32
+	for _, m := range l.LinkLocal {
+		if len(m) >= unix.SizeofIfAddrmsg {
+			interfaces = append(interfaces, here[native(m[4:])])
+		}
+	}
+	if len(interfaces) == 0 {
+		return nil
+	}
+	return linkLocalListing(interfaces).write(l.LinkLocal, here, pid)
 }
 
 // readListings reads the entries of all listings.
@@ -88,8 +120,9 @@ func (l Layout) Write(pid int, sysctls Sysctls) error {
 	configured := configureInterfaces(l.Interfaces, have, here)
 	adjusted := writeSettings(l.Interfaces, here)
 	tuned := sysctls.write(l.Interfaces)
+	addressed := l.writeLinkLocal(here, pid)
 	routed := l.writeListings(here, pid)
-	return errors.Join(created, configured, adjusted, tuned, routed, writeIPsecDefaults(l.IPsecDefaults))
+	return errors.Join(created, configured, adjusted, tuned, addressed, routed, writeIPsecDefaults(l.IPsecDefaults))
 }
 
 // writeListings tries again after an error, because routes and next-hop objects can depend on each other.

@@ -145,15 +145,31 @@ func normalizeNexthop(head []byte, a *attributes) bool {
 	return true
 }
 
-func normalizeAddress(head []byte, a *attributes) bool {
-	const loopback, linkLocal = 1, 3
-	// As on a TUN device, which has no MAC address.
-	random := native(a.get(unix.IFA_FLAGS))&unix.IFA_F_STABLE_PRIVACY != 0
-	by := a.get(addressProtocol)
-	derivedFromMAC := slices.Equal(by, []byte{linkLocal}) && !random
-	if !isIP(head) || slices.Equal(by, []byte{loopback}) || derivedFromMAC {
-		return false
+// linkLocalListing has the addresses that the kernel has derived from the MACs of some interfaces. It would not derive
+// them again for an interface that has lost its carrier since, or has got another MAC.
+func linkLocalListing(interfaces []uint32) listing {
+	l := listings()[0]
+	l.normalize = func(head []byte, a *attributes) bool {
+		return isDerivedFromMAC(*a) && slices.Contains(interfaces, native(head[4:])) && keepAddress(head, a)
 	}
+	return l
+}
+
+func isDerivedFromMAC(address attributes) bool {
+	const linkLocal = 3
+	// As on a TUN device, which has no MAC address.
+	random := native(address.get(unix.IFA_FLAGS))&unix.IFA_F_STABLE_PRIVACY != 0
+	return slices.Equal(address.get(addressProtocol), []byte{linkLocal}) && !random
+}
+
+func normalizeAddress(head []byte, a *attributes) bool {
+	const loopback = 1
+	byKernel := slices.Equal(a.get(addressProtocol), []byte{loopback}) || isDerivedFromMAC(*a)
+	return isIP(head) && !byKernel && keepAddress(head, a)
+}
+
+// keepAddress removes what is no setting from an address. It returns false if the address has expired.
+func keepAddress(head []byte, a *attributes) bool {
 	head[2] = 0
 	if b := a.get(unix.IFA_FLAGS); len(b) == 4 {
 		const kept = unix.IFA_F_NOPREFIXROUTE | unix.IFA_F_MANAGETEMPADDR | unix.IFA_F_HOMEADDRESS |

@@ -77,9 +77,6 @@ func (c *checker) checkThread(t *task, th, first taskinfo.Thread) {
 	if th.Descriptors != first.Descriptors {
 		c.lost(t, "its thread %d has a table of file descriptors of its own", th.TID)
 	}
-	if th.Personality != first.Personality {
-		c.lost(t, "its thread %d has a personality(2) of its own", th.TID)
-	}
 	// CRIU forks each process from the first thread of its parent.
 	if parent := c.byPID[t.status.Int("PPid")]; th.DiesWithThread && parent != nil && !parent.isGo() {
 		c.lost(t, "it gets a signal when a certain thread of process %d ends (PR_SET_PDEATHSIG)", parent.inner)

@@ -25,7 +25,7 @@ func (c *checker) unkeptInTransit(fd int, receiver holder) string {
 		return "a pipe in packet mode"
 	case slices.ContainsFunc(ownLocks(fd), lock.isLease):
 		return "a leased file"
-	case link == "anon_inode:[eventfd]" && info.Int("eventfd-semaphore") == 1:
+	case link == "anon_inode:[eventfd]" && c.info != nil && c.info.IsSemaphore(fd):
 		return "an eventfd in semaphore mode"
 	case link == epollLink && c.keepsQueuedEpoll(fd, receiver):
 		return ""

@@ -49,6 +49,7 @@ func (r *reader) readHidden(t *task, p *process) error {
 		th.Settings = slices.DeleteFunc(seen.Settings, func(name string) bool {
 			return taskinfo.SettingNamed(name).OfProcess && th.TID != t.inner
 		})
+		th.Personality = uint32(seen.Personality)
 		th.Directories = r.checker.directories[t][th.TID]
 	}
 
@@ -122,7 +123,7 @@ func speculation(words []string) int {
 // restoreInThread sets what a thread can only set for itself.
 func (w *writer) restoreInThread(t *task, tid int, th thread) error {
 	isRestricted := th.StoreBypass != 0 || th.IndirectBranch != 0
-	hasSettings := len(th.Settings) > 0 || th.Directories != nil
+	hasSettings := len(th.Settings) > 0 || th.Directories != nil || th.Personality != 0
 	if th.Keyring == 0 && !isRestricted && !hasSettings {
 		return nil
 	}
@@ -151,6 +152,11 @@ func (w *writer) callInThread(in *ptrace.Thread, th thread) error {
 		call := taskinfo.SettingNamed(name).Call
 		if _, err := in.Call(call[0], call[1:]...); err != nil {
 			return fmt.Errorf("failed to set %s: %w", name, err)
+		}
+	}
+	if th.Personality != 0 {
+		if _, err := in.Call(unix.SYS_PERSONALITY, uintptr(th.Personality)); err != nil {
+			return fmt.Errorf("failed to set its personality: %w", err)
 		}
 	}
 	if th.Directories != nil {

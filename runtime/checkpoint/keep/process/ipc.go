@@ -13,6 +13,7 @@ import (
 type ipcSettings struct {
 	QueueBytes map[int]int32 `json:"queue_bytes,omitempty"` // msg_qbytes by the ID of the queue
 	Locked     []int         `json:"locked,omitempty"`      // IDs of the segments with SHM_LOCK
+	Removed    []int         `json:"removed,omitempty"`     // IDs of the segments that end with their last user
 }
 
 // queueStatus is struct msqid64_ds.
@@ -40,7 +41,7 @@ func (t *task) inIPCNamespace(do func() error) error {
 }
 
 func readIPCSettings(init *task, objects []ipcObject) (s ipcSettings, err error) {
-	const lockedMode = 0o2000 // SHM_LOCKED
+	const removedMode, lockedMode = 0o1000, 0o2000 // SHM_DEST and SHM_LOCKED
 	s.QueueBytes = map[int]int32{}
 	if len(objects) == 0 {
 		return s, nil
@@ -49,6 +50,9 @@ func readIPCSettings(init *task, objects []ipcObject) (s ipcSettings, err error)
 		for _, o := range objects {
 			if o.kind == memorySegment && o.mode&lockedMode != 0 {
 				s.Locked = append(s.Locked, o.id)
+			}
+			if o.kind == memorySegment && o.mode&removedMode != 0 {
+				s.Removed = append(s.Removed, o.id)
 			}
 			if o.kind != systemVQueue {
 				continue
@@ -66,7 +70,7 @@ func readIPCSettings(init *task, objects []ipcObject) (s ipcSettings, err error)
 
 func (s ipcSettings) apply(init *task) error {
 	const shmLock = 11
-	if len(s.QueueBytes)+len(s.Locked) == 0 {
+	if len(s.QueueBytes)+len(s.Locked)+len(s.Removed) == 0 {
 		return nil
 	}
 	return init.inIPCNamespace(func() error {
@@ -83,6 +87,11 @@ func (s ipcSettings) apply(init *task) error {
 		for _, id := range s.Locked {
 			if _, err := unix.SysvShmCtl(id, shmLock, nil); err != nil {
 				return fmt.Errorf("failed to lock the shared memory segment %d: %w", id, err)
+			}
+		}
+		for _, id := range s.Removed {
+			if _, err := unix.SysvShmCtl(id, unix.IPC_RMID, nil); err != nil {
+				return fmt.Errorf("failed to mark the shared memory segment %d for removal: %w", id, err)
 			}
 		}
 		return nil

@@ -19,6 +19,8 @@ type thread struct {
 	TimerSlack uint64 `json:"timer_slack,omitempty"` // nanoseconds
 	// Keyring identifies its session keyring if that is not the one of process 1.
 	Keyring int `json:"keyring,omitempty"`
+	// Personality is the argument of personality(2).
+	Personality uint32 `json:"personality,omitempty"`
 	// These are arguments of PR_SET_SPECULATION_CTRL.
 	StoreBypass    int `json:"store_bypass,omitempty"`
 	IndirectBranch int `json:"indirect_branch,omitempty"`

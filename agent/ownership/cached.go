@@ -110,6 +110,10 @@ func (g *Guard) cache(ctx context.Context, id int) (removed bool, err error) {
 	if g.Cluster.State().IsShared(r.Settings.Storage) { // a return takes a new clone
 		return false, nil
 	}
+	// After a failover on shared storage, no version could prove that the owner's disk is newer than this one.
+	if s := g.Cluster.State(); s.Container(id) != nil && s.IsShared(s.Container(id).Storage) {
+		return false, nil
+	}
 	err = g.replaceCached(r.Stamp)
 	if err == nil {
 		err = g.dropCached(id)

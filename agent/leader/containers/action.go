@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -160,7 +161,11 @@ func (cc *Controller) checkAction(
 	unforcedStop := action == "stop" && !req.Force
 	discardsMemory := action == "restart" || unforcedStop
 	resumes := action == "resume" || action == "start"
+	isSuspending := c.Desired == cluster.WantSuspended &&
+		!slices.Contains([]cluster.ContainerState{cluster.Suspended, cluster.Stopped, cluster.Failed}, c.State)
 	switch {
+	case isSuspending && discardsMemory: // a restart would resume it, and a stop would skip its shutdown
+		return api.Errorf(api.CodeConflict, "try again when that has finished", "%s is being suspended", c.Ref())
 	case c.State == cluster.Suspended && discardsMemory:
 		return api.Errorf(api.CodeRefused,
 			fmt.Sprintf("resume it with 'vzcluster start %s', or discard its memory with 'vzcluster stop --force %s'",

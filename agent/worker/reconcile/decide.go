@@ -168,6 +168,8 @@ func getSuspended(c *cluster.Container, l observedState) action {
 		return report(c, cluster.Failed, l.Missing)
 	case l.Memory == runtime.Suspended:
 		return report(c, cluster.Suspended, "")
+	case c.State == cluster.Stopping: // the suspend has overtaken a restart
+		return action{Do: doStart}
 	}
 	return report(c, cluster.Stopped, "it exited before it could be suspended")
 }

@@ -281,3 +281,10 @@ func TestDecideWithSavedMemory(t *testing.T) {
 		}
 	}
 }
+
+func TestRestartEndsBeforeASuspend(t *testing.T) {
+	c := &cluster.Container{Status: cluster.Status{Desired: cluster.WantSuspended, State: cluster.Stopping}}
+	if got := getSuspended(c, observedState{}); got.Do != doStart {
+		t.Errorf("after the shutdown of the restart, the action is %+v", got)
+	}
+}

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/disks/diskview"
@@ -81,6 +82,10 @@ func (sv *Service) mountCurrent(ctx context.Context, c *cluster.Container, dir s
 	}
 	capturer := &diskview.Capturer{Disks: sv.Disks, Images: sv.Images, Freezer: sv.Checkpointer}
 	view, err := capturer.Take(ctx, diskview.Request{Spec: spec, Dir: dir, KeepTimes: true})
+	if err != nil && ctx.Err() != nil {
+		return false, api.Errorf(api.CodeConflict, "try again",
+			"%s was started, stopped or migrated while its files were read", c.Ref())
+	}
 	if err != nil {
 		return false, err
 	}

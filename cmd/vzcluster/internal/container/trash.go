@@ -1,8 +1,10 @@
 package container
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -90,15 +92,24 @@ func emptyTrash(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 	if err := e.Confirm(c, "permanently delete %s?", view.Count(len(cs), "container")); err != nil {
 		return err
 	}
-	text := ""
+
+	var ids []string
 	for _, ct := range cs {
-		if _, err := cl.Action(ctx, strconv.Itoa(ct.ID), "destroy",
-			api.ActionRequest{Wait: api.Duration(wait), Now: true, IfTrashed: true}); err != nil {
-			return err
-		}
+		ids = append(ids, strconv.Itoa(ct.ID))
+	}
+	request := api.ActionRequest{Wait: api.Duration(wait), Now: true, IfTrashed: true}
+	deleted, failed := forEach(ctx, e, ids, func(id string) (api.Container, error) {
+		_, err := cl.Action(ctx, id, "destroy", request)
+		return cs[slices.Index(ids, id)], err
+	})
+	if len(deleted) == 0 {
+		return failed
+	}
+	text := ""
+	for _, ct := range deleted {
 		text += "deleted " + cl.NameOf(ct.Project, ct.Name) + "\n"
 	}
-	return e.Show(c, cs, view.View{Text: text, Names: trashView(cs).Names})
+	return cmp.Or(e.Show(c, deleted, view.View{Text: text, Names: trashView(deleted).Names}), failed)
 }
 
 func trashView(cs []api.Container) view.View {

@@ -16,6 +16,7 @@ type Activity struct {
 	Accepted  int64 // those of them that it has accepted
 	Sent      int64 // packets on the other interfaces
 	SentBytes int64
+	Forwarded int64 // packets that it has routed, as between the outside and a nested container
 	Datagrams Datagrams
 	Unread    int64 // bytes that wait in its UDP sockets
 
@@ -83,6 +84,7 @@ type OpenPorts struct {
 	Listeners []Listener `json:"listeners,omitempty"`
 	Filters   bool       `json:"filters,omitempty"`   // it has a firewall of its own, which may drop any packet
 	Redirects bool       `json:"redirects,omitempty"` // it has NAT rules, so any port may lead to a listener
+	Booting   bool       `json:"booting,omitempty"`   // any port may still get a listener
 	// WakeOn has the ports that may wake the container; empty: all. It is a setting, and is not saved with the memory.
 	WakeOn []PortRange `json:"-"`
 }
@@ -118,7 +120,7 @@ func (p OpenPorts) Listens(proto byte, to netip.AddrPort) bool {
 			return true
 		}
 	}
-	return p.Redirects
+	return p.Redirects || p.Booting
 }
 
 // Sleep is stored with the saved memory of a container that its host may wake.

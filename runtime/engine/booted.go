@@ -49,20 +49,36 @@ func (i *Inspector) waitForMessage(ctx context.Context, id int, message *regexp.
 	return false
 }
 
-// waitForMounts waits for mountedMessage if a container has just started. It returns false if it has waited in vain.
-func (i *Inspector) waitForMounts(ctx context.Context, id int) bool {
+// bootBegan returns the zero time if the container has exited, or if a volume covers its /dev.
+func (i *Inspector) bootBegan(id int) time.Time {
 	bootID, _ := readGuest(i.guests, id, stall.Timeout, func(files fs.FS) fs.FileInfo {
 		info, _ := fs.Stat(files, runtime.BootIDFile) // a restore changes the age of init
 		return info
 	})
 	if bootID == nil {
-		return true // it has exited, or a volume covers /dev
+		return time.Time{}
 	}
-	if time.Since(bootID.ModTime()).Abs() >= earlyBoot {
+	return bootID.ModTime()
+}
+
+// isBooting reports whether systemd has yet to start some units.
+func (i *Inspector) isBooting(s runtime.Spec) bool {
+	const longestBoot = 5 * time.Minute // later, the journal may have dropped the message
+	if !s.Systemd || s.Application != nil || time.Since(i.bootBegan(s.ID)).Abs() > longestBoot {
+		return false
+	}
+	text, _ := i.guests.initMessages(s.ID, 0)
+	withoutJournal, _ := i.tail(s.ID, bootLog) // the container may have removed it
+	return !bootedMessage.Match(append(text, withoutJournal...))
+}
+
+// waitForMounts waits for mountedMessage if a container has just started. It returns false if it has waited in vain.
+func (i *Inspector) waitForMounts(ctx context.Context, id int) bool {
+	began := i.bootBegan(id)
+	if time.Since(began).Abs() >= earlyBoot {
 		return true
 	}
-
-	ctx, cancel := context.WithDeadline(ctx, bootID.ModTime().Add(earlyBoot))
+	ctx, cancel := context.WithDeadline(ctx, began.Add(earlyBoot))
 	defer cancel()
 	return i.waitForMessage(ctx, id, mountedMessage)
 }

@@ -73,6 +73,7 @@ func (sl *Sleeper) Activity(id int, last *runtime.Activity) (a runtime.Activity,
 // error is runtime.ErrBroken.
 func (sl *Sleeper) Sleep(ctx context.Context, s runtime.Spec, epoch uint64, idle func(runtime.Activity) error) error {
 	record := runtime.Sleep{Epoch: epoch}
+	isBooting := sl.inspector.isBooting(s)
 	unwanted := func() error {
 		if sl.standIns.Listen(s.ID, record.Ports) {
 			return runtime.ErrWanted
@@ -91,6 +92,7 @@ func (sl *Sleeper) Sleep(ctx context.Context, s runtime.Spec, epoch uint64, idle
 		u, _ := sl.cgroups.Usage(s.ID)
 		record.Memory = u.Own
 		record.Ports = a.Ports
+		record.Ports.Booting = isBooting
 		record.Ports.WakeOn = s.WakeOn
 		record.Timer = a.NextTimer()
 		if record.Ports.Filters, record.Ports.Redirects, err = activity.OwnRules(st.PID); err != nil {

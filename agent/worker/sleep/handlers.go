@@ -110,7 +110,7 @@ func (k *Manager) handleWake(r *http.Request, req peer.WakeRequest) (any, error)
 const (
 	// requestTimeout is how long a request to sleep waits for a session, a connection or another step to end.
 	requestTimeout = 2 * time.Second
-	// bootTimeout is how long it waits for a boot, before whose end the services would not wake the container.
+	// bootTimeout is how long it waits for a boot, before whose end it is not known which ports have services.
 	bootTimeout = 20 * time.Second
 	// holdTime is how long the leader has to begin a migration after handleHold.
 	holdTime = 2 * time.Second
@@ -126,6 +126,9 @@ func (k *Manager) handleSleep(r *http.Request) (any, error) {
 		booting, cancel := context.WithTimeout(r.Context(), bootTimeout)
 		k.Sleeper.WaitBooted(booting, spec)
 		cancel()
+		if err := r.Context().Err(); err != nil {
+			return nil, err
+		}
 	}
 	ctx := context.WithoutCancel(r.Context()) // a checkpoint that has begun must end
 	for end := time.Now().Add(requestTimeout); ; {

@@ -81,8 +81,8 @@ type StepTime struct {
 // Checkpointer writes and restores the memory and kernel state of containers.
 type Checkpointer interface {
 	ProcessScanner
-	// HoldConnections starts a hold in the network namespace of a container's init.
-	HoldConnections(init int) (ConnectionHold, error)
+	// HoldConnections starts a hold in the network namespaces of a container's processes.
+	HoldConnections(init int, pids []int) (ConnectionHold, error)
 	Stager
 	TmpfsCopier
 	CheckpointCloner
@@ -139,6 +139,8 @@ type ProcessScanner interface {
 	// unix connection that is not accepted yet, an unread message with credentials, or too few free file descriptors.
 	// It is fast.
 	Unsettled(init int, pids []int) (bool, error)
+	// HasNested reports whether frozen processes have nested containers, overlays or further networks.
+	HasNested(init int, pids []int) (bool, error)
 	// Watching finds the inotify and fanotify queues of running processes. Once they are frozen, unread quickly reports
 	// whether a queue that they usually read has pending events, which fail a dump.
 	Watching(pids []int) (unread func() bool)
@@ -196,7 +198,8 @@ type Process struct {
 	SharedUDPPort uint16
 	// Generator names a library that it uses and that may repeat its random numbers after each restore, if any.
 	Generator string
-	HasTUN    bool // it has a TUN or TAP device open; only set for an Origin
+	HasTUN    bool   // it has a TUN or TAP device open; only set for an Origin
+	Nested    string // the name of the nested container that it runs in, if that is known
 }
 
 // Label names the process for the container's user, as in "12 nginx".
@@ -222,14 +225,15 @@ type File struct {
 
 // Scan describes the state of a container that a checkpoint has to save.
 type Scan struct {
-	Init        int // pid
-	Processes   []Process
-	Mounts      []Mount  // of all its mount namespaces
-	Network     []string // network objects that cannot be migrated
-	Memory      Footprint
-	Queues      []string // names of its POSIX message queues
-	KernelNeeds []string // see ProcessScanner.KernelNeeds
-	Renumbered  []string // mount points of each tmpfs whose inode counter has passed MaxTmpfsInode
+	Init          int // pid
+	Processes     []Process
+	Mounts        []Mount  // of all its mount namespaces
+	Network       []string // network objects that cannot be migrated
+	Memory        Footprint
+	Queues        []string // names of its POSIX message queues
+	KernelNeeds   []string // see ProcessScanner.KernelNeeds
+	Renumbered    []string // mount points of each tmpfs whose inode counter has passed MaxTmpfsInode
+	RuntimeIsBusy bool     // runc or crun runs in it, so that its blockers may pass
 }
 
 // Mount is a file system mounted inside a container.

@@ -40,6 +40,7 @@ type Origin struct {
 	// SharedFile is a file for which IsSharedWithClones holds, and which only one container can use at a time, or "".
 	SharedFile string `json:"shared_file,omitempty"`
 	WireGuard  bool   `json:"wireguard,omitempty"`
+	Nested     bool   `json:"nested,omitempty"` // see ProcessScanner.HasNested
 }
 
 // OriginNIC holds what identifies a NIC on its network.
@@ -59,8 +60,8 @@ type Finding struct {
 // maxFindings bounds each list of an Origin.
 const maxFindings = 512
 
-// NewOrigin describes a container without its Aliases, SharedFile and WireGuard. Processes are the results of Reseed,
-// with their Databases and HasTUN.
+// NewOrigin describes a container without its Aliases, SharedFile, WireGuard and Nested. Processes are the results of
+// Reseed, with their Databases and HasTUN.
 func NewOrigin(s Spec, processes []Process) Origin {
 	o := Origin{UIDBase: s.UIDBase}
 	for _, nic := range s.NICs {
@@ -159,6 +160,9 @@ func (o Origin) checkClone(restarted []string) error {
 		problem = "it has a TUN device, and each clone would take over the peers of its tunnel"
 	}
 	switch {
+	case o.Nested:
+		return UnsupportedError("it has nested containers, such as those of Docker or Podman, or their networks; " +
+			"stop them, or clone it without --memory")
 	case len(remedies) > 0:
 		return UnsupportedError(fmt.Sprintf("process %s cannot continue in a clone: %s; %s", first.Program, problem,
 			listSome(remedies)))

@@ -16,6 +16,10 @@ type Database struct {
 	Mount string // mount point that holds the file, as the container's init sees it; "" if init has no such mount
 	// TmpfsMinor is the minor device number of its tmpfs, if a restore can keep that and the inode number; else 0.
 	TmpfsMinor uint32
+	// InEngineData is set in the data directory of a container engine, such as in a Docker volume, if a restore can
+	// keep its device number.
+	InEngineData bool
+	InOverlay    bool // that the container has mounted itself
 }
 
 // IsDovecotLog reports whether a path names the transaction log of one of Dovecot's indexes. If the device number of an
@@ -51,6 +55,8 @@ func (d Database) Location(mounts []DirMount) Location {
 	switch {
 	case d.Mount == "/":
 		return InRoot
+	case d.InEngineData:
+		return InVolume
 	case i < 0 && d.TmpfsMinor != 0:
 		return InTmpfs
 	case i < 0:
@@ -79,11 +85,21 @@ func (keeps KeepsIdentity) Filter(processes []Process, mounts []DirMount) []Proc
 	return out
 }
 
+// EngineData stands for the private layer among the volumes of an Identity. Only the data directories of container
+// engines show its device number.
+const EngineData = "/var/lib/docker"
+
+// FirstChosenMinor is the lowest minor device number that a disk gets by choice, and so can get again.
+const FirstChosenMinor = 1 << 16
+
 // VolumeDatabases returns the path of one open database of each local volume that has any, by DirMount.Source.
 func VolumeDatabases(processes []Process, mounts []DirMount) map[string]string {
 	found := map[string]string{}
 	for _, p := range processes {
 		for _, d := range p.Databases {
+			if d.InEngineData {
+				found[EngineData] = d.Path
+			}
 			for _, m := range mounts {
 				if m.Path == d.Mount && m.IsLocalVolume() {
 					found[m.Source] = d.Path

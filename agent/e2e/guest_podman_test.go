@@ -3,7 +3,6 @@ package e2e
 import (
 	"context"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -36,8 +35,9 @@ func TestGuestRunsPodman(t *testing.T) {
 	k.runApplication("caller", "podman", "--", "curl", "-sS", address(k.show("outer"))+":8080")
 	k.waitForLog("caller", "built\n")
 
-	if r := k.try("migrate", "outer"); r.code == 0 || !strings.Contains(r.stdout+r.stderr, "namespace of its own") {
-		t.Errorf("a live migration with a nested container: %v", r)
+	k.migrate("outer", "--mode", "live")
+	if got := k.inside("outer", "podman exec web cat /index.html"); got != "built" {
+		t.Errorf("after a live migration: %q", got)
 	}
 	k.vz("migrate", "outer", "--offline")
 	k.vz("start", "--wait", "outer")

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
@@ -105,29 +104,50 @@ func TestGuestRunsDocker(t *testing.T) {
 				t.Errorf("the published port answers %q", got)
 			}
 
-			// The downtime of a restart includes the boot, so the web server runs when the drain ends.
-			vzJSON[api.Operation](k, "host", "drain", "host1", "--offline")
+			// The downtime of a restart includes the boot, so the web server runs when the migration ends.
+			k.vz("migrate", "outer", "--mode", "near-live")
 			if got := k.inside("outer", "docker ps -q | wc -l"); got != "1" {
-				t.Errorf("after the drain, Docker runs %s containers", got)
+				t.Errorf("after the restart, Docker runs %s containers", got)
 			}
 			r := k.show("outer").LastMove
 			if r.Mode != cluster.ModeNearLive || r.Restart == nil || !r.Restart.Booted {
-				t.Errorf("the drain reports %+v", r)
+				t.Errorf("the migration reports %+v", r)
 			}
 			t.Logf("downtime %.0f ms: %+v", r.DowntimeMS, r.Restart)
-			k.checkDocker("outer", "after a drain")
+			k.checkDocker("outer", "after a restart")
 
-			// Without a nested container, it migrates live.
-			k.vz("host", "activate", "host1")
-			k.inside("outer", "cd /root/site; docker-compose down")
-			k.migrate("outer", "--mode", "live")
-			k.inside("outer", "cd /root/site; docker-compose up -d web")
+			k.moveDockerLive("outer", func() { k.inside("caller", get) })
 			k.checkDocker("outer", "after a live migration")
 
 			k.inside("outer", `cp /usr/bin/docker-init /dev/; `+ // as the guide says
 				`echo '{"init-path": "/dev/docker-init"}' >/etc/docker/daemon.json; systemctl restart docker`)
 			k.inside("outer", "docker run --rm --init --memory 64m box ls")
 		})
+	}
+}
+
+// moveDockerLive takes a container of runDockerHost through each kind of checkpoint. Visit asks its published port.
+func (k *kit) moveDockerLive(name string, visit func()) {
+	const started = "docker inspect -f '{{.State.Pid}} {{.State.StartedAt}}' $(docker ps -q)"
+	for i, commands := range [][]string{
+		{"migrate NAME --mode live"},
+		{"migrate NAME --mode post-copy"},
+		{"sleep NAME"},
+		{"suspend NAME", "migrate NAME", "resume NAME"},
+		{"snapshot create NAME saved --memory", "snapshot switch -y NAME saved"},
+	} {
+		before := k.inside(name, started)
+		for _, command := range commands {
+			k.vz(strings.Fields(strings.Replace(command, "NAME", name, 1))...)
+		}
+		visit()
+		if now := k.inside(name, started); now != before {
+			k.t.Errorf("after %q, the nested container is %s instead of %s", commands, now, before)
+		}
+		k.vz("runscript", name, "testdata/docker-works.sh", []string{"stop", "crash"}[i%2])
+	}
+	if r := k.try("clone", name, "twin", "--memory"); r.code == 0 || !strings.Contains(r.stderr, "nested containers") {
+		k.t.Errorf("a clone with memory must be refused: %v", r)
 	}
 }
 

@@ -129,13 +129,13 @@ func TestThePreflightAgreesWithCRIU(t *testing.T) {
 		"full": "", "terminal": "", "shm": "", "aio": "", "lease": "", "stopped": "", "zombie": "", "fanotify": "",
 		"tty":   "",
 		"pager": "", "semaphore": "",
-		"io_uring": "io_uring", "bpf-map": "BPF map", "tun": "", "cgroup-ns": "cgroup namespace",
+		"io_uring": "io_uring", "bpf-map": "BPF map", "tun": "", "cgroup-ns": "",
 		"bpf-prog": "BPF program", "uffd": "userfaultfd", "perf": "perf event", "watcher": "outside the container",
 		"mptcp": "MPTCP", "sctp": "SCTP", "vsock": "VSOCK", "alg": "ALG", "key": "KEY", "unread": "netlink",
 		"log-line": "unix socket", "calling": "",
 		"fuse": "FUSE", "kvm": "device", "loop": "device /dev/loop-control", "block": "device", "secret": "secret",
 		"landlock": "landlock",
-		"traced":   "debugger", "pid-ns": "pid namespace", "uts-ns": "", "ipc-ns": "",
+		"traced":   "debugger", "pid-ns": "does not know", "uts-ns": "", "ipc-ns": "",
 		"detached": "not mounted in the container",
 		"sealed":   "", "nofile": "limit of open files",
 		"packet-pipe": "packet mode", "thread-file": "single thread",
@@ -151,7 +151,7 @@ func TestThePreflightAgreesWithCRIU(t *testing.T) {
 			blockers := preflight.Check(scan)
 			refusal := h.dump(t)
 			t.Logf("criu: %q, preflight: %v", refusal, blockers)
-			if silentlyWrong := kind == "inotify"; silentlyWrong && refusal == "" {
+			if silentlyWrong := kind == "pid-ns" || kind == "inotify"; silentlyWrong && refusal == "" {
 				refusal = "CRIU loses a part of it"
 			}
 			if kind == "thread-file" && refusal == "" {

@@ -174,6 +174,12 @@ func (r *Reader) arm(ctx context.Context, pids []int, all []*running) (settled b
 	return slices.ContainsFunc(all, (*running).tracked) && r.tracer.Settle(ctx, pids)
 }
 
+// hasOwnIPC reports whether a process is in another IPC namespace than the container's init.
+func (r *Reader) hasOwnIPC(p *running) bool {
+	init := r.processes[ProcessSpace(1)]
+	return init != nil && proc.Link(p.pid, "ns/ipc") != proc.Link(init.pid, "ns/ipc")
+}
+
 // readShared reads the segments that the processes have mapped.
 func (r *Reader) readShared(ctx context.Context, all []*running, buf []byte, visit Visit) error {
 	type mapping struct {
@@ -183,7 +189,9 @@ func (r *Reader) readShared(ctx context.Context, all []*running, buf []byte, vis
 	found := map[Space]mapping{}
 	for _, p := range all {
 		for _, reg := range p.regions {
-			if reg.shared && !reg.skip {
+			// The segments of another IPC namespace have the same numbers as those of init, and are left to the dump.
+			isAmbiguous := reg.systemV && r.hasOwnIPC(p)
+			if reg.shared && !reg.skip && !isAmbiguous {
 				found[SharedSpace(reg.inode)] = mapping{p.pid, reg}
 			}
 		}
@@ -234,6 +242,7 @@ type region struct {
 	skip       bool // the rounds do not read it
 	ring       bool // it is the ring of asynchronous I/O
 	inode      uint64
+	systemV    bool // a System V segment, whose inode is its ID
 }
 
 func (r region) pages() extent { return extent{r.start / PageSize, r.end / PageSize} }
@@ -303,19 +312,19 @@ func ownPages(pagemap *proc.PageWindow, e extent) (found extents, _ error) {
 	return found, nil
 }
 
-// insidePID returns the PID of a process in its own PID namespace.
+// insidePID returns the PID of a process in its container.
 func insidePID(pid int) (int, error) {
 	inside, _, err := readStatus(pid)
 	return inside, err
 }
 
-// readStatus returns the PID of a process in its own PID namespace, and its anonymous memory in bytes.
+// readStatus returns the PID of a process in its container, and its anonymous memory in bytes.
 func readStatus(pid int) (inside int, size int64, err error) {
 	status, err := proc.ReadStatus(pid)
 	if err != nil {
 		return 0, 0, err
 	}
-	inside = status.InnerPID()
+	inside = status.OuterPID()
 	if inside == 0 { // it is being reaped
 		return 0, 0, unix.ESRCH
 	}
@@ -372,6 +381,7 @@ func regionOf(m *proc.Mapping) (r region, ok bool) {
 	r.shared = m.Shared()
 	anonymous := m.Name == "" || named("[heap]", "[stack]", "[anon:")
 	r.file = r.shared || !anonymous
+	r.systemV = named("/SYSV")
 	r.ring = named("/[aio]", "anon_inode:[io_uring]")
 	segment := named("/dev/zero (deleted)", "/SYSV", "/memfd:", "[anon_shmem:")
 	sharedFile := r.shared && !segment

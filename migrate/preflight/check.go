@@ -13,9 +13,8 @@ import (
 // sandboxSettings has, for each kind of namespace that cannot be nested in a checkpoint, the change to a systemd
 // service that makes it share the container's.
 var sandboxSettings = map[string]string{
-	"cgroup": "switch ProtectControlGroups to a plain yes or no",
-	"time":   "",
-	"user":   "switch PrivateUsers off",
+	"time": "",
+	"user": "switch PrivateUsers off",
 }
 
 // orOffline is the remedy for most blockers.
@@ -70,10 +69,8 @@ func Check(scan runtime.Scan, dirs ...runtime.DirMount) []cluster.Blocker {
 			own = p.Namespaces
 		}
 	}
-	nested, rest := nestedContainers(scan.Processes, own)
-	out = append(out, nested...)
 	var passing []cluster.Blocker
-	for _, p := range rest {
+	for _, p := range scan.Processes {
 		if p.Foreign {
 			passing = append(passing, ForeignProcess(p))
 			continue
@@ -109,52 +106,14 @@ func Check(scan runtime.Scan, dirs ...runtime.DirMount) []cluster.Blocker {
 const tryAgain = "try again"
 
 func blockerOf(p runtime.Process, what, remedy string) cluster.Blocker {
-	return cluster.Blocker{Process: p.Label(), Unit: p.Unit, What: what, Remedy: remedy}
-}
-
-// nestedContainers returns one blocker for each container inside the container, and the processes outside of those.
-// Their other namespaces and their files only follow from that.
-func nestedContainers(all []runtime.Process, own map[string]string) (found []cluster.Blocker, rest []runtime.Process) {
-	seen := map[string]bool{}
-	for _, p := range all {
-		id := p.Namespaces["pid"]
-		what := "it runs in a nested container, with a pid namespace of its own"
-		if id == "" || own["pid"] == "" || id == own["pid"] {
-			hasOwnNamespaces := len(p.Namespaces) > 0 && !maps.Equal(p.Namespaces, own)
-			if !isContainerScope(p.Unit) || !hasOwnNamespaces {
-				rest = append(rest, p)
-				continue
-			}
-			id = p.Unit
-			what = "it runs in a nested container" // as with --pid=host
-		}
-		if !seen[id] {
-			found = append(found, blockerOf(p, what, nestedRemedy(p)))
-		}
-		seen[id] = true
+	b := cluster.Blocker{Process: p.Label(), Unit: p.Unit, What: what, Remedy: remedy}
+	if p.Nested != "" {
+		b.Unit = "nested container " + p.Nested
 	}
-	return found, rest
+	return b
 }
 
-// nestedRemedy returns the remedy for a process in a nested container. A service with PrivatePIDs looks like one.
-func nestedRemedy(p runtime.Process) string {
-	const stop = "stop the nested container (docker stop, podman stop), or migrate the container with --offline"
-	isRuntime := slices.Contains([]string{"containerd.service", "docker.service", "podman.service"}, p.Unit)
-	if strings.HasSuffix(p.Unit, ".service") && !isRuntime {
-		return "if its unit asks for that, switch PrivatePIDs off there; otherwise " + stop
-	}
-	return stop
-}
-
-// isContainerScope reports whether Docker or Podman has created the systemd unit for a container.
-func isContainerScope(unit string) bool {
-	if !strings.HasSuffix(unit, ".scope") {
-		return false
-	}
-	return strings.HasPrefix(unit, "docker-") || strings.HasPrefix(unit, "libpod-")
-}
-
-// namespaceRemedy returns the remedy for a process that has a namespace of its own, and is not in a nested container.
+// namespaceRemedy returns the remedy for a process that has a namespace of its own.
 func namespaceRemedy(p runtime.Process, kind string) string {
 	if setting := sandboxSettings[kind]; setting != "" && strings.HasSuffix(p.Unit, ".service") {
 		advice := "if its unit asks for that, " + setting + " there"
@@ -162,6 +121,9 @@ func namespaceRemedy(p runtime.Process, kind string) string {
 			advice += " (in a user unit, sandbox options such as PrivateTmp imply PrivateUsers, so remove those)"
 		}
 		return advice + "; otherwise " + orOffline
+	}
+	if kind == "user" {
+		return "run Docker or Podman as root and without user namespaces; otherwise " + orOffline
 	}
 	return orOffline
 }
@@ -203,7 +165,11 @@ func processBlockers(p runtime.Process, own map[string]string) func(yield func(w
 			}
 		}
 		for _, d := range p.Databases {
-			if !yield(d.Problem(), orOffline) {
+			remedy := orOffline
+			if d.InOverlay {
+				remedy = "keep it in a volume of the nested container, or migrate the container with --offline"
+			}
+			if !yield(d.Problem(), remedy) {
 				return
 			}
 		}

@@ -27,6 +27,7 @@ import (
 const (
 	rescanInterval = 100 * time.Millisecond
 	rescanTimeout  = time.Second
+	runtimeTimeout = 15 * time.Second // for runc or crun, which also runs each step of "docker build"
 )
 
 // Run scans a container and returns what blocks its live migration. Want is the container's configured
@@ -34,6 +35,7 @@ const (
 func Run(
 	ctx context.Context, scan func() (runtime.Scan, error), want runtime.Spec, keeps runtime.KeepsIdentity,
 ) ([]cluster.Blocker, error) {
+	timeout := rescanTimeout
 	for started := time.Now(); ; {
 		s, err := scan()
 		if errors.Is(err, budget.ErrExceeded) || errors.Is(err, stall.ErrStalled) {
@@ -44,7 +46,11 @@ func Run(
 		}
 		s.Processes = keeps.Filter(s.Processes, want.Mounts)
 		found := allBlockers(s, want)
-		if len(found) == 0 || len(allBlockers(withoutNew(s), want)) > 0 || time.Since(started) >= rescanTimeout {
+		if s.RuntimeIsBusy {
+			timeout = runtimeTimeout
+		}
+		mayPass := s.RuntimeIsBusy || len(allBlockers(withoutNew(s), want)) == 0
+		if len(found) == 0 || !mayPass || time.Since(started) >= timeout {
 			return shorten(found), nil
 		}
 		if wait.Sleep(ctx, rescanInterval) != nil {

@@ -58,7 +58,7 @@ func (c *Checkpointer) CompressMemory(ctx context.Context, images string, tempor
 	if temporary {
 		limit = pages.None
 	}
-	if err := compress(ctx, images, limit); err != nil {
+	if err := pages.Pack(ctx, images, limit); err != nil {
 		return err
 	}
 	return atomicfile.SyncFS(images)
@@ -69,7 +69,7 @@ func (c *Checkpointer) CompressMemory(ctx context.Context, images string, tempor
 func (c *Checkpointer) saveCompressed(ctx context.Context, s runtime.Spec, images string, limit int64) error {
 	var synced func() error
 	err := c.saveMemory(ctx, s, images, func() error {
-		if err := compress(ctx, images, limit); err != nil {
+		if err := pages.Pack(ctx, images, limit); err != nil {
 			return err
 		}
 		synced = wait.Async(func() error { return atomicfile.SyncFS(images) })
@@ -79,13 +79,6 @@ func (c *Checkpointer) saveCompressed(ctx context.Context, s runtime.Spec, image
 		return err
 	}
 	return synced()
-}
-
-func compress(ctx context.Context, images string, limit int64) error {
-	if err := formatversion.Checkpoint.RaiseNoSync(images, formatversion.CompressedCheckpoint); err != nil {
-		return err
-	}
-	return pages.Pack(ctx, images, limit)
 }
 
 // saveMemory is SaveMemory that calls written before the trial restore.
@@ -261,7 +254,8 @@ func (c *Checkpointer) holdConnections(id int) (runtime.ConnectionHold, error) {
 	if err != nil {
 		return nil, err
 	}
-	return c.criu.HoldConnections(st.PID)
+	pids, _ := c.cgroups.PIDs(id) // the freeze reports a missing cgroup
+	return c.criu.HoldConnections(st.PID, pids)
 }
 
 // freezeWhen freezes the container and closes its ports. It thaws and tries again while the container is not settled.
@@ -409,6 +403,9 @@ func (c *Checkpointer) saveOrigin(ctx context.Context, s runtime.Spec, root, ima
 	}
 	origin := runtime.NewOrigin(s, all)
 	origin.Aliases = findAliases(root, origin.Services)
+	if origin.Nested, err = c.criu.HasNested(scan.Init, pids); err != nil {
+		return err
+	}
 
 	needs, err := checkpoint.KernelNeeds.Read(images)
 	if err != nil {
@@ -435,7 +432,7 @@ func (c *Checkpointer) saveEnvironment(s runtime.Spec, pid int, images string) e
 	if err := checkpoint.CPUClass.Write(images, c.machine.cpu); err != nil {
 		return err
 	}
-	return formatversion.Checkpoint.RaiseNoSync(images, formatversion.PlainCheckpoint)
+	return formatversion.Checkpoint.RaiseNoSync(images, formatversion.Checkpoint.Newest())
 }
 
 // describeRunning returns the description of a running container for CRIU, and the pid of its init.

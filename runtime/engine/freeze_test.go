@@ -49,7 +49,7 @@ func (c *calls) Watching([]int) func() bool {
 	return func() bool { c.events--; return c.events >= 0 }
 }
 
-func (c *calls) HoldConnections(int) (runtime.ConnectionHold, error) { return c, nil }
+func (c *calls) HoldConnections(int, []int) (runtime.ConnectionHold, error) { return c, nil }
 
 func (c *calls) Pending() bool { c.unaccepted--; return c.unaccepted >= 0 }
 

@@ -20,6 +20,7 @@ func TestStatesThatPlainCRIULosesAreKept(t *testing.T) {
 	states := []string{
 		"counters", "terminals", "controlling-terminal", "tun", "datagrams-and-segments", "covered-watches",
 		"grown-mapping", "paths", "signal-driven", "two-devpts", "idle-cork", "personalities", "removed-segment",
+		"netlink-ack",
 	}
 	for _, state := range states {
 		t.Run(state, func(t *testing.T) {

@@ -91,15 +91,20 @@ func TestMountedSocketsStayReachable(t *testing.T) {
 	}
 }
 
+func TestChangedLoopbackOfASandboxIsKept(t *testing.T) {
+	h, s := newHost(t)
+	must(t, h.Lifecycle.Start(t.Context(), s))
+	h.run(serviceFunction + `service one -n 'ip link set lo mtu 1280'
+		service two -n 'ip link set lo up; ip addr add 192.0.2.1/32 dev lo; httpd -p 80
+			sleep 999 | nc 127.0.0.1 80 & until netstat -tn | grep -q EST; do :; done'`)
+	h.wantSameAfterRestores(s, `for name in one two; do
+		nsenter -n -t $(cat /$name.pid) sh -c 'ip addr show lo | sed s,qdisc.*,,; netstat -tn | sort'; done`)
+}
+
 func TestLostContentsOfSandboxesAreRefused(t *testing.T) {
 	h, s := newHost(t)
 	must(t, h.Lifecycle.Start(t.Context(), s))
-	const up = "ip link set lo up; "
 	cases := []struct{ flags, script, want string }{
-		{"-n", "ip link set lo mtu 1280", "loopback interface that is changed"},
-		{"-n", up + "ip addr add 192.0.2.1/32 dev lo", "addresses or routes"},
-		{"-n", up + "echo 7 >/proc/sys/net/ipv4/ip_default_ttl", "net.ipv4.ip_default_ttl"},
-		{"-n", up + "httpd -p 80; sleep 999 | nc 127.0.0.1 80 & until netstat -tn | grep -q EST; do :; done", "TCP"},
 		{"-im", "mount -t mqueue mqueue /dev/mqueue; touch /dev/mqueue/q; umount /dev/mqueue", "message queue /q"},
 		{"-m", "touch /f /g; mount -o bind /f /g; rm /f", "replaced file is mounted on its /g"},
 		{"-m", "touch /n; unshare -n mount -o bind /proc/self/ns/net /n", `netns add", is mounted on its /n`},
@@ -120,7 +125,7 @@ func TestLostContentsOfSandboxesAreRefused(t *testing.T) {
 		}
 	}
 	h.run("rm /n") // this unmounts the namespace, on which CRIU would fail first
-	if err := h.Suspender.Suspend(t.Context(), s); err == nil || !strings.Contains(err.Error(), "PrivateIPC") {
+	if err := h.Suspender.Suspend(t.Context(), s); err == nil || !strings.Contains(err.Error(), "message queue") {
 		t.Errorf("the suspend returned %v", err)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"sync"
 	"time"
 
@@ -79,17 +80,27 @@ func (t *transfer) SaveState(id, pid int, nics []runtime.NIC) (own runtime.Netwo
 			return own, fmt.Errorf("failed to list the connections through the firewall of container %d: %w", id, err)
 		}
 	}
-	err = InNamespace(pid, func() (err error) {
+	err = belowHost(pid, func(host *os.File) (err error) {
 		if l.Neighbours, err = readNeighbours(); err != nil {
 			return err
 		}
-		return l.Read(nics)
+		return l.Read(nics, host)
 	})
 	if err != nil {
 		return own, fmt.Errorf("failed to read the network state of the container: %w", err)
 	}
 	own.Layout, err = json.Marshal(l)
 	return own, err
+}
+
+// belowHost is InNamespace for a function that also needs the host's network namespace.
+func belowHost(pid int, f func(host *os.File) error) error {
+	host, err := os.Open("/proc/thread-self/ns/net")
+	if err != nil {
+		return err
+	}
+	defer host.Close()
+	return InNamespace(pid, func() error { return f(host) })
 }
 
 // SaveFirewall implements runtime.Network.
@@ -206,8 +217,8 @@ func (*transfer) Immovable(id, pid int) (found []string, err error) {
 			ends = append(ends, uint32(port.Attrs().Index))
 		}
 	}
-	err = InNamespace(pid, func() (err error) {
-		found, err = keepnet.Unmigratable(ends)
+	err = belowHost(pid, func(host *os.File) (err error) {
+		found, err = keepnet.Unmigratable(ends, host)
 		return err
 	})
 	if err != nil {

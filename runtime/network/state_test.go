@@ -367,7 +367,9 @@ func TestInterfacesWithoutPeersKeepCarrierAndLinkLocalAddress(t *testing.T) {
 		ip link show $name | grep -c LOWER_UP || true; ip -6 addr show dev $name | grep -o 'fe80[^ ]*'
 	done`
 	want := a.sh(t, describe)
-	must(t, b.restoreState(n, a.networkState(t, n), true))
+	if err := b.restoreState(n, a.networkState(t, n), true); err != nil {
+		t.Fatal(err)
+	}
 	if got := b.sh(t, describe); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/anondev"
+	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 )
 
@@ -31,6 +32,10 @@ func (r *Roots) Identity(spec runtime.Spec, template string) (id runtime.Identit
 			id.Majors[f.Source] = majorOf(runtime.MountPoint(root, i))
 		}
 	}
+	if minor, _ := minorOf(r.path(spec.ID, layerDir)); minor >= runtime.FirstChosenMinor {
+		id.Volumes[runtime.EngineData] = minor
+		id.Majors[runtime.EngineData] = majorOf(r.path(spec.ID, layerDir))
+	}
 	id.Root, err = minorOf(root)
 	return id, err
 }
@@ -47,6 +52,9 @@ func (r *Roots) verifyIdentity(spec runtime.Spec, template string) error {
 	}
 	if have.Root != want.Root {
 		return rootDeviceTaken(want.Root)
+	}
+	if minor := want.Volumes[runtime.EngineData]; minor != 0 && minor != have.Volumes[runtime.EngineData] {
+		return volumeDeviceTaken(runtime.EngineData, minor)
 	}
 	for name, minor := range have.Volumes {
 		if wanted, ok := want.Volumes[name]; ok && wanted != minor {
@@ -67,8 +75,11 @@ func (r *Roots) CheckIdentity(id int, want runtime.Identity, template string) er
 		return rootDeviceTaken(want.Root)
 	}
 	for _, name := range slices.Sorted(maps.Keys(want.Volumes)) {
-		if minor := want.Volumes[name]; !r.storage.DeviceFree(minor) &&
-			r.storage.Device(r.volumes.image(name)) != minor {
+		image := entry.Layer(r.path(id))
+		if name != runtime.EngineData {
+			image = r.volumes.image(name)
+		}
+		if minor := want.Volumes[name]; !r.storage.DeviceFree(minor) && r.storage.Device(image) != minor {
 			return volumeDeviceTaken(name, minor)
 		}
 	}

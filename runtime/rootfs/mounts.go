@@ -183,16 +183,19 @@ const (
 func volumeMinor(index int) uint32 { return uint32(loop.FirstMinor + loop.MinorStep*index) }
 
 func (r *Roots) mountVolumeImage(spec runtime.Spec, f runtime.DirMount, at string) error {
-	image := r.volumeImage(spec, f.Source)
-	limit := runtime.Space{Bytes: f.Size}
-	random := func() uint32 { return volumeMinor(allocatedMinors + rand.IntN(randomMinors)) }
 	minor := volumeMinor(f.DeviceIndex % allocatedMinors)
+	return r.mountNumbered(spec, f.Source, r.volumeImage(spec, f.Source), at, minor, runtime.Space{Bytes: f.Size})
+}
+
+// mountNumbered mounts an image with the minor number that the spec's identity has for source, or else with minor.
+func (r *Roots) mountNumbered(spec runtime.Spec, source, image, at string, minor uint32, limit runtime.Space) error {
+	random := func() uint32 { return volumeMinor(allocatedMinors + rand.IntN(randomMinors)) }
 	required := false
 	if r.devices.Shared() { // the other clusters of this kernel allocate the same numbers
 		minor = random()
 	}
-	if spec.Identity != nil && spec.Identity.Volumes[f.Source] != 0 {
-		minor = spec.Identity.Volumes[f.Source]
+	if spec.Identity != nil && spec.Identity.Volumes[source] != 0 {
+		minor = spec.Identity.Volumes[source]
 		required = spec.Identity.Required
 	}
 	for deadline := time.Now().Add(busyWait); ; {
@@ -201,7 +204,7 @@ func (r *Roots) mountVolumeImage(spec runtime.Spec, f runtime.DirMount, at strin
 		case !errors.Is(err, runtime.ErrDeviceTaken):
 			return err
 		case time.Now().After(deadline):
-			return volumeDeviceTaken(f.Source, minor)
+			return volumeDeviceTaken(source, minor)
 		case spec.OnlyFiles && r.storage.Device(image) != 0: // a sync keeps the image on the device that it attached
 			minor = 0
 		case required:

@@ -50,6 +50,38 @@ func (r *Roots) MountForBoot(ctx context.Context, spec runtime.Spec, template st
 	return root, r.mountNested(spec)
 }
 
+// mountForEngines mounts the layer of a container with nesting like a volume, with a device number that a restore can
+// choose again. The databases in the volumes of nested containers rely on that number. It may leave the layer unmounted
+// if no process relies on it yet.
+func (r *Roots) mountForEngines(spec runtime.Spec, image string) error {
+	var wanted uint32
+	if spec.Identity != nil {
+		wanted = spec.Identity.Volumes[runtime.EngineData]
+	}
+	isRequired := wanted != 0 && spec.Identity.Required
+	isUseful := spec.Nesting && !spec.OnlyFiles
+	if !isRequired && !isUseful {
+		return nil
+	}
+
+	at := r.path(spec.ID, layerDir)
+	var err error
+	if mounted, _ := mountinfo.Mounted(at); !mounted {
+		minor := volumeMinor(allocatedMinors + spec.DeviceIndex%randomMinors)
+		err = r.mountNumbered(spec, runtime.EngineData, image, at, minor, spec.Limits.Disk)
+	}
+	if !isRequired {
+		return nil // the plain mount reports any error but that of the number
+	}
+	if err != nil {
+		return err
+	}
+	if minor, _ := minorOf(at); minor != wanted {
+		return volumeDeviceTaken(runtime.EngineData, wanted)
+	}
+	return spec.Identity.CheckMajor(runtime.EngineData, majorOf(at))
+}
+
 // mountNested mounts the layer's data directories next to the root, if it has any (idempotent).
 func (r *Roots) mountNested(spec runtime.Spec) error {
 	from := r.path(spec.ID, layerDir, nested.Top)

@@ -385,13 +385,17 @@ func (r *Roots) createLayer(spec runtime.Spec) error {
 
 // openLayer creates the private layer if needed and mounts it.
 func (r *Roots) openLayer(spec runtime.Spec) error {
-	if spec.OnNextLayer {
-		return r.mountImage(entry.NextLayer(r.path(spec.ID)), r.path(spec.ID, layerDir), spec.Limits.Disk)
+	image := entry.NextLayer(r.path(spec.ID))
+	if !spec.OnNextLayer {
+		image = entry.Layer(r.path(spec.ID))
+		if err := r.createLayer(spec); err != nil {
+			return err
+		}
 	}
-	if err := r.createLayer(spec); err != nil {
+	if err := r.mountForEngines(spec, image); err != nil {
 		return err
 	}
-	return r.mountImage(entry.Layer(r.path(spec.ID)), r.path(spec.ID, layerDir), spec.Limits.Disk)
+	return r.mountImage(image, r.path(spec.ID, layerDir), spec.Limits.Disk)
 }
 
 // mountImage mounts the image of a layer (idempotent) and gives a new one its directories.

@@ -1,6 +1,7 @@
 package vm
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -38,6 +39,34 @@ func TestDockerOnCgroupV2(t *testing.T) {
 	if got := k.inside("outer", "docker exec $(docker ps -q) ls /www"); got != "replaced" {
 		t.Errorf("after the migration, the image has %q", got)
 	}
+}
+
+// Docker migrates between kernels on cgroup v2, with an open SQLite database in a volume.
+func TestDockerMigratesLive(t *testing.T) {
+	testenv.NeedLong(t)
+	k := sharedLab(t)
+	k.vz("template", "build", "docker", "--suite", debian, "--include", "busybox-static,docker-compose,docker.io")
+	k.run("live", "docker", "--feature", "nesting", "--ram", "768M", "--wait", "--timeout", "8m")
+	k.vz("runscript", "live", "../testdata/docker.sh")
+	k.vz("runscript", "live", "../testdata/docker-sqlite.sh")
+
+	k.inside("live", "docker pause db")
+	out, err := k.try(nil, "migrate", "live")
+	if err == nil || !strings.Contains(out+err.Error(), "db): it is paused") {
+		t.Errorf("a paused nested container must be refused by name: %s: %v", out, err)
+	}
+	k.inside("live", "docker unpause db")
+
+	const limits = "docker exec db cat /proc/1/cgroup /sys/fs/cgroup/memory.max"
+	want := k.inside("live", limits)
+	k.migrate("live")
+	if got := k.inside("live", limits); got != want {
+		t.Errorf("the nested container has %q instead of %q", got, want)
+	}
+	if got := k.inside("live", "docker exec db sh -c 'echo >/data/go'; docker wait db; docker logs db"); got != "0" {
+		t.Errorf("the check of the database has ended with %s", got)
+	}
+	k.vz("runscript", "live", "../testdata/docker-works.sh")
 }
 
 // The supervisor of an application migrates between kernels, and on cgroup v2.

@@ -123,7 +123,8 @@ func (mv *manager) targetInfo(
 
 // checkMajors refuses volumes with open databases that would get another major device number on this host.
 func (mv *manager) checkMajors(want *runtime.Identity, spec runtime.Spec) error {
-	for _, f := range spec.Mounts {
+	layer := runtime.DirMount{Source: runtime.EngineData, Storage: spec.Storage}
+	for _, f := range append([]runtime.DirMount{layer}, spec.Mounts...) {
 		major := uint32(runtime.LoopMajor)
 		if p := mv.host.Store.State().StoragePool(f.Storage); p != nil && p.Kind == cluster.StorageLVM {
 			major = kernel.MapperMajor()

@@ -59,7 +59,10 @@ func (v *visit) observe(now time.Time, was, a runtime.Activity, elapsed time.Dur
 	v.latest = now
 	accepted := a.Accepted - was.Accepted
 	dialed := a.Opened - was.Opened - accepted
-	fromOutside := max(accepted-dialed, 0) // a connection to itself is both
+	fromOutside := max(accepted-dialed, 0)                  // a connection to itself is both
+	if a.Forwarded > was.Forwarded && !was.Peer.IsValid() { // those of nested containers are not counted
+		fromOutside = max(fromOutside, 1)
+	}
 	if contact {
 		// In a long interval, several clients probably came in different seconds.
 		answered := min(a.Datagrams.Read-was.Datagrams.Read, a.Sent-was.Sent)
@@ -90,7 +93,8 @@ func (v *visit) observe(now time.Time, was, a runtime.Activity, elapsed time.Dur
 func usedNetwork(was, now runtime.Activity) bool {
 	connected := now.Opened > was.Opened && now.Sent > was.Sent
 	queuedDatagrams := now.Unread > was.Unread
-	return connected || queuedDatagrams || now.Datagrams.ExternalSince(was.Datagrams)
+	forwarded := now.Forwarded > was.Forwarded
+	return connected || queuedDatagrams || forwarded || now.Datagrams.ExternalSince(was.Datagrams)
 }
 
 // An idle container stays below these rates. Its init and its databases always do a little work.

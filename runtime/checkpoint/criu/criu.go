@@ -24,9 +24,9 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/files"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/innernet"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/systemd"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/waits"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/pages"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/scan"
@@ -257,7 +257,9 @@ func (*Criu) Quiesce(pids []int) error {
 }
 
 // HoldConnections implements runtime.Checkpointer.
-func (*Criu) HoldConnections(init int) (runtime.ConnectionHold, error) { return tcp.HoldSYNs(init) }
+func (*Criu) HoldConnections(init int, pids []int) (runtime.ConnectionHold, error) {
+	return innernet.HoldSYNs(init, pids)
+}
 
 // Waits implements runtime.Checkpointer.
 func (*Criu) Waits() runtime.Waits { return waits.NewWaits() }

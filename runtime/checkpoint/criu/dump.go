@@ -13,8 +13,8 @@ import (
 	"github.com/checkpoint-restore/go-criu/v8/rpc"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/innernet"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tmpfs"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
@@ -34,8 +34,8 @@ type dump struct {
 	tmpfs       *tmpfs.Saver
 	tmpfsKeys   []string // external resources
 	capture     process.Capture
-	loopback    *tcp.Hold    // may be nil
-	layouts     proc.Layouts // valid once the files are inspected
+	networks    *innernet.Set // may be nil
+	layouts     proc.Layouts  // valid once the files are inspected
 	inspectOnce sync.Once
 	inspectErr  error
 }
@@ -124,7 +124,7 @@ func withGuestIDs(err error, pids []int) error {
 func (d *dump) end(err error) error {
 	s := d.session
 	_ = d.steps.wait() // after a failure of CRIU, steps may still write to the images directory
-	d.loopback.Release()
+	d.networks.Close()
 	d.capture.Close()
 	d.tmpfs.Close()
 	s.files.Release()

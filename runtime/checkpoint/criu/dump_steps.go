@@ -9,10 +9,12 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/cgroups"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/descriptors"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/innernet"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/mounts"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/namespaces"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/overlays"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/runtimes"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tmpfs"
 	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
@@ -40,6 +42,8 @@ func dumpSteps() []step[*dump] {
 		{"read threads", queryExtFiles, queryExtFiles, (*dump).readThreads},
 		{"save processes", queryExtFiles, postDump, (*dump).saveProcesses},
 		{"save connections", dumpStart, queryExtFiles, (*dump).saveConnections},
+		{"save networks", queryExtFiles, postDump, (*dump).saveNetworks},
+		{"save runtimes", queryExtFiles, postDump, (*dump).saveRuntimes},
 		{"check AIO", postDump, postDump, (*dump).checkAIO},
 		{"save deleted files", dumpStart, postDump, (*dump).saveDeletedFiles},
 		{"save tmpfs", queryExtFiles, postDump, (*dump).saveTmpfs}, // not earlier: reading causes inotify events
@@ -106,7 +110,11 @@ func (d *dump) inspectMounts() error {
 	for _, m := range mounts.Own(d.ct, all) {
 		d.ownMounts = append(d.ownMounts, mounts.Exemption(m))
 	}
-	return nil
+	own, err := overlays.Find(all)
+	if err != nil {
+		return err
+	}
+	return overlays.Save(own, d.images)
 }
 
 func (d *dump) openTmpfs() (err error) {
@@ -130,7 +138,9 @@ func (d *dump) saveDescriptors() error { return descriptors.Save(d.pids, d.image
 
 func (d *dump) saveCgroups() error { return cgroups.Save(d.ct, d.images) }
 
-func (d *dump) saveNamespaces() error { return namespaces.Save(d.init, d.images, d.namespaces == nil) }
+func (d *dump) saveNamespaces() error {
+	return namespaces.Save(d.init, d.pids, d.images, d.namespaces == nil)
+}
 
 func (d *dump) inspectProcesses() error {
 	d.capture.Begin(process.Container{PIDs: d.pids, UIDBase: d.ct.UID, CPUs: d.ct.CPUs, Shared: d.ct.Shared})
@@ -142,8 +152,20 @@ func (d *dump) readThreads() error { return d.capture.Attached() }
 func (d *dump) saveProcesses() error { return d.capture.Save(d.images, d.layouts) }
 
 func (d *dump) saveConnections() (err error) {
-	d.loopback, err = tcp.Save(d.init, d.images)
-	return err
+	if d.networks, err = innernet.Open(d.init, d.pids); err != nil {
+		return err
+	}
+	return d.networks.SaveConnections(d.images)
+}
+
+func (d *dump) saveNetworks() error { return d.networks.Save(d.images) }
+
+func (d *dump) saveRuntimes() error {
+	records, err := runtimes.Guest{Init: d.init, PIDs: d.pids, Root: d.ct.UID}.Find()
+	if err != nil {
+		return err
+	}
+	return runtimes.Save(records, d.images)
 }
 
 func (d *dump) checkAIO() error { return d.capture.CheckAIO() }

@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/files"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/innernet"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/namespaces"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
@@ -39,6 +40,7 @@ type restore struct {
 	processes    process.Saved
 	namespaces   namespaces.State
 	connections  *tcp.Restore
+	networks     *innernet.Restore
 	tcpLocked    bool // the container must not send until all its sockets and then its firewall exist
 }
 
@@ -84,6 +86,7 @@ func (r *restore) run() (int, error) {
 func (r *restore) end(err error) error {
 	_ = r.steps.wait() // after a failure of CRIU, steps may still run
 	r.connections.Close()
+	r.networks.Close()
 	if r.tmpfs != nil {
 		r.tmpfs.Close()
 	}

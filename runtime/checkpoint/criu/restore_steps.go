@@ -1,6 +1,7 @@
 package criu
 
 import (
+	"errors"
 	"fmt"
 	"os"
 
@@ -8,10 +9,15 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/cgroups"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/descriptors"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/files"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/innernet"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/namespaces"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/overlays"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/runtimes"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/timers"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // The phases of a restore, in order.
@@ -32,6 +38,7 @@ func restoreSteps() []step[*restore] {
 		{"check CRIU", restoreStart, restoreStart, (*restore).checkBuild},
 		{"bind root", restoreStart, restoreStart, (*restore).bindRoot},
 		{"build tmpfs", restoreStart, restoreStart, (*restore).buildTmpfs},
+		{"declare nested resources", restoreStart, restoreStart, (*restore).declareNested},
 		{"create cgroups", restoreStart, restoreStart, (*restore).createCgroups},
 		{"edit images", restoreStart, restoreStart, (*restore).editImages},
 		{"configure CRIU", restoreStart, restoreStart, (*restore).configureCRIU},
@@ -43,8 +50,10 @@ func restoreSteps() []step[*restore] {
 		{"limit cgroups", postSetupNamespaces, postSetupNamespaces, (*restore).limitCgroups},
 		{"lock TCP", postSetupNamespaces, postSetupNamespaces, (*restore).lockTCP},
 		{"wait for network", postSetupNamespaces, postSetupNamespaces, (*restore).waitForNetwork},
+		{"configure networks", postSetupNamespaces, postSetupNamespaces, (*restore).configureNetworks},
 		{"list processes", postRestore, postRestore, (*restore).listProcesses},
 		{"apply namespaces", postRestore, restoreEnd, (*restore).applyNamespaces},
+		{"renew start times", postRestore, postRestoreReply, (*restore).renewStartTimes},
 		{"apply firewall", postRestore, postRestoreReply, (*restore).applyFirewall},
 		{"apply processes", postRestore, postRestore, (*restore).applyProcesses},
 		{"reset connections", postRestore, postRestore, (*restore).resetConnections},
@@ -70,7 +79,7 @@ func (r *restore) notified(script string, pid int) error {
 	case "pre-resume":
 		return r.steps.reach(preResume)
 	}
-	return nil
+	return r.networks.Take(script, r.session.passed)
 }
 
 // initPID is valid from setupNamespaces on.
@@ -97,6 +106,28 @@ func (r *restore) buildTmpfs() (err error) {
 	return markFailure(runtime.ErrRestoreFailed, err)
 }
 
+// declareNested tells CRIU the layers of the overlays, and which network namespaces it must pass.
+func (r *restore) declareNested() (err error) {
+	if r.networks, err = innernet.Load(r.images); err != nil {
+		return err
+	}
+	r.options.External = append(r.options.External, r.networks.External()...)
+	all, err := overlays.Load(r.images)
+	for _, o := range all {
+		r.options.External = append(r.options.External, o.External())
+	}
+	return err
+}
+
+func (r *restore) configureNetworks() error { return r.networks.Configure(r.initPID()) }
+
+func (r *restore) renewStartTimes() error {
+	if r.ct.Trial { // its files have no contents
+		return nil
+	}
+	return runtimes.Guest{Init: r.initPID(), PIDs: r.pids, Root: r.ct.UID}.Renew(r.images)
+}
+
 func (r *restore) createCgroups() (err error) {
 	r.limitsMemory, r.setLimits, err = cgroups.Restore(r.ct, r.images)
 	return err
@@ -120,7 +151,7 @@ func (r *restore) createDeletedFiles() (err error) {
 }
 
 func (r *restore) loadConnections() (err error) {
-	r.connections, err = tcp.Load(r.images)
+	r.connections, err = tcp.Load(r.images, 1)
 	return err
 }
 
@@ -145,13 +176,13 @@ func (r *restore) advanceIPC() (err error) {
 
 func (r *restore) limitCgroups() error { return r.setLimits() }
 
-// lockTCP locks only if something is in flight.
+// lockTCP locks only if something is in flight, or if other namespaces must wait for the firewall.
 func (r *restore) lockTCP() error {
-	r.tcpLocked = r.processes.NeedsLock() || !r.connections.Idle()
+	r.tcpLocked = r.processes.NeedsLock() || !r.connections.Idle() || len(r.networks.External()) > 0
 	if !r.tcpLocked {
 		return nil
 	}
-	return r.connections.Lock(r.initPID())
+	return r.connections.Lock(proc.Path(r.initPID(), "ns/net"))
 }
 
 func (r *restore) waitForNetwork() error { return r.hooks.Connected() }
@@ -161,7 +192,7 @@ func (r *restore) listProcesses() (err error) {
 	return err
 }
 
-func (r *restore) applyNamespaces() error { return r.namespaces.Apply(r.initPID(), r.ct.UID) }
+func (r *restore) applyNamespaces() error { return r.namespaces.Apply(r.initPID(), r.pids, r.ct.UID) }
 
 // applyFirewall leaves the firewall to applyConnections if something is in flight.
 func (r *restore) applyFirewall() error {
@@ -185,7 +216,12 @@ func (r *restore) applyConnections() error {
 	if err := r.connections.Recreate(); err != nil {
 		return err
 	}
-	if err := r.hooks.Firewall(r.initPID()); err != nil {
+	connected := wait.Async(func() error { return r.networks.Connect(r.initPID()) })
+	err := r.hooks.Firewall(r.initPID())
+	if err := errors.Join(err, connected()); err != nil {
+		return err
+	}
+	if err := r.networks.Unlock(); err != nil {
 		return err
 	}
 	return r.connections.Unlock()

@@ -20,8 +20,9 @@ type version struct {
 // time or memory.
 func (v version) checkExtensions() error {
 	required := []string{
-		"async", "cork", "counters", "devices", "devpts", "hidden", "jit", "jobs", "mounts", "nodev", "orphans",
-		"paths", "pkeys", "sandbox", "sockets", "stage", "streams", "tmpfs", "traps", "unaccepted", "watches",
+		"async", "cork", "counters", "devices", "devpts", "hidden", "jit", "jobs", "mounts", "nested", "nodev",
+		"orphans", "paths", "pkeys", "sandbox", "sockets", "stage", "streams", "tmpfs", "traps",
+		"unaccepted", "watches",
 	}
 	missing := slices.DeleteFunc(required, func(name string) bool { return slices.Contains(v.extensions, name) })
 	if len(missing) > 0 {

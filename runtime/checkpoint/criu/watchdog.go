@@ -53,7 +53,7 @@ func (s *stallDetector) hangs(timeout time.Duration) bool {
 func killedInit(pid int) bool {
 	status := proc.Status(pid)
 	pending, _ := strconv.ParseUint(status.Word("ShdPnd"), 16, 64) // 0 if it has exited
-	return pending&(1<<(unix.SIGKILL-1)) != 0 && status.InnerPID() == 1
+	return pending&(1<<(unix.SIGKILL-1)) != 0 && status.OuterPID() == 1
 }
 
 // cpuTime returns the CPU time of a process and its descendants in nanoseconds.

@@ -25,7 +25,7 @@ type views struct {
 
 func newViews(pids []int, mounts Mounts) views {
 	v := views{byNamespace: map[string]view{}, bound: budget.Of(budget.Memory, 0)}
-	if i := slices.IndexFunc(pids, func(pid int) bool { return proc.Status(pid).InnerPID() == 1 }); i >= 0 {
+	if i := slices.IndexFunc(pids, func(pid int) bool { return proc.Status(pid).OuterPID() == 1 }); i >= 0 {
 		all, _ := proc.Mounts(pids[i]) // without init, the dump fails
 		v.originals = slices.DeleteFunc(all, func(m proc.Mount) bool { return mounts[m.Mountpoint] == "" })
 	}

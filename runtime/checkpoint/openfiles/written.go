@@ -35,7 +35,7 @@ func FirstExclusive(pids []int, mounts Mounts, isShared func(path string) bool) 
 		if cwd := proc.Link(pid, "cwd"); strings.HasSuffix(cwd, proc.Deleted) {
 			check(cwd, func() bool { return true })
 		}
-		if proc.Status(pid).InnerPID() == 1 {
+		if proc.Status(pid).OuterPID() == 1 {
 			eachSocketFile(pid, func(path string) { check(path, func() bool { return true }) })
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"maps"
 	"regexp"
 	"slices"
 	"strconv"
@@ -12,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/netlinkack"
 	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/sys/taskinfo"
@@ -270,7 +272,35 @@ func (s *reader) unreadNetlink() map[string]bool {
 		out[link] = true
 	}
 	s.budget.Release(entryCost * len(out)) // callers keep it only for a moment
+	forgetAcknowledgements(s.pids, out)
 	return out
+}
+
+// forgetAcknowledgements removes the netlink sockets whose messages a checkpoint keeps.
+func forgetAcknowledgements(pids []int, unread map[string]bool) {
+	left := maps.Clone(unread)
+	for _, pid := range pids {
+		if len(left) == 0 {
+			return
+		}
+		_ = proc.EachDescriptor(pid, func(d proc.Descriptor) error { // it may have exited
+			if left[d.Target] && hasOnlyAcknowledgement(pid, d.FD) {
+				delete(unread, d.Target)
+			}
+			delete(left, d.Target)
+			return nil
+		})
+	}
+}
+
+func hasOnlyAcknowledgement(pid, n int) bool {
+	fd, err := proc.Dup(pid, n)
+	if err != nil {
+		return false
+	}
+	defer unix.Close(fd)
+	ack, _, err := netlinkack.Inspect(fd)
+	return err == nil && ack != nil
 }
 
 // unreadNetlinkSockets yields the link and the protocol of each such socket in the network namespaces of processes.

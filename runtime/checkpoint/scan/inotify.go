@@ -19,6 +19,7 @@ const queuePolls = 100
 
 // Watching implements runtime.ProcessScanner.
 func (Scanner) Watching(pids []int) (unread func() bool) {
+	awaitRuntimes(pids)
 	all, _ := inotifyQueues(pids) // the dump fails too if there are too many
 	left := slices.DeleteFunc(slices.Clone(all), Queue.empty)
 	for poll := 1; poll < queuePolls && len(left) > 0; poll++ {

@@ -1,6 +1,9 @@
 package scan
 
 import (
+	"path"
+	"strings"
+
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
 	"github.com/vzcluster/vzcluster/runtime/sys/budget"
@@ -40,6 +43,15 @@ func (t *mountTables) of(pid int) ([]proc.Mount, error) {
 	return mounts, t.budget.Spend("the mounts", len(view.root)+entryCost*(1+len(mounts)))
 }
 
+// isBoundOnItself reports whether a mount shows the directory of a disk that it covers, as container engines make one.
+func (t *mountTables) isBoundOnItself(m proc.Mount) bool {
+	parent, known := t.byID[m.Parent]
+	if !known || m.FSType != "ext4" || parent.Device() != m.Device() || !nested.IsBelow(m.Mountpoint) {
+		return false
+	}
+	return m.Root == path.Join(parent.Root, strings.TrimPrefix(m.Mountpoint, parent.Mountpoint))
+}
+
 // readMounts lists the mounts of all mount namespaces. Init comes first, and the others add only file systems that it
 // lacks.
 func (s *reader) readMounts() error {
@@ -65,7 +77,7 @@ func (s *reader) readMounts() error {
 			} else if initDevices[m.Device()] {
 				continue // a service's bind of a volume would be taken for another host directory
 			}
-			if nested.IsMount(m.Info) { // it is a part of the layer, but would be taken for a host directory
+			if nested.IsMount(m.Info) || s.tables.isBoundOnItself(m) { // it would be taken for a host directory
 				continue
 			}
 			key := runtime.Mount{Path: m.Mountpoint, Type: m.FSType}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/runtimes"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tmpfs"
 	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
@@ -57,6 +58,7 @@ func Full(r runtime.ScanRequest, has HasExtension) (runtime.Scan, error) {
 	}
 	s.binaryFormats()
 	s.systemdMemory()
+	s.nameNested()
 	return s.scan, s.budget.Err()
 }
 
@@ -164,6 +166,7 @@ func (s *reader) process(pid int) (p runtime.Process, err error) {
 		return p, unix.ESRCH
 	}
 	p = identify(pid, st)
+	s.scan.RuntimeIsBusy = s.scan.RuntimeIsBusy || runtimes.IsRuntime(p.Name)
 	p.Namespaces = map[string]string{}
 	p.Stuck = isStuck(st)
 	p.Headless = isHeadless(st)

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
 	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
@@ -104,6 +105,8 @@ func (f *databaseFinder) find(pid int, maps []*proc.Mapping) (out []runtime.Data
 
 func (f *databaseFinder) describe(name, link string, mount *mountinfo.Info) runtime.Database {
 	d := runtime.Database{Path: name, Mount: f.mountPoint(mount)}
+	d.InEngineData = nested.IsMount(mount) && mount.Minor >= runtime.FirstChosenMinor
+	d.InOverlay = mount.FSType == "overlay" && d.Mount != "/"
 	if !runtime.IsNumberedTmpfs(mount.FSType, d.Mount) {
 		return d
 	}

@@ -63,12 +63,12 @@ func (s *reader) systemdMemory() {
 }
 
 // unsettled reports whether frozen processes have something in transit that package process cannot keep.
-func unsettled(init int, pids []int) (bool, error) {
+func unsettled(init int, pids []int, hasEngine bool) (bool, error) {
 	c, err := containerOf(init, pids)
 	if err != nil {
 		return false, err
 	}
-	return process.Unsettled(c)
+	return process.Unsettled(c, hasEngine)
 }
 
 // KernelNeeds implements runtime.ProcessScanner. It tries again, because a process that exits can cause an error.

@@ -16,26 +16,40 @@ func (Scanner) Unsettled(init int, pids []int) (bool, error) {
 	if slices.ContainsFunc(pids, atFileLimit) { // usually sshd, while a client authenticates
 		return true, nil
 	}
-	if process.InVfork(pids) || systemd.MayBeComparing(pids) {
+	hasEngine, isBusy := findEngine(pids)
+	if isBusy || process.InVfork(pids) || systemd.MayBeComparing(pids) {
 		return true, nil
 	}
 	members := networks(init, pids)
-	for _, protocol := range unreadNetlinkSockets(members) { // as when a routing daemon is told of a change
-		if protocol != unix.NETLINK_NETFILTER { // logged packets can arrive at any time, and do not stop a dump
-			return true, nil
-		}
+	if hasUnreadNetlink(members, pids) { // as when a routing daemon is told of a change
+		return true, nil
 	}
 	unread, err := process.UnreadUnixSockets(members...)
 	if err != nil {
 		return false, fmt.Errorf("failed to list the sockets of the container: %w", err)
 	}
-	if len(unread) == 0 {
+	if len(unread) == 0 && !hasEngine {
 		return false, nil
 	}
 	if slices.ContainsFunc(pids, func(pid int) bool { return len(socketsWithSenderInfo(pid, unread)) > 0 }) {
 		return true, nil
 	}
-	return unsettled(init, pids)
+	return unsettled(init, pids, hasEngine)
+}
+
+func hasUnreadNetlink(members, pids []int) bool {
+	const maxExamined = 1000
+	unread := map[string]bool{}
+	for link, protocol := range unreadNetlinkSockets(members) {
+		if len(unread) == maxExamined {
+			return true
+		}
+		if protocol != unix.NETLINK_NETFILTER { // logged packets can arrive at any time, and do not stop a dump
+			unread[link] = true
+		}
+	}
+	forgetAcknowledgements(pids, unread)
+	return len(unread) > 0
 }
 
 // markUnreadUnix marks the unix sockets with pending messages that cannot be dumped. systemd also holds the sockets

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/overlays"
 	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
@@ -49,6 +50,11 @@ func readOpenFiles(images string) (openFiles, error) {
 		return nil, err
 	}
 
+	uppers, err := overlays.Load(images)
+	if err != nil {
+		return nil, err
+	}
+
 	files := openFiles{}
 	type key struct {
 		mount uint64
@@ -82,7 +88,13 @@ func readOpenFiles(images string) (openFiles, error) {
 	if err != nil {
 		return nil, fmt.Errorf("failed to read the open files of the checkpoint: %w", err)
 	}
-	return files, nil
+	for _, o := range uppers { // a file of a nested overlay needs its stub in the upper layer
+		for _, f := range files[o.Device] {
+			f.path = path.Join(o.Upper, f.path)
+			add(uint64(o.Store), f)
+		}
+	}
+	return files, bound.Err()
 }
 
 // readMounts returns the mounts of all namespaces by their IDs.

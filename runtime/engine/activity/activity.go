@@ -29,7 +29,7 @@ import (
 // opened none since, the result lacks its TCP listeners.
 func Read(init int, pids []int, last *runtime.Activity) (a runtime.Activity, err error) {
 	b := budget.Of(maxSample, budget.Time)
-	if a, err = readNetwork(b, init, last); err != nil {
+	if a, err = readNetwork(b, init, pids, last); err != nil {
 		return a, fmt.Errorf("failed to read the network activity: %w", err)
 	}
 	addDescriptors(b, &a, pids)
@@ -44,7 +44,7 @@ const (
 	processCost = 160
 )
 
-func readNetwork(b *budget.Budget, init int, last *runtime.Activity) (a runtime.Activity, err error) {
+func readNetwork(b *budget.Budget, init int, pids []int, last *runtime.Activity) (a runtime.Activity, err error) {
 	lacksIPv6 := func(name string, err error) bool {
 		return strings.HasSuffix(name, "6") && errors.Is(err, fs.ErrNotExist)
 	}
@@ -60,19 +60,24 @@ func readNetwork(b *budget.Budget, init int, last *runtime.Activity) (a runtime.
 
 	tables := []string{"udp", "udp6"}
 	// For each TCP table the kernel walks the hash table of the whole host, which takes milliseconds.
-	if stillUnconnected(last, files["snmp"]) {
+	var inside nested
+	if stillUnconnected(last, a) {
 		a.HalfClosed = slices.Clone(last.HalfClosed)
 	} else {
 		tables = append(tables, "tcp", "tcp6")
+		if hasOwnInterfaces(files["dev"]) {
+			inside = findNested(b, init, pids)
+		}
 	}
 	for _, name := range tables {
 		err := proc.Lines(proc.Path(init, "net/"+name), func(line []byte) error {
-			return b.Spend("the sockets", addSocket(&a, name, string(line)))
+			return b.Spend("the sockets", addSocket(&a, name, string(line), inside.addresses))
 		})
 		if err != nil && !lacksIPv6(name, err) {
 			return a, err
 		}
 	}
+	inside.addConnections(b, &a)
 	sortSockets(&a)
 	return a, nil
 }
@@ -85,6 +90,7 @@ func parse(files map[string]string) (a runtime.Activity) {
 	n := counters(files["snmp"] + files["netstat"] + files["snmp6"])
 	a.Opened = opened(n)
 	a.Accepted = n["TcpPassiveOpens"]
+	a.Forwarded = n["IpForwDatagrams"] + n["Ip6OutForwDatagrams"]
 	var loopback int64
 	for line := range strings.Lines(files["dev"]) {
 		const sentBytes, sentPackets = 8, 9
@@ -159,8 +165,8 @@ func number(word string, base int) int64 {
 }
 
 // addSocket adds a line of a table such as "tcp6", if the socket can exchange packets with the outside. It returns the
-// bytes that a has grown by.
-func addSocket(a *runtime.Activity, table, line string) (cost int) {
+// bytes that a has grown by. Own has further addresses of the container.
+func addSocket(a *runtime.Activity, table, line string, own map[netip.Addr]bool) (cost int) {
 	f := strings.Fields(line)
 	const inode = 9
 	if len(f) <= inode {
@@ -169,7 +175,7 @@ func addSocket(a *runtime.Activity, table, line string) (cost int) {
 	local := endpoint(f[1])
 	remote := endpoint(f[2])
 	state := number(f[3], 16)
-	connectedToItself := local.Addr() == remote.Addr() && remote.Port() != 0
+	connectedToItself := (local.Addr() == remote.Addr() || own[remote.Addr()]) && remote.Port() != 0
 	if !local.IsValid() || local.Addr().IsLoopback() || connectedToItself {
 		return 0
 	}
@@ -233,9 +239,9 @@ func timeLeft(info string) time.Duration {
 }
 
 // stillUnconnected reports whether the last sample had no TCP connection, and none has been opened since.
-func stillUnconnected(last *runtime.Activity, snmp string) bool {
+func stillUnconnected(last *runtime.Activity, now runtime.Activity) bool {
 	if last == nil || last.Peer.IsValid() {
 		return false
 	}
-	return opened(counters(snmp)) == last.Opened
+	return now.Opened == last.Opened && now.Forwarded == last.Forwarded
 }

@@ -55,7 +55,7 @@ func TestSockets(t *testing.T) {
 func parseTables(tables map[string]string) (a runtime.Activity) {
 	for name, text := range tables {
 		for line := range strings.Lines(text) {
-			addSocket(&a, name, line)
+			addSocket(&a, name, line, nil)
 		}
 	}
 	sortSockets(&a)

@@ -37,7 +37,7 @@ func addTimer(a *runtime.Activity, left time.Duration) {
 
 // describe keeps no part of the status, which can be large.
 func describe(status proc.Fields) runtime.GuestProcess {
-	return runtime.GuestProcess{PID: status.InnerPID(), Name: strings.Clone(status.Text("Name"))}
+	return runtime.GuestProcess{PID: status.OuterPID(), Name: strings.Clone(status.Text("Name"))}
 }
 
 // process holds fields of a status file.

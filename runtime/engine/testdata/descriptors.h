@@ -65,6 +65,19 @@ static void two_devpts(void) {
 	}
 }
 
+static void netlink_ack(void) {
+	int fd = socket(AF_NETLINK, SOCK_RAW | SOCK_NONBLOCK, NETLINK_ROUTE);
+	struct nlmsghdr request = {sizeof request, NLMSG_NOOP, NLM_F_REQUEST | NLM_F_ACK, 77};
+	struct {
+		struct nlmsghdr header;
+		struct nlmsgerr result;
+	} ack;
+	CHECK(write(fd, &request, sizeof request) == sizeof request);
+	await_checkpoints();
+	CHECK(read(fd, &ack, sizeof ack) == sizeof ack && ack.header.nlmsg_seq == 77 && !ack.result.error);
+	CHECK(read(fd, &ack, sizeof ack) < 0);
+}
+
 static void idle_cork(void) {
 	int udp = socket(AF_INET, SOCK_DGRAM, 0), corked = 0;
 	CHECK(!set_int(udp, SOL_UDP, UDP_CORK, 1));

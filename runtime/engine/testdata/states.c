@@ -539,6 +539,7 @@ static void sparse_memfd(void) {
 #include "family.h"
 #include "sockets.h"
 #include "descriptors.h"
+#include "nested.h"
 
 // System V objects are older than limits that would refuse or remove them.
 static void ipc_limits(void) {
@@ -576,9 +577,14 @@ int main(int argc, char **argv) {
 	if (!strcmp(argv[1], "paths")) paths();
 	if (!strcmp(argv[1], "signal-driven")) signal_driven();
 	if (!strcmp(argv[1], "two-devpts")) two_devpts();
+	if (!strcmp(argv[1], "netlink-ack")) netlink_ack();
 	if (!strcmp(argv[1], "idle-cork")) idle_cork();
 	if (!strcmp(argv[1], "personalities")) personalities();
 	if (!strcmp(argv[1], "removed-segment")) removed_segment();
+	if (!strcmp(argv[1], "pid-namespace")) pid_namespace();
+	if (!strcmp(argv[1], "cgroup-namespace")) cgroup_namespace();
+	if (!strcmp(argv[1], "ipc-namespaces")) ipc_namespaces();
+	if (!strcmp(argv[1], "watch-overlay")) watch_overlay();
 	if (!strcmp(argv[1], "costly")) costly();
 	if (!strcmp(argv[1], "kept-sockets")) kept_sockets();
 	if (!strcmp(argv[1], "full-queues")) full_queues();

@@ -12,7 +12,7 @@ import (
 )
 
 // relaxedOptions are the sandbox options of systemd with which a service cannot migrate live.
-var relaxedOptions = []string{"PrivatePIDs", "PrivateUsers"}
+var relaxedOptions = []string{"PrivateUsers"}
 
 // relaxScript is the body of a systemd generator. systemd runs it at the boot and at each reload, so it also covers the
 // packages that are installed later.

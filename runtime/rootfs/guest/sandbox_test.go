@@ -39,8 +39,7 @@ func TestOnlyUnitsOfPackagesAreRelaxed(t *testing.T) {
 	if out, err := generator.CombinedOutput(); err != nil || len(out) > 0 {
 		t.Fatalf("%v: %s", err, out)
 	}
-	both := []string{"PrivatePIDs", "PrivateUsers"}
-	want := map[string][]string{"stock.service": both, "many@.service": both, "overridden.service": {"PrivatePIDs"}}
+	want := map[string][]string{"stock.service": {"PrivateUsers"}, "many@.service": {"PrivateUsers"}}
 	if got := RelaxedUnits(os.DirFS(root)); !maps.EqualFunc(got, want, slices.Equal) {
 		t.Errorf("relaxed are %v", got)
 	}

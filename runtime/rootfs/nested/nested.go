@@ -108,6 +108,11 @@ func (d Dir) attach(top, root string, attributes uint64) error {
 		unix.MOVE_MOUNT_F_EMPTY_PATH|unix.MOVE_MOUNT_T_EMPTY_PATH)
 }
 
+// IsBelow reports whether a path of the container lies in a data directory.
+func IsBelow(name string) bool {
+	return slices.ContainsFunc(Dirs(), func(d Dir) bool { return strings.HasPrefix(name, d.Path()+"/") })
+}
+
 // IsMount reports whether a mount shows a data directory, or a directory in one.
 func IsMount(m *mountinfo.Info) bool {
 	return m.FSType == "ext4" && slices.ContainsFunc(Dirs(), func(d Dir) bool {

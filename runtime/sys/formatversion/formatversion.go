@@ -42,16 +42,11 @@ var (
 	DataDir    = Kind{newest: 1, file: "format"}        // data_dir, and its directory of containers
 	RunDir     = Kind{newest: 1, file: "format"}        // run_dir
 	Standby    = Kind{newest: 1, file: "format"}        // a standby copy
-	Checkpoint = Kind{newest: 4, file: "vz-format.img"} // a migration sends only files that end in .img
+	Checkpoint = Kind{newest: 5, file: "vz-format.img"} // a migration sends only files that end in .img
 )
 
-// Versions of a Checkpoint.
-const (
-	// PlainCheckpoint is the oldest version that this build restores. Live migrations write it.
-	PlainCheckpoint = 3
-	// CompressedCheckpoint has compressed pages.
-	CompressedCheckpoint = 4
-)
+// oldestCheckpoint is the oldest version that this build restores. It writes only the newest.
+const oldestCheckpoint = 3
 
 // Newest returns the highest version that this build reads.
 func (k Kind) Newest() int { return k.newest }
@@ -85,16 +80,15 @@ func (k Kind) CheckDir(dir string) error {
 	return cmp.Or(err, k.Check(dir, version))
 }
 
-// CheckCheckpoint is CheckDir for a complete checkpoint. It also returns ErrOlder, because a build restores only the
-// versions that it writes.
+// CheckCheckpoint is CheckDir for a complete checkpoint. It also returns ErrOlder.
 func CheckCheckpoint(dir string) error {
 	version, err := Checkpoint.recorded(dir)
-	if err != nil || version >= PlainCheckpoint {
+	if err != nil || version >= oldestCheckpoint {
 		return cmp.Or(err, Checkpoint.Check(dir, version))
 	}
 	return fmt.Errorf("the memory was %w, in format version %d instead of %d; "+
 		"restore it with that version, or start the container from its disk",
-		ErrOlder, max(version, First), PlainCheckpoint)
+		ErrOlder, max(version, First), oldestCheckpoint)
 }
 
 // recorded returns 0 if dir records no version.

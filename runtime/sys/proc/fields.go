@@ -1,6 +1,7 @@
 package proc
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -108,3 +109,7 @@ func (f Fields) InnerPID() (n int) {
 	}
 	return n
 }
+
+// OuterPID returns, from a status file, the ID by which a checkpoint knows the thread: the one that its container's
+// init sees, also in a nested PID namespace. Outside of containers it is InnerPID.
+func (f Fields) OuterPID() int { return cmp.Or(f.GuestPID(), f.InnerPID()) }

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
+	"strings"
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
@@ -66,6 +68,24 @@ func readMountTable(b *budget.Budget, pid int) ([]*mountinfo.Info, error) {
 
 // Device returns the device number in the kernel's internal encoding, which fdinfo and CRIU's images use.
 func (m Mount) Device() uint64 { return uint64(m.Major)<<20 | uint64(m.Minor) }
+
+// Served is the mount points of FUSE file systems. A lookup in one waits for its server, which may be frozen.
+type Served []string
+
+// ServedAmong takes the mounts of one namespace.
+func ServedAmong(all []Mount) (s Served) {
+	for _, m := range all {
+		if strings.HasPrefix(m.FSType, "fuse") {
+			s = append(s, strings.TrimSuffix(m.Mountpoint, "/")+"/")
+		}
+	}
+	return s
+}
+
+// Covers reports whether an absolute path is one of the mount points, or lies below one.
+func (s Served) Covers(name string) bool {
+	return slices.ContainsFunc(s, func(point string) bool { return strings.HasPrefix(name+"/", point) })
+}
 
 // Open returns an O_PATH descriptor of the directory that is mounted.
 func (m Mount) Open() (fd int, err error) { return m.open(unix.O_PATH | unix.O_DIRECTORY) }

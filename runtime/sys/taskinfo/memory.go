@@ -29,7 +29,7 @@ var structures = []string{
 	"tty_file_private", "tty_struct", "n_tty_data", "tty_port", "tty_buffer",
 	"fsnotify_group", "inotify_event_info", "super_block", "address_space",
 	"signal_struct", "k_itimer", "hrtimer", "hrtimer_clock_base",
-	"ipc_namespace", "ipc_ids", "fpu", "idr", "eventfd_ctx",
+	"ipc_namespace", "ipc_ids", "fpu", "idr", "eventfd_ctx", "css_set", "cgroup", "task_exec_state",
 }
 
 // windowSize is the most that one run of the program copies, in bytes.

@@ -52,3 +52,12 @@ func (v *View) lastArray(structure, member string) uint64 {
 	}
 	return v.Size(structure)
 }
+
+// IsDumpable reports whether PR_GET_DUMPABLE would return 1 in the task at an address.
+func (v *View) IsDumpable(task uint64) bool {
+	if v.Has("task_exec_state.dumpable") {
+		return v.Follow(task, "task_struct.exec_state", "task_exec_state.dumpable") == 1
+	}
+	const mask = 3 // MMF_DUMPABLE_MASK
+	return v.Follow(task, "task_struct.mm", "mm_struct.flags")&mask == 1
+}

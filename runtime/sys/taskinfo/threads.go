@@ -16,6 +16,7 @@ type Thread struct {
 	ExitSignal     int    // for its parent; only the first thread has one
 	Keys           uint16 // bit N: its process has allocated protection key N. Key 0 is left out.
 	ExecuteOnlyKey int    // the one of Keys that the kernel uses for mappings with only PROT_EXEC, or 0
+	Frozen         bool   // by the freezer of cgroup v2
 	// DiesWithThread means that it gets a signal when a thread of its parent ends, and that is not the first thread.
 	DiesWithThread bool
 
@@ -54,6 +55,7 @@ const (
 	wordThreadFlags
 	wordMemoryFlags
 	wordDefaultFlags
+	wordFrozen
 
 	wordTimeNS // from here on, they depend on the architecture and the configuration of the kernel
 	wordTimeOfChildrenNS
@@ -88,6 +90,7 @@ var wordPaths = [wordCount][]string{
 	wordThreadFlags:      {"task_struct.thread_info.flags"},
 	wordMemoryFlags:      {"task_struct.mm", "mm_struct.flags"},
 	wordDefaultFlags:     {"task_struct.mm", "mm_struct.def_flags"},
+	wordFrozen:           {"task_struct.cgroups", "css_set.dfl_cgrp", "cgroup.freezer.e_freeze"},
 	wordTimeNS:           {"task_struct.nsproxy", "nsproxy.time_ns"},
 	wordTimeOfChildrenNS: {"task_struct.nsproxy", "nsproxy.time_ns_for_children"},
 	wordSyscallWork:      {"task_struct.thread_info.syscall_work"},
@@ -144,7 +147,7 @@ func (r *Reader) Threads(pid int) (out []Thread, err error) {
 			Keys: r.keysIn(w), ExecuteOnlyKey: max(0, int(int16(w[wordExecuteOnlyKey]))),
 			DiesWithThread: w[wordDeathSignal] != 0 && w[wordParentTID] != w[wordParentPID],
 			Directories:    w[wordDirectories], Descriptors: w[wordDescriptors], Memory: w[wordMemory],
-			Adjustments: w[wordAdjustments],
+			Adjustments: w[wordAdjustments], Frozen: w[wordFrozen] != 0,
 			Namespaces: Namespaces{
 				Mount: w[wordMountNS], Network: w[wordNetworkNS], UTS: w[wordUTSNS], IPC: w[wordIPCNS],
 				Cgroup: w[wordCgroupNS], Time: w[wordTimeNS], TimeOfChildren: w[wordTimeOfChildrenNS],

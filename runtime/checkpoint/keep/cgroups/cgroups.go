@@ -49,7 +49,7 @@ func limits() map[string]string {
 	return map[string]string{
 		"cpu.max": "max 100000", "cpu.weight": "100", "io.weight": "default 100", "pids.max": "max",
 		"memory.high": "max", "memory.max": "max", "memory.swap.max": "max", "memory.low": "0", "memory.min": "0",
-		"memory.oom.group": "0",
+		"memory.oom.group": "0", "cpu.max.burst": "0",
 	}
 }
 
@@ -154,6 +154,10 @@ func describeSubCgroup(path string, f subCgroup) (_ subCgroup, err error) {
 		f.LimitsMemory = limit < unlimited
 		return f, err
 	}
+	hasFreezer := f.Hierarchy == "" || f.Hierarchy == "unified"
+	if hasFreezer && f.Name != "." && isPaused(path) { // since the preflight check; CRIU would wait for its processes
+		return f, fmt.Errorf("%s is paused; resume it (docker unpause, systemctl thaw)", f.Name)
+	}
 	if f.Hierarchy != "" { // the other hierarchies of v1 have no limits
 		return f, nil
 	}
@@ -173,6 +177,15 @@ func describeSubCgroup(path string, f subCgroup) (_ subCgroup, err error) {
 		}
 	}
 	return f, nil
+}
+
+// isPaused reports whether the container itself has frozen the processes of a cgroup.
+func isPaused(path string) bool {
+	if frozen, _ := readSetting(path, "cgroup.freeze"); frozen != "1" {
+		return false
+	}
+	events, _ := readSetting(path, "cgroup.events")
+	return strings.Contains(events, "populated 1")
 }
 
 // readSetting reads a cgroup file. It returns "" if the file is missing because its controller is disabled.

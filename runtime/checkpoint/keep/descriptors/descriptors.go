@@ -68,11 +68,11 @@ func (o *fdState) add(pid int) {
 		fd := f.FD
 		target := f.Target
 		if f.IsSocket() {
-			o.Streams = append(o.Streams, journalStream{proc.Status(pid).InnerPID(), fd, streamName(pid, fd)})
+			o.Streams = append(o.Streams, journalStream{proc.Status(pid).OuterPID(), fd, streamName(pid, fd)})
 			continue
 		}
 		if target != timers.Link {
-			o.Triggers = append(o.Triggers, psiTrigger{PID: proc.Status(pid).InnerPID(), FD: fd})
+			o.Triggers = append(o.Triggers, psiTrigger{PID: proc.Status(pid).OuterPID(), FD: fd})
 			continue
 		}
 		if process < 0 {
@@ -83,7 +83,7 @@ func (o *fdState) add(pid int) {
 			defer unix.Close(process)
 		}
 		if m, ok := timers.Refresh(process, fd); ok {
-			m.PID = proc.Status(pid).InnerPID()
+			m.PID = proc.Status(pid).OuterPID()
 			// systemd would draw the RandomizedDelaySec of each timer again, and its timers need no correction.
 			m.ExpiresAtResume = m.WatchesClock() && proc.Name(pid) != "systemd"
 			o.Timers = append(o.Timers, m)
@@ -117,7 +117,7 @@ func Restore(pids []int, images string) error {
 		of[t.PID] = append(of[t.PID], t.set)
 	}
 	for _, pid := range pids {
-		inside := proc.Status(pid).InnerPID()
+		inside := proc.Status(pid).OuterPID()
 		if its := slices.DeleteFunc(slices.Clone(all.Streams),
 			func(s journalStream) bool { return s.PID != inside }); len(its) > 0 {
 			renameStreams(pid, its)

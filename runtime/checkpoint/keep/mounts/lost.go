@@ -11,28 +11,16 @@ import (
 )
 
 // Lost describes a mount of one namespace that would show another file after a restore, or returns "". CRIU replaces a
-// deleted file with an empty one, cannot dump the mount of a namespace, and cannot restore that of a terminal.
+// deleted file with an empty one.
 func Lost(all []proc.Mount) string {
-	served := slices.DeleteFunc(slices.Clone(all), func(m proc.Mount) bool {
-		return !strings.HasPrefix(m.FSType, "fuse")
-	})
+	served := proc.ServedAmong(all)
 	for _, m := range all {
-		if m.FSType == "nsfs" {
-			return `a namespace, as from "ip netns add", is mounted on its ` + m.Mountpoint
-		}
-		if m.FSType == "devpts" && m.Root != "/" && m.Root != "/ptmx" {
-			return "a single pseudo-terminal is mounted on its " + m.Mountpoint
-		}
 		source, deleted := strings.CutSuffix(m.Root, "//deleted")
 		isMask := path.Base(source) == "null" || strings.Contains(source, "/systemd/inaccessible/")
 		if !deleted || isMask || isKernelView(m, false) {
 			continue
 		}
-		// A lookup would wait for the server, which may be frozen.
-		isAbove := func(s proc.Mount) bool {
-			return strings.HasPrefix(m.Mountpoint, strings.TrimSuffix(s.Mountpoint, "/")+"/")
-		}
-		if slices.ContainsFunc(served, isAbove) {
+		if served.Covers(path.Dir(m.Mountpoint)) {
 			continue
 		}
 		st, visible := statRoot(m)

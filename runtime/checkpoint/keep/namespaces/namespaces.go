@@ -8,6 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"slices"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -23,15 +25,59 @@ var stateImage = checkpoint.File[State]{
 	Encoding: checkpoint.StrictJSON[State](),
 }
 
-// State is what a checkpoint holds about the namespaces of a container's init.
+// State is what a checkpoint holds about the namespaces of a container.
 type State struct {
-	LastPID int `json:"last_pid"`
-	// PIDLimit is kernel.pid_max if the container has set it, and 0 otherwise.
-	PIDLimit int `json:"pid_limit,omitempty"`
+	pidCounter
+	// Nested has the further PID namespaces, by the ID of their first process in the container.
+	Nested map[int]pidCounter `json:"nested,omitempty"`
 	// IPC is in the order of ipcKinds.
 	IPC [3]ipcCounter `json:"ipc"`
 	// IPCLimits holds the sysctls that ipcLimits names, if CRIU restores IPC objects.
 	IPCLimits map[string]string `json:"ipc_limits,omitempty"`
+}
+
+// pidCounter is the state of a PID namespace.
+type pidCounter struct {
+	LastPID int `json:"last_pid"`
+	// PIDLimit is kernel.pid_max if the container has set it, and 0 otherwise.
+	PIDLimit int `json:"pid_limit,omitempty"`
+}
+
+func readPIDCounter(v *taskinfo.View, task uint64) (c pidCounter) {
+	pids := v.Load("pid_namespace", v.Follow(task, "task_struct.nsproxy", "nsproxy.pid_ns_for_children"))
+	c.LastPID = max(int(pids.Get("pid_namespace.idr.idr_next"))-1, 0)
+	if v.Has(pidLimitMember) && pids.Get(pidLimitMember) != defaultPIDLimit {
+		c.PIDLimit = int(pids.Get(pidLimitMember))
+	}
+	return c
+}
+
+// nestedInits returns the host's IDs of the first processes of nested PID namespaces, by their IDs in the container.
+func nestedInits(init int, pids []int) map[int]int {
+	found := map[int]int{}
+	first := proc.Link(init, "ns/pid")
+	for _, pid := range pids {
+		if proc.Link(pid, "ns/pid") == first {
+			continue
+		}
+		if status := proc.Status(pid); status.InnerPID() == 1 {
+			found[status.OuterPID()] = pid
+		}
+	}
+	return found
+}
+
+// AnyAtCgroupRoot reports whether one of the members of a cgroup namespace is in its root in all hierarchies.
+func AnyAtCgroupRoot(members []int) (found bool) {
+	isAtRoot := func(pid int) bool {
+		text := proc.Read(pid, "cgroup")
+		return strings.Count(text, "/") == strings.Count(text, ":/\n")
+	}
+	_ = inNamespace(members[0], unix.CLONE_NEWCGROUP, func() error { // it may have exited
+		found = slices.ContainsFunc(members, isAtRoot)
+		return nil
+	})
+	return found
 }
 
 // From Linux 6.14 on, each PID namespace has its own limit.
@@ -43,17 +89,16 @@ const (
 // Save adds the state of the namespaces of process init to the checkpoint in the directory images. It reads the
 // kernel's structures, because /proc/sys shows only the namespaces of the reader. Set withIPCLimits if CRIU's image of
 // the IPC namespace will not have the container's own limits.
-func Save(init int, images string, withIPCLimits bool) error {
+func Save(init int, pids []int, images string, withIPCLimits bool) error {
 	kernel, err := taskinfo.Open()
 	if err != nil {
 		return err
 	}
 	v := kernel.View()
 	task := kernel.Task(v, init)
-	pids := v.Load("pid_namespace", v.Follow(task, "task_struct.nsproxy", "nsproxy.pid_ns_for_children"))
-	s := State{LastPID: int(pids.Get("pid_namespace.idr.idr_next")) - 1}
-	if v.Has(pidLimitMember) && pids.Get(pidLimitMember) != defaultPIDLimit {
-		s.PIDLimit = int(pids.Get(pidLimitMember))
+	s := State{pidCounter: readPIDCounter(v, task), Nested: map[int]pidCounter{}}
+	for outer, pid := range nestedInits(init, pids) {
+		s.Nested[outer] = readPIDCounter(v, kernel.Task(v, pid))
 	}
 	s.IPC = readIPCCounters(v, v.Follow(task, "task_struct.nsproxy", "nsproxy.ipc_ns"))
 	if v.Err != nil {
@@ -72,10 +117,21 @@ func Load(images string) (State, error) { return stateImage.Read(images) }
 
 // Apply sets the last PID, the limits, and the IDs that were requested for the next IPC objects. CRIU must have created
 // all processes, and attached their shared memory. root is the host's ID of the container's root user.
-func (s State) Apply(init int, root uint32) error {
+func (s State) Apply(init int, pids []int, root uint32) error {
 	if err := s.writeIPCSysctls(init, root); err != nil {
 		return err
 	}
+	if len(s.Nested) > 0 { // first, because each takes an ID in the container's own namespace too
+		for outer, pid := range nestedInits(init, pids) {
+			if err := s.Nested[outer].write(pid); err != nil {
+				return err
+			}
+		}
+	}
+	return s.write(init)
+}
+
+func (s pidCounter) write(init int) error {
 	script, err := s.pidScript()
 	if err != nil {
 		return err
@@ -89,7 +145,7 @@ func (s State) Apply(init int, root uint32) error {
 	})
 }
 
-func (s State) pidScript() (string, error) {
+func (s pidCounter) pidScript() (string, error) {
 	kernel, err := taskinfo.Open()
 	if err != nil {
 		return "", err

@@ -66,11 +66,11 @@ func TestIDsAndLimitsContinue(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			source, target, images := newShell(t), newShell(t), t.TempDir()
 			source.run(t, script)
-			must(t, Save(source.pid, images, true))
+			must(t, Save(source.pid, nil, images, true))
 			saved, err := Load(images)
 			must(t, err)
 			must(t, saved.AdvanceIPC(target.pid))
-			must(t, saved.Apply(target.pid, 1<<20))
+			must(t, saved.Apply(target.pid, nil, 1<<20))
 			if want, got := source.run(t, show), target.run(t, show); got != want {
 				t.Errorf("got %s\nwant %s", got, want)
 			}

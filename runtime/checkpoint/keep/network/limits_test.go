@@ -32,7 +32,7 @@ func TestReadersChargeWhatTheyKeep(t *testing.T) {
 				t.Errorf("%s: %v", what, err)
 			}
 		}
-		return errors.Join(new(Layout).Read(nil), SaveFirewall(io.Discard))
+		return errors.Join(new(Layout).Read(nil, nil), SaveFirewall(io.Discard))
 	})
 }
 

@@ -24,6 +24,8 @@ type iface struct {
 	Data          []byte // IFLA_INFO_DATA
 	Port          []byte // IFLA_INFO_SLAVE_DATA, for a bridge port
 	IsNIC         bool   // a veth whose peer is in another namespace
+	LeadsInward   bool   `json:",omitempty"` // set instead of IsNIC if that is a namespace inside the container
+	linkNamespace []byte // the ID of the namespace that has Link, unless that is this one
 	ChangedMAC    bool   // a NIC to which the container has given another MAC
 
 	Settings   []byte // attributes; see settingKinds
@@ -73,7 +75,8 @@ func (i iface) migratable() bool {
 	_, known := kinds()[i.Kind]
 	filtersVLANs := i.Kind == "bridge" && bytes.Equal(attribute(i.Data, unix.IFLA_BR_VLAN_FILTERING), []byte{1})
 	listsSources := i.Kind == "macvlan" && native(attribute(i.Data, unix.IFLA_MACVLAN_MACADDR_COUNT)) > 0
-	return known && !filtersVLANs && !listsSources
+	hasParentElsewhere := i.Kind != "veth" && i.linkNamespace != nil
+	return known && !filtersVLANs && !listsSources && !hasParentElsewhere
 }
 
 // fallback reports whether i is an unused fallback device. Loading a tunnel module adds one to every network namespace.
@@ -103,7 +106,8 @@ func readInterfaces() (all []iface, err error) {
 		i.Settings = a.encode(settingKinds(i.Kind))
 		token := attribute(attribute(a.get(unix.IFLA_AF_SPEC), unix.AF_INET6), unix.IFLA_INET6_TOKEN)
 		i.hasToken = len(token) > 0 && !net.IP(token).IsUnspecified()
-		i.IsNIC = i.Kind == "veth" && a.get(unix.IFLA_LINK_NETNSID) != nil
+		i.linkNamespace = a.get(unix.IFLA_LINK_NETNSID)
+		i.IsNIC = i.Kind == "veth" && i.linkNamespace != nil
 		if !i.fallback() {
 			all = append(all, i)
 		}
@@ -138,7 +142,7 @@ func createInterfaces(want, have []iface, tuns *tunFiles) (here indexMap, failed
 		}
 	}
 	for _, w := range want {
-		createdWithPeer := w.Kind == "veth" && w.Link < w.Index
+		createdWithPeer := w.Kind == "veth" && !w.LeadsInward && w.Link < w.Index
 		if !w.createdInside() || createdWithPeer {
 			continue
 		}
@@ -182,7 +186,9 @@ func (i iface) create(all []iface, here indexMap) error {
 		reported.remove(unix.IFLA_BR_PRIORITY)
 		data = reported.encode(oneOf(kinds()[i.Kind]...))
 	}
-	if i.Kind == "veth" {
+	if i.LeadsInward {
+		data = attr(nl.VETH_INFO_PEER, i.waitingPeer())
+	} else if i.Kind == "veth" {
 		peer := slices.IndexFunc(all, func(p iface) bool { return p.Index == i.Link })
 		if peer < 0 {
 			return errors.New("its veth peer is missing")

@@ -18,7 +18,7 @@ import (
 // BeyondLoopback describes a difference between the current network namespace and a new one whose loopback interface is
 // up, such as "a firewall". It returns "" if there is none.
 func BeyondLoopback() (string, error) {
-	found, err := Unmigratable(nil)
+	found, err := Unmigratable(nil, nil)
 	if err != nil {
 		return "", err
 	}
@@ -67,6 +67,9 @@ func LoopbackDown() (bool, error) {
 
 // ResetLoopback returns the loopback interface of the current namespace to its state in a new namespace.
 func ResetLoopback() error {
+	if down, err := LoopbackDown(); down || err != nil { // Layout.Write has restored it
+		return err
+	}
 	address := &netlink.Addr{IPNet: &net.IPNet{IP: net.IPv4(127, 0, 0, 1), Mask: net.CIDRMask(8, 32)}}
 	return errors.Join(netlink.AddrDel(loopback(), address), netlink.LinkSetDown(loopback()))
 }
@@ -81,7 +84,7 @@ func (c *configuration) read() (err error) {
 	if c.sysctls, err = readAllSysctls(); err != nil {
 		return err
 	}
-	if err := c.Read(nil); err != nil {
+	if err := c.Read(nil, nil); err != nil {
 		return err
 	}
 	c.Listed["address"] = slices.DeleteFunc(c.Listed["address"], isLocalhost)

@@ -9,6 +9,7 @@ package network
 import (
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 
 	"github.com/vishvananda/netlink/nl"
@@ -27,8 +28,9 @@ type Layout struct {
 	IPsecDefaults []byte `json:",omitempty"` // struct xfrm_userpolicy_default, if it blocks a direction
 }
 
-// Read reads the layout of a namespace that was given these NICs. Its processes must be frozen if it has WireGuard.
-func (l *Layout) Read(nics []runtime.NIC) (err error) {
+// Read reads the layout of a namespace that was given these NICs. They lead to the namespace above, which may be nil if
+// there are none. The processes must be frozen if it has WireGuard.
+func (l *Layout) Read(nics []runtime.NIC, above *os.File) (err error) {
 	lost, err := findLostEntries() // the container may have added one since the preflight check
 	if err != nil {
 		return err
@@ -37,7 +39,7 @@ func (l *Layout) Read(nics []runtime.NIC) (err error) {
 		return runtime.UnsupportedError("its network has " + lost[0] + ", which would be lost; remove it")
 	}
 	bound := newBudget()
-	if l.Interfaces, err = readInterfaces(); err != nil {
+	if l.Interfaces, err = readInterfacesBelow(above); err != nil {
 		return err
 	}
 	if err := readOutsideNetlink(l.Interfaces); err != nil {
@@ -142,10 +144,10 @@ func (l Layout) writeListings(here indexMap, pid int) (failed error) {
 	return failed
 }
 
-// Unmigratable describes what cannot be recreated. ends holds the indexes of the NICs' host ends.
-func Unmigratable(ends []uint32) (found []string, err error) {
+// Unmigratable describes what cannot be recreated. ends holds the indexes of the NICs' ends in the namespace above.
+func Unmigratable(ends []uint32, above *os.File) (found []string, err error) {
 	err = retryInterrupted(func() (err error) {
-		found, err = findUnmigratable(ends)
+		found, err = findUnmigratable(ends, above)
 		return err
 	})
 	if errors.Is(err, budget.ErrExceeded) {
@@ -164,14 +166,14 @@ func retryInterrupted(f func() error) (err error) {
 	return err
 }
 
-func findUnmigratable(ends []uint32) (found []string, err error) {
+func findUnmigratable(ends []uint32, above *os.File) (found []string, err error) {
 	record := func(is bool, what string) {
 		if is {
 			found = append(found, what)
 		}
 	}
 	bound := newBudget()
-	all, err := readInterfaces()
+	all, err := readInterfacesBelow(above)
 	for _, i := range all {
 		record(i.createdInside() && !i.migratable(), fmt.Sprintf("the interface %s (%s)", i.Name, i.Kind))
 		record(i.IsNIC && !slices.Contains(ends, i.Link), "the interface "+i.Name+" with a peer in another namespace")

@@ -37,7 +37,7 @@ func eachTracked(bound *budget.Budget, use func(request []byte) error) error {
 	const get = unix.NFNL_SUBSYS_CTNETLINK<<8 | nl.IPCTNL_MSG_CT_GET
 	err := Dump(unix.NETLINK_NETFILTER, get, make([]byte, genLen), func(m []byte) error {
 		switch entry := conntrack.Entry(m); {
-		case hasEnded(entry, timeWait):
+		case hasEnded(entry, timeWait), isMembershipReport(entry):
 		case entry.HasMaster():
 			related = append(related, entry.Creation())
 			return bound.Spend("the related conntrack entries", len(m)+perMessage)
@@ -73,6 +73,13 @@ func expects() (found bool) {
 func hasEnded(entry conntrack.Entry, timeWait int) bool {
 	const idle = 3 // seconds
 	return entry.TCPState() == conntrack.TimeWait && int(entry.Timeout()) < timeWait-idle
+}
+
+// isMembershipReport reports whether an entry is that of IGMP. A restored bridge sends such reports by itself, and so
+// may have created the entry first.
+func isMembershipReport(entry conntrack.Entry) bool {
+	flow, _ := entry.Flow()
+	return flow.Ends[0].Proto == unix.IPPROTO_IGMP
 }
 
 // trackedWriter creates conntrack entries in the current network namespace. It continues after errors.

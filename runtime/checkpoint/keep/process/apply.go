@@ -52,7 +52,7 @@ func (s Saved) Finish() error {
 }
 
 func (f file) finish(pid int) error {
-	if f.IncomingCPU == 0 && f.Netfilter.IsZero() {
+	if f.IncomingCPU == 0 && f.Ack == nil && f.Netfilter.IsZero() {
 		return nil
 	}
 	fd, err := proc.Dup(pid, f.FD)
@@ -62,6 +62,9 @@ func (f file) finish(pid int) error {
 	defer unix.Close(fd)
 	if f.IncomingCPU != 0 { // the end of the repair makes both ends exchange a segment, which overwrites it
 		return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_INCOMING_CPU, f.IncomingCPU)
+	}
+	if f.Ack != nil {
+		return f.Ack.Queue(fd)
 	}
 	return f.Netfilter.Apply(fd)
 }
@@ -158,10 +161,8 @@ func (w *writer) applyProcess(t *task, p process) error {
 	if err := p.pending.apply(w.remotes, t); err != nil {
 		return err
 	}
-	if p.LoopbackDown {
-		if err := sandbox.ResetLoopback(t.pidfd); err != nil {
-			return fmt.Errorf("failed to set its loopback interface down: %w", err)
-		}
+	if err := w.applyNamespaces(t, p); err != nil {
+		return err
 	}
 	for _, l := range p.MappedLocks { // first, because closing a descriptor releases the POSIX locks on its file
 		r, err := w.remotes.of(t)
@@ -203,6 +204,25 @@ func (w *writer) applyProcess(t *task, p process) error {
 		}
 	}
 	return nil
+}
+
+// applyNamespaces sets what CRIU drops of the further namespaces of a process.
+func (w *writer) applyNamespaces(t *task, p process) error {
+	if p.LoopbackDown {
+		if err := sandbox.ResetLoopback(t.pidfd); err != nil {
+			return fmt.Errorf("failed to set its loopback interface down: %w", err)
+		}
+	}
+	if p.ChildrenBeside != 0 {
+		r, err := w.remotes.of(t)
+		if err == nil {
+			err = r.startChildrenBeside(p.ChildrenBeside)
+		}
+		if err != nil {
+			return fmt.Errorf("failed to choose the pid namespace of its children: %w", err)
+		}
+	}
+	return p.IPC.apply(t)
 }
 
 func (w *writer) applyFile(fd int, f file) error {

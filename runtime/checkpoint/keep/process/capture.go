@@ -137,7 +137,7 @@ func (r *reader) finish(images string) (err error) {
 		groups = slices.DeleteFunc(groups, func(g group) bool { return slices.Contains(r.groups, g) })
 		r.groups = append(r.groups, groups...)
 	}
-	if r.state.IPC, err = readIPCSettings(r.init(), r.checker.ipc); err != nil {
+	if r.state.IPC, err = readIPCSettings(r.init(), r.checker.ipc[r.init()]); err != nil {
 		return err
 	}
 	if err := r.eachProcess(r.readProcess); err != nil {
@@ -190,6 +190,11 @@ func (r *reader) readProcess(t *task, p *process) error {
 			return fmt.Errorf("failed to read its loopback interface: %w", err)
 		}
 	}
+	if objects := r.checker.ipc[t]; len(objects) > 0 && t != r.init() {
+		if p.IPC, err = readIPCSettings(t, objects); err != nil {
+			return err
+		}
+	}
 	p.MappedLocks = r.checker.mappedLocks[t]
 	if p.OneShots, err = t.readOneShots(); err != nil {
 		return err
@@ -226,6 +231,7 @@ func (r *reader) readFile(p *process, d proc.Descriptor, fd int) (err error) {
 		return err
 	}
 	f := file{FD: d.FD, Failure: r.checker.failures[d.Target], Netfilter: r.checker.bindings[d.Target]}
+	f.Ack = r.checker.acks[d.Target]
 	f.UID, _ = r.innerID(st.Uid)
 	f.GID, _ = r.innerID(st.Gid)
 	if d.IsSocket() {
@@ -258,7 +264,7 @@ func (r *reader) readFile(p *process, d proc.Descriptor, fd int) (err error) {
 	hasCredentials := f.UID != 0 || f.GID != 0 || f.Peer != nil
 	hasOptions := len(f.Options)+len(f.Interfaces)+len(f.Groups) > 0
 	hasBindings := f.Portless.IsValid() || !f.Netfilter.IsZero()
-	hasPending := f.Failure != "" || len(f.Locks)+len(f.Pipes) > 0
+	hasPending := f.Failure != "" || f.Ack != nil || len(f.Locks)+len(f.Pipes) > 0
 	if hasCredentials || hasOptions || hasBindings || hasPending {
 		p.Files = append(p.Files, f)
 		return r.saved.Spend("the settings of the sockets", f.size())

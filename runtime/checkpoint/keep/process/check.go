@@ -1,12 +1,15 @@
 package process
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/netfilter"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/netlinkack"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/overlays"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
 	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
@@ -63,13 +66,14 @@ func checkOnce(container Container) ([]Obstacle, error) {
 	defer in.close()
 	c := &checker{inventory: in}
 	err = c.run(c.checkThreads, c.checkUnixSockets, c.checkStoredNamespaces, c.checkLeases, c.checkIPC, c.checkRest,
-		c.checkCopies, c.checkSessions, c.checkTraps)
+		c.checkCopies, c.checkSessions, c.checkTraps, c.checkNetworks)
 	return c.found, err
 }
 
 // Unsettled reports whether a frozen container has messages or connections in transit that would make Capture fail. The
-// caller should let it run for a moment and freeze it again.
-func Unsettled(container Container) (bool, error) {
+// caller should let it run for a moment and freeze it again. With hasEngine, it also looks for a nested container that
+// starts or stops.
+func Unsettled(container Container, hasEngine bool) (bool, error) {
 	in, err := takeInventory(container, budget.Of(budget.Memory, 0))
 	if err != nil {
 		return false, err
@@ -77,6 +81,12 @@ func Unsettled(container Container) (bool, error) {
 	defer in.close()
 	c := &checker{inventory: in, frozen: true}
 	err = c.checkUnixSockets()
+	if err == nil && hasEngine {
+		err = c.run(c.checkRuntimes, c.checkThreads, c.checkMounts, c.checkSandboxes, c.checkSessions, c.checkNetworks)
+	}
+	if errors.As(err, new(Obstacle)) {
+		err = nil
+	}
 	return slices.ContainsFunc(c.found, func(o Obstacle) bool { return o.transient }), err
 }
 
@@ -86,19 +96,21 @@ type checker struct {
 	frozen bool
 	found  []Obstacle
 
-	fileSystems map[int]string // the results of fileSystemOf
+	fileSystems  map[int]string  // the results of fileSystemOf
+	overlayFiles *overlays.Files // nil if the container has mounted no overlay
 
 	// The checks leave these for Capture.
 	datagrams   int                            // that are dropped
 	failures    map[string]tcp.Failure         // by the link of the socket
 	unaccepted  map[uint32][]waitingConnection // by the inode number of the listener
 	bindings    map[string]netfilter.Bindings  // by the link of the socket
+	acks        map[string]*netlinkack.Ack     // by the link of the socket
 	locks       map[*task][]lockLine
 	mappedLocks map[*task][]mappedLock
 	info        *taskinfo.Reader // nil if it cannot be loaded, which is an obstacle
 	threads     map[*task][]taskinfo.Thread
 	directories map[*task]map[int]*directories // by the ID of the thread in the container
-	ipc         []ipcObject
+	ipc         map[*task][]ipcObject          // by one process of each IPC namespace
 	adjustments map[*task][]taskinfo.Adjustment
 }
 
@@ -137,29 +149,41 @@ func (c *checker) run(checks ...func() error) error {
 // checkRest runs the checks that a dump does not disturb.
 func (c *checker) checkRest() error {
 	return c.run(c.checkSockets, c.checkMappedLocks, c.checkKeys, c.checkQueued, c.checkSandboxes, c.checkMounts,
-		c.checkSocketFiles, c.checkSharedLocks)
+		c.checkOverlayFiles, c.checkRuntimes, c.checkCgroupNamespaces, c.checkSocketFiles, c.checkSharedLocks)
 }
 
 // checkIPC finds System V IPC objects whose creator matters, and unreadable SEM_UNDO state.
 func (c *checker) checkIPC() (err error) {
-	if c.ipc, err = readIPCObjects(c.init()); err != nil {
-		return err
+	c.ipc = map[*task][]ipcObject{}
+	c.adjustments = map[*task][]taskinfo.Adjustment{}
+	for _, member := range c.members("ipc") {
+		if c.ipc[member], err = readIPCObjects(member); err != nil {
+			return err
+		}
+		c.checkIPCNamespace(member)
 	}
+	return nil
+}
+
+func (c *checker) checkIPCNamespace(member *task) {
 	sets := map[int]int{}
-	for _, o := range c.ipc {
-		c.checkCreator(o)
+	for _, o := range c.ipc[member] {
+		c.checkCreator(member, o)
 		if o.kind == semaphoreSet && o.used {
 			sets[o.id] = o.semaphores
 		}
 	}
 	if c.info == nil || len(sets) == 0 {
-		return nil
+		return
 	}
-	c.adjustments = map[*task][]taskinfo.Adjustment{}
+	theirs, _ := c.firstThread(member)
 	for _, t := range c.tasks {
+		if first, _ := c.firstThread(t); first.Namespaces.IPC != theirs.Namespaces.IPC {
+			continue
+		}
+		var err error
 		if c.adjustments[t], err = c.info.Adjustments(t.pid, sets); err != nil {
 			c.lasting(t, "vzcluster "+err.Error(), offline)
 		}
 	}
-	return nil
 }

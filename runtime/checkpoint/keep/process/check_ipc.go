@@ -70,7 +70,7 @@ func parseIPCTable(kind, table string) (out []ipcObject) {
 
 // checkCreator finds objects to which access would change. CRIU makes root their creator, and the kernel gives the
 // creator the owner's rights, and the creator's group the group's rights.
-func (c *checker) checkCreator(o ipcObject) {
+func (c *checker) checkCreator(member *task, o ipcObject) {
 	uid, _ := c.innerID(o.creatorUID)
 	gid, _ := c.innerID(o.creatorGID)
 	const permissions = 0o6
@@ -78,7 +78,7 @@ func (c *checker) checkCreator(o ipcObject) {
 	userLosesAccess := uid != 0 && o.creatorUID != o.uid
 	groupLosesAccess := gid != 0 && groupOnly != 0
 	if userLosesAccess || groupLosesAccess {
-		c.lasting(c.init(), fmt.Sprintf("a restore would make root the creator of the System V %s %d, "+
+		c.lasting(member, fmt.Sprintf("a restore would make root the creator of the System V %s %d, "+
 			"which changes who may use it", o.kind, o.id), "remove it, or migrate the container with --offline")
 	}
 }

@@ -7,7 +7,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/mounts"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/sandbox"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
@@ -35,14 +34,21 @@ func (in *inventory) hasMember(kind, link string) bool {
 	return slices.ContainsFunc(in.members(kind), func(t *task) bool { return t.namespace(kind) == link })
 }
 
-// checkSandboxes finds what a restore would lose in the IPC and network namespaces of services.
+// checkSandboxes finds what a restore would lose in further IPC namespaces, and in namespaces without processes.
 func (c *checker) checkSandboxes() error {
-	for _, kind := range sandbox.Kinds() {
-		for _, t := range c.members(kind.Name)[1:] {
-			if err := c.checkNamespace(t, kind, t.pidfd); err != nil && !c.gone(err) {
-				return fmt.Errorf("process %d: %w", t.inner, err)
+	for _, t := range c.members("ipc")[1:] {
+		err := t.inIPCNamespace(func() error {
+			what, err := sandbox.FindInUsedIPC()
+			if what != "" {
+				c.lasting(t, "it has an IPC namespace of its own with "+what, offline)
 			}
+			return err
+		})
+		if err != nil && !c.gone(err) {
+			return fmt.Errorf("process %d: %w", t.inner, err)
 		}
+	}
+	for _, kind := range sandbox.Kinds() {
 		c.checkOpenNamespaces(kind.Name)
 	}
 	return nil
@@ -155,22 +161,4 @@ func (c *checker) checkSocketNetwork(t *task, socket int) {
 		c.transient(t, "it has a socket in a net namespace in which no process runs, "+
 			"as for a socket unit with PrivateNetwork")
 	}
-}
-
-// checkMounts finds the mounts that would show another file after a restore.
-func (c *checker) checkMounts() error {
-	if c.UIDBase == 0 { // without a user namespace the mounts are the host's
-		return nil
-	}
-	for _, t := range c.members("mnt") {
-		all, err := proc.Mounts(t.pid)
-		if err != nil {
-			return err
-		}
-		if what := mounts.Lost(all); what != "" {
-			c.lasting(t, what, "unmount it, or remove it from BindPaths, ReadOnlyPaths and similar options "+
-				"of its unit; otherwise "+offline)
-		}
-	}
-	return nil
 }

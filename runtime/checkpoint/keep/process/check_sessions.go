@@ -17,11 +17,16 @@ import (
 type treeNode struct {
 	pid, session, group int // 0 if they are outside of the container
 	parent              *treeNode
+	inner               innerIDs // zero unless it is in a nested PID namespace
+	zombie              bool
 
 	bornIn int  // the session that it must have before its setsid; 0 if any will do
 	orphan bool // a helper in its session must fork it
 	reaper bool // it must adopt orphans
 }
+
+// innerIDs are those of a nested PID namespace. A session or a group that was created outside has 0.
+type innerIDs struct{ pid, session, group int }
 
 // processTree holds the nodes by their process IDs.
 type processTree map[int]*treeNode
@@ -47,13 +52,16 @@ func (in *inventory) readTree() (processTree, map[*treeNode]*task) {
 	tasks := map[*treeNode]*task{}
 	depth := len(in.init().status.Words("NSpid"))
 	add := func(status proc.Fields, t *task) *treeNode {
-		id := func(key string) (n int) {
+		id := func(key string, depth int) (n int) {
 			if ids := status.Words(key); len(ids) >= depth && depth > 0 {
 				n, _ = strconv.Atoi(ids[depth-1])
 			}
 			return n
 		}
-		n := &treeNode{pid: id("NSpid"), session: id("NSsid"), group: id("NSpgid")}
+		n := &treeNode{pid: id("NSpid", depth), session: id("NSsid", depth), group: id("NSpgid", depth)}
+		n.inner = innerIDs{id("NSpid", depth+1), id("NSsid", depth+1), id("NSpgid", depth+1)}
+		n.reaper = n.inner.pid == 1
+		n.zombie = status.Word("State") == "Z"
 		tree[n.pid] = n
 		tasks[n] = t
 		return n
@@ -100,12 +108,17 @@ func (t processTree) findProblem() *treeProblem {
 		if leader := t[n.group]; leader != nil && leader.group != n.group {
 			return &treeProblem{n, fmt.Sprintf("the leader of its process group %d has left that group", n.group)}
 		}
+		if what := n.nestedProblem(); what != "" {
+			return &treeProblem{n, what}
+		}
 	}
 
 	aliens := slices.DeleteFunc(slices.Clone(nodes), func(n *treeNode) bool { return !n.inAlienSession() })
 	t.addLeaders(aliens)
 	for _, n := range aliens {
-		if !n.traceSession(t[n.session]) {
+		leader := t[n.session]
+		isStandInOutside := leader.group == 0 && leader.joins()
+		if isStandInOutside || !n.traceSession(leader) {
 			return sessionProblem(n)
 		}
 	}
@@ -115,6 +128,24 @@ func (t processTree) findProblem() *treeProblem {
 		}
 	}
 	return nil
+}
+
+// joins reports whether a process has entered an existing nested PID namespace from outside, as for "docker exec".
+func (n *treeNode) joins() bool { return n.inner.pid > 1 && n.parent.inner.pid == 0 }
+
+// nestedProblem returns what CRIU's extension "nested" cannot rebuild of a node, or "".
+func (n *treeNode) nestedProblem() string {
+	switch {
+	case n.inner.pid == 0:
+		return ""
+	case n.zombie && n.parent.inner.pid == 0:
+		return "it has not waited for a child in a nested pid namespace"
+	case n.inner.group == 0 && n.group != n.session: // the process could not name that group
+		return "its process group was created outside of its pid namespace"
+	case n.joins() && n.inAlienSession():
+		return sessionProblem(n).what
+	}
+	return ""
 }
 
 func sessionProblem(n *treeNode) *treeProblem {
@@ -143,8 +174,14 @@ func (t processTree) addLeaders(aliens []*treeNode) {
 		}
 		if added[n.session] == nil {
 			added[n.session] = &treeNode{pid: n.session, session: n.session, parent: n.parent}
+			added[n.session].inner.pid = n.inner.session
 		}
 		for leader := added[n.session]; !leader.parent.contains(n); {
+			leader.parent = leader.parent.parent
+		}
+	}
+	for _, leader := range added {
+		for leader.inner.pid == 0 && leader.parent.inner.pid != 0 {
 			leader.parent = leader.parent.parent
 		}
 	}
@@ -155,7 +192,8 @@ func (t processTree) addLeaders(aliens []*treeNode) {
 func (n *treeNode) traceSession(leader *treeNode) bool {
 	for ; n.parent != nil && n.parent.session != leader.pid; n = n.parent {
 		parent := n.parent
-		if parent.contains(leader) {
+		adoptsFromExec := parent.inner.pid == 1 && leader.inner.pid != 0
+		if adoptsFromExec || parent.contains(leader) {
 			n.orphan = true
 			parent.reaper = true
 			return true
@@ -173,8 +211,11 @@ func (n *treeNode) traceSession(leader *treeNode) bool {
 func (t processTree) attachOrphan(n *treeNode) bool {
 	leader := t[cmp.Or(n.bornIn, n.session)]
 	reaper := leader
-	for reaper.parent != nil && !reaper.reaper {
+	for reaper.parent != nil && !reaper.reaper && !reaper.joins() {
 		reaper = reaper.parent
+	}
+	if !reaper.reaper && reaper.joins() && n.parent.inner.pid == 1 { // orphans stay in their PID namespace
+		reaper = n.parent
 	}
 	if n.contains(leader) || reaper != n.parent {
 		return false

@@ -170,6 +170,8 @@ func (c *checker) checkSockets() error {
 				}
 				if k.family == unix.AF_NETLINK && k.protocol == unix.NETLINK_NETFILTER {
 					err = c.checkNetfilter(t, d, fd)
+				} else if k.family == unix.AF_NETLINK {
+					err = c.checkNetlink(t, d, fd)
 				}
 				if err != nil || !k.isIP() {
 					return err

@@ -25,6 +25,9 @@ func (c *checker) checkThreads() (err error) {
 		if c.threads[t], err = c.info.Threads(t.pid); err != nil {
 			return fmt.Errorf("process %d: %w", t.inner, err)
 		}
+		if c.depth(t) > 0 {
+			t.renumber(c.threads[t])
+		}
 	}
 
 	c.directories = map[*task]map[int]*directories{}
@@ -103,7 +106,11 @@ func (c *checker) checkRelations(t *task, first taskinfo.Thread, owners map[uint
 		c.lost(t, "its parent gets another signal than SIGCHLD when it exits")
 	}
 	init, _ := c.firstThread(c.init())
-	if first.Namespaces.PIDOfChildren != init.Namespaces.PIDOfChildren {
+	if first.Frozen && !init.Frozen {
+		c.lasting(t, "it is paused",
+			"resume it (docker unpause, systemctl thaw), or migrate the container with --offline")
+	}
+	if first.Namespaces.PIDOfChildren != init.Namespaces.PIDOfChildren && c.initOfChildren(t) == nil {
 		c.lost(t, "it has chosen another pid namespace for its children")
 	}
 	if first.Namespaces.TimeOfChildren != first.Namespaces.Time {

@@ -44,8 +44,8 @@ func (s Saved) Compare(c Container) error {
 	have := map[int]proc.Fields{}
 	read := func(tid int) {
 		status := proc.Status(tid) // a missing thread differs from every other
-		hostIDs[status.InnerPID()] = tid
-		have[status.InnerPID()] = c.describe(status)
+		hostIDs[status.OuterPID()] = tid
+		have[status.OuterPID()] = c.describe(status)
 	}
 	for _, pid := range c.PIDs {
 		read(pid)

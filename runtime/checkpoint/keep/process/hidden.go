@@ -53,6 +53,11 @@ func (r *reader) readHidden(t *task, p *process) error {
 		th.Directories = r.checker.directories[t][th.TID]
 	}
 
+	if r.depth(t) == 0 && first.Namespaces.PIDOfChildren != init.Namespaces.PIDOfChildren {
+		if nested := r.initOfChildren(t); nested != nil {
+			p.ChildrenBeside = nested.inner
+		}
+	}
 	p.Adjustments = r.checker.adjustments[t]
 	mappings, err := r.checker.info.Mappings(t.pid)
 	for _, m := range mappings {

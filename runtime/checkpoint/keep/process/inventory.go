@@ -20,6 +20,7 @@ type inventory struct {
 	unix    unixSockets
 
 	byNamespace map[string][]*task // the results of members
+	inits       map[string]*task   // of the nested PID namespaces, by their links; see initOfChildren
 }
 
 // holder is a descriptor of a process.

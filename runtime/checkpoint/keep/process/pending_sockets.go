@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/netfilter"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/netlinkack"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
@@ -58,6 +59,22 @@ func (c *checker) checkNetfilter(t *task, d proc.Descriptor, fd int) error {
 	}
 	c.bindings[d.Target] = s.Bindings
 	return nil
+}
+
+// checkNetlink finds the unread messages of a frozen process, and records an acknowledgement for Capture.
+func (c *checker) checkNetlink(t *task, d proc.Descriptor, fd int) error {
+	if !c.frozen { // the scan of a running container reports them
+		return nil
+	}
+	ack, hasOthers, err := netlinkack.Inspect(fd)
+	if hasOthers {
+		c.transient(t, "it has unread messages on a netlink socket")
+	}
+	if c.acks == nil {
+		c.acks = map[string]*netlinkack.Ack{}
+	}
+	c.acks[d.Target] = ack
+	return err
 }
 
 func pollNow(fd int) int16 {

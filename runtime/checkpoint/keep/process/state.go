@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/netfilter"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/netlinkack"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
@@ -61,6 +62,9 @@ type process struct {
 	OneShots     []oneShots  `json:"one_shots,omitempty"`
 	QuietFIFOs   []int       `json:"quiet_fifos,omitempty"`  // descriptors of readers that see no hang-up
 	NextWatches  map[int]int `json:"next_watches,omitempty"` // by the descriptor of inotify
+	IPC          ipcSettings `json:"ipc,omitzero"`           // if it is the first process of a further IPC namespace
+	// ChildrenBeside is the init of the nested PID namespace in which it starts its children, if it is outside of that.
+	ChildrenBeside int `json:"children_beside,omitempty"`
 	hidden
 	pending
 
@@ -87,6 +91,7 @@ type file struct {
 	// Finish sets these.
 	IncomingCPU int                `json:"incoming_cpu,omitempty"` // SO_INCOMING_CPU of a TCP connection
 	Netfilter   netfilter.Bindings `json:"netfilter,omitzero"`
+	Ack         *netlinkack.Ack    `json:"ack,omitempty"`
 }
 
 // size estimates the memory of f, in bytes.

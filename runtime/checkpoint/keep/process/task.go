@@ -10,12 +10,14 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+	"github.com/vzcluster/vzcluster/runtime/sys/taskinfo"
 )
 
 // task is a process of the container on this host.
 type task struct {
 	pid         int // in our pid namespace
 	inner       int // in the container's
+	levels      int // the number of its IDs, which is higher in a nested pid namespace
 	pidfd       int
 	status      proc.Fields
 	descriptors []proc.Descriptor // sorted by number
@@ -30,7 +32,8 @@ func openTask(pid int, bound *budget.Budget) (t *task, err error) {
 	if err := bound.Spend("the processes", len(t.status)); err != nil { // a long list of groups is a part of it
 		return nil, err
 	}
-	t.inner = t.status.InnerPID()
+	t.inner = t.status.OuterPID()
+	t.levels = len(t.status.Words("NSpid"))
 	if t.descriptors, err = proc.DescriptorsWithin(bound, pid); err != nil {
 		return nil, err
 	}
@@ -90,7 +93,20 @@ func (t *task) threadsByInnerID() (map[int]int, error) {
 		if err != nil {
 			return nil, err
 		}
-		out[status.InnerPID()] = tid
+		out[status.OuterPID()] = tid
 	}
 	return out, nil
+}
+
+// renumber gives the threads of a nested process the IDs that the container's init sees.
+func (t *task) renumber(threads []taskinfo.Thread) {
+	outer := map[int]int{}
+	tids, _ := proc.Threads(t.pid) // it may have exited
+	for _, tid := range tids {
+		status := proc.Status(tid)
+		outer[status.InnerPID()] = status.OuterPID()
+	}
+	for i := range threads {
+		threads[i].TID = outer[threads[i].TID]
+	}
 }

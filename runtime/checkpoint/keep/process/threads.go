@@ -67,7 +67,7 @@ func slackFile(tid int) string { return fmt.Sprintf("/proc/%d/timerslack_ns", ti
 
 // capture completes a thread whose affinity was read, in a container that may use the given CPUs.
 func (t *thread) capture(status proc.Fields, allowed []int) (err error) {
-	t.TID = status.InnerPID()
+	t.TID = status.OuterPID()
 	t.StoreBypass = speculation(status.Words("Speculation_Store_Bypass"))
 	t.IndirectBranch = speculation(status.Words("SpeculationIndirectBranch"))
 	if subset(allowed, t.CPUs) {

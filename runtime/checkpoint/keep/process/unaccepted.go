@@ -301,7 +301,7 @@ func (w *peerWriter) openLinks(r *remote) (int, error) {
 		return -1, err
 	}
 	defer unix.Close(root)
-	name := fmt.Sprintf("proc/%d/fd", proc.Status(r.TID()).InnerPID())
+	name := fmt.Sprintf("proc/%d/fd", proc.Status(r.TID()).OuterPID())
 	return unix.Openat2(root, name, &unix.OpenHow{
 		Flags: unix.O_PATH | unix.O_CLOEXEC, Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS,
 	})

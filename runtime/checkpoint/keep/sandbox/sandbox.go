@@ -2,7 +2,7 @@
 // CRIU's extension "sandbox" restores a further IPC namespace without objects, and a further network namespace with
 // only its loopback interface. That is what systemd creates for PrivateIPC and PrivateNetwork.
 //
-// The one rule for callers: do not pass the IPC or network namespace of init, whose contents are kept.
+// The one rule for callers: Kind.Lost is for a namespace without processes, because more is kept of the others.
 package sandbox
 
 import (
@@ -32,7 +32,7 @@ type Kind struct {
 func Kinds() []Kind {
 	return []Kind{
 		{"ipc", "PrivateIPC", unix.CLONE_NEWIPC, findInIPC},
-		{"net", "PrivateNetwork", unix.CLONE_NEWNET, findInNetwork},
+		{"net", "PrivateNetwork", unix.CLONE_NEWNET, FindInNetwork},
 	}
 }
 
@@ -84,6 +84,18 @@ func findInIPC() (string, error) {
 	return findMessageQueue()
 }
 
+// FindInUsedIPC describes something that a restore would lose in the current IPC namespace, which has processes.
+func FindInUsedIPC() (string, error) {
+	forced, err := proc.ReadNumber("/proc/sys/kernel/shm_rmid_forced", 10)
+	if err != nil {
+		return "", err
+	}
+	if forced != 0 { // CRIU would lose each segment that it has filled and detached
+		return findInIPC()
+	}
+	return findMessageQueue()
+}
+
 // findMessageQueue mounts the queues itself, because the container need not have mounted them.
 func findMessageQueue() (string, error) {
 	context, err := unix.Fsopen("mqueue", unix.FSOPEN_CLOEXEC)
@@ -111,8 +123,8 @@ func findMessageQueue() (string, error) {
 	return "", nil
 }
 
-func findInNetwork() (string, error) {
-	// Package tcp keeps handshakes, accept queues and closed connections only in the namespace of init.
+// FindInNetwork describes something in the current network namespace that CRIU alone would lose, or returns "".
+func FindInNetwork() (string, error) {
 	isConnection := func(columns []string) bool {
 		const state, timeWait, listen = 3, "06", "0A"
 		return len(columns) > state && columns[state] != timeWait && columns[state] != listen

@@ -147,6 +147,7 @@ func isSystemd(pid int) bool {
 func pidfdsOf(pid int) map[int]target {
 	pidfds := map[int]target{}
 	children := proc.Children(pid)
+	level := len(proc.Status(pid).Words("NSpid"))
 	descriptors, _ := proc.Descriptors(pid) // it may have been killed
 	for _, d := range descriptors {
 		if !d.IsPidfd() {
@@ -155,10 +156,21 @@ func pidfdsOf(pid int) map[int]target {
 		info := proc.FDInfo(pid, d.FD)
 		if id := info.Int("ino"); id > 0 {
 			isChild := slices.Contains(children, info.Int("Pid"))
-			pidfds[d.FD] = target{pid: info.InnerPID(), id: uint64(id), isChild: isChild}
+			pidfds[d.FD] = target{pid: seenPID(info, level), id: uint64(id), isChild: isChild}
 		}
 	}
 	return pidfds
+}
+
+// seenPID returns the ID that the target of a pidfd has for a process with this many IDs. A service with PrivatePIDs
+// has one more than systemd.
+func seenPID(fdinfo proc.Fields, level int) int {
+	ids := fdinfo.Words("NSpid")
+	if level == 0 || len(ids) <= level {
+		return fdinfo.InnerPID()
+	}
+	pid, _ := strconv.Atoi(ids[level-1])
+	return pid
 }
 
 // search reads the memory of one container.

@@ -23,7 +23,7 @@ type Ends struct {
 // Adapt edits a checkpoint for a clone. Of the connections without a descriptor it keeps the internal ones, with their
 // new addresses. Reset lists the connections with a descriptor that Restore.Reset ends.
 func Adapt(images string, r runtime.Renaming, reset []Ends) error {
-	old, err := Load(images)
+	old, err := Load(images, 1)
 	if err != nil {
 		return err
 	}

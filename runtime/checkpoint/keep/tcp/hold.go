@@ -8,7 +8,7 @@ import (
 	"github.com/cilium/ebpf/link"
 )
 
-// Hold drops all packets on the loopback interface of a network namespace, until it is released or this process exits.
+// Hold drops all packets that arrive on an interface, until it is released or this process exits.
 //
 // The kernel's timers keep sending the queued data of a frozen container. If CRIU reads the receiving end of a local
 // connection first, neither end of the checkpoint has the data that moves until it reads the sending end.
@@ -16,21 +16,23 @@ import (
 // A hold is an XDP program, because a firewall rule would become part of the checkpoint and would outlive a crash.
 type Hold struct{ link link.Link }
 
-// holdLoopback acts on the current network namespace.
-func holdLoopback() (*Hold, error) {
-	const drop, loopbackIndex = 1, 1 // XDP_DROP and LOOPBACK_IFINDEX
+const loopbackIndex = 1
+
+// HoldInterface holds the interface with an index in the current network namespace.
+func HoldInterface(index int) (*Hold, error) {
+	const drop = 1 // XDP_DROP
 	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{
 		Name: "vzcluster_hold", Type: ebpf.XDP, Instructions: asm.Instructions{asm.Mov.Imm(asm.R0, drop), asm.Return()},
 	})
 	if err != nil {
-		return nil, fmt.Errorf("failed to load the program that holds loopback traffic: %w", err)
+		return nil, fmt.Errorf("failed to load the program that holds local traffic: %w", err)
 	}
 	defer program.Close()
 	attached, err := link.AttachXDP(link.XDPOptions{
-		Program: program, Interface: loopbackIndex, Flags: link.XDPGenericMode,
+		Program: program, Interface: index, Flags: link.XDPGenericMode,
 	})
 	if err != nil {
-		return nil, fmt.Errorf("failed to hold the traffic of the loopback interface: %w", err)
+		return nil, fmt.Errorf("failed to hold the traffic of interface %d: %w", index, err)
 	}
 	return &Hold{attached}, nil
 }

@@ -32,9 +32,9 @@ type orphan struct {
 	size   uint32
 }
 
-// Load reads the checkpoint in the directory images.
-func Load(images string) (*Restore, error) {
-	file, err := os.Open(stateImage.Path(images))
+// Load reads the checkpoint in the directory images. Member is the ID in the container of the process that Save got.
+func Load(images string, member int) (*Restore, error) {
+	file, err := os.Open(imageOf(member).Path(images))
 	s := &state{file: file}
 	if err == nil {
 		err = stateImage.Decode(file, &s)
@@ -49,10 +49,10 @@ func Load(images string) (*Restore, error) {
 // Idle reports whether nothing is in flight, so that the other steps are not needed.
 func (r *Restore) Idle() bool { return !r.state.Busy && len(r.state.Connections) == 0 }
 
-// Lock keeps the network namespace of a process from sending TCP segments. Without it, the first restored end of a
+// Lock keeps the network namespace at a path from sending TCP segments. Without it, the first restored end of a
 // connection over loopback would be reset, and others would send before the container's NAT rules exist.
-func (r *Restore) Lock(pid int) (err error) {
-	if r.ns, err = namespaceOf(pid); err == nil {
+func (r *Restore) Lock(namespace string) (err error) {
+	if r.ns, err = os.Open(namespace); err == nil {
 		r.lock, err = newLock(r.ns)
 	}
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/sys/taskinfo"
 )
 
@@ -33,7 +34,7 @@ func Save(pid int, images string) (*Hold, error) {
 			"restore such a connection; try again later")
 	}
 	if err == nil {
-		err = stateImage.Write(images, s)
+		err = imageOf(proc.Guest(pid).PID()).Write(images, s)
 	}
 	if err != nil {
 		hold.Release()
@@ -59,7 +60,7 @@ func read(pid int, spool *os.File) (s *state, hold *Hold, err error) {
 			r := reader{View: kernel.View(), places: map[uint64]int{}}
 			s = r.all(spool)
 			if hold == nil && r.queued && anyLocal(r.open) {
-				if hold, err = holdLoopback(); err != nil {
+				if hold, err = HoldInterface(loopbackIndex); err != nil {
 					return err
 				}
 				continue // data may have moved since it was read

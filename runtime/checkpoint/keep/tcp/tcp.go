@@ -32,6 +32,15 @@ var stateImage = checkpoint.File[*state]{
 	Encoding: checkpoint.Encoding[*state]{Encode: writeState, Decode: readState},
 }
 
+// imageOf returns the image for the network namespace of the process that has this ID in its container.
+func imageOf(member int) checkpoint.File[*state] {
+	image := stateImage
+	if member > 1 {
+		image.Name = fmt.Sprintf("vz-inflight-%d.img", member)
+	}
+	return image
+}
+
 // The limits of a dump. Only the data of one connection is in memory at a time.
 const (
 	maxData        = 1 << 30  // bytes of all connections together

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -142,10 +143,10 @@ func (s *site) move() {
 		s.Error("the loopback interface is held, but no connection uses it")
 	}
 	s.plug()
-	r, err := Load(images)
+	r, err := Load(images, 1)
 	must(s.T, err)
 	defer r.Close()
-	must(s.T, r.Lock(s.server.pid))
+	must(s.T, r.Lock(proc.Path(s.server.pid, "ns/net")))
 	must(s.T, r.Recreate())
 	must(s.T, r.Unlock())
 	if got := s.server.sh("nft list ruleset; cut -f3 " + receiveLimits); got != fmt.Sprintln(6<<20<<s.moves) {
@@ -430,7 +431,7 @@ func TestDecodeRejectsInconsistentImages(t *testing.T) {
 		if err := os.WriteFile(stateImage.Path(images), image, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		r, err := Load(images)
+		r, err := Load(images, 1)
 		r.Close()
 		return r, err
 	}

@@ -58,7 +58,7 @@ func (t thread) syscall() (s syscallState, ok bool) {
 // status returns the thread's number inside the container and its voluntary context switches.
 func (t thread) status() (inner, switches int) {
 	status := proc.Fields(t.read("status"))
-	return status.InnerPID(), status.Int("voluntary_ctxt_switches")
+	return status.OuterPID(), status.Int("voluntary_ctxt_switches")
 }
 
 // Record implements runtime.Waits.

@@ -15,3 +15,8 @@ jobs:
     with:
       arguments: test-long PKG=./agent/e2e RUN='^TestRandomWalk' DURATION=1h
       minutes: 120
+  docker:
+    uses: ./.github/workflows/debian.yml
+    with:
+      arguments: test-long PKG=./agent/e2e RUN='^TestWalkWithDocker' DURATION=20m
+      minutes: 60

@@ -7,11 +7,13 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/e2e/walk"
 	"github.com/vzcluster/vzcluster/agent/lab"
+	"github.com/vzcluster/vzcluster/runtime/template"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -28,6 +30,21 @@ func TestRandomWalk(t *testing.T) {
 	testenv.NeedLong(t)
 	duration := testenv.Duration(t, 20*time.Minute)
 	runWalk(t, walk.Options{Seed: testenv.Seed(t), Duration: duration, Only: testenv.Only(t), Faults: 0.5})
+}
+
+// TestWalkWithDocker leaves out the commands whose sizes and templates are made for BusyBox.
+func TestWalkWithDocker(t *testing.T) {
+	testenv.NeedLong(t)
+	options := template.BuildOptions{Include: strings.Split(dockerPackages[debian13], ",")}
+	archive, err := template.Build(t.Context(), debian13, options)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Logf("the scripts of findings need docker=%s in their environment", archive)
+	only := regexp.MustCompile(`^(start|resume|stop|restart|suspend|sleep|destroy|migrate|failover|clone|rename|exec|` +
+		`operation stop|trash empty|snapshot (create|switch|rm)|host (drain|activate)|volume create)$`)
+	duration := testenv.Duration(t, 10*time.Minute)
+	runWalk(t, walk.Options{Docker: archive, Seed: testenv.Seed(t), Duration: duration, Only: only, Faults: 0.3})
 }
 
 func runWalk(t *testing.T, o walk.Options) {

@@ -116,7 +116,10 @@ func (o *observer) remains(ctx context.Context) (left []string, err error) {
 			return nil, err
 		}
 		for _, what := range strings.Fields(out.String()) {
-			left = append(left, what+" on "+h.Name)
+			marksImports := cluster.ImportedArchive("sha256:"+filepath.Base(filepath.Dir(what))) != nil // it stays
+			if !marksImports {
+				left = append(left, what+" on "+h.Name)
+			}
 		}
 		if r := h.Reserved; r.MilliCPU != 0 || r.RAM != 0 || r.Disk != 0 || r.Network != 0 || r.Containers != 0 {
 			left = append(left, fmt.Sprintf("the reservation %+v on %s", r, h.Name))

@@ -20,7 +20,7 @@ import (
 )
 
 // answerLimit is the time within which a container that is up must answer, also if it has to boot or wake first.
-const answerLimit = 20 * time.Second
+const answerLimit = 40 * time.Second
 
 // answer is what the server of setup.sh reports, by the first word of each line.
 type answer map[string]string
@@ -51,6 +51,9 @@ func (o *observer) readGuest(ctx context.Context, ct string, facts model.Facts) 
 		other, err := o.ask(ctx, endpoint, "get")
 		if err != nil {
 			return nil, err
+		}
+		if got != nil {
+			got["nameserver"] = other["nameserver"] // the default follows the container's host, shortly after a wake
 		}
 		if got != nil && !maps.Equal(got, other) {
 			problems = append(problems, fmt.Sprintf("answers %v, but %v at %s", got, other, endpoint))
@@ -107,7 +110,7 @@ func (o *observer) askOnce(endpoint, request string) (answer, error) {
 	}
 	var conn net.Conn
 	err = network.InNamespace(outside, func() (err error) {
-		conn, err = net.DialTimeout("tcp", endpoint, answerLimit/4)
+		conn, err = net.DialTimeout("tcp", endpoint, answerLimit/8)
 		return err
 	})
 	if err != nil {

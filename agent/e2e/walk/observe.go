@@ -19,13 +19,14 @@ import (
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/setting"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // Times for settle.
 const (
-	restLimit      = 60 * time.Second // until the cluster must have come to rest
-	failedLimit    = 15 * time.Second // likewise, if only failed containers remain
-	restAfterFault = 2 * time.Second  // for which it must stay so, because hosts report a fault with a delay
+	restLimit      = 150 * time.Second // until the cluster must have come to rest; an import waits 120 s for its file
+	failedLimit    = 15 * time.Second  // likewise, if only failed containers remain
+	restAfterFault = 2 * time.Second   // for which it must stay so, because hosts report a fault with a delay
 )
 
 // observer reads the cluster through its API, and the guests through the network.
@@ -128,6 +129,18 @@ func (o *observer) readStatus(ctx context.Context) (busy []unrest, err error) {
 		busy = append(busy, unrest{text: "the number of containers changes"})
 	}
 	return busy, err
+}
+
+// resumePlans continues the plans that pause after a fault until ctx ends, as their messages ask a person to do.
+func (o *observer) resumePlans(ctx context.Context) {
+	for wait.Sleep(ctx, 3*time.Second) == nil {
+		operations, _ := o.client.Operations(ctx) // the fault may last
+		for _, op := range operations {
+			if op.Status == cluster.OpPaused {
+				_, _ = o.client.ActOnPlan(ctx, op.ID, "resume")
+			}
+		}
+	}
 }
 
 func unrestOf(c api.Container) string {

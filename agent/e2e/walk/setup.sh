@@ -1,4 +1,5 @@
 # Prepares an empty lab for a walk. $vz is the program, $lab the name of the lab, and $work an empty directory.
+# $docker is empty, or the archive of a Debian template with Docker.
 mkdir -p "$work/notes" "$work/root"
 for color in red green blue; do echo $color >"$work/notes/$color"; done
 (
@@ -52,7 +53,26 @@ for color in red green blue; do echo $color >"$work/notes/$color"; done
 	printf '#!/bin/sh\nyes | head -c 34000000 >/large && sync /large && /write "$1"\n' >fill
 	chmod 755 etc/rc serve write fill
 )
-"$vz" template import walk "$work/root"
+root=$work/root
+if [ -n "$docker" ]; then
+	root=$work/debian
+	mkdir "$root"
+	tar -xf "$docker" --numeric-owner -C "$root"
+	tar -cC "$work/root" etc/rc serve write fill note rec v1 v2 | tar -xC "$root"
+	tar -cC "$work/root" bin >"$root/image.tar"
+	ln -s /etc/rc "$root/etc/rc.local"
+
+	# A nested container relays each request, and Docker must enter it for each write.
+	sed -i 's/nc -ll -p 80/busybox nc -ll -p 81/' "$root/etc/rc"
+	sed -i '/^read -r verb/a [ "$verb" != put ] || docker exec relay sh -c : || echo "error cannot use Docker"' "$root/serve"
+	cat >>"$root/etc/rc" <<-'END'
+		docker rm -f relay
+		docker rmi relay
+		docker import /image.tar relay
+		docker run -dt --name relay --stop-signal KILL -p 80:80 relay nc -ll -p 80 -e nc 172.17.0.1 81
+	END
+fi
+"$vz" template import walk "$root"
 for host in host1 host2 host3; do
 	"$vz" lab exec --name "$lab" $host -- sh -c \
 		'cd /etc/vzcluster && mkdir -p fast hooks && echo "#!/bin/sh" >hooks/walk && chmod 755 hooks/walk'
@@ -60,3 +80,7 @@ done
 "$vz" storage create fast --dir /etc/vzcluster/fast
 "$vz" project create a --ports 20000-20099 --containers 4 --ram 260M --disk 1500M
 "$vz" project create b --ports 20000-20099 --containers 3 --ram 200M
+if [ -n "$docker" ]; then
+	"$vz" project set a --nesting --containers 2 --ram 8G --disk 40G
+	"$vz" project set b --nesting --containers 2 --ram 8G --disk 40G
+fi

@@ -27,6 +27,9 @@ type Options struct {
 	Binary string // the vzcluster that runs the commands
 	Work   string // an empty directory that the lab's hosts can see
 
+	// Docker is the archive of a Debian template with Docker, through which each guest then answers; empty: BusyBox.
+	Docker string
+
 	Seed     uint64         // fixes the choices, but not the timing
 	Steps    int            // the most random steps; 0: no limit
 	Duration time.Duration  // the time for random steps; 0: no limit
@@ -120,7 +123,7 @@ func (w *walk) usesBackups() bool { return w.selected("backup create") }
 
 func (w *walk) setUp(ctx context.Context) error {
 	shell := w.runner.process(ctx, "host1", "sh", "-ec", setUpScript(w.usesBackups()))
-	shell.Env = append(shell.Env, "vz="+w.Binary, "lab="+w.Lab.Name(), "work="+w.Work)
+	shell.Env = append(shell.Env, "vz="+w.Binary, "lab="+w.Lab.Name(), "work="+w.Work, "docker="+w.Docker)
 	if out, err := shell.CombinedOutput(); err != nil {
 		return fmt.Errorf("%w: %s", err, out)
 	}
@@ -164,7 +167,7 @@ func (w *walk) drawStep(withFaults bool) *step {
 			ct = w.pick(containers)
 		}
 		c, ok := commands.Draw(w.random, commands.Situation{
-			World: world, Container: ct, Alone: count == 1, Patient: w.Calm, Work: w.Work,
+			World: world, Container: ct, Alone: count == 1, Patient: w.Calm, Work: w.Work, Docker: w.Docker != "",
 			Favor: func(name string) float64 { return w.favor(s, ct, name) },
 		})
 		if ok {
@@ -283,6 +286,11 @@ func single(c commands.Command) *step {
 func (w *walk) take(ctx context.Context, s *step) error {
 	w.history = append(w.history, s)
 	began := time.Now()
+	if s.fault != nil {
+		resuming, stop := context.WithCancel(ctx)
+		defer stop()
+		go w.observer.resumePlans(resuming)
+	}
 	if err := w.runner.step(ctx, s); err != nil {
 		return err
 	}

@@ -70,6 +70,9 @@ func (d *draw) saved(kind model.Kind) model.Facts {
 	return d.World.Get(kind, d.arg(0))
 }
 
+// wasRestored is model.Yes for a container that comes from a backup.
+const wasRestored = "was restored"
+
 func drawRestore(d *draw) bool {
 	backup := d.saved(model.Backup)
 	if backup == nil {
@@ -81,6 +84,10 @@ func drawRestore(d *draw) bool {
 	}
 
 	id := backup[origin]
+	namesake := d.World.Named(model.Container, backup["project"], backup["name"])
+	if namesake != id && d.World.Get(model.Container, namesake)[wasRestored] == model.Yes {
+		return false // it gets the files if it continues the same container, which the model does not know
+	}
 	if d.ct != nil && d.maybe(0.25, "to", d.Container+":/") {
 		id = d.Container
 	}
@@ -91,6 +98,9 @@ func drawRestore(d *draw) bool {
 	d.Targets = []string{id}
 	d.mayFail(!ordinary(d.World, ct) || ct[model.State] == model.Suspended || ct["project"] != backup["project"])
 	d.mayFail(backup[model.Note] == model.Empty)
+	for _, path := range model.Paths() { // nothing is copied to a directory above a volume that is not mounted
+		d.mayFail(d.Has("to") && ct[model.State] != model.Up && ct[model.Mount+path] != "")
+	}
 	return true
 }
 
@@ -140,7 +150,14 @@ func restore(c *change) bool {
 	case c.ct == nil:
 		return false
 	}
-	c.ct.Take(backup, model.Note)
+	ct := c.ct
+	if ct[model.Trashed] == model.Yes && !c.Has("to") { // a restore in place has just replaced it
+		ct = c.world.Get(model.Container, c.world.Named(model.Container, backup["project"], backup["name"]))
+	}
+	if ct == nil {
+		return false
+	}
+	ct.Take(backup, model.Note)
 	return true
 }
 
@@ -189,6 +206,7 @@ func (c *change) restoreContainer(saved model.Facts) bool {
 	if c.value("start") == "true" && c.seen.Get(model.Container, id)["disabled"] != "true" {
 		ct.Boot()
 	}
+	ct[wasRestored] = model.Yes
 	return true
 }
 
@@ -199,6 +217,9 @@ func (c *change) replace(id string) {
 	mayBeFull := free < 2*mostDisk || c.world.Get(model.Project, ct["project"])[Restricted] == model.Yes
 	deleted := mayBeFull && c.seen.Get(model.Container, id) == nil
 	ct.Trash()
+	if ct["rm"] == "true" {
+		ct[takesVolumes] = model.Yes
+	}
 	ct.Forget("ip", "mac", "nic-add", "allow-source", "filter-off")
 	if deleted {
 		c.world.Destroy(id)

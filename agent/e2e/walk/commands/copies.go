@@ -160,6 +160,7 @@ func drawClone(d *draw) bool {
 	d.maybe(0.1, "rm")
 	d.maybe(0.1, "expires", "1000h")
 	d.mayFail(!d.fits(project, count, count+1))
+	d.mayFail(d.Docker && d.Has("memory"))
 	d.needsHosts()
 	return true
 }

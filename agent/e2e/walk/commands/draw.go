@@ -39,6 +39,7 @@ type Situation struct {
 	Container string // the CTID to work on; empty: there is none
 	Alone     bool   // no other command will run meanwhile, so that a name or a selector keeps its meaning
 	Patient   bool   // no command gets a time limit that it is likely to exceed
+	Docker    bool   // each guest runs Docker
 	Work      string // the directory of the set-up
 	// Favor multiplies the weight of a command; nil: by 1.
 	Favor func(name string) float64

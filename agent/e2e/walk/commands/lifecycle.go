@@ -26,7 +26,7 @@ func lifecycleRows() []row {
 		{"trash restore", 2, ofContainer | inTrash, nil, drawUndelete, undelete},
 		{"trash empty", 4, byDraw | waits | confirms, nil, drawEmptyTrash, always(emptyTrash)},
 		{"migrate", 10, ofContainer | selects, nil, drawMigrate, always(migrate)},
-		{"failover", 5, ofContainer | waits | confirms, hasStandby, drawForce, always(failOver)},
+		{"failover", 5, ofContainer | waits | confirms | overtaken, hasStandby, drawForce, always(failOver)},
 		{"operation stop", 2, ofContainer, overlaps, drawStopOperation, nil},
 	}
 }
@@ -58,7 +58,12 @@ func drawCreate(d *draw) bool {
 	}
 	d.flag("template", d.template(project))
 	d.drawSize(project)
-	d.drawSettings(0.1, nil, func(s setting) bool { return !s.onlySet })
+	if d.Docker {
+		d.flag("feature", "nesting")
+		d.maybe(0.3, "ha")
+	} else {
+		d.drawSettings(0.1, nil, func(s setting) bool { return !s.onlySet })
+	}
 
 	count := 1
 	if d.maybe(0.07, "count", "2") {
@@ -84,13 +89,16 @@ func drawCreate(d *draw) bool {
 
 // drawSize adds the size and the place of a new container.
 func (d *draw) drawSize(project string) {
-	d.flag("ram", "32M")
-	d.flag("cpus", "0.5")
-	if d.World.Get(model.Project, project)["disk"] == "0" && d.chance(0.25) {
-		d.flag("disk", "0")
-	} else {
-		d.flag("disk", "64M")
+	ram, cpus, disk := "32M", "0.5", "64M"
+	if d.Docker {
+		ram, cpus, disk = "512M", "1", "256M"
 	}
+	if d.World.Get(model.Project, project)["disk"] == "0" && d.chance(0.25) {
+		disk = "0"
+	}
+	d.flag("ram", ram)
+	d.flag("cpus", cpus)
+	d.flag("disk", disk)
 	d.maybe(0.7, "storage", pools()...)
 	d.maybe(0.3, "host", d.hosts()...)
 }
@@ -296,7 +304,7 @@ func endByItself(ct model.Facts) {
 
 func destroy(c *change) {
 	c.ct.Trash()
-	if c.Has("volumes") {
+	if c.Has("volumes") || c.ct["rm"] == "true" {
 		c.ct[takesVolumes] = model.Yes
 	}
 	if c.Has("now") {

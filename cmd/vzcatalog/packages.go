@@ -21,18 +21,20 @@ type packageCache struct {
 }
 
 // newPackageCache reads the configuration of apt from the client container, in which nothing may be installed yet.
-func newPackageCache(ctx context.Context, bed *testbed) (*packageCache, error) {
-	c := &packageCache{bed: bed, dir: filepath.Join(cacheDir, "apt")}
+// A suite other than "" replaces that of the container.
+func newPackageCache(ctx context.Context, bed *testbed, suite string) (*packageCache, error) {
+	c := &packageCache{bed: bed, dir: filepath.Join(cacheDir, "apt"+suite)}
 	archive, err := bed.shell(ctx, clientContainer, nil, "tar -chC / etc/apt var/lib/dpkg/status")
 	if err != nil {
 		return nil, err
 	}
 	const script = `mkdir -p "$0"; cd "$0"; rm -rf etc; tar -x
+		[ -z "$1" ] || sed -i "s/[^ ]* main/$1 main/; q" etc/apt/sources.list
 		mkdir -p var/lib/apt/lists/partial var/cache/apt/archives/partial empty/partial
 		apt-config dump | grep -i '^Acquire::.*proxy' >apt.conf || :
 		printf '%s\n' "Dir \"$0\";" 'APT::Sandbox::User "root";' 'Acquire::Languages "none";' \
 			'Acquire::Check-Valid-Until "false";' 'Acquire::Retries "3";' >>apt.conf`
-	setUp := exec.CommandContext(ctx, "sh", "-ec", script, c.dir)
+	setUp := exec.CommandContext(ctx, "sh", "-ec", script, c.dir, suite)
 	setUp.Stdin = strings.NewReader(archive)
 	if out, err := setUp.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("failed to configure apt in %s: %w: %s", c.dir, err, out)

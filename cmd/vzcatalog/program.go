@@ -40,14 +40,19 @@ type program struct {
 	ClientPackages []string `yaml:"client_packages"` // what client.py needs besides Python
 	Units          []string `yaml:"units"`           // systemd units whose main processes must survive
 	State          string   `yaml:"state"`
-	Flags          []string `yaml:"flags"`   // for `vzcluster run`
-	Version        string   `yaml:"version"` // a shell command that prints the version, if no package has it
+	Flags          []string `yaml:"flags"`    // for `vzcluster run`
+	Version        string   `yaml:"version"`  // a shell command that prints the version, if no package has it
+	Unstable       bool     `yaml:"unstable"` // the packages come from Debian sid
+	// A stack takes the packages, the set-up and the client of the program Base, and runs its compose.yaml with Engine.
+	Base   string `yaml:"base"`
+	Engine string `yaml:"engine"`
 	// Steps that need hosts with kernels of their own.
 	QEMUOnly []step `yaml:"qemu_only"`
 	// For each step that vzcluster is known to refuse, a part of its error. The table shows it as the reason.
 	Refused map[step]string `yaml:"refused"`
 
 	name, dir string
+	base      *program // nil unless it is a stack
 }
 
 // loadPrograms reads all directories below dir, in the order of their names.
@@ -75,7 +80,14 @@ func (p *program) load() error {
 	if err := yaml.UnmarshalWithOptions(text, p, yaml.Strict()); err != nil {
 		return err
 	}
-	for _, name := range []string{"setup.sh", "client.py"} {
+	files := []string{"setup.sh", "client.py"}
+	if p.Base != "" {
+		files = []string{"compose.yaml"}
+		if err := p.loadBase(); err != nil {
+			return err
+		}
+	}
+	for _, name := range files {
 		if _, err := os.Stat(filepath.Join(p.dir, name)); err != nil {
 			return err
 		}

@@ -35,7 +35,8 @@ type testbed struct {
 	hosts      [2]string // the programs start on the first, and migrate between the two
 	timeout    time.Duration
 	packages   *packageCache
-	migrations int // live migrations of each program
+	unstable   *packageCache // nil unless a program needs it
+	migrations int           // live migrations of each program
 	down       func() error
 
 	// shared is set if the hosts share this machine's kernel. Only that lab has the three hosts for a failover.
@@ -97,8 +98,13 @@ func (b *testbed) prepare(ctx context.Context, programs []program) error {
 	if _, err := b.create(ctx, clientContainer, clientHost, flags...); err != nil {
 		return err
 	}
-	if b.packages, err = newPackageCache(ctx, b); err != nil {
+	if b.packages, err = newPackageCache(ctx, b, ""); err != nil {
 		return err
+	}
+	if slices.ContainsFunc(programs, func(p program) bool { return p.Unstable }) {
+		if b.unstable, err = newPackageCache(ctx, b, "sid"); err != nil {
+			return err
+		}
 	}
 	packages := []string{"python3"}
 	for _, p := range programs {

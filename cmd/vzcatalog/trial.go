@@ -58,7 +58,11 @@ func (t *trial) setUp(ctx context.Context) error {
 	}
 	t.host = c.Host
 	t.address, _, _ = strings.Cut(c.Addresses[0], "/")
-	if err := t.bed.packages.install(ctx, p.name, p.Packages); err != nil {
+	packages := t.bed.packages
+	if p.Unstable {
+		packages = t.bed.unstable
+	}
+	if err := packages.install(ctx, p.name, p.Packages); err != nil {
 		return err
 	}
 	if fetched != "" {
@@ -66,10 +70,7 @@ func (t *trial) setUp(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := t.bed.send(ctx, p.dir, []string{"."}, p.name, programDir); err != nil {
-		return err
-	}
-	if _, err := t.shell(ctx, "cd "+programDir+"; ADDRESS="+t.address+" sh -eu setup.sh"); err != nil {
+	if err := t.configure(ctx); err != nil {
 		return err
 	}
 	printVersion := cmp.Or(p.Version, "dpkg-query -W -f '${source:Upstream-Version}' "+p.Packages[0])
@@ -90,6 +91,19 @@ func (t *trial) setUp(ctx context.Context) error {
 		return fmt.Errorf("failed to load client.py: %w", err)
 	}
 	return p.checkClient(strings.TrimSpace(stores) == "true")
+}
+
+// configure runs setup.sh, and starts a stack.
+func (t *trial) configure(ctx context.Context) error {
+	p := t.program
+	if err := t.bed.send(ctx, cmp.Or(p.base, &p).dir, []string{"."}, p.name, programDir); err != nil {
+		return err
+	}
+	_, err := t.shell(ctx, "cd "+programDir+"; ADDRESS="+t.address+" sh -eu setup.sh")
+	if err != nil || p.base == nil {
+		return err
+	}
+	return t.startStack(ctx)
 }
 
 // fetch runs the fetch.sh of a program that Debian lacks, and returns the directory that it filled. Without that
@@ -167,7 +181,7 @@ func (t *trial) mainProcesses(ctx context.Context) (string, error) {
 		for unit in `+strings.Join(t.program.Units, " ")+`; do
 			systemctl is-active -q $unit || { systemctl status $unit; exit 1; }
 			systemctl show -p Id,MainPID,InvocationID $unit
-		done`)
+		done`+t.program.nestedProcesses())
 }
 
 // checkUndisturbed checks that the program answers, and that it has not been restarted since the container booted.

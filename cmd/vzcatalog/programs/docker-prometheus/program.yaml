@@ -1,0 +1,3 @@
+title: Docker with Prometheus and the node exporter
+base: prometheus
+engine: docker

@@ -1,0 +1,3 @@
+title: Docker with WordPress and MariaDB
+base: wordpress
+engine: docker

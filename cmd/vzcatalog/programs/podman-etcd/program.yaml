@@ -1,0 +1,3 @@
+title: Podman with etcd and its gateway
+base: etcd
+engine: podman

@@ -106,6 +106,8 @@ func rootsOf(at string) (*rootfs.Roots, error) {
 // directories stores the baseline's layers as plain directories, as a runc user would.
 type directories struct{ storage.Images }
 
+func (d directories) In(string) runtime.Storage { return d }
+
 func (directories) Create(image string, _ runtime.Space) error { return os.MkdirAll(image, 0o700) }
 func (directories) Remove(image string) error                  { return os.RemoveAll(image) }
 

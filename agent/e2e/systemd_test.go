@@ -73,10 +73,10 @@ func TestSystemd(t *testing.T) {
 	if a.UIDBase == b.UIDBase {
 		t.Errorf("both have the user ids from %d on", a.UIDBase)
 	}
-	k.inside("deb-a", "systemd-run -q --unit apart -p Type=forking unshare -n "+
-		"sh -c 'ip link set lo mtu 1280; setsid -f sleep 1000'")
+	k.inside("deb-a", "systemd-run -q --unit apart -p Type=forking unshare -m "+
+		"sh -c 'cd /run; touch f g; mount --bind f g; rm f; setsid -f sleep 1000'")
 	if r := k.try("migrate", "deb-a", "--check-only"); r.code != 7 || !strings.Contains(r.stdout, "apart.service") {
-		t.Errorf("the preflight does not name the unit with a network of its own: %s", r)
+		t.Errorf("the preflight does not name the unit with a mount of a deleted file: %s", r)
 	}
 	k.inside("deb-a", "systemctl stop apart")
 	t.Run("boot log", func(t *testing.T) {

@@ -42,13 +42,16 @@ func connecting(t *testing.T, pid int) {
 	}
 	expect(false, "without a socket")
 	routing, err := netlink.Dial(unix.NETLINK_ROUTE, nil)
-	if err == nil {
-		defer routing.Close()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer routing.Close()
+	for range 2 {
 		_, err = routing.Send(netlink.Message{Header: netlink.Header{Flags: netlink.Request | netlink.Acknowledge}})
 	}
-	expect(true, fmt.Sprint("with an unread netlink message: ", err))
+	expect(true, fmt.Sprint("with two unread netlink messages: ", err))
 	_, err = routing.Receive()
-	expect(false, fmt.Sprint("after reading it: ", err))
+	expect(false, fmt.Sprint("with a single acknowledgement: ", err))
 	dir := t.TempDir()
 	for n := range 40 { // as many as a container has
 		other, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: filepath.Join(dir, strings.Repeat("n", n+1))})

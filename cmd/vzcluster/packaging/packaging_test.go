@@ -85,7 +85,7 @@ func TestPatchesOfCRIUNeedTheirContext(t *testing.T) {
 	got := sh(t, dir, unpack+`sed -i '1i /* a new line */' criu/*.c
 		sh "$PACKAGING/../../../runtime/checkpoint/criu/patches/extend.sh" .
 		head -n 1 criu/cr-service.c`)
-	const want = `^#define CRIU_VERSION_NAME "vzcluster counters devices [a-z ]+ watches workers"$`
+	const want = `^#define CRIU_VERSION_NAME "vzcluster async cork counters [a-z ]+ watches workers"$`
 	if !regexp.MustCompile(want).MatchString(got) {
 		t.Errorf("CRIU would report %s, want %s", got, want)
 	}

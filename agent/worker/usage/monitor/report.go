@@ -108,7 +108,11 @@ func (ut *UsageTracker) uses(
 ) map[int]scheduler.Use {
 	uses := map[int]scheduler.Use{}
 	usual := map[int]usualUse{}
-	for _, c := range ut.Store.State().On(ut.Host) {
+	s := ut.Store.State()
+	for _, c := range s.On(ut.Host) {
+		if op := s.ActiveMigration(c.ID); op != nil && op.To == ut.Host {
+			continue // its track is fetched after the migration's end, and it would count as idle until then
+		}
 		ut.fetchTrack(ctx, c, now)
 		inMemory, runs := memory.Containers[c.ID]
 		disk, measured := space.Containers[c.ID]

@@ -125,3 +125,8 @@ func (c *Container) Snapshot(name string) *Snapshot {
 	}
 	return nil
 }
+
+// HasVolume reports whether the snapshot holds a copy of the volume with a source.
+func (s *Snapshot) HasVolume(source string) bool {
+	return slices.ContainsFunc(s.Volumes, Mount{Source: source}.SameSource)
+}

@@ -51,6 +51,8 @@ type Layers interface {
 	// CopyLayer starts a copy of the layer and of volumes to new images. All copies get the state of one instant.
 	// The copy of the layer has no Source.
 	CopyLayer(spec Spec, to VolumeCopy, withMemory bool, volumes ...VolumeCopy) (LayerCopy, error)
+	// CopyVolume copies a volume that no container writes to.
+	CopyVolume(ctx context.Context, spec Spec, to VolumeCopy) error
 	// CopyImage copies an image that is not being written, such as a snapshot's, into a storage pool, durably.
 	CopyImage(ctx context.Context, from, to, pool string) error
 	// ReadDisks opens the layer, which it creates if needed, and then the named volumes.

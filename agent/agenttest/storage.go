@@ -158,6 +158,10 @@ func (c layerCopy) Pass(ctx context.Context, last bool) error {
 	return c.fakeCopy.Pass(ctx, last)
 }
 
+func (e *Engine) CopyVolume(ctx context.Context, _ runtime.Spec, to runtime.VolumeCopy) error {
+	return fakeCopy{to.Image: e.VolumeFiles(to.Source)}.Pass(ctx, true)
+}
+
 func (e *Engine) CopyImage(ctx context.Context, from, to, _ string) error {
 	return fakeCopy{to: from}.Pass(ctx, true)
 }

@@ -72,7 +72,10 @@ func (s *State) replacesVolume(ct *cluster.Container, v *cluster.Volume) bool {
 func (s *State) addCopies(from, clone *cluster.Container, op *cluster.Operation) error {
 	originals := from.CopiedVolumes(clone.OwnVolumes)
 	if snap := from.Snapshot(op.Task.Snapshot); snap != nil {
-		originals = snap.Volumes
+		onlyRead := slices.DeleteFunc(originals, func(m cluster.Mount) bool {
+			return !m.ReadOnly || snap.HasVolume(m.Source)
+		})
+		originals = slices.Concat(snap.Volumes, onlyRead)
 	}
 	op.Task.Copies = nil
 	wanted := clone.OwnVolumes

@@ -181,8 +181,13 @@ func TestCloneGetsACopyOfAReadOnlyVolume(t *testing.T) {
 	as.Name, as.Mounts, as.OwnVolumes = "two", s.Container(101).Mounts, []string{"data.1"}
 	beside := task("c", cluster.OpClone, cluster.Task{})
 	beside.Clone = as
+	ofSnapshot := task("c", cluster.OpClone, cluster.Task{Snapshot: "one"})
+	ofSnapshot.Clone = as
 	for name, commands := range map[string][]Command{
 		"beside": {beside},
+		"of a snapshot that lacks it": {
+			task("s", cluster.OpSnapshot, cluster.Task{Snapshot: "one"}), EndTask{Operation: "s", At: at(5)}, ofSnapshot,
+		},
 		"elsewhere": {
 			task("s", cluster.OpSnapshot, cluster.Task{Snapshot: "one", Volumes: as.OwnVolumes}),
 			EndTask{Operation: "s", At: at(5)},

@@ -98,7 +98,25 @@ func (l *Layers) copyIdle(ctx context.Context, from, to, pool string, limit runt
 		return err
 	}
 	target := runtime.VolumeCopy{Image: to, Storage: cmp.Or(pool, runtime.LocalPool)}
-	c, err := l.beginCopy([]runtime.DiskReader{disk}, []runtime.VolumeCopy{target}, runtime.CopyUse{Limit: limit})
+	return l.copyOnce(ctx, disk, target, limit)
+}
+
+// CopyVolume implements runtime.Layers.
+func (l *Layers) CopyVolume(ctx context.Context, spec runtime.Spec, to runtime.VolumeCopy) error {
+	disks, err := l.ReadDisks(spec, []string{to.Source}, false)
+	if err != nil {
+		return err
+	}
+	layer := disks[0]
+	defer layer.Close()
+	return l.copyOnce(ctx, disks[1], to, runtime.Space{})
+}
+
+// copyOnce copies a disk in one pass, and closes it.
+func (l *Layers) copyOnce(
+	ctx context.Context, disk runtime.DiskReader, to runtime.VolumeCopy, limit runtime.Space,
+) error {
+	c, err := l.beginCopy([]runtime.DiskReader{disk}, []runtime.VolumeCopy{to}, runtime.CopyUse{Limit: limit})
 	if err != nil {
 		return err
 	}

@@ -189,6 +189,9 @@ func (m *Maker) admit(ctx context.Context, ct string, req api.ClonesRequest) (*j
 	if err != nil {
 		return nil, err
 	}
+	if snap := c.Snapshot(req.Clone.Snapshot); snap != nil { // nothing else of the original is held
+		as.OwnVolumes = slices.DeleteFunc(as.OwnVolumes, func(source string) bool { return !snap.HasVolume(source) })
+	}
 	if req.Project != "" {
 		as.Project = cluster.StoredProject(req.Project)
 	}

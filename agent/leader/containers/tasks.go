@@ -164,8 +164,7 @@ func CloneOf(s *state.State, c *cluster.Container, req api.CloneRequest) (cluste
 	as.Created = time.Now().UTC()
 	as.Placement = "a clone of " + c.Ref() + ", on the same host"
 	for _, m := range req.Inherited(c) {
-		lacksVolume := m.ReadOnly && req.Snapshot != "" // a user's snapshot does not hold it
-		if c.CloneCopies(m) && !lacksVolume && s.MayUse(cluster.OwnVolumesLevel) {
+		if c.CloneCopies(m) && s.MayUse(cluster.OwnVolumesLevel) {
 			as.OwnVolumes = append(as.OwnVolumes, m.Source)
 		}
 	}

@@ -124,9 +124,6 @@ func drawClone(d *draw) bool {
 	if name, snapshot := d.snapshot(); name != "" && d.maybe(0.4, "snapshot", name) {
 		hasMemory = snapshot[HasMemory] == model.Yes
 		d.mayFail(!sameMounts(snapshot, d.ct))
-		for _, path := range model.Paths() {
-			d.mayFail(strings.HasSuffix(d.ct[model.Mount+path], model.ReadOnly)) // no snapshot has such a volume
-		}
 	}
 	if !hasMemory || !d.maybe(0.4, "memory") {
 		d.maybe(0.8, "start")
@@ -161,6 +158,10 @@ func drawClone(d *draw) bool {
 	d.maybe(0.1, "expires", "1000h")
 	d.mayFail(!d.fits(project, count, count+1))
 	d.mayFail(d.Docker && d.Has("memory"))
+	hasOnlySnapshot := d.Has("snapshot") && slices.ContainsFunc([]string{"count", "host", "memory"}, d.Has)
+	for _, path := range model.Paths() { // no snapshot has a read-only volume
+		d.mayFail(hasOnlySnapshot && strings.HasSuffix(d.ct[model.Mount+path], model.ReadOnly))
+	}
 	d.needsHosts()
 	return true
 }
@@ -219,7 +220,11 @@ func (c *change) copyVolumes(id string, from model.Facts) {
 		switch {
 		case isNew:
 			volume := model.Facts{}
-			volume.TakeAs(model.Files, from, model.Content+path)
+			if writes || !c.Has("snapshot") {
+				volume.TakeAs(model.Files, from, model.Content+path)
+			} else {
+				volume.TakeAs(model.Files, c.world.Copy(c.id), model.Content+path)
+			}
 			if c.Name == "clone" {
 				volume[madeFor] = id
 			}

@@ -121,9 +121,8 @@ func (t task) cloneDisks(ctx context.Context) (err error) {
 		err = t.cloneSnapshot(ctx)
 	} else {
 		var volumes []runtime.VolumeCopy
-		for source, copied := range t.Params.Copies {
-			image := t.Layers.NextVolumeImage(t.to.ID, copied)
-			volumes = append(volumes, runtime.VolumeCopy{Source: source, Image: image, Storage: poolOf(t.to, copied)})
+		for source := range t.Params.Copies {
+			volumes = append(volumes, t.copyOf(source))
 		}
 		layer := runtime.VolumeCopy{Storage: cmp.Or(t.to.Storage, runtime.LocalPool)}
 		if layer.Image, err = t.Layers.NextImage(t.to.ID); err == nil {
@@ -179,8 +178,33 @@ func (t task) cloneSnapshot(ctx context.Context) (err error) {
 	for i := range volumes {
 		volumes[i].Image = filepath.Join(dir, volumes[i].Image)
 	}
-	_, err = t.Layers.NextLayer(ctx, t.to, layer, volumes...)
-	return err
+	if _, err = t.Layers.NextLayer(ctx, t.to, layer, volumes...); err != nil {
+		return err
+	}
+	return t.copyReadOnly(ctx, snap)
+}
+
+// copyReadOnly copies the volumes that a snapshot lacks because the original only reads them.
+func (t task) copyReadOnly(ctx context.Context, snap *cluster.Snapshot) error {
+	for source := range t.Params.Copies {
+		if snap.HasVolume(source) {
+			continue
+		}
+		if err := t.Guard.Prepare(ctx, t.Container, ownership.Everything); err != nil {
+			return err
+		}
+		if err := t.Layers.CopyVolume(ctx, t.Spec, t.copyOf(source)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// copyOf describes the clone's copy of a volume of the original.
+func (t task) copyOf(source string) runtime.VolumeCopy {
+	copied := t.Params.Copies[source]
+	image := t.Layers.NextVolumeImage(t.to.ID, copied)
+	return runtime.VolumeCopy{Source: source, Image: image, Storage: poolOf(t.to, copied)}
 }
 
 // poolOf returns the storage pool of a volume that a container mounts.

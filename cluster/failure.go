@@ -11,6 +11,8 @@ const (
 	FailureTrial Failure = "trial"
 	// FailureProcessesEnded means that a switch or reinstall has kept the files of a container, but not its processes.
 	FailureProcessesEnded Failure = "processes_ended"
+	// FailureDowntime means that a task could not keep its downtime limit. Nothing has changed.
+	FailureDowntime Failure = "downtime"
 	// FailureDamaged means that a verification has found damage, rather than failed to run.
 	FailureDamaged Failure = "damaged"
 )

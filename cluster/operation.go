@@ -51,6 +51,8 @@ type Operation struct {
 	Ended   time.Time `json:"ended,omitzero"`
 	// snapshot, clone: the longest time for which the container was frozen, or its writes waited
 	PauseMS int64 `json:"pause_ms,omitempty" since:"3"`
+	// task that saves memory: the freeze that was predicted just before it
+	PredictedPauseMS int64 `json:"predicted_pause_ms,omitempty" since:"3"`
 
 	Migration
 	Plan
@@ -63,7 +65,7 @@ type Migration struct {
 	To   string `json:"to,omitempty"`   // migration: the target host
 	Mode string `json:"mode,omitempty"` // migration: one of Modes
 	// MaxDowntimeMS limits the downtime; 0 means no limit. The migration is refused if the prediction is higher, and
-	// aborted if the limit is exceeded before the commit.
+	// aborted if the limit is exceeded before the commit. Snapshots and clones with memory have it too.
 	MaxDowntimeMS int64       `json:"max_downtime_ms,omitempty"`
 	Force         bool        `json:"force,omitempty"`   // migration: exec sessions are killed
 	Volumes       []string    `json:"volumes,omitempty"` // migration: sources of the volumes that migrate too
@@ -100,7 +102,11 @@ func (o *Operation) PauseNote() string {
 	if o.PauseMS == 0 {
 		return ""
 	}
-	return fmt.Sprintf("the %s caused a pause of %d ms", o.Kind, o.PauseMS)
+	note := fmt.Sprintf("the %s caused a pause of %d ms", o.Kind, o.PauseMS)
+	if o.PredictedPauseMS > 0 {
+		note += fmt.Sprintf(" (predicted: %d ms)", o.PredictedPauseMS)
+	}
+	return note
 }
 
 // Final reports whether the operation has ended.

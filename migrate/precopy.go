@@ -41,6 +41,9 @@ const (
 	smallRest       = 2 << 20 // bytes
 )
 
+// isLastRound takes the bytes that a round and the one before it have sent.
+func isLastRound(sent, before int64) bool { return sent < smallRest || sent > before/4*3 }
+
 // precopy holds the state and the measurements of the memory rounds.
 type precopy struct {
 	Memory
@@ -89,7 +92,7 @@ func (m *outgoing) memoryRounds(ctx context.Context, first int) error {
 			m.precopy.measured.First = round
 			continue
 		}
-		if s.Bytes < smallRest || s.Bytes > before/4*3 {
+		if isLastRound(s.Bytes, before) {
 			break
 		}
 		before = s.Bytes

@@ -40,7 +40,7 @@ func (m *outgoing) catchUpTmpfs(ctx context.Context) error {
 	before := int64(math.MaxInt64)
 	for range maxTmpfsRounds - 1 {
 		sent, err := m.tmpfsRound(ctx)
-		if err != nil || sent < smallRest || sent > before/4*3 {
+		if err != nil || isLastRound(sent, before) {
 			return err
 		}
 		before = sent

@@ -12,13 +12,15 @@ import (
 
 // CheckpointCloner prepares checkpoints that are restored more than once, or as another container.
 type CheckpointCloner interface {
-	// Reseed makes the random number generators of frozen processes take a new seed at their next use. It returns all
-	// processes, with only PID, Name, Generator and their outermost Unit set. It reads at most limit bytes of memory,
-	// and gives the processes beyond that a Generator.
-	Reseed(ctx context.Context, pids []int, limit int64) ([]Process, error)
+	// Identify returns frozen processes, with only PID, Name and their outermost Unit set.
+	Identify(pids []int) ([]Process, Reseed)
 	// Adapt edits a copy of a checkpoint for a clone. It leaves the network state to NetworkTransfer.AdaptState.
 	Adapt(images string, r Renaming) error
 }
+
+// Reseed makes the random number generators of the processes of Identify take a new seed after each restore, and sets
+// their Generator. It edits their checkpoint, which must not be compressed yet. The processes may run meanwhile.
+type Reseed func(ctx context.Context, images string) error
 
 // CloneScript is the path of the program that a clone with memory runs before its ports open.
 const CloneScript = "/etc/vzcluster/after-clone"
@@ -61,7 +63,7 @@ type Finding struct {
 const maxFindings = 512
 
 // NewOrigin describes a container without its Aliases, SharedFile, WireGuard and Nested. Processes are the results of
-// Reseed, with their Databases and HasTUN.
+// Identify, with their Generator, Databases and HasTUN.
 func NewOrigin(s Spec, processes []Process) Origin {
 	o := Origin{UIDBase: s.UIDBase}
 	for _, nic := range s.NICs {

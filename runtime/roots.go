@@ -34,6 +34,11 @@ type Roots interface {
 	MountOnHost(spec Spec, template, snapshot, image string) (string, error)
 	// UnmountOnHost undoes MountOnHost (idempotent). It refuses a mount that is in use.
 	UnmountOnHost(id int, snapshot string) error
+	// MountCopies mounts copies of a container's disks read-only, with its IDs. It returns the path of their root, and
+	// the volumes lie beside that as beside the container's own. Call UnmountCopies afterwards, also after an error.
+	MountCopies(spec Spec, template string, copies DiskCopies) (string, error)
+	// UnmountCopies undoes MountCopies (idempotent). Unmount does that too.
+	UnmountCopies(id int) error
 	// Remove unmounts and deletes the container's directory with its layer and snapshots (idempotent).
 	Remove(id int) error
 	// MoveOut unmounts everything of a container and renames its directory. Renaming it back, to any CTID, makes it

@@ -120,8 +120,10 @@ type Spec struct {
 	// NotResized, if not nil, is called during a boot for each disk that does not get its size or its reservation. The
 	// boot goes on.
 	NotResized func(DiskError) `json:"-"`
-	DNS        []string        // name servers
-	Search     []string        // DNS search domains
+	// Resumed, if not nil, is called when restored processes run again, before their saved memory is deleted.
+	Resumed func()   `json:"-"`
+	DNS     []string // name servers
+	Search  []string // DNS search domains
 	// DNSSetting describes the name servers and domains that the user has chosen; empty: none.
 	DNSSetting string `json:",omitempty"`
 

@@ -12,6 +12,8 @@ import (
 type TmpfsCopier interface {
 	// SendTmpfs writes the next round of the container whose init is pid. No Dump may follow an error.
 	SendTmpfs(ctx context.Context, ct Checkpoint, pid int, images string, w io.Writer) (TmpfsRound, error)
+	// SaveTmpfs is SendTmpfs for a checkpoint that stays on this host. It adds the round to that checkpoint.
+	SaveTmpfs(ctx context.Context, ct Checkpoint, pid int, images string) (TmpfsRound, error)
 	// ReceiveTmpfs adds a round to a checkpoint, and creates its files for the Restore. They count against the memory
 	// limit of the container's cgroup, which must exist.
 	ReceiveTmpfs(ct Checkpoint, images string, r io.Reader) error

@@ -48,7 +48,7 @@ type Engine struct {
 	StartErr    error             // from Start
 	Kills       int               // the number of future starts whose runc is killed
 	IgnoreStop  bool              // containers ignore a graceful stop
-	UpdateErr   error             // from Update, Connect, Suspend, Sleep and SaveMemory
+	UpdateErr   error             // from Update, Connect, Suspend, Sleep and Dump
 	ResizeErr   error             // from Check; Start reports it for the layer
 	EditErr     error             // from an edit of files
 	UnmountErr  error             // from UnmountOnHost

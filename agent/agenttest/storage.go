@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/spec"
@@ -33,20 +34,42 @@ func (e *Engine) Thaw(context.Context, runtime.Spec) error {
 	return nil
 }
 
-func (e *Engine) SaveMemory(_ context.Context, spec runtime.Spec, images string) error {
-	e.mu.Lock()
-	err := e.UpdateErr
-	e.mu.Unlock()
-	if err != nil {
-		return err
-	}
-	if err := os.Mkdir(images, 0o755); err != nil {
-		return err
-	}
-	return os.WriteFile(filepath.Join(images, "pages.img"), []byte(spec.Name), 0o600)
+// FreezeForecast is the freeze that a fake host predicts for saving memory.
+const FreezeForecast = 100 * time.Millisecond
+
+// saving implements runtime.Saving.
+type saving struct {
+	engine *Engine
+	spec   runtime.Spec
+	images string
 }
 
-func (e *Engine) CompressMemory(context.Context, string, bool) error { return nil }
+func (e *Engine) BeginSaving(_ context.Context, spec runtime.Spec, images string) (runtime.Saving, error) {
+	return saving{e, spec, images}, nil
+}
+
+func (s saving) Copy(ctx context.Context) (runtime.Forecast, error) {
+	return runtime.Forecast{Dump: FreezeForecast, Suspend: FreezeForecast}, s.engine.at(ctx, "rounds")
+}
+
+func (s saving) Dump(ctx context.Context) (err error) {
+	s.engine.With(func(e *Engine) { err = e.UpdateErr })
+	if err := errors.Join(err, s.engine.at(ctx, "dump")); err != nil {
+		return err
+	}
+	if err := os.Mkdir(s.images, 0o755); err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(s.images, "pages.img"), []byte(s.spec.Name), 0o600)
+}
+
+func (s saving) Complete(ctx context.Context, _ runtime.DiskCopies, _ bool) error {
+	return s.engine.at(ctx, "trial")
+}
+
+func (s saving) Suspend(ctx context.Context) error { return s.engine.Suspend(ctx, s.spec) }
+
+func (saving) Close() {}
 
 // at passes a step at which a test may inject a fault.
 func (e *Engine) at(ctx context.Context, step string) error {

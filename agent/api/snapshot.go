@@ -52,6 +52,20 @@ type SnapshotRequest struct {
 	Name   string `json:"name,omitempty"` // empty: derived from the time
 	Text   string `json:"description,omitempty"`
 	Memory bool   `json:"memory,omitempty"` // include the memory of the running container
+	// MaxDowntimeMS limits the freeze for the memory; 0: no limit. The request is refused if the predicted freeze is
+	// longer, and given up when the freeze reaches the limit.
+	MaxDowntimeMS int64 `json:"max_downtime_ms,omitempty"`
+}
+
+// CheckMaxDowntime validates the MaxDowntimeMS of a snapshot or of clones.
+func CheckMaxDowntime(ms int64, withMemory bool) error {
+	switch {
+	case ms < 0:
+		return Errorf(CodeUsage, "", "invalid maximum downtime %d ms: must be at least 1 ms", ms)
+	case ms > 0 && !withMemory:
+		return Errorf(CodeUsage, "add --memory, or omit --max-downtime", "only a copy with memory has a downtime limit")
+	}
+	return nil
 }
 
 // CloneRequest copies a container to a new one on the same host.
@@ -84,6 +98,8 @@ type ClonesRequest struct {
 	// Memory continues the original's processes in the clones. Restart names services of systemd to restart there.
 	Memory  bool     `json:"memory,omitempty"`
 	Restart []string `json:"restart,omitempty"`
+	// MaxDowntimeMS limits the freeze of the original, as in a SnapshotRequest.
+	MaxDowntimeMS int64 `json:"max_downtime_ms,omitempty"`
 }
 
 // Timeout returns how long the request waits.

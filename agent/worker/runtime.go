@@ -122,6 +122,9 @@ type Suspender interface {
 	// Suspend writes the memory to disk and kills the processes. It is idempotent. After an error the container keeps
 	// running, unless the error is runtime.ErrBroken.
 	Suspend(ctx context.Context, spec runtime.Spec) error
+	// BeginSaving creates the directory images for the memory of a running container. For runtime.Saving.Suspend,
+	// images must be "".
+	BeginSaving(ctx context.Context, spec runtime.Spec, images string) (runtime.Saving, error)
 	// Suspension reports whether a container's memory is on disk.
 	Suspension(id int) (runtime.Suspension, error)
 	// DropMemory deletes the saved memory of a container that does not run. It is idempotent.
@@ -181,16 +184,11 @@ type Sleeper interface {
 type Checkpointer interface {
 	// Freeze blocks the container's network and freezes its processes. Thaw undoes it.
 	Freeze(ctx context.Context, id int) error
-	// FreezeForFiles is a faster Freeze, after which SaveMemory must not be called.
+	// FreezeForFiles is a faster Freeze, after which no memory may be saved.
 	FreezeForFiles(ctx context.Context, id int) error
 	Thaw(ctx context.Context, spec runtime.Spec) error
 	// WhileFrozen calls do while no process of the container runs. It needs no operation that locks the container.
 	WhileFrozen(ctx context.Context, id int, do func() error) error
-	// SaveMemory writes the memory of a frozen container to a new directory. After runtime.ErrBroken it cannot resume.
-	SaveMemory(ctx context.Context, spec runtime.Spec, images string) error
-	// CompressMemory compresses and syncs that directory. The container may run meanwhile. Temporary memory, which is
-	// about to be cloned and deleted, only loses its zero pages.
-	CompressMemory(ctx context.Context, images string, temporary bool) error
 	// CheckOpenFiles returns a runtime.ChangedFilesError if saved processes have files open in volumes or host
 	// directories that have changed since. It may leave the root mounted.
 	CheckOpenFiles(ctx context.Context, spec runtime.Spec, images string) error

@@ -213,6 +213,7 @@ type EndTask struct {
 	CheckpointFailure string              `json:"checkpoint_failure,omitempty"`
 	Result            *cluster.MoveResult `json:"result,omitempty" since:"3"`   // of a move to another storage pool
 	PauseMS           int64               `json:"pause_ms,omitempty" since:"3"` // see cluster.Operation
+	PredictedPauseMS  int64               `json:"predicted_pause_ms,omitempty" since:"3"`
 }
 
 // PausesLevel is the feature level of EndTask.PauseMS and of cluster.MoveResult.WriteWaitMS.
@@ -236,6 +237,8 @@ func (c EndTask) apply(s *State) (any, error) {
 	op.Ended = c.At
 	op.Result = c.Result
 	op.PauseMS = c.PauseMS
+	op.PredictedPauseMS = c.PredictedPauseMS
+	op.Refused = c.Failure == cluster.FailureDowntime
 	if c.Error != "" {
 		op.Status = cluster.OpFailed
 	}

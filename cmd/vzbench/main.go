@@ -77,7 +77,7 @@ func benchmarks() []benchmark {
 		{name: "drain-criu", set: "downtime", runs: 5, run: drainRaw},
 	}, slices.Concat(
 		runcCases(), workloadCases(), storageCases(), nativeCases(), throughputCases(), largeDiskCases(),
-		sleeperCases(), writeWaitCases(),
+		sleeperCases(), writeWaitCases(), pauseCases(),
 	)...))
 }
 
@@ -112,8 +112,8 @@ func main() {
 		"directory with the openb and dlrm traces, as CSV files for vzcluster simulate")
 	flag.StringVar(&o.binary, "binary", filepath.Join("bin", "vzcluster"), "vzcluster binary to measure")
 	flag.StringVar(&o.baseline, "baseline", "",
-		"vzcluster binary that the sets ceph, clones, downtime, servers, storage and scale and the cases write-wait-* "+
-			"compare with (default: none)")
+		"vzcluster binary that the sets ceph, clones, downtime, pauses, servers, storage and scale and the cases "+
+			"write-wait-* compare with (default: none)")
 	flag.StringVar(&o.baselineCRIU, "baseline-criu", "",
 		"CRIU that the -baseline binary runs with (default: the installed one)")
 	flag.IntVar(&o.shrink, "shrink", 1,

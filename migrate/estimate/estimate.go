@@ -92,14 +92,35 @@ const (
 
 // MemoryTime returns the part of the downtime that depends on the memory. The dump reads and sends about as much as the
 // last round did. Then the restore copies what is not staged.
-func (c Container) MemoryTime(m Memory) time.Duration {
+func (c Container) MemoryTime(m Memory) time.Duration { return m.lastPass() + c.restoreTime(m) }
+
+// DumpTime returns the freeze for a checkpoint that stays on the host, after which the container continues.
+func (c Container) DumpTime(m Memory) time.Duration { return c.Fixed()*2/3 + m.lastPass() }
+
+// SuspendTime returns the freeze for such a checkpoint, its trial restore, the end of the processes, and their restore.
+// FullTrial says that the trial restores the memory too.
+func (c Container) SuspendTime(m Memory, fullTrial bool) time.Duration {
+	const remount = 300 * time.Millisecond // of the disks, with the flushes and the network
+	restores := c.restoreTime(m)
+	if fullTrial {
+		restores *= 2
+	}
+	return c.DumpTime(m) + c.Fixed() + restores + c.scale(remount)
+}
+
+func (m Memory) lastPass() time.Duration {
 	first := m.First
 	last := m.Last
 	dump := min(last.Took, time.Duration(float64(last.Read)/minRate*float64(time.Second)))
 	if first.Sent >= max(minSample, first.Read/2) {
 		dump = max(dump, first.timeToSend(last))
 	}
-	all := max(first.Read, last.Read)
+	return dump
+}
+
+func (c Container) restoreTime(m Memory) time.Duration {
+	first := m.First
+	all := max(first.Read, m.Last.Read)
 	staged := min(max(m.Staged, 0), all) // the target reports it
 	// The first round has sent a page only once, however many workers have it.
 	inherited := min(max(first.Read-first.Sent, 0), all-staged)
@@ -107,7 +128,7 @@ func (c Container) MemoryTime(m Memory) time.Duration {
 	restore := time.Duration(copied>>20) * perMiB
 	restore += time.Duration(inherited>>20) * perInherited
 	restore += time.Duration(staged>>20) * perStaged
-	return dump + c.scale(restore)
+	return c.scale(restore)
 }
 
 // TmpfsTime returns the part of the downtime that depends on the files in tmpfs mounts. The dump repeats the work of

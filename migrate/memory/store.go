@@ -40,10 +40,13 @@ func Open(images string, charge func(bytes int64) error) (*Store, error) {
 	return &Store{dir: dir, charge: charge, files: map[Space]*pagesFile{}, buf: getBuffer()}, nil
 }
 
-// StageIn makes the store also write dense memory to a stage, and spares the last pass the sorting of the pages files.
-// Call it before the first pass. A failure of the stage fails no pass.
+// KeepScattered spares the last pass the sorting of the pages files. They then keep pages that no pagemap lists.
+func (s *Store) KeepScattered() { s.scattered = true }
+
+// StageIn makes the store also write dense memory to a stage, and implies KeepScattered. Call it before the first pass.
+// A failure of the stage fails no pass.
 func (s *Store) StageIn(stage runtime.Stage) {
-	s.scattered = true
+	s.KeepScattered()
 	s.stage = stager{to: stage, size: stage.Size(), spaces: map[Space]*stagedSpace{}}
 }
 

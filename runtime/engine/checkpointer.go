@@ -7,18 +7,13 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/openfiles"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/pages"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
-	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
-	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -41,119 +36,6 @@ type Checkpointer struct {
 
 	pauses  wait.Locks[int]
 	watched sync.Map // CTID -> result of criu.Watching, from BeginCheckpoint to Freeze
-}
-
-// SaveMemory writes the memory of a frozen container to a new directory, and proves it by a trial restore. The
-// container stays frozen throughout. Once the memory is written, the end of ctx makes the call return at once. Call
-// CompressMemory after the thaw.
-func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images string) error {
-	return c.saveMemory(ctx, s, images, func() error { return nil })
-}
-
-// CompressMemory compresses and syncs what SaveMemory has written. After an error, the memory is unusable. Temporary
-// memory only loses its zero pages, because each of its clones would have to decompress it.
-func (c *Checkpointer) CompressMemory(ctx context.Context, images string, temporary bool) error {
-	defer stall.Exempt(ctx)() // it does not depend on the container
-	limit := int64(pages.All)
-	if temporary {
-		limit = pages.None
-	}
-	if err := pages.Pack(ctx, images, limit); err != nil {
-		return err
-	}
-	return atomicfile.SyncFS(images)
-}
-
-// saveCompressed does the work of SaveMemory and CompressMemory for a container that will not run again. Limit is that
-// of pages.Pack.
-func (c *Checkpointer) saveCompressed(ctx context.Context, s runtime.Spec, images string, limit int64) error {
-	var synced func() error
-	err := c.saveMemory(ctx, s, images, func() error {
-		if err := pages.Pack(ctx, images, limit); err != nil {
-			return err
-		}
-		synced = wait.Async(func() error { return atomicfile.SyncFS(images) })
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	return synced()
-}
-
-// saveMemory is SaveMemory that calls written before the trial restore.
-func (c *Checkpointer) saveMemory(ctx context.Context, s runtime.Spec, images string, written func() error) error {
-	found, err := c.scanner.ExecProcesses(s.ID)
-	if err != nil {
-		return err
-	}
-	if len(found) > 0 {
-		return fmt.Errorf("process %s was started by exec and would be lost; stop it first", found[0].Label())
-	}
-	scan, err := c.scanner.recheck(s.ID, exact)
-	if err != nil {
-		return err
-	}
-	found = scan.Processes
-	for _, p := range runtime.KeepsIdentity(runtime.CheckpointKeepsIdentity).Filter(found, s.Mounts) {
-		if len(p.Databases) > 0 {
-			return fmt.Errorf("process %s: %s; stop the process first", p.Label(), p.Databases[0].Problem())
-		}
-		for _, f := range p.TmpfsFiles {
-			if problem := f.Problem(); problem != "" {
-				return fmt.Errorf("process %s: %s; stop the process first", p.Label(), problem)
-			}
-		}
-	}
-	footprint := scan.Memory
-	if err := memoryError(footprint); err != nil {
-		return err
-	}
-	if size := footprint.Restored(true); s.MaxSavedMemory > 0 && size > s.MaxSavedMemory {
-		return runtime.UnsupportedError(fmt.Sprintf("its memory needs %d MiB on disk, because pages that processes "+
-			"share are saved "+
-			"for each of them, and the disk quota leaves %d MiB; free some of the quota", size>>20,
-			s.MaxSavedMemory>>20))
-	}
-	root, err := c.rootFS.mount(ctx, s)
-	if err != nil {
-		return err
-	}
-	// CRIU reads the images as the container's root user, who can reach this directory only through CRIU's descriptor.
-	if err := os.Mkdir(images, 0o755); err != nil {
-		return fmt.Errorf("failed to create the checkpoint directory: %w", err)
-	}
-	if err := checkpoint.Footprint.Write(images, footprint); err != nil {
-		return fmt.Errorf("failed to record the memory use of a checkpoint: %w", err)
-	}
-	if err := c.saveKernelNeeds(s.ID, images); err != nil {
-		return err
-	}
-	if err := c.identities.require(s, images, found); err != nil {
-		return err
-	}
-	if err := c.writeOpenFiles(s, root, images); err != nil {
-		return err
-	}
-	if err := c.saveOrigin(ctx, s, root, images, scan); err != nil {
-		return err
-	}
-	defer stall.Exempt(ctx)() // CRIU has its own watchdog
-	defer stall.LiftIO(ctx)()
-	if _, err := c.dump(s, root, images, nil, false, nil); err != nil {
-		return err
-	}
-	if err := c.identities.reserve(s.ID, images); err != nil {
-		return err
-	}
-	if thawed, err := c.AssertFrozen(ctx, s.ID); err != nil || thawed {
-		return errors.Join(err, fmt.Errorf("container %d was thawed while its memory was written", s.ID))
-	}
-
-	if err := written(); err != nil {
-		return err
-	}
-	return c.prover.prove(ctx, s, root, images)
 }
 
 // MemoryDir returns the directory for the memory of a suspended container. Renaming a complete checkpoint to it marks
@@ -378,47 +260,6 @@ func (c *Checkpointer) saveKernelNeeds(id int, images string) error {
 		return err
 	}
 	return checkpoint.KernelNeeds.Write(images, needs)
-}
-
-// saveOrigin prepares the memory for being restored several times, and records what its clones must know. Any saved
-// memory can become that of a snapshot. Scan is the result of a recheck.
-func (c *Checkpointer) saveOrigin(ctx context.Context, s runtime.Spec, root, images string, scan runtime.Scan) error {
-	pids, err := c.cgroups.PIDs(s.ID)
-	if err != nil {
-		return err
-	}
-	const margin = 64 << 20
-	all, err := c.criu.Reseed(ctx, pids, 2*scan.Memory.Restored(true)+min(s.Limits.Swap, 1<<40)+margin)
-	if err != nil {
-		return err
-	}
-	databases := map[int][]runtime.Database{}
-	for _, p := range scan.Processes {
-		databases[p.PID] = p.Databases
-	}
-	mayHaveTUN := s.Nesting || slices.Contains(s.Devices, runtime.TUNDevice)
-	for i, p := range all {
-		all[i].Databases = databases[p.PID]
-		all[i].HasTUN = mayHaveTUN && hasTUN(p.PID)
-	}
-	origin := runtime.NewOrigin(s, all)
-	origin.Aliases = findAliases(root, origin.Services)
-	if origin.Nested, err = c.criu.HasNested(scan.Init, pids); err != nil {
-		return err
-	}
-
-	needs, err := checkpoint.KernelNeeds.Read(images)
-	if err != nil {
-		return err
-	}
-	origin.WireGuard = slices.Contains(needs, runtime.WireGuardFeature)
-	if len(s.Mounts) > 0 {
-		origin.SharedFile, err = openfiles.FirstExclusive(pids, mountsOf(s, root), s.IsSharedWithClones)
-		if err != nil {
-			return err
-		}
-	}
-	return checkpoint.Origin.Write(images, origin)
 }
 
 // saveEnvironment adds to a checkpoint what the engine checks or sets up for a restore, outside of CRIU.

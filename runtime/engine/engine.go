@@ -36,7 +36,11 @@ type Config struct {
 	CPU         runtime.CPUClass
 	KernelLacks []string // as in runtime.Facts
 	OpenRoot    func(root string, uidBase uint32) (runtime.Inside, error)
+	NewPrecopy  NewPrecopy
 }
+
+// NewPrecopy returns a copy into the directory images. It calls charge before it uses disk space, and fails with it.
+type NewPrecopy func(images string, charge func(bytes int64) error) (runtime.Precopy, error)
 
 // Disks reads, measures and resizes private layers. Methods that only read return fs.ErrNotExist for a container
 // without a layer.
@@ -134,7 +138,9 @@ func New(c Config) (e Engine) {
 	}
 	e.Execer = &Execer{guests: guests, dir: dir, oci: c.OCI, cgroups: freezer, disks: c.Disks, sessions: sessions}
 	e.Updater = &Updater{oci: c.OCI, cgroups: c.Cgroups, network: c.Network, disks: c.Disks, rootFS: e.RootFS}
-	prover := &prover{dir: dir, oci: c.OCI, cgroups: freezer.Cgroups, network: c.Network, criu: c.Checkpoints}
+	prover := &prover{
+		dir: dir, oci: c.OCI, cgroups: freezer.Cgroups, network: c.Network, criu: c.Checkpoints, roots: c.Roots,
+	}
 	resources := &resources{
 		oci: c.OCI, cgroups: c.Cgroups, network: c.Network, roots: c.Roots, sessions: sessions, waits: waits,
 		stats: e.Stats, prover: prover,
@@ -155,6 +161,7 @@ func New(c Config) (e Engine) {
 	e.Suspender = &Suspender{
 		dir: dir, disks: c.Disks, criu: c.Checkpoints, snapshots: e.Snapshots, rootFS: e.RootFS,
 		resources: resources, checkpointer: e.Checkpointer, restorer: restorer, sessions: sessions,
+		newPrecopy: c.NewPrecopy,
 		unpacker: &pages.Unpacker{Available: func() int64 {
 			host, _ := c.Cgroups.HostMemory() // without it, the pages are unpacked to the disk
 			return host.OnMachine
@@ -205,7 +212,8 @@ func (h *Host) Setup(ctx context.Context) error {
 	_ = h.checkpointer.prover.removeAll() // the next trial of that container tries again, and reports the error
 	ids, _ := h.dir.list()                // reserveAll reports the error
 	for _, id := range ids {
-		_ = pages.Clear(h.checkpointer.MemoryDir(id)) // left by a crash during a resume; the next one tries again
+		_ = pages.Clear(h.checkpointer.MemoryDir(id))     // left by a crash during a resume; the next one tries again
+		_ = h.checkpointer.prover.roots.UnmountCopies(id) // likewise, during a trial
 	}
 	if err := errors.Join(h.identities.reserveAll(), h.checkpointer.endPauses(ctx)); err != nil {
 		return err

@@ -34,6 +34,7 @@ type prover struct {
 	cgroups runtime.Cgroups
 	network runtime.NetworkTransfer
 	criu    runtime.Checkpointer
+	roots   runtime.Roots
 
 	running wait.Locks[int]
 }
@@ -45,14 +46,14 @@ func (p *prover) view(id int) trial.View {
 	return trial.View{Dir: filepath.Join(string(p.dir), trialsDir, strconv.Itoa(id))}
 }
 
-// prove restores the checkpoint of a frozen container whose root is mounted at root. It returns runtime.ErrTrialFailed
-// with the cause if that fails. When ctx ends it returns at once: the container may then run and its checkpoint may be
-// deleted, while the trial ends in the background.
-func (p *prover) prove(ctx context.Context, s runtime.Spec, root, images string) error {
+// prove restores the checkpoint of a frozen container. It returns runtime.ErrTrialFailed with the cause if that fails.
+// When ctx ends it returns at once: the container may then run and its checkpoint may be deleted, while the trial ends
+// in the background.
+func (p *prover) prove(ctx context.Context, s runtime.Spec, from trial.Source) error {
 	result := make(chan error, 1)
 	go func() {
 		defer p.running.Lock(s.ID)()
-		result <- p.run(ctx, s, trial.Source{Root: root, Mounts: len(s.Mounts), Images: images, UID: s.UIDBase})
+		result <- p.run(ctx, s, from)
 	}()
 	select {
 	case err := <-result:
@@ -60,6 +61,20 @@ func (p *prover) prove(ctx context.Context, s runtime.Spec, root, images string)
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
+}
+
+// proveOnCopies is prove for a container that runs again. It returns only when the copies of its disks are unmounted.
+func (p *prover) proveOnCopies(
+	ctx context.Context, s runtime.Spec, template string, disks runtime.DiskCopies, from trial.Source,
+) (err error) {
+	defer p.running.Lock(s.ID)()
+	if err := p.roots.UnmountCopies(s.ID); err != nil { // an earlier call has failed to
+		return err
+	}
+	if from.Copies, err = p.roots.MountCopies(s, template, disks); err == nil {
+		err = p.run(ctx, s, from)
+	}
+	return errors.Join(context.Cause(ctx), err, p.roots.UnmountCopies(s.ID))
 }
 
 // wait waits until no trial of a container uses its disks.

@@ -101,8 +101,9 @@ func TestSuspendInterrupted(t *testing.T) {
 	}
 	// Crash after that, before the processes are killed: the container is suspended anyway.
 	must(t, h.Checkpointer.Freeze(ctx, 101))
-	must(t, os.RemoveAll(filepath.Join(saved, "memory.new")))
-	must(t, h.Checkpointer.SaveMemory(ctx, s, filepath.Join(saved, "memory.new")))
+	saving, err := h.Suspender.BeginSaving(ctx, s, "")
+	must(t, err)
+	must(t, saving.Dump(ctx))
 	must(t, os.Rename(filepath.Join(saved, "memory.new"), memory))
 	frozenAt := count()
 	must(t, h.Suspender.Suspend(ctx, s))

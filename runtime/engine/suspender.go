@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,6 +30,7 @@ type Suspender struct {
 	restorer     *restorer
 	sessions     *session.Manager
 	unpacker     *pages.Unpacker
+	newPrecopy   NewPrecopy
 }
 
 // Suspension reports whether the memory of a container is on disk.
@@ -63,28 +65,38 @@ func (su *Suspender) suspend(
 	if suspension == runtime.Suspended { // the previous agent died before releasing it; nothing has run since
 		return su.resources.release(ctx, s.ID)
 	}
-	dir, err := su.snapshots.CreateSavedDir(s.ID)
+	sv, err := su.beginSaving(ctx, s, "")
 	if err != nil {
 		return err
 	}
-	images := filepath.Join(dir, memoryNew)
-	if err := su.checkpointer.ClearImages(ctx, images); err != nil {
-		return err
+	return sv.suspend(ctx, frozen, func() error { return sv.compress(ctx, limit) }, saved)
+}
+
+// BeginSaving creates the directory images for the memory of a running container. For runtime.Saving.Suspend, images
+// must be "".
+func (su *Suspender) BeginSaving(ctx context.Context, s runtime.Spec, images string) (runtime.Saving, error) {
+	sv, err := su.beginSaving(ctx, s, images)
+	if err != nil {
+		return nil, err
 	}
-	finish := context.WithoutCancel(ctx) // the end of ctx must not leave the container frozen
-	for _, step := range []func() error{
-		func() error { return su.checkpointer.Freeze(ctx, s.ID) },
-		frozen,
-		func() error { return su.checkpointer.saveCompressed(ctx, s, images, limit) },
-		func() error { return checkpoint.MarkSuspended(images) },
-		func() error { return saved(images) },
-		func() error { return renameSynced(images, filepath.Join(dir, memory)) },
-	} {
-		if err := step(); err != nil {
-			return errors.Join(err, su.checkpointer.Thaw(finish, s), su.checkpointer.ClearImages(finish, images))
-		}
+	return sv, nil
+}
+
+func (su *Suspender) beginSaving(ctx context.Context, s runtime.Spec, images string) (*saving, error) {
+	dir, err := su.snapshots.CreateSavedDir(s.ID)
+	if err != nil {
+		return nil, err
 	}
-	return su.resources.release(finish, s.ID)
+	sv := &saving{Checkpointer: su.checkpointer, suspender: su, spec: s, suspends: images == ""}
+	sv.images = cmp.Or(images, filepath.Join(dir, memoryNew))
+	if err := su.checkpointer.ClearImages(ctx, sv.images); err != nil {
+		return nil, err
+	}
+	// CRIU reads the images as the container's root user, who can reach this directory only through CRIU's descriptor.
+	if err := os.Mkdir(sv.images, 0o755); err != nil {
+		return nil, fmt.Errorf("failed to create the checkpoint directory: %w", err)
+	}
+	return sv, nil
 }
 
 // resume restores a suspended container and lets it run. After a failure the saved memory is kept, unless the processes
@@ -209,6 +221,9 @@ func (su *Suspender) restoreFrozen(ctx context.Context, s runtime.Spec, images s
 func (su *Suspender) finishResume(ctx context.Context, s runtime.Spec) error {
 	if err := su.restorer.Resume(ctx, s, func() {}); err != nil {
 		return err
+	}
+	if s.Resumed != nil {
+		s.Resumed()
 	}
 	// The limit may have changed since the checkpoint. If it cannot be applied now, the next start from disk applies
 	// it.

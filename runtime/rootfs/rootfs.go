@@ -316,7 +316,7 @@ func (r *Roots) Unmount(id int) error {
 	}
 	err := errors.Join(r.unbind(id), r.detachHostMounts(id, false), r.unmountDirs(id), loop.Unmount(r.path(id, "root")))
 	r.devices.Reclaim(id, minor)
-	if err := errors.Join(err, r.storage.Unmount(r.path(id, layerDir)),
+	if err := errors.Join(err, r.UnmountCopies(id), r.storage.Unmount(r.path(id, layerDir)),
 		r.storage.Unmount(r.path(id, nextDir))); err != nil {
 		return fmt.Errorf("failed to unmount the root of container %d: %w", id, err)
 	}

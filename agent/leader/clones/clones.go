@@ -40,6 +40,8 @@ type job struct {
 	begin  state.BeginClones
 	copied string // why they get no template after all, as the end of a sentence
 	saved  scheduler.Processes
+
+	maxDowntimeMS int64
 }
 
 func newJob(m *Maker, op *cluster.Operation, stored state.CloneJob, source *cluster.Container) *job {
@@ -47,7 +49,7 @@ func newJob(m *Maker, op *cluster.Operation, stored state.CloneJob, source *clus
 		Parent: op.ID, Source: op.Container, Snapshot: op.Task.Snapshot, Memory: op.Task.Memory,
 		Restart: op.Task.Restart, Clone: stored.Clone, IP: stored.IP, At: stored.Clone.Created,
 	}
-	return &job{Maker: m, CloneJob: stored, source: source, begin: begin}
+	return &job{Maker: m, CloneJob: stored, source: source, begin: begin, maxDowntimeMS: op.MaxDowntimeMS}
 }
 
 // Make creates the clones of a container, and returns like Await. After an error, the clones that have their disks
@@ -68,6 +70,7 @@ func (m *Maker) Make(
 		ID: store.NewID(), Kind: cluster.OpClones, Container: source.ID, Generation: source.Generation,
 		From: source.Host, Task: task, Started: j.Clone.Created,
 	}
+	op.MaxDowntimeMS = req.MaxDowntimeMS
 	if j.TakesSnapshot {
 		task.Snapshot = "clone-" + op.ID
 	}
@@ -134,8 +137,15 @@ func (m *Maker) Await(ctx context.Context, id string) (made []*cluster.Container
 		return nil, nil, err
 	}
 	source := m.Store.State().Container(op.Container)
-	return made, slices.Concat(stored.Notes, lostAddresses(op, source, made[0])), nil
+	notes = slices.Concat(stored.Notes, lostAddresses(op, source, made[0]))
+	if step := m.Store.State().Operation(snapshotStep(id)); step != nil && step.PauseMS > 0 {
+		notes = append(notes, step.PauseNote())
+	}
+	return made, notes, nil
 }
+
+// snapshotStep returns the ID of the operation that takes the temporary snapshot of a job.
+func snapshotStep(job string) string { return job + "-snapshot" }
 
 // deletionWait is how long a request waits for the deletion of its temporary snapshot.
 const deletionWait = 30 * time.Second

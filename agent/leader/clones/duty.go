@@ -125,7 +125,7 @@ func (d *Duty) provideSnapshot(ctx context.Context, j *job) error {
 		holds := operation.HoldsOf(d.Store.State().Operation(j.Operation))
 		return d.Store.WaitFor(ctx, func(s *state.State) bool { return s.Obstacle(holds) == nil })
 	}
-	id := j.Operation + "-snapshot"
+	id := snapshotStep(j.Operation)
 	if d.Store.State().Operation(id) == nil {
 		_, err := d.QueueTask(ctx, j.source, func(source *cluster.Container) (state.BeginTask, error) {
 			begin := containers.NewTask(cluster.OpSnapshot, cluster.Task{
@@ -134,6 +134,7 @@ func (d *Duty) provideSnapshot(ctx context.Context, j *job) error {
 				Volumes: j.Clone.OwnVolumes,
 			})
 			begin.Operation.ID = id
+			begin.Operation.MaxDowntimeMS = j.maxDowntimeMS
 			begin.Operation.Parent = j.Operation
 			return begin, nil
 		})

@@ -23,7 +23,7 @@ func checkMemoryRequest(req api.ClonesRequest) error {
 		return api.Errorf(api.CodeUsage, "omit --volume and --unbind, or --memory",
 			"a clone with memory needs the mounts of its original")
 	}
-	return nil
+	return api.CheckMaxDowntime(req.MaxDowntimeMS, req.Memory)
 }
 
 // checkProcesses refuses processes that cannot be saved, before they are frozen.

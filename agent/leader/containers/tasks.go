@@ -26,6 +26,9 @@ func (cc *Controller) Snapshot(ctx context.Context, ct string, req api.SnapshotR
 	if err != nil {
 		return nil, err
 	}
+	if err := api.CheckMaxDowntime(req.MaxDowntimeMS, req.Memory); err != nil {
+		return nil, err
+	}
 	if req.Name == "" {
 		req.Name = time.Now().UTC().Format(cluster.SnapshotTime)
 	}
@@ -37,7 +40,9 @@ func (cc *Controller) Snapshot(ctx context.Context, ct string, req api.SnapshotR
 	task := cluster.Task{
 		Snapshot: req.Name, Text: req.Text, Memory: req.Memory, Bytes: cc.SnapshotSize(ctx, c, req.Memory),
 	}
-	now, err := cc.runTask(ctx, c, NewTask(cluster.OpSnapshot, task), req.Wait)
+	begin := NewTask(cluster.OpSnapshot, task)
+	begin.Operation.MaxDowntimeMS = req.MaxDowntimeMS
+	now, err := cc.runTask(ctx, c, begin, req.Wait)
 	if err == nil && req.Memory {
 		waitForPool(ctx, cc.Store, c.ID)
 	}
@@ -356,7 +361,7 @@ func (cc *Controller) WaitForTask(ctx context.Context, op *cluster.Operation) er
 		switch {
 		case ended.FailedWith(cluster.FailureProcessesEnded):
 			hint = "its files and settings were not changed"
-		case ended.FailedWith(cluster.FailureTrial):
+		case ended.Refused, ended.FailedWith(cluster.FailureTrial):
 			code = api.CodeRefused
 		}
 		return api.Errorf(code, hint, "the %s of %s failed: %s", op.Kind, ref, ended.Error)

@@ -63,11 +63,9 @@ func (mc *Controller) resolve(
 		to, err = mc.chooseTarget(s.InStorage(c, req.Storage), to)
 		return c, to, err
 	}
-	needsTarget := req.MaxDowntimeMS > 0 || req.Mode == cluster.ModePostCopy
-	if needsTarget && !isInactive(c) {
-		return nil, "", api.Errorf(api.CodeRefused, "omit --max-downtime and --mode post-copy, or name another host",
-			"cannot limit the downtime of %s on its own host: it is frozen while its memory is saved and restored",
-			c.Ref())
+	if req.Mode == cluster.ModePostCopy && !isInactive(c) {
+		return nil, "", api.Errorf(api.CodeRefused, "omit --mode post-copy, or name another host",
+			"post-copy cannot move %s on its own host", c.Ref())
 	}
 	return c, to, nil
 }
@@ -292,7 +290,8 @@ func (mc *Controller) chooseMode(
 // last migration and the current memory use exceeds the limit. Otherwise it returns live.
 func (mc *Controller) modeForDowntime(c *cluster.Container, check checkFunc, req api.MigrateRequest) (string, error) {
 	s := mc.Store.State()
-	if !s.Automation().PostCopy {
+	staysOnHost := req.Storage != "" && cmp.Or(req.To, c.Host) == c.Host
+	if !s.Automation().PostCopy || staysOnHost {
 		return cluster.ModeLive, nil
 	}
 	v, err := check(cluster.ModePostCopy)

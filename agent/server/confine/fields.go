@@ -63,7 +63,7 @@ func requestFields() map[reflect.Type]fields {
 		reflect.TypeFor[api.RestoreRequest]():   {anyone: "Name"},
 		reflect.TypeFor[api.TaskRequest]():      {anyone: "Wait"},
 		reflect.TypeFor[api.FailoverRequest]():  {anyone: "TaskRequest Force"},
-		reflect.TypeFor[api.SnapshotRequest]():  {anyone: "TaskRequest Name Text Memory"},
+		reflect.TypeFor[api.SnapshotRequest]():  {anyone: "TaskRequest Name Text Memory MaxDowntimeMS"},
 		reflect.TypeFor[api.SwitchRequest]():    {anyone: "TaskRequest DiscardMemory SkipVolumes"},
 		reflect.TypeFor[api.ReinstallRequest](): {anyone: "TaskRequest Template Keep RootAccess"},
 		reflect.TypeFor[api.CustomizeRequest](): {anyone: "Passwords Keys TimeZone Check RootAccess"},
@@ -74,7 +74,7 @@ func requestFields() map[reflect.Type]fields {
 			operators: map[string]string{"ID": ctid},
 		},
 		reflect.TypeFor[api.ClonesRequest](): {
-			anyone:    "Clone Count Memory Restart",
+			anyone:    "Clone Count Memory Restart MaxDowntimeMS",
 			operators: map[string]string{"Host": "choose a host", "Project": "clone into another project"},
 		},
 		reflect.TypeFor[api.TemplateCreateRequest](): {

@@ -26,81 +26,126 @@ func (t *Task) CopyDisks(
 	}
 	writesWaited := t.Disks.WatchWrites(t.Spec.ID, sources)
 	defer func() { t.pausedFor(writesWaited()) }()
-	disks, err := t.Layers.CopyLayer(t.Spec, layer, keep != "" && t.Params.Memory, volumes...)
-	if err != nil {
+	c := &instantCopy{Task: t, writers: OtherWriters(t.Store.State(), t.Container, volumes)}
+	if keep != "" && t.Params.Memory {
+		c.images = filepath.Join(keep, worker.SnapshotMemory)
+	}
+	var err error
+	if c.disks, err = t.Layers.CopyLayer(t.Spec, layer, c.images != "", volumes...); err != nil {
 		return err
 	}
-	if err = t.copyPasses(ctx, disks, OtherWriters(t.Store.State(), t.Container, volumes), keep); err == nil {
-		err = disks.Finish()
-	}
-	return errors.Join(err, disks.Close())
+	err = c.run(ctx, runtime.DiskCopies{Layer: layer.Image, Volumes: volumes})
+	return errors.Join(err, c.disks.Close())
 }
 
-// copyPasses runs the passes of a copy. The last one runs while the container and the other writers are frozen.
-func (t *Task) copyPasses(ctx context.Context, disks runtime.LayerCopy, writers []int, keep string) error {
-	st, err := t.Inspector.Status(t.Spec.ID)
+// instantCopy copies the disks of a container, and perhaps its memory, as they are at one instant.
+type instantCopy struct {
+	*Task
+	disks   runtime.LayerCopy
+	writers []int  // the other containers that write to its volumes
+	images  string // the directory for the memory; empty: it is not copied
+}
+
+func (c *instantCopy) run(ctx context.Context, copies runtime.DiskCopies) error {
+	st, err := c.Inspector.Status(c.Spec.ID)
 	if err != nil {
 		return err
 	}
-	last := func() error { return disks.Pass(ctx, true) }
-	for _, id := range writers {
-		inner := last
-		last = func() error { return t.Checkpointer.WhileFrozen(ctx, id, inner) }
-	}
-	if st.Running || len(writers) > 0 {
+	if st.Running || len(c.writers) > 0 {
 		for range 2 { // the second pass copies what was written during the first, which may have been long
-			if err := disks.Pass(ctx, false); err != nil {
+			if err := c.disks.Pass(ctx, false); err != nil {
 				return err
 			}
 		}
 	}
-	withMemory := keep != "" && t.Params.Memory
-	if !st.Running {
-		if withMemory {
-			if err := t.copyMemory(ctx, keep); err != nil {
-				return err
-			}
-		}
-		return last()
+	switch {
+	case st.Running && c.images != "":
+		return c.copyWithMemory(ctx, copies, st.Frozen)
+	case st.Running:
+		err = c.whileFrozen(ctx, c.Checkpointer.FreezeForFiles, c.lastPass)
+	default:
+		err = c.copyIdle(ctx)
 	}
-	freeze := t.Checkpointer.FreezeForFiles
-	if withMemory {
-		freeze = t.Checkpointer.Freeze
-	}
-	frozen := time.Now()
-	if err := freeze(ctx, t.Spec.ID); err != nil {
-		return errors.Join(err, t.Checkpointer.Thaw(context.WithoutCancel(ctx), t.Spec))
-	}
-	images := filepath.Join(keep, worker.SnapshotMemory)
-	if withMemory {
-		err = t.Checkpointer.SaveMemory(ctx, t.Spec, images)
-	}
-	if err == nil {
-		err = last()
-	}
-	if errors.Is(err, runtime.ErrBroken) {
-		// The reconciler restarts it.
-		return errors.Join(err, t.Lifecycle.Kill(context.WithoutCancel(ctx), t.Spec.ID))
-	}
-	err = errors.Join(err, t.Checkpointer.Thaw(context.WithoutCancel(ctx), t.Spec))
-	t.pausedFor(time.Since(frozen))
-	if err != nil || !withMemory {
+	if err != nil {
 		return err
 	}
-	return t.Checkpointer.CompressMemory(ctx, images, t.Params.Expires != "")
+	return c.disks.Finish()
 }
 
-// copyMemory copies the memory of a suspended container into the directory keep.
-func (t *Task) copyMemory(ctx context.Context, keep string) error {
-	is, err := t.Suspender.Suspension(t.Spec.ID)
+// copyWithMemory freezes the container only for the last changes. IsFrozen says that an earlier agent has left it
+// frozen, so that rounds would only prolong that.
+func (c *instantCopy) copyWithMemory(ctx context.Context, copies runtime.DiskCopies, isFrozen bool) error {
+	memory, err := c.Suspender.BeginSaving(ctx, c.Spec, c.images)
+	if err != nil {
+		return err
+	}
+	defer memory.Close()
+	var forecast runtime.Forecast
+	if !isFrozen {
+		if forecast, err = CopyAhead(ctx, memory, c.disks); err != nil {
+			return err
+		}
+	}
+	err = c.WithinDowntime(ctx, forecast.Dump, func(ctx context.Context) error {
+		return c.whileFrozen(ctx, c.Checkpointer.Freeze, func(ctx context.Context) error {
+			if err := memory.Dump(ctx); err != nil {
+				return err
+			}
+			return c.lastPass(ctx)
+		})
+	})
+	if err != nil {
+		return err
+	}
+	if err := c.disks.Finish(); err != nil {
+		return err
+	}
+	return memory.Complete(ctx, copies, c.Params.Expires != "")
+}
+
+// whileFrozen calls do between a freeze and a thaw, and records the pause.
+func (c *instantCopy) whileFrozen(
+	ctx context.Context, freeze func(context.Context, int) error, do func(context.Context) error,
+) error {
+	frozen := time.Now()
+	err := freeze(ctx, c.Spec.ID)
+	if err == nil {
+		err = do(ctx)
+	}
+	if errors.Is(err, runtime.ErrBroken) { // the reconciler restarts it
+		return errors.Join(err, c.Lifecycle.Kill(context.WithoutCancel(ctx), c.Spec.ID))
+	}
+	err = errors.Join(err, c.Checkpointer.Thaw(context.WithoutCancel(ctx), c.Spec))
+	c.pausedFor(time.Since(frozen))
+	return err
+}
+
+// lastPass completes the disks while the other writers are frozen.
+func (c *instantCopy) lastPass(ctx context.Context) error {
+	last := func() error { return c.disks.Pass(ctx, true) }
+	for _, id := range c.writers {
+		inner := last
+		last = func() error { return c.Checkpointer.WhileFrozen(ctx, id, inner) }
+	}
+	return last()
+}
+
+// copyIdle copies a container that is stopped or suspended.
+func (c *instantCopy) copyIdle(ctx context.Context) error {
+	if c.images == "" {
+		return c.lastPass(ctx)
+	}
+	is, err := c.Suspender.Suspension(c.Spec.ID)
 	if err != nil {
 		return err
 	}
 	if is != runtime.Suspended {
 		return errors.New("cannot save memory: the container is not running")
 	}
-	return blockcopy.CopyTree(ctx, t.Checkpointer.MemoryDir(t.Spec.ID),
-		filepath.Join(keep, worker.SnapshotMemory))
+	if err := blockcopy.CopyTree(ctx, c.Checkpointer.MemoryDir(c.Spec.ID), c.images); err != nil {
+		return err
+	}
+	return c.lastPass(ctx)
 }
 
 func (t *Task) pausedFor(d time.Duration) { t.Outcome.Pause = max(t.Outcome.Pause, d) }

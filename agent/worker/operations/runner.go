@@ -85,6 +85,7 @@ func (r *Runner) report(t *Task, failure error) state.EndTask {
 	end := state.EndTask{Operation: t.Op.ID, Bytes: o.Bytes, Notes: o.Notes, Result: o.Move, At: time.Now().UTC()}
 	if level >= state.PausesLevel {
 		end.PauseMS = (o.Pause + time.Millisecond - 1).Milliseconds()
+		end.PredictedPauseMS = o.Predicted.Milliseconds()
 	}
 	if failure == nil {
 		return end
@@ -99,6 +100,8 @@ func (r *Runner) report(t *Task, failure error) state.EndTask {
 		ended := ErrProcessesEnded.Error()
 		end.Error = strings.TrimSuffix(end.Error, "\n"+ended) + "; " + ended
 		end.Failure = cluster.FailureProcessesEnded.At(level)
+	case errors.Is(failure, errDowntime):
+		end.Failure = cluster.FailureDowntime.At(level)
 	case errors.Is(failure, runtime.ErrTrialFailed):
 		end.Failure = cluster.FailureTrial.At(level)
 	}

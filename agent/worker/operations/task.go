@@ -61,10 +61,11 @@ type Task struct {
 
 // Outcome is what a Func has to tell beside its error.
 type Outcome struct {
-	Bytes int64         // of a new snapshot
-	Pause time.Duration // the longest time for which the container was frozen, or its writes waited
-	Notes []string      // for the user
-	Move  *cluster.MoveResult
+	Bytes     int64         // of a new snapshot
+	Pause     time.Duration // the longest time for which the container was frozen, or its writes waited
+	Predicted time.Duration // the freeze that was expected for saving the memory
+	Notes     []string      // for the user
+	Move      *cluster.MoveResult
 
 	MayBeDown     bool   // also after a success, the container may need a start
 	NeverStops    bool   // a container that is down after a failure has exited by itself

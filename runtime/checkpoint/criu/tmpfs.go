@@ -2,6 +2,7 @@ package criu
 
 import (
 	"context"
+	"errors"
 	"io"
 	"path/filepath"
 
@@ -19,6 +20,18 @@ func (c *Criu) SendTmpfs(
 	saver := c.takeSaver(images)
 	defer c.savers.Store(images, saver)
 	return saver.Round(ctx, ct, pid, w)
+}
+
+// SaveTmpfs implements runtime.TmpfsCopier.
+func (c *Criu) SaveTmpfs(ctx context.Context, ct runtime.Checkpoint, pid int, images string) (runtime.TmpfsRound, error) {
+	saver := c.takeSaver(images)
+	defer c.savers.Store(images, saver)
+	image, err := saver.CreatePass(images)
+	if err != nil {
+		return runtime.TmpfsRound{}, err
+	}
+	round, err := saver.Round(ctx, ct, pid, image)
+	return round, errors.Join(err, image.Close())
 }
 
 // ReceiveTmpfs implements runtime.TmpfsCopier.

@@ -6,8 +6,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"math/rand/v2"
 	"os"
+	"path/filepath"
 	"slices"
 
 	"github.com/zeebo/xxh3"
@@ -52,6 +54,9 @@ func Pack(ctx context.Context, images string, limit int64) error {
 func pack(ctx context.Context, images string, limit int64) (err error) {
 	maps, err := smallestFirst(images)
 	if err != nil {
+		return err
+	}
+	if err := removeUnmapped(images, maps); err != nil {
 		return err
 	}
 	archive, err := createArchive(images)
@@ -234,17 +239,36 @@ func (p *packer) move(ctx context.Context, m Map, file *os.File) error {
 
 // punchUnlisted frees the disk space of the pages that a map no longer lists.
 func punchUnlisted(m Map, file *os.File) error {
-	end := uint64(0)
-	err := m.Each(func(r Run) error {
-		if unlisted := r.Slot - end; unlisted >= minHole {
-			const mode = unix.FALLOC_FL_PUNCH_HOLE | unix.FALLOC_FL_KEEP_SIZE
-			_ = unix.Fallocate(int(file.Fd()), mode, size(end), size(unlisted)) // a failure only wastes space
-		}
-		end = r.Slot + r.Count
-		return nil
-	})
+	runs, err := m.runs()
 	if err != nil {
 		return err
 	}
+	slices.SortFunc(runs, func(a, b Run) int { return cmp.Compare(a.Slot, b.Slot) }) // later rounds append their pages
+	end := uint64(0)
+	for _, r := range runs {
+		if r.Slot >= end+minHole {
+			const mode = unix.FALLOC_FL_PUNCH_HOLE | unix.FALLOC_FL_KEEP_SIZE
+			_ = unix.Fallocate(int(file.Fd()), mode, size(end), size(r.Slot-end)) // a failure only wastes space
+		}
+		end = r.Slot + r.Count
+	}
 	return file.Truncate(size(end))
+}
+
+// removeUnmapped removes the pages files of the processes that have exited between a round and the dump.
+func removeUnmapped(images string, maps []Map) error {
+	mapped := map[string]bool{}
+	for _, m := range maps {
+		mapped[PlainPath("", m.File)] = true
+	}
+	names, _ := fs.Glob(os.DirFS(images), "pages-*.img") // the pattern is valid
+	for _, name := range names {
+		if mapped[name] {
+			continue
+		}
+		if err := os.Remove(filepath.Join(images, name)); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -6,6 +6,7 @@
 package pages
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -65,25 +66,38 @@ type Map struct {
 }
 
 // Maps returns all maps of a checkpoint.
-func Maps(images string) ([]Map, error) {
+func Maps(images string) (maps []Map, _ error) {
 	names, _ := fs.Glob(os.DirFS(images), "pagemap-*.img") // the pattern is valid
-	found := errors.New("found")
-	maps := make([]Map, len(names))
-	for i, name := range names {
-		m := &maps[i]
-		m.Path = filepath.Join(images, name)
-		err := imagefile.Pagemap.Each(m.Path, imagefile.MaxEntry, func(head imagefile.Message) error {
-			m.File = uint32(head.Varint(headFile))
-			return found
-		})
-		if err == nil {
-			return nil, imagefile.Invalid(m.Path)
-		}
-		if !errors.Is(err, found) {
+	for _, name := range names {
+		m, err := readMap(filepath.Join(images, name))
+		if err != nil {
 			return nil, err
 		}
+		maps = append(maps, m)
 	}
 	return maps, nil
+}
+
+func readMap(path string) (Map, error) {
+	m := Map{Path: path}
+	found := errors.New("found")
+	err := imagefile.Pagemap.Each(path, imagefile.MaxEntry, func(head imagefile.Message) error {
+		m.File = uint32(head.Varint(headFile))
+		return found
+	})
+	if errors.Is(err, found) {
+		return m, nil
+	}
+	return m, cmp.Or(err, imagefile.Invalid(path))
+}
+
+// runs returns the runs in ascending order. They take less than 1 % of the size of their pages.
+func (m Map) runs() (all []Run, _ error) {
+	err := m.Each(func(r Run) error {
+		all = append(all, r)
+		return nil
+	})
+	return all, err
 }
 
 // Each calls visit for the runs in ascending order, until it fails.

@@ -261,3 +261,36 @@ func TestLinkedCopiesUnpackInMemory(t *testing.T) {
 	}
 	must(t, all.Wait())
 }
+
+// Rounds store pages out of order, and leave the files of processes that have exited.
+func TestPagesOfRoundsCanBeEditedAndPacked(t *testing.T) {
+	low, high := area{100, flagLazy, random(40)}, area{140, flagLazy, random(40)}
+	images := dump(t, []area{high, {0, flagLazy, random(40)}, low})
+	must(t, os.WriteFile(PlainPath(images, 2), random(1), 0o644))
+	must(t, Map{Path: filepath.Join(images, "pagemap-1.img")}.Replace(1, func(add func(Run)) error {
+		add(Run{uint64(size(low.page)), 40, 80, flagLazy})
+		add(Run{uint64(size(high.page)), 40, 0, flagLazy})
+		return nil
+	}))
+
+	memory, err := OpenMemory(images, 1)
+	must(t, err)
+	defer memory.Close()
+	_, err = memory.WriteAt([]byte("ab"), size(high.page)-1)
+	must(t, err)
+	low.content[len(low.content)-1], high.content[0] = 'a', 'b'
+	got := random(82)
+	_, err = memory.ReadAt(got, size(low.page-1))
+	if err != nil || !bytes.Equal(got, slices.Concat(zeros(1), low.content, high.content, zeros(1))) {
+		t.Errorf("the memory reads wrongly: %v", err)
+	}
+	if _, err := memory.WriteAt([]byte("a"), 0); err == nil {
+		t.Error("a missing page was written")
+	}
+
+	must(t, Pack(t.Context(), images, All))
+	check(t, onDisk(), images, []area{low, high})
+	if names, _ := files(t, images); strings.Contains(names, "pages-2") {
+		t.Errorf("the checkpoint has %s", names)
+	}
+}

@@ -66,10 +66,12 @@ func (v View) Prepare(limit, available int64) error {
 // needsMemory reports whether a trial restores the contents of the memory.
 func needsMemory(f runtime.Footprint, limitsServices bool, available int64) bool {
 	required := f.Required(false)
-	nearLimit := f.Limit > 0 && required > f.Limit/4*3
 	hasCapacity := available > 3*required // two containers may fall asleep at once
-	return (nearLimit || limitsServices) && hasCapacity
+	return (NearLimit(f) || limitsServices) && hasCapacity
 }
+
+// NearLimit reports whether a container uses so much of its memory limit that its trial needs the contents.
+func NearLimit(f runtime.Footprint) bool { return f.Limit > 0 && f.Required(false) > f.Limit/4*3 }
 
 // omitMemory removes the pages of processes and of shared memory, and the contents of the files in memory.
 func omitMemory(images string) error {
@@ -107,7 +109,7 @@ func omitPages(images string) error {
 	compressed, err := pages.Open(images, pages.Compressed)
 	if err == nil {
 		defer compressed.Close()
-	} else if !errors.Is(err, fs.ErrNotExist) { // the memory of a snapshot is compressed after its trial
+	} else if !errors.Is(err, fs.ErrNotExist) { // memory that is restored at once is not compressed
 		return err
 	}
 

@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -31,13 +32,7 @@ func stubWritten(lower, upper string, open []openFile) error {
 		return err
 	}
 	defer originals.Close()
-	stat := func(name string) (syscall.Stat_t, error) {
-		info, err := originals.Lstat(name)
-		if err != nil {
-			return syscall.Stat_t{}, err
-		}
-		return *info.Sys().(*syscall.Stat_t), nil
-	}
+	stat := func(name string) (syscall.Stat_t, error) { return lstat(originals, name) }
 
 	names := []string{"."}
 	for _, f := range open {
@@ -52,6 +47,32 @@ func stubWritten(lower, upper string, open []openFile) error {
 		}
 	}
 	return createStubs(upper, names, stat)
+}
+
+func lstat(root *os.Root, name string) (syscall.Stat_t, error) {
+	info, err := root.Lstat(name)
+	if err != nil {
+		return syscall.Stat_t{}, err
+	}
+	return *info.Sys().(*syscall.Stat_t), nil
+}
+
+// stubChanged is stubWritten for a directory lower that the container has used since its dump. The stubs show the files
+// as the checkpoint describes them.
+func stubChanged(lower, upper string, open []openFile, uid uint32) error {
+	originals, err := os.OpenRoot(lower)
+	if err != nil {
+		return err
+	}
+	defer originals.Close()
+	isWatchedFile := func(f openFile) bool { // the checkpoint does not know its type
+		st, err := lstat(originals, f.path)
+		return f.mode == 0 && err == nil && st.Mode&unix.S_IFMT != unix.S_IFDIR
+	}
+	if _, err := lstat(originals, "."); err != nil {
+		return err
+	}
+	return stubAll(upper, slices.DeleteFunc(slices.Clone(open), isWatchedFile), uid)
 }
 
 // stubAll gives a directory the stubs of all open files, as the checkpoint describes them.

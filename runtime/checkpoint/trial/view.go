@@ -2,7 +2,7 @@
 // processes still exist. The restore gets overlays of the container's disks and of the checkpoint, whose changes stay
 // in a tmpfs. Its processes never run, so they need the names, sizes and modes of their files, but no contents.
 //
-// The one rule for callers: a View is exact only while the container is frozen.
+// The one rule for callers: a View is exact only while the container is frozen, or with copies of all its disks.
 package trial
 
 import (
@@ -32,12 +32,27 @@ const overlayOptions = "metacopy=on,redirect_dir=on,index=off,nfs_export=off,xin
 // View is the directory of one trial. It has the layout of a container's directory.
 type View struct{ Dir string }
 
-// Source names the mounted files of a frozen container, and its checkpoint.
+// Source names the mounted files of a container, and its checkpoint.
 type Source struct {
 	Root   string // the mount point of its root
 	Mounts int    // the number of its volumes and host directories
 	Images string
 	UID    uint32 // of its root user, on the host
+	// Copies is the result of runtime.Roots.MountCopies for a container that runs again, or "" for a frozen one.
+	Copies string
+}
+
+// filesOf returns where the files of a mount of the container are. It reports whether they may have changed since the
+// dump, as those of a host directory may. Name is the path of the mount from the container's directory.
+func (s Source) filesOf(m *mountinfo.Info, name string) (dir string, changed bool) {
+	if s.Copies == "" {
+		return m.Mountpoint, false
+	}
+	copied := filepath.Join(filepath.Dir(s.Copies), name)
+	if _, err := os.Lstat(copied); err != nil {
+		return m.Mountpoint, true
+	}
+	return copied, false
 }
 
 // Root returns the mount point of the root.
@@ -74,7 +89,11 @@ func (v View) Mount(from Source) error {
 		return fmt.Errorf("failed to list the mounts of the container: %w", err)
 	}
 	for i, m := range mounts {
-		o := v.newOverlay(strconv.Itoa(i), m.Mountpoint, stores[m.Mountpoint])
+		lower, changed := from.filesOf(m, strings.TrimPrefix(m.Mountpoint, filepath.Dir(root)))
+		o := v.newOverlay(strconv.Itoa(i), lower, stores[m.Mountpoint])
+		if changed {
+			o.stub = func(lower, upper string, open []openFile) error { return stubChanged(lower, upper, open, from.UID) }
+		}
 		if err := o.mountStore(m, files.in(m), from.UID); err != nil {
 			return fmt.Errorf("failed to mount an overlay of %s: %w", m.Mountpoint, err)
 		}
@@ -148,10 +167,13 @@ func makeDir(path string) error {
 }
 
 // overlay shows the directory lower at the path at, and keeps all changes in upper.
-type overlay struct{ lower, upper, work, at string }
+type overlay struct {
+	lower, upper, work, at string
+	stub                   func(lower, upper string, open []openFile) error
+}
 
 func (v View) newOverlay(name, lower, at string) overlay {
-	return overlay{lower, filepath.Join(v.Dir, "upper-"+name), filepath.Join(v.Dir, "work-"+name), at}
+	return overlay{lower, filepath.Join(v.Dir, "upper-"+name), filepath.Join(v.Dir, "work-"+name), at, stubWritten}
 }
 
 // mountStore mounts the overlay of a root, a volume or a host directory, with the flags of its mount m.
@@ -195,7 +217,7 @@ func (o overlay) mountOver(files []openFile) error {
 	if err := errors.Join(makeDir(o.upper), makeDir(o.work), makeDir(o.at)); err != nil {
 		return err
 	}
-	if err := stubWritten(o.lower, o.upper, files); err != nil {
+	if err := o.stub(o.lower, o.upper, files); err != nil {
 		return err
 	}
 	options := fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s,"+overlayOptions,

@@ -33,9 +33,17 @@ func drawSnapshot(d *draw) bool {
 	if !isStopped(d) {
 		d.maybe(0.5, "memory")
 	}
+	d.limitFreeze()
 	d.maybe(0.1, "description", "text")
 	d.mayFail(!d.fits(d.ct["project"], 0, 1))
 	return true
+}
+
+// limitFreeze sometimes gives a copy with memory a downtime limit. The one in the middle may end a freeze.
+func (d *draw) limitFreeze() {
+	if d.Has("memory") && d.maybe(0.3, "max-downtime", "1ms", "100ms", "1m") {
+		d.mayFail(d.value("max-downtime") != "1m")
+	}
 }
 
 func takeSnapshot(c *change) bool {
@@ -154,6 +162,7 @@ func drawClone(d *draw) bool {
 	d.maybe(0.2, "publish", "auto:80")
 	d.maybe(0.1, "label", "team=red", "team=blue")
 	d.maybe(0.1, "ip", "auto")
+	d.limitFreeze()
 	d.maybe(0.1, "rm")
 	d.maybe(0.1, "expires", "1000h")
 	d.mayFail(!d.fits(project, count, count+1))

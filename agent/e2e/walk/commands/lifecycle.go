@@ -382,6 +382,7 @@ func drawMigrate(d *draw) bool {
 	}
 	switch {
 	case movesDisks && len(d.Args) == 1:
+		d.mayFail(d.maybe(0.2, "max-downtime", "1ms", "1m"))
 	case d.maybe(0.3, "mode", "live", "near-live", "offline", "auto", "post-copy"):
 		d.mayFail(d.value("mode") == "post-copy" || !isUp(d)) // post-copy needs a sysctl
 	case d.maybe(0.05, "offline"):

@@ -1,6 +1,7 @@
 package replace
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -47,7 +48,9 @@ type move struct {
 	current, next runtime.Spec
 	disks         runtime.LayerCopy // nil until the copy has begun
 	running       bool              // when the task began
-	down          time.Time         // when the downtime began; zero before
+	memory        runtime.Saving    // nil unless a live move has begun to copy it
+	predicted     time.Duration     // the downtime of a live move
+	down, up      time.Time         // when the downtime began and ended; zero before
 }
 
 // Progress returns the stages of a move that runs on this host, or nil.
@@ -76,6 +79,9 @@ func (mv *Mover) Move(ctx context.Context, t *operations.Task) error {
 	if m.disks != nil {
 		defer m.disks.Close()
 	}
+	if m.memory != nil {
+		defer m.memory.Close()
+	}
 	if err != nil {
 		err = m.run(ctx, func() error { return err }) // undoes it, or completes the exchange of an earlier agent
 	} else {
@@ -84,16 +90,18 @@ func (mv *Mover) Move(ctx context.Context, t *operations.Task) error {
 	if err != nil {
 		return err
 	}
-	result := &cluster.MoveResult{From: op.From, To: op.From, Mode: op.Mode, TotalMS: millisecondsSince(began)}
+	result := &cluster.MoveResult{From: op.From, To: op.From, Mode: op.Mode, TotalMS: milliseconds(time.Since(began))}
 	if !m.down.IsZero() {
-		result.DowntimeMS = millisecondsSince(m.down)
+		result.DowntimeMS = milliseconds(cmp.Or(m.up, time.Now()).Sub(m.down))
+		result.PredictedMS = milliseconds(m.predicted)
+		result.MaxDowntimeMS = op.MaxDowntimeMS
 	}
 	result.AddWriteWait(waited)
 	t.Outcome.Move = result
 	return nil
 }
 
-func millisecondsSince(t time.Time) float64 { return float64(time.Since(t).Microseconds()) / 1000 }
+func milliseconds(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 
 func (m *move) stage(name string) {
 	m.mover.stages.Store(m.Op.ID, append(slices.Clip(m.mover.Progress(m.Op.ID)), cluster.Stage{Name: name}))
@@ -132,7 +140,7 @@ func (m *move) prepare(ctx context.Context) (err error) {
 	return m.RootFS.UnmountOnHost(m.Container.ID, "")
 }
 
-// copyWhileRunning creates the next images of the snapshots, the layer and the volumes.
+// copyWhileRunning creates the next images of the snapshots, the layer and the volumes, and copies the memory.
 func (m *move) copyWhileRunning(ctx context.Context) (err error) {
 	if err := m.prepare(ctx); err != nil {
 		return err
@@ -164,7 +172,16 @@ func (m *move) copyWhileRunning(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	return nil
+	if !m.live() {
+		return nil
+	}
+	m.stage("copying the memory")
+	if m.memory, err = m.Suspender.BeginSaving(ctx, m.current, ""); err != nil {
+		return err
+	}
+	forecast, err := operations.CopyAhead(ctx, m.memory, m.disks)
+	m.predicted = forecast.Suspend
+	return err
 }
 
 func (m *move) copySnapshots(ctx context.Context) error {
@@ -286,14 +303,17 @@ func (m *move) takeDown(ctx context.Context) error {
 			return err
 		}
 	}
-	m.down = time.Now()
 	if !m.live() {
+		m.down = time.Now()
 		m.stage("stopping the container")
 		defer stall.Exempt(ctx)() // a shutdown has its own limit
 		return m.mover.Scripted.Stop(context.WithoutCancel(ctx), m.Container, restartTimeout)
 	}
-	m.stage("frozen, saving the memory")
-	err := m.Suspender.Suspend(ctx, m.current)
+	err := m.WithinDowntime(ctx, m.predicted, func(ctx context.Context) error {
+		m.down = time.Now()
+		m.stage("frozen, saving the memory")
+		return m.memory.Suspend(ctx)
+	})
 	if errors.Is(err, runtime.ErrBroken) {
 		return errors.Join(err, m.Lifecycle.Kill(context.WithoutCancel(ctx), m.Container.ID))
 	}
@@ -306,6 +326,7 @@ func (m *move) restart(ctx context.Context, exchanged bool) {
 	if exchanged {
 		spec = m.next
 	}
+	spec.Resumed = func() { m.up = time.Now() }
 	memory, err := m.Suspender.Suspension(spec.ID)
 	if err == nil {
 		err = m.mover.Admit(ctx, m.Container)

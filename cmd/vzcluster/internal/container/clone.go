@@ -52,6 +52,7 @@ func cloneCommand() *cli.Command {
 				Name:  "restart",
 				Usage: "with --memory, restart `SERVICE` in each clone before its ports open (repeatable)",
 			},
+			memoryDowntimeFlag(),
 			&cli.StringFlag{Name: "host", Usage: "create the clones on `HOST`"},
 			&cli.StringFlag{Name: "to-project", Usage: "create the clones in the project `NAME`"},
 			&cli.BoolFlag{Name: "rm", Usage: setting.Find("rm").Help},
@@ -80,7 +81,8 @@ Examples:
 				if err != nil {
 					return err
 				}
-				if slices.ContainsFunc([]string{"count", "host", "to-project", "memory", "restart"}, c.IsSet) {
+				ofSeveral := []string{"count", "host", "to-project", "memory", "restart", "max-downtime"}
+				if slices.ContainsFunc(ofSeveral, c.IsSet) {
 					return cloneSeveral(ctx, e, c, cl, r)
 				}
 				ct, err := cl.Clone(ctx, c.Args().First(), r)
@@ -108,9 +110,13 @@ func cloneSeveral(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 	if c.IsSet("count") && c.Int("count") < 1 {
 		return command.Usagef(c, "--count must be at least 1")
 	}
+	limit, err := maxDowntimeMS(c)
+	if err != nil {
+		return err
+	}
 	made, err := cl.Clones(ctx, c.Args().First(), api.ClonesRequest{
 		Clone: r, Count: c.Int("count"), Host: c.String("host"), Project: c.String("to-project"),
-		Memory: c.Bool("memory"), Restart: c.StringSlice("restart"),
+		Memory: c.Bool("memory"), Restart: c.StringSlice("restart"), MaxDowntimeMS: limit,
 	})
 	if errors.Is(err, context.Canceled) {
 		e.Progressf("the cluster goes on making the clones; see 'vzcluster ls'")

@@ -26,7 +26,7 @@ containers are migrated one at a time.
 
 With --storage, the private layer, the snapshots and the volumes that no other container mounts
 move to that storage pool. Without HOST, the container then stays on its host, and is frozen
-while its memory is saved and restored.
+while its memory is restored.
 
 If a migration fails before the commit, the container stays on the source host. It keeps
 running, or is restarted from its disk if the failure damaged it.
@@ -118,7 +118,7 @@ func runMigration(
 		return runMigration(ctx, e, c, cl, ct, r)
 	}
 
-	preCopyRefused := op.Refused && op.Mode == cluster.ModeLive
+	preCopyRefused := op.Refused && op.Kind == cluster.OpMigrate && op.Mode == cluster.ModeLive
 	if !preCopyRefused || !r.LeaderChoosesMode() || r.MaxDowntimeMS == 0 {
 		return op, nil
 	}
@@ -179,19 +179,23 @@ func migrateRequest(c *cli.Context) (api.MigrateRequest, error) {
 		}
 		r.Mode = cluster.ModeOffline
 	}
-	if c.IsSet("max-downtime") {
-		d, err := flags.Value(c, "max-downtime", cluster.ParseDowntime)
-		if err != nil {
-			return r, err
-		}
-		r.MaxDowntimeMS = d.Milliseconds()
+	limit, err := maxDowntimeMS(c)
+	r.MaxDowntimeMS = limit
+	return r, err
+}
+
+// maxDowntimeMS returns the value of --max-downtime, or 0.
+func maxDowntimeMS(c *cli.Context) (int64, error) {
+	if !c.IsSet("max-downtime") {
+		return 0, nil
 	}
-	return r, nil
+	d, err := flags.Value(c, "max-downtime", cluster.ParseDowntime)
+	return d.Milliseconds(), err
 }
 
 // migrationError returns the error of a finished migration, or nil if it succeeded.
 func migrationError(ct string, op api.Operation) error {
-	if op.Status == cluster.OpAborted && op.Refused {
+	if op.Refused {
 		return api.Errorf(api.CodeRefused, "", "%s is still running on %s: %s", ct, op.From, view.Dash(op.Error))
 	}
 	if op.Status == cluster.OpAborted {

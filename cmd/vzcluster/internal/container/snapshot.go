@@ -23,6 +23,12 @@ func taskTimeoutFlag() cli.Flag {
 	}
 }
 
+func memoryDowntimeFlag() cli.Flag {
+	return &cli.StringFlag{
+		Name: "max-downtime", Usage: "with --memory, give up if the freeze would exceed `DURATION`, such as 300ms",
+	}
+}
+
 func taskRequest(c *cli.Context) (api.TaskRequest, error) {
 	wait, err := flags.Value(c, "timeout", cluster.ParseDuration)
 	return api.TaskRequest{Wait: api.Duration(wait)}, err
@@ -38,10 +44,11 @@ func snapshotCommand() *cli.Command {
 					&cli.BoolFlag{
 						Name: "memory", Usage: "include memory, so that a restore resumes the running processes",
 					},
+					memoryDowntimeFlag(),
 					&cli.StringFlag{Name: "description", Usage: "describe the snapshot with `TEXT`"}, taskTimeoutFlag(),
 				),
 				Description: `The private layer and the managed volumes that the container writes to are copied while it
-runs. It is frozen only for the final changes and, with --memory, while its memory is written.
+runs, and so is its memory with --memory. It is frozen only for the final changes.
 NAME defaults to the current time. Host directories are not included.
 
 Example:
@@ -119,6 +126,9 @@ func createSnapshot(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 	}
 	r := api.SnapshotRequest{
 		TaskRequest: task, Name: c.Args().Get(1), Memory: c.Bool("memory"), Text: c.String("description"),
+	}
+	if r.MaxDowntimeMS, err = maxDowntimeMS(c); err != nil {
+		return err
 	}
 	create := func(name string) (api.Container, error) {
 		ct, err := cl.Snapshot(ctx, name, r)

@@ -29,6 +29,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/migrate"
+	"github.com/vzcluster/vzcluster/migrate/memory"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
 	"github.com/vzcluster/vzcluster/runtime/cgroup/procview"
@@ -312,6 +313,7 @@ func hostDeps(
 		tracer.Failpoint = injector.At
 		deps.TemplateStore = faultyTemplates{images, injector}
 	}
+	c.NewPrecopy = newPrecopy(cfg.TrackWrites, tracer)
 	e := engine.New(c)
 	deps.Runtime = worker.Runtime{
 		Setup: e.Host.Setup, Lifecycle: e.Lifecycle, Inspector: e.Inspector, Updater: e.Updater, Suspender: e.Suspender,
@@ -339,6 +341,16 @@ func hostDeps(
 	}
 	deps.ProcFS = newProcFS(cfg, e.Inspector, log)
 	return deps, nil
+}
+
+// newPrecopy lets the engine save memory with the code of migrations.
+func newPrecopy(trackWrites bool, tracer memory.Tracer) engine.NewPrecopy {
+	if !trackWrites {
+		tracer = nil
+	}
+	return func(images string, charge func(int64) error) (runtime.Precopy, error) {
+		return migrate.NewLocalCopy(memory.NewReader(tracer), images, charge)
+	}
 }
 
 // faultyTemplates adds the template.* failpoints to a store.

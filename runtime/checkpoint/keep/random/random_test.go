@@ -4,14 +4,14 @@ import (
 	"bufio"
 	"encoding/binary"
 	"errors"
+	"iter"
+	"maps"
 	"math"
 	"os"
 	"os/exec"
-	"reflect"
+	"path/filepath"
 	"slices"
 	"testing"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
@@ -49,32 +49,47 @@ func TestRecognizeOpenSSL(t *testing.T) {
 	}
 }
 
-func TestReseedFindsGeneratorsAtTheEdgesOfItsReads(t *testing.T) {
-	const size = 1 << 30 // nearly all of it stays unused
-	memory, err := unix.Mmap(-1, 0, size, unix.PROT_READ|unix.PROT_WRITE,
-		unix.MAP_PRIVATE|unix.MAP_ANONYMOUS|unix.MAP_NORESERVE)
-	testenv.Must(t, err)
-	defer unix.Munmap(memory)
-	for i := range 3 * chunkSize {
-		memory[i] = 1
-	}
-	anchors := []int{chunkSize - wordSize, 2 * chunkSize, size / 2, size - 64}
-	for _, at := range anchors {
-		putOpenSSL(memory, at, 16, uint32(os.Getpid()))
-	}
+// fileMemory is a Memory whose addresses are the offsets in a file.
+type fileMemory struct {
+	*os.File
+	saved map[int64]int64
+}
 
-	file, err := os.OpenFile("/proc/self/mem", os.O_RDWR, 0)
+func (m fileMemory) Saved() iter.Seq2[int64, int64] { return maps.All(m.saved) }
+
+func (m fileMemory) ReadAt(data []byte, address int64) (int, error) {
+	clear(data)
+	if n, _ := m.File.ReadAt(data, address); n == 0 { // a window may begin before a mapping
+		_, _ = m.File.ReadAt(data[before:], address+before)
+	}
+	return len(data), nil
+}
+
+func openMemory(t *testing.T, path string) fileMemory {
+	file, err := os.OpenFile(path, os.O_RDWR, 0)
 	testenv.Must(t, err)
-	defer file.Close()
-	pagemap, err := os.Open("/proc/self/pagemap")
-	testenv.Must(t, err)
-	defer pagemap.Close()
-	s := search{memory: file, pages: proc.PageWindow{File: pagemap}, pid: uint32(os.Getpid())}
-	s.left = new(int64(16 << 20))
-	start := uint64(reflect.ValueOf(memory).Pointer())
-	testenv.Must(t, s.inMapping(t.Context(), proc.Mapping{Start: start, End: start + size}))
+	t.Cleanup(func() { file.Close() })
+	return fileMemory{file, map[int64]int64{}}
+}
+
+func TestReseedFindsGeneratorsAtTheEdgesOfItsReads(t *testing.T) {
+	const size, pid = 3 * chunkSize, 77
+	data := make([]byte, size)
+	anchors := []int{chunkSize - wordSize, 2 * chunkSize, size - 64}
 	for _, at := range anchors {
-		if got := binary.NativeEndian.Uint32(memory[at-16:]); got != noProcess {
+		putOpenSSL(data, at, 16, pid)
+	}
+	path := filepath.Join(t.TempDir(), "memory")
+	testenv.Must(t, os.WriteFile(path, data, 0o600))
+	memory := openMemory(t, path)
+	memory.saved[0] = size
+
+	_, err := Process{pid: pid}.Reseed(t.Context(), memory)
+	testenv.Must(t, err)
+	data, err = os.ReadFile(path)
+	testenv.Must(t, err)
+	for _, at := range anchors {
+		if got := binary.NativeEndian.Uint32(data[at-16:]); got != noProcess {
 			t.Errorf("the generator at %d has the fork ID %d", at, got)
 		}
 	}
@@ -118,7 +133,14 @@ input()`
 				t.Skipf("%s is not installed", args[0])
 			}
 			check := func(want string) {
-				got, err := Reseed(t.Context(), python.Process.Pid, new(int64(1<<30)))
+				pid := python.Process.Pid
+				memory := openMemory(t, proc.Path(pid, "mem"))
+				for m := range proc.Mappings(pid) {
+					if m.Writable() {
+						memory.saved[int64(m.Start)] = int64(m.End)
+					}
+				}
+				got, err := Inspect(pid).Reseed(t.Context(), memory)
 				if err != nil || got != want {
 					t.Errorf("%s: got %q, want %q: %v", lines.Text(), got, want, err)
 				}

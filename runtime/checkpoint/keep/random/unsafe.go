@@ -64,19 +64,19 @@ func arc4random(w *window, anchor int64) string {
 	return ""
 }
 
-// gcryptNonces names gcry_create_nonce if a mapping holds the variables of libgcrypt, and the process has called that
+// holdsGcrypt reports whether a mapping holds the variables of libgcrypt.
+func holdsGcrypt(m proc.Mapping) bool {
+	library, _ := splitLibrary(m.Name)
+	return m.Writable() && library == "libgcrypt"
+}
+
+// gcryptNonces names gcry_create_nonce if the variables of libgcrypt show that the process has called that
 // function. It hashes a buffer again and again, whereas the library's other random numbers depend on the clock. The
 // file alone says nothing, because libsystemd links it on Debian 12.
-func (s *search) gcryptNonces(m proc.Mapping) string {
-	if !m.Writable() {
-		return ""
-	}
-	if library, _ := splitLibrary(m.Name); library != "libgcrypt" {
-		return ""
-	}
+func (s *search) gcryptNonces(variables span) string {
 	const zeroInitialized = 8 << 10 // bytes of variables behind the mapping
-	data := make([]byte, min(m.End-m.Start+zeroInitialized, chunkSize))
-	n, _ := s.memory.ReadAt(data, int64(m.Start))
+	data := make([]byte, min(variables.end-variables.start+zeroInitialized, chunkSize))
+	n, _ := s.memory.ReadAt(data, variables.start)
 	integer := func(at int) uint32 { return binary.NativeEndian.Uint32(data[at:]) }
 	// The buffer is followed by the process that has seeded it, and by a flag that says so.
 	for at := 8; at+8 <= n; at += 4 {

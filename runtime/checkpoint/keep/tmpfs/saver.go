@@ -131,10 +131,15 @@ func (s *Saver) SaveCovered(images string, root int) error {
 	return s.save(images, []*fileSystem{s.newFileSystem(device, []*view{{root, "."}})})
 }
 
+// CreatePass creates the file of a checkpoint that holds the next pass.
+func (s *Saver) CreatePass(images string) (*os.File, error) {
+	return os.OpenFile(passPath(images, s.passes), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+}
+
 func (s *Saver) save(images string, systems []*fileSystem) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	image, err := os.OpenFile(passPath(images, s.passes), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	image, err := s.CreatePass(images)
 	if err != nil {
 		return err
 	}

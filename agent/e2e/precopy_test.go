@@ -1,0 +1,52 @@
+package e2e
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// Memory is copied while the guest writes to it and to its disks. Each copy must still be of one instant.
+func TestMemoryAndDisksAreOfOneInstant(t *testing.T) {
+	k := ownLab(t, "instant", 1)
+	k.on("host1", "mkdir "+secondPool)
+	k.vz("storage", "create", "second", "--dir", secondPool)
+	k.vz("volume", "create", "data", "--size", "32M")
+	programs := filepath.Dir(testProgram(t, "lockstep"))
+	k.run("one", "busybox", "--cpus", "0", "--disk", "48M", "--volume", "data:/data", "--host", "host1",
+		"--bind", programs+":/programs:ro:shared")
+	k.inside("one", "setsid /programs/lockstep /root /data /dev/shm </dev/null >/complaint 2>&1 &")
+	check := func(name, after string) {
+		t.Helper()
+		const twoCycles = `cycles() { cat /root/cycles 2>/dev/null | wc -l; }; end=$(($(cycles) + 2))
+			until [ $(cycles) -ge $end -o -s /complaint ]; do sleep 0.05; done; cat /complaint`
+		if complaint := k.inside(name, twoCycles); complaint != "" {
+			t.Fatalf("%s after %s: %s", name, after, complaint)
+		}
+	}
+	check("one", "its start")
+
+	for _, command := range []string{
+		"snapshot create one s --memory", "clone one two --memory", "migrate one --storage second",
+	} {
+		k.mustFail(exitRefused, []string{"predicted downtime"}, strings.Fields(command+" --max-downtime 1ms")...)
+		k.vz(strings.Fields(command + " --max-downtime 1m")...)
+		check("one", command)
+	}
+	check("two", "the clone")
+	k.vz("snapshot", "switch", "one", "s", "--yes")
+	check("one", "the switch")
+}
+
+// The trial restore follows the thaw, when the files in a host directory have changed already.
+func TestSnapshotWithMemoryOfAWriterInAHostDirectory(t *testing.T) {
+	k := sharedLab(t)
+	dir, err := os.MkdirTemp(shared.dir, "logs")
+	k.must(err)
+	k.run("writer", "busybox", "--cpus", "0", "--bind", dir+":/logs:shared")
+	k.inside("writer", `setsid sh -c 'while echo line; do sleep 0.01; done' </dev/null >>/logs/log 2>&1 &`)
+	if r := k.try("snapshot", "create", "writer", "s", "--memory"); !strings.Contains(r.String(), "(predicted: ") {
+		t.Errorf("the snapshot reports no freeze: %v", r)
+	}
+}

@@ -1,0 +1,60 @@
+package operations
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// errDowntime marks a task that has given up, because it could not keep the user's limit.
+var errDowntime = errors.New("raise --max-downtime, or omit it")
+
+// CopyAhead copies the memory of a running container, and then what it has written to its disks meanwhile. The
+// forecast includes the last pass of the disks.
+func CopyAhead(ctx context.Context, memory runtime.Saving, disks runtime.LayerCopy) (runtime.Forecast, error) {
+	forecast, err := memory.Copy(ctx)
+	if err != nil {
+		return forecast, err
+	}
+	const maxPasses, shortPass = 3, 100 * time.Millisecond
+	var took time.Duration
+	for range maxPasses {
+		started := time.Now()
+		if err := disks.Pass(ctx, false); err != nil {
+			return forecast, err
+		}
+		if took = time.Since(started); took < shortPass {
+			break
+		}
+	}
+	forecast.Dump += took
+	forecast.Suspend += took
+	return forecast, nil
+}
+
+// WithinDowntime calls freeze, unless the prediction exceeds the operation's downtime limit. The context of freeze ends
+// at that limit. If freeze succeeds nevertheless, so does the call.
+func (t *Task) WithinDowntime(ctx context.Context, predicted time.Duration, freeze func(context.Context) error) error {
+	t.Outcome.Predicted = predicted
+	limit := time.Duration(t.Op.MaxDowntimeMS) * time.Millisecond
+	if limit == 0 {
+		return freeze(ctx)
+	}
+	if predicted > limit {
+		return fmt.Errorf("the predicted downtime is about %s, and the limit is %s; %w",
+			predicted.Round(time.Millisecond), limit, errDowntime)
+	}
+
+	limited, cancel := context.WithTimeoutCause(ctx, limit, errDowntime)
+	defer cancel()
+	err := freeze(limited)
+	isLate := errors.Is(context.Cause(limited), errDowntime)
+	if err == nil || !isLate || errors.Is(err, runtime.ErrBroken) {
+		return err
+	}
+	t.Log.Info("a task has reached its downtime limit", "operation", t.Op.ID, "error", err)
+	return fmt.Errorf("the container was thawed, because its downtime had reached the limit of %s; %w", limit, errDowntime)
+}

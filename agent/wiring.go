@@ -403,7 +403,7 @@ func (a *Agent) wireSleep(n *node) {
 		Steps:  n.reconciler.SleepSteps(),
 		Record: n.events.Record, Go: func(f func(context.Context) error) { a.spawn("sleep", f) },
 		Blocker: func(ctx context.Context, id int) (string, error) {
-			found, err := n.migrator.Preflight.Check(ctx, id, runtime.CheckpointKeepsIdentity)
+			found, err := n.migrator.Preflight.Check(ctx, id, a.cfg.Name)
 			if err != nil || len(found.Blockers) == 0 {
 				return "", err
 			}

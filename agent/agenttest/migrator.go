@@ -149,7 +149,7 @@ func (f *fakeMigrator) Logs(operation string) (map[string][]byte, error) {
 	return map[string][]byte{"dump.log": []byte("Error of " + operation + " on " + f.a.Config.Name)}, nil
 }
 
-func (f *fakeMigrator) Check(_ context.Context, id int, _ runtime.KeepsIdentity) (api.PreflightResult, error) {
+func (f *fakeMigrator) Check(_ context.Context, id int, _ string) (api.PreflightResult, error) {
 	v := api.PreflightResult{OK: id%2 == 1, Blockers: []api.Blocker{}, KernelNeeds: "mseal"}
 	if f.sourceBlockers != nil {
 		v.Blockers = f.sourceBlockers(id)

@@ -15,7 +15,7 @@ func TestMemoryAndDisksAreOfOneInstant(t *testing.T) {
 	k.vz("volume", "create", "data", "--size", "32M")
 	programs := filepath.Dir(testProgram(t, "lockstep"))
 	k.run("one", "busybox", "--cpus", "0", "--disk", "48M", "--volume", "data:/data", "--host", "host1",
-		"--bind", programs+":/programs:ro:shared")
+		"--bind", programs+":/programs:ro")
 	k.inside("one", "setsid /programs/lockstep /root /data /dev/shm </dev/null >/complaint 2>&1 &")
 	check := func(name, after string) {
 		t.Helper()
@@ -37,6 +37,9 @@ func TestMemoryAndDisksAreOfOneInstant(t *testing.T) {
 	check("two", "the clone")
 	k.vz("snapshot", "switch", "one", "s", "--yes")
 	check("one", "the switch")
+	k.vz("suspend", "one") // its host directory blocks only a migration
+	k.vz("start", "one")
+	check("one", "the resume")
 }
 
 // The trial restore follows the thaw, when the files in a host directory have changed already.

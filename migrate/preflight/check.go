@@ -49,6 +49,16 @@ var protocols = []string{
 	"NETLINK", "PACKET", "",
 }
 
+// OnSameHost returns mounts as Check must see them for a checkpoint that stays on its host: the restore finds every host
+// directory there, as if it were shared.
+func OnSameHost(dirs []runtime.DirMount) []runtime.DirMount {
+	dirs = slices.Clone(dirs)
+	for i, dir := range dirs {
+		dirs[i].Shared = !dir.IsLocalVolume()
+	}
+	return dirs
+}
+
 // Check returns everything in scan that would make a live migration fail. A refusal shows only the first blocker, so
 // causes come before their effects, and lasting blockers before those that pass or that --force removes. Dirs are the
 // host directories that are mounted in the container.

@@ -134,7 +134,7 @@ func (pc *PreflightChecker) check(ctx context.Context, c *cluster.Container, l *
 	}
 	l.cpu = cpu
 	l.last = time.Time{}
-	found, err := pc.Preflight.Check(ctx, c.ID, pc.Host.keepsIdentity(""))
+	found, err := pc.Preflight.Check(ctx, c.ID, "")
 	if err != nil {
 		pc.Log.Debug("preflight check failed", "container", c.ID, "error", err)
 		return pc.confirmDelay()

@@ -81,7 +81,8 @@ type Runner interface {
 // Preflight finds what blocks a migration.
 type Preflight interface {
 	// Check reports whether a container of this host could be migrated live now.
-	Check(ctx context.Context, id int, keeps runtime.KeepsIdentity) (api.PreflightResult, error)
+	// To is the target, this host for a checkpoint that stays here, or "" for any other host.
+	Check(ctx context.Context, id int, to string) (api.PreflightResult, error)
 	// SourceInfo describes this host and the needs of one of its containers, for a target.
 	SourceInfo(id int, live bool) (migrate.SourceInfo, error)
 	// CheckTarget lists what blocks the migration of a container to this host.

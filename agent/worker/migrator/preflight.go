@@ -150,7 +150,7 @@ func dataDiskInfo(data string) (bool, int64, error) {
 }
 
 // Check implements Preflight.
-func (mv *manager) Check(ctx context.Context, id int, keeps runtime.KeepsIdentity) (api.PreflightResult, error) {
+func (mv *manager) Check(ctx context.Context, id int, to string) (api.PreflightResult, error) {
 	var want runtime.Spec
 	if c := mv.host.Store.State().Container(id); c != nil {
 		want.Mounts = spec.Mounts(c)
@@ -167,7 +167,11 @@ func (mv *manager) Check(ctx context.Context, id int, keeps runtime.KeepsIdentit
 		needs = cluster.NewKernelFeatures(s.KernelNeeds)
 		return s, err
 	}
-	found, err := preflight.Run(ctx, scan, want, keeps)
+	checked := want
+	if to == mv.host.Config.Name {
+		checked.Mounts = preflight.OnSameHost(want.Mounts)
+	}
+	found, err := preflight.Run(ctx, scan, checked, mv.host.keepsIdentity(to))
 	if errors.Is(err, runtime.ErrNotRunning) {
 		return api.PreflightResult{OK: true, Blockers: []api.Blocker{}}, nil // nothing blocks a stopped container
 	}

@@ -1,6 +1,7 @@
 package migrator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -17,7 +18,6 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate"
-	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // Service serves the connections and queries of other hosts.
@@ -72,12 +72,9 @@ func (ms *Service) handleCheck(r *http.Request) (any, error) {
 		return nil, err
 	}
 	defer ms.Host.checkSoon(id) // not earlier, because the two scans would slow each other down
-	keeps := runtime.CheckpointKeepsIdentity
-	if to := r.URL.Query().Get("to"); to != "" {
-		keeps = ms.Host.keepsIdentity(to)
-	}
+	to := cmp.Or(r.URL.Query().Get("to"), ms.Host.Config.Name)
 	wasBusy := ms.Host.Locks.Held(id, lock.Step)
-	v, err := ms.check(r.Context(), id, keeps)
+	v, err := ms.check(r.Context(), id, to)
 	if err == nil && len(v.Blockers) == 0 {
 		return v, nil
 	}
@@ -93,7 +90,7 @@ func (ms *Service) handleCheck(r *http.Request) (any, error) {
 		return api.PreflightResult{}, nil // no process blocks anything
 	}
 	if wasBusy || err != nil {
-		return ms.check(r.Context(), id, keeps)
+		return ms.check(r.Context(), id, to)
 	}
 	return v, nil
 }
@@ -101,8 +98,8 @@ func (ms *Service) handleCheck(r *http.Request) (any, error) {
 // stepPatience is how long a preflight check waits for the work that may have disturbed it.
 const stepPatience = 10 * time.Second
 
-func (ms *Service) check(ctx context.Context, id int, keeps runtime.KeepsIdentity) (api.PreflightResult, error) {
-	v, err := ms.Preflight.Check(ctx, id, keeps)
+func (ms *Service) check(ctx context.Context, id int, to string) (api.PreflightResult, error) {
+	v, err := ms.Preflight.Check(ctx, id, to)
 	if err != nil {
 		return v, err
 	}

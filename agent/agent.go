@@ -256,6 +256,15 @@ const identityDir = "identity" // in the data directory
 
 func (a *Agent) identityDir() string { return filepath.Join(a.cfg.DataDir, identityDir) }
 
+// JoinedName returns the name with which the host has joined its cluster, or "" if it has no readable identity.
+func JoinedName(cfg config.Config) string {
+	id, err := trust.LoadIdentity(filepath.Join(cfg.DataDir, identityDir))
+	if err != nil {
+		return ""
+	}
+	return id.Name
+}
+
 // lock prevents a second agent from using the same data directory.
 func (a *Agent) lock() (unlock func(), err error) {
 	path := filepath.Join(a.cfg.DataDir, "lock")

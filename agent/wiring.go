@@ -321,7 +321,8 @@ func (a *Agent) wireReconciler(n *node) {
 	scripts := &hooks.Scripts{Hooks: a.hooks(), Exec: rt.Execer.Exec, Log: a.log}
 	n.reconciler = &reconcile.Reconciler{
 		Checkpointer: rt.Checkpointer, Inspector: rt.Inspector, Lifecycle: rt.Lifecycle, RootFS: rt.RootFS,
-		Sleeper: rt.Sleeper, Suspender: rt.Suspender, Updater: rt.Updater,
+		PoolTrials: rt.PoolTrials,
+		Sleeper:    rt.Sleeper, Suspender: rt.Suspender, Updater: rt.Updater,
 		Host: a.cfg.Name, Store: n.store, Timing: a.deps.Timing, Log: a.log,
 		Locks: n.locks, Applied: n.applied, Guard: n.guard, Spec: n.spec, Templates: n.templates, Scripts: scripts,
 		Leases: n.renewer, Limits: n.limits, Turns: n.pacer.Starts, Record: n.events.Record,

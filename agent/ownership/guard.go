@@ -95,6 +95,8 @@ type MissingError struct {
 	Path string // that does not exist
 	// Failover is the name of the container if its standby is ready, and otherwise empty.
 	Failover string
+	// OnlyRecord says that the data exists, but nothing proves whose it is.
+	OnlyRecord bool
 }
 
 func (e *MissingError) Error() string {
@@ -102,6 +104,10 @@ func (e *MissingError) Error() string {
 		return fmt.Sprintf("%s is missing on %s: %s does not exist; mount the disk that holds it, "+
 			"or use the standby's copy with 'vzcluster failover %s' (%s)", e.What, e.Host, e.Path, e.Failover,
 			cluster.UnsyncedLost)
+	}
+	if e.OnlyRecord {
+		return fmt.Sprintf("%s is missing on %s: %s does not exist; mount the disk that holds it, or restore that file "+
+			"from a backup; see \"Recover from missing data\" in the documentation", e.What, e.Host, e.Path)
 	}
 	return fmt.Sprintf("%s is missing on %s: %s does not exist; mount the disk that holds it or restore it, "+
 		"or look for it with 'vzcluster orphan ls'", e.What, e.Host, e.Path)
@@ -174,7 +180,7 @@ func (g *Guard) require(what string, want cluster.Stamp, missing string, err err
 	if exists(path) {
 		path = "a valid " + path
 	}
-	return &MissingError{What: "the ownership record for " + what, Host: g.Host, Path: path}
+	return &MissingError{What: "the ownership record for " + what, Host: g.Host, Path: path, OnlyRecord: true}
 }
 
 // volumesOf returns the volumes that migrate with a container.
@@ -196,6 +202,9 @@ func (g *Guard) Prepare(ctx context.Context, c *cluster.Container, need Need) er
 		return err
 	}
 	s := g.Cluster.State()
+	if err := g.repairRecords(s, c); err != nil {
+		return err
+	}
 	want := s.ContainerStamp(c)
 	r, present, err := g.readContainer(c.ID)
 	switch {
@@ -306,6 +315,9 @@ func (g *Guard) Refresh(s *state.State, c *cluster.Container) error {
 	if err := g.finishAdoption(s, c); err != nil {
 		return err
 	}
+	if err := g.repairRecords(s, c); err != nil {
+		return err
+	}
 	g.markArrived(s, c)
 	err := g.refresh(s.ContainerRecord(c))
 	g.volumes.Lock()
@@ -330,6 +342,7 @@ func (g *Guard) refresh(now cluster.OwnerRecord) error {
 	if _, abandoned := g.Cluster.State().Abandoned(g.Host, old.Stamp); abandoned {
 		return nil // a new record would make the old copy look current
 	}
+	g.Store.keepSpare(now.Stamp)
 	old.Version = ""
 	was, _ := json.Marshal(old) // records always marshal
 	if is, _ := json.Marshal(now); bytes.Equal(was, is) {

@@ -3,18 +3,24 @@ package reconcile
 import (
 	"context"
 	"errors"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool"
 )
 
 // faultOf classifies the error of a start. Without a standby, errors of the disk are left to the restart policy.
 func faultOf(c *cluster.Container, err error) applied.Fault {
+	lacksPool := errors.Is(err, pool.ErrUnavailable) && c.HA.Ready
 	switch {
-	case errors.As(err, new(*ownership.MissingError)):
+	case lacksPool, errors.As(err, new(*ownership.MissingError)):
 		return applied.FaultMissing
 	case errors.As(err, new(*ownership.OutdatedError)):
 		return applied.FaultOutdated
@@ -22,6 +28,19 @@ func faultOf(c *cluster.Container, err error) applied.Fault {
 		return applied.FaultErrors
 	}
 	return ""
+}
+
+// mayPass reports whether a restore has failed for a shortage or a fault of the host, and not for its memory.
+func mayPass(err error) bool {
+	if runtime.IsDiskFault(err) || runtime.IsKilled(err) {
+		return true
+	}
+	if errors.Is(err, runtime.ErrNoRestoreSpace) || errors.Is(err, pool.ErrUnavailable) {
+		return true
+	}
+	text := strings.ToLower(err.Error()) // CRIU reports an errno only as text
+	shortages := []unix.Errno{unix.ENOSPC, unix.EDQUOT, unix.ENOMEM, unix.EMFILE, unix.ENFILE}
+	return slices.ContainsFunc(shortages, func(errno unix.Errno) bool { return strings.Contains(text, errno.Error()) })
 }
 
 // afterFault decides for a container that should run, if its disks have failed in its current epoch. It reports false

@@ -38,6 +38,7 @@ type Reconciler struct {
 	Inspector    worker.Inspector
 	Lifecycle    worker.Lifecycle
 	RootFS       worker.RootFS
+	PoolTrials   worker.PoolTrials // may be nil
 	Sleeper      worker.Sleeper
 	Suspender    worker.Suspender
 	Updater      worker.Updater

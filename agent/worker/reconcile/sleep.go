@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/operation"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/pool"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
@@ -312,13 +313,14 @@ func (ss *SleepSteps) wake(
 	case toStop:
 		rc.Log.Warn("failed to wake a container for its shutdown", "container", c.ID, "error", err)
 		return rc.Suspender.DropMemory(ctx, c.ID)
-	case errors.Is(err, runtime.ErrNoRestoreSpace): // the memory is intact, so it sleeps on
-		return fmt.Errorf("%w: %w", worker.ErrBusy, err)
-	case faultOf(c, err) != "":
+	case faultOf(c, err) != "" && !runtime.IsDiskFull(err): // a failover would cost its memory
 		a := l.Applied
 		a.Failed = runtime.Explain(err, rc.Host)
 		a.Fault = faultOf(c, err)
 		return errors.Join(err, rc.Applied.Record(c.ID, a))
+	case mayPass(err), ss.lacksSpace(ctx): // the memory is intact, so it sleeps on
+		_ = wait.Sleep(ctx, wakePause)
+		return fmt.Errorf("%w: %w", worker.ErrBusy, err)
 	case errors.As(err, &lost):
 		return ss.bootInstead(ctx, c, l.Sleep, lost.Err)
 	default:
@@ -331,6 +333,15 @@ func (ss *SleepSteps) wake(
 
 	err = ss.endStandIn(ctx, c.ID, c)
 	return errors.Join(err, rc.Applied.Record(c.ID, done)) // the container runs, even if its stand-in is left
+}
+
+// wakePause separates the attempts to restore a container while its host has a fault.
+const wakePause = 500 * time.Millisecond
+
+// lacksSpace reports whether the data directory is full or cannot be written. CRIU then cannot log why it has failed.
+func (ss *SleepSteps) lacksSpace(ctx context.Context) bool {
+	trials := ss.rc.PoolTrials
+	return trials != nil && trials.Probe(ctx, pool.Definition{Name: cluster.LocalStorage}) != nil
 }
 
 // listenTimeout is how long the held packets wait for the services of a container that had to boot.

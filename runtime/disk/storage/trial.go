@@ -2,6 +2,7 @@ package storage
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -50,11 +51,12 @@ func (t Trials) Prove(ctx context.Context, d pool.Definition) error {
 }
 
 // Probe returns an error if a pool cannot be written. It is cheap enough for every few seconds. A pool of block devices
-// has no cheap write, so it is proved only after it has failed to create a disk. A directory other than that of
-// runtime.LocalPool fails with ENOSPC if it is full.
+// has no cheap write, so it is proved only after it has failed to create a disk. A directory fails with ENOSPC if
+// it is full.
 func (t Trials) Probe(ctx context.Context, d pool.Definition) error {
 	if d.Name == runtime.LocalPool {
-		return directory.CheckWritable(NearestExisting(t.LocalDir))
+		dir := NearestExisting(t.LocalDir)
+		return cmp.Or(directory.CheckWritable(dir), checkNotFull(dir))
 	}
 	p, err := t.Pools.Of(d)
 	if err != nil {
@@ -72,6 +74,22 @@ func (t Trials) Probe(ctx context.Context, d pool.Definition) error {
 		return nil
 	}
 	return err
+}
+
+// checkNotFull causes no write, so that an idle host's disk stays idle. A ZFS quota shows in statfs too.
+func checkNotFull(dir string) error {
+	const leastAvailable = 4 << 20
+	const leastFree = 32 << 20 // root may use more than is available, but ext4 keeps up to 16 MiB of that for itself
+	var st unix.Statfs_t
+	if err := unix.Statfs(dir, &st); err != nil {
+		return os.NewSyscallError("statfs", err)
+	}
+	lacksBlocks := int64(st.Bavail)*st.Bsize < leastAvailable && int64(st.Bfree)*st.Bsize < leastFree
+	lacksInodes := st.Files > 0 && st.Ffree == 0
+	if lacksBlocks || lacksInodes {
+		return unix.ENOSPC
+	}
+	return nil
 }
 
 // Clean deletes the disk that an interrupted trial has left, if any. It fails while a trial runs.

@@ -2,8 +2,11 @@ package pools
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -29,7 +32,10 @@ func (l *Local) Run(ctx context.Context) error {
 	_ = l.Trials.Clean(ctx, d) // otherwise the next trial does that
 	wait.Every(ctx.Done(), l.Interval, func() {
 		fault := ""
-		if err := l.Trials.Probe(ctx, d); err != nil {
+		switch err := l.Trials.Probe(ctx, d); {
+		case errors.Is(err, unix.ENOSPC): // no cluster.LocalFault, because its containers can still migrate live
+			fault = "its disk is full: the data directory has no space left"
+		case err != nil:
 			fault = cluster.LocalFault + unwritable(err).Error()
 		}
 		l.fault.Store(fault)

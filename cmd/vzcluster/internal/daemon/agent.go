@@ -90,6 +90,14 @@ func agentCommand() *cli.Command {
 			}
 			notifier := &notifier{log: cfg.Log.Logger()}
 			go notifier.feedWatchdog(c.Context)
+			if mount := newDataMount(cfg, c.String("config")); mount.check() != nil {
+				if mount.await(c.Context, notifier) != nil {
+					return nil //nolint:nilerr // a signal has ended the agent
+				}
+				if cfg, err = agentConfig(c); err != nil { // the name and the capacity depend on the directory
+					return err
+				}
+			}
 			tuneCollector(c.Context, leastMemoryLimit)
 			for {
 				ctx, stop := context.WithCancelCause(c.Context)
@@ -131,6 +139,9 @@ func loadConfig(file string, required bool) (config.Config, error) {
 		disk, _ := storage.Capacity(cfg.ContainersDir()) // the agent and doctor report errors
 		cfg.Capacity.Disk = config.Size(disk / 10 * 9)
 	}
+	if err == nil && cfg.Name == "" {
+		cfg.Name = agent.JoinedName(cfg) // the hostname may have changed since
+	}
 	if err == nil && cfg.Advertise == "" {
 		cfg.Advertise = detectAdvertise(cfg)
 	}
@@ -160,6 +171,9 @@ func runAgent(ctx context.Context, cfg config.Config, file, faults string, n *no
 	}
 	var tail diagnostics.Tail
 	log := cfg.Log.Logger(&tail)
+	if err := newDataMount(cfg, file).remember(); err != nil {
+		log.Warn("failed to record the mount point of the data directory", "error", err)
+	}
 	var injector *fault.Injector
 	if faults != "" {
 		var err error

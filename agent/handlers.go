@@ -60,6 +60,7 @@ func (a *Agent) findings(ctx context.Context) []api.Finding {
 	var known *state.State
 	if n != nil {
 		known = n.store.State()
+		findings = append(findings, n.store.DateWarnings()...)
 	}
 	if a.deps.Doctor != nil {
 		findings = append(findings, a.deps.Doctor(ctx, known)...)

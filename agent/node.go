@@ -180,6 +180,7 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 		Store: n.store, Peers: n.peers, Timing: a.deps.Timing, Log: a.log,
 	}
 	n.events = timeline.NewRecorder(a.cfg.Name, n.store, a.eventSpoolPath(), a.log)
+	n.events.Correct = n.store.Clock.Correct
 	a.wireTransfers(n)
 	wire := a.wireWorker
 	if n.witness {
@@ -209,7 +210,7 @@ func (a *Agent) startGossip(n *node, seeds []string) (*gossip.Gossip, error) {
 	key, other := n.recovery.Disk.GossipKeys(n.peers.Credentials.Identity())
 	return gossip.Start(gossip.Config{
 		Name: a.cfg.Name, Bind: a.cfg.Gossip.Bind, Advertise: a.cfg.Gossip.Advertise, Key: key, OtherKey: other,
-		Log:  a.log,
+		Log: a.log, Clock: n.store.Clock,
 		Meta: gossip.Meta{API: a.cfg.Advertise, Version: a.deps.Version, Kernel: kernel.BootID()},
 		Seeds: func() (addresses []string) {
 			for _, h := range n.store.State().Hosts() {

@@ -51,3 +51,6 @@ func ParseMoment(text string, now time.Time) (Moment, error) {
 	}
 	return MomentOf(at), nil
 }
+
+// IsInFuture reports whether the time of something that has happened is so far ahead of now that a clock was wrong.
+func IsInFuture(happened, now time.Time) bool { return happened.Sub(now) > 10*time.Minute }

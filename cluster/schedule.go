@@ -58,6 +58,22 @@ func (p *Schedule) Deadline() time.Time {
 	return cmp.Or(p.Status.Succeeded, p.Created).Add(2 * p.Every())
 }
 
+// Rewind corrects the times that a clock has set while it was ahead, and reports whether there were any. The next run
+// is then due as after a missed one.
+func (p *Schedule) Rewind(now time.Time) bool {
+	changed := false
+	rewind := func(t *time.Time, to time.Time) {
+		if IsInFuture(*t, now) {
+			*t = to
+			changed = true
+		}
+	}
+	rewind(&p.Created, now)
+	rewind(&p.Status.Started, now.Add(-p.Every()))
+	rewind(&p.Status.Succeeded, now)
+	return changed
+}
+
 func (p *Schedule) Check() error {
 	const year = 366 * 24 * time.Hour
 	k := p.Keep

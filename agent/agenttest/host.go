@@ -42,8 +42,9 @@ type Host struct {
 	Connector Connector
 	WireGuard WireGuard
 
-	DiskFull  atomic.Bool  // whether the disk of the replicated state is full
-	StateDisk sync.RWMutex // writes of the replicated state block while it is locked
+	ClockError atomic.Int64 // the time.Duration by which package clock sees the wall clock ahead
+	DiskFull   atomic.Bool  // whether the disk of the replicated state is full
+	StateDisk  sync.RWMutex // writes of the replicated state block while it is locked
 
 	network fakeReconciler
 	cancel  context.CancelFunc
@@ -98,6 +99,7 @@ func (h *Host) deps() agent.Deps {
 		}
 	}
 	deps.Timing.Measure = time.Hour
+	deps.Timing.WallClock = func() time.Time { return time.Now().Round(0).Add(time.Duration(h.ClockError.Load())) }
 	deps.Timing.Lease = l.Lease
 	deps.Timing.FirstSync = l.FirstSync
 	deps.Timing.Fault = l.Fault

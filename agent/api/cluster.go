@@ -36,6 +36,8 @@ type Status struct {
 
 	// NearLimits describes each limit of the cluster's size of which 90% or more is used.
 	NearLimits []string `json:"near_limits,omitempty"`
+	// Warnings describes the wrong clocks of hosts, and an installed certificate that expires.
+	Warnings []string `json:"warnings,omitempty"`
 
 	Project string `json:"project,omitempty"` // confines the caller, who sees no hosts
 

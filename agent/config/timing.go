@@ -18,6 +18,8 @@ type Timing struct {
 	Notify    time.Duration // time for which problems must stay the same before a notification reports them
 	FirstSync time.Duration // how long a plan waits for the standbys that it has replaced
 	Fault     time.Duration // how long a network fault of a host lasts before anything moves away
+
+	WallClock func() time.Time // what package clock compares with the other hosts; only tests replace it
 }
 
 // WithDefaults returns t with its zero fields set to the defaults.
@@ -39,5 +41,8 @@ func (t Timing) WithDefaults() Timing {
 	def(&t.Notify, 30*time.Second)
 	def(&t.FirstSync, 30*time.Minute)
 	def(&t.Fault, 30*time.Second)
+	if t.WallClock == nil {
+		t.WallClock = time.Now
+	}
 	return t
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -28,6 +29,43 @@ type Duty struct {
 	Tick func(ctx context.Context, now time.Time) error
 	// Wait, if set, blocks until the goroutines that Tick started have returned.
 	Wait func()
+	// Date says how the duty depends on the date, and so what a wrong clock means for it.
+	Date DateUse
+}
+
+// DateUse is a value of Duty.Date.
+type DateUse int
+
+// The uses of the date.
+const (
+	NoDate      DateUse = iota // Tick gets the wall clock with its monotonic reading
+	BestDate                   // Tick gets clock.Reading.Now
+	TrustedDate                // Tick is called only while the wall clock is trusted
+)
+
+// tick runs one duty.
+func (l *Loop) tick(ctx context.Context, d Duty) error {
+	if d.Date == NoDate {
+		return d.Tick(ctx, time.Now())
+	}
+	date := l.Store.Clock.Read()
+	if d.Date == TrustedDate && !date.Trusted {
+		return nil
+	}
+	return d.Tick(ctx, date.Now)
+}
+
+// RewindSchedules returns the Tick of the duty that corrects the schedules after a clock was ahead.
+func RewindSchedules(st *store.Store) func(context.Context, time.Time) error {
+	return func(ctx context.Context, now time.Time) error {
+		s := st.State()
+		rewind := state.RewindSchedules{At: now.UTC()}
+		if next, _, err := s.Apply(rewind); next == s || !s.MayUse(state.RewindLevel) {
+			return err
+		}
+		_, err := st.Commit(ctx, rewind)
+		return err
+	}
 }
 
 // Loop runs the duties while this host is the leader.
@@ -94,7 +132,7 @@ func (l *Loop) lead(ctx context.Context) {
 		changed := l.Store.Changed()
 		gossiped := l.Peers.Gossip.Changed()
 		for _, d := range duties {
-			if err := d.Tick(ctx, time.Now()); err != nil && ctx.Err() == nil {
+			if err := l.tick(ctx, d); err != nil && ctx.Err() == nil {
 				l.Log.Warn("failed to run a leader duty", "duty", d.Name, "error", err)
 			}
 		}

@@ -39,7 +39,7 @@ func (ha *hostAPI) handleEnroll(r *http.Request, req api.EnrollRequest) (any, er
 			"the token belongs to another cluster, or to a CA that was rotated since; "+
 				"run 'vzcluster token create' in this cluster")
 	}
-	if err := trust.Check(s.Token(token.ID), token.Secret, now); err != nil {
+	if err := trust.Check(s.Token(token.ID), token.Secret, ha.Store.CredentialTime()); err != nil {
 		return nil, err
 	}
 	joining := &cluster.Host{Name: req.Name, Witness: req.Witness, WireGuard: req.WireGuard, Level: req.Level}

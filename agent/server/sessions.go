@@ -74,7 +74,7 @@ func (sa *sessionAPI) handleLink(r *http.Request, req api.LoginLinkRequest) (any
 }
 
 func (sa *sessionAPI) handleOpen(r *http.Request, req api.SessionRequest) (any, error) {
-	token, open, err := auth.OpenSession(sa.store.State(), req.Code, time.Now().UTC())
+	token, open, err := auth.OpenSession(sa.store.State(), req.Code, sa.store.CredentialTime().UTC())
 	if err != nil {
 		return nil, err
 	}

@@ -38,6 +38,9 @@ func (vw *views) status(r *http.Request) api.Status {
 			s.NearLimits = append(s.NearLimits, a.String()+". "+a.Beyond)
 		}
 	}
+	for _, w := range vw.Store.DateWarnings() {
+		s.Warnings = append(s.Warnings, w.Found+"; "+w.Impact+"; "+w.Remedy)
+	}
 	if settings := vw.Store.State().Settings(); settings != nil {
 		s.CAFingerprint, _ = trust.CAHash(settings.CACert) // the state holds only valid certificates
 	}

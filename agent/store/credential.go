@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"net/http"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
@@ -28,3 +29,6 @@ func (s *Store) handleCredential(r *http.Request) (any, error) {
 	}
 	return s.State().Credential(r.PathValue("id")), nil
 }
+
+// CredentialTime returns the time by which credentials expire. No wrong clock of this host makes it earlier.
+func (s *Store) CredentialTime() time.Time { return s.Clock.Read().Latest }

@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/clock"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
@@ -40,7 +41,8 @@ type Raft interface {
 
 // Store is this host's replica and its connection to the leader. It is safe for concurrent use.
 type Store struct {
-	Raft Raft
+	Raft  Raft
+	Clock *clock.Clock
 
 	ctx      context.Context // of the agent
 	host     string
@@ -58,6 +60,9 @@ func Open(
 ) (*Store, error) {
 	s := &Store{ctx: ctx, host: conf.Name, peers: peers, timing: timing, admitted: make(chan struct{})}
 	peers.Address = s.AddressOf
+	var opened atomic.Bool // raft may write before Open returns
+	s.Clock = clock.New(conf.Name, timing.WallClock, func() bool { return opened.Load() && len(s.State().Hosts()) < 2 })
+	conf.Now = func() time.Time { return s.Clock.Read().Now }
 	layer := &raftLayer{Listener: ln, store: s, log: conf.Log, opened: make(chan struct{})}
 	conf.Layer = layer
 	node, err := raftstore.Open(conf)
@@ -65,6 +70,7 @@ func Open(
 		return nil, fmt.Errorf("failed to open the replicated state: %w", err)
 	}
 	s.node = node
+	opened.Store(true)
 	s.Raft = node
 	peers.MissingFor = node.MissingFor
 	peers.Credentials.Follow(node.State)

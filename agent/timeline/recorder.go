@@ -36,6 +36,9 @@ type Committer interface {
 
 // Recorder commits this host's events in batches, in the background. It is safe for concurrent use.
 type Recorder struct {
+	// Correct, if not nil, corrects a time of this host's wall clock. Set it before the first event.
+	Correct func(time.Time) time.Time
+
 	host  string
 	store Committer
 	file  string
@@ -87,6 +90,9 @@ func (rc *Recorder) Record(e cluster.TimelineEvent) {
 	}
 	now := time.Now()
 	e.Time = cmp.Or(e.Time, now)
+	if rc.Correct != nil {
+		e.Time = rc.Correct(e.Time)
+	}
 	e.Host = rc.host
 	rc.mu.Lock()
 	defer rc.mu.Unlock()

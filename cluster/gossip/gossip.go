@@ -21,6 +21,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/clock"
 )
 
 // Timing, chosen to detect a dead host on a LAN in about three seconds.
@@ -74,6 +75,7 @@ type Config struct {
 	OtherKey  []byte // also accepted, if set
 	Seeds     func() []string
 	Meta      Meta
+	Clock     *clock.Clock // gets the time of each host that answers a probe; may be nil
 	Log       *slog.Logger
 }
 
@@ -172,6 +174,9 @@ func (g *Gossip) config() (*memberlist.Config, error) {
 	c.DeadNodeReclaimTime = reclaimAfter
 	c.Delegate = &delegate{g}
 	c.Events = &events{g}
+	if g.cfg.Clock != nil {
+		c.Ping = timeExchange{g.cfg.Clock}
+	}
 	c.LogOutput = newLogWriter(g.cfg.Log)
 	return c, nil
 }

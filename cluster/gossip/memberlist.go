@@ -17,7 +17,13 @@ type (
 
 func (e *events) NotifyJoin(n *memberlist.Node)   { e.g.record(n, true) }
 func (e *events) NotifyUpdate(n *memberlist.Node) { e.g.record(n, true) }
-func (e *events) NotifyLeave(n *memberlist.Node)  { e.g.record(n, false) }
+
+func (e *events) NotifyLeave(n *memberlist.Node) {
+	e.g.record(n, false)
+	if c := e.g.cfg.Clock; c != nil {
+		c.Forget(n.Name)
+	}
+}
 
 // NodeMeta returns the encoded Meta. Meta.encode checked its size, because memberlist panics if it is too long.
 func (d *delegate) NodeMeta(int) []byte {

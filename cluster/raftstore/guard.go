@@ -284,6 +284,12 @@ func (l markedLog) StoreLogs(entries []*raft.Log) error {
 	if entries[0].Index <= l.guard.stored().Committed.Index && l.guard.is(raft.Leader) {
 		return errOutdated
 	}
+	if now := l.guard.store.cfg.Now; now != nil && l.guard.is(raft.Leader) {
+		at := now()
+		for _, e := range entries { // raft applies and replicates these very entries
+			e.AppendedAt = at
+		}
+	}
 	err := l.LogStore.StoreLogs(entries)
 	if last := entries[len(entries)-1]; err == nil {
 		l.guard.raise(Mark{Last: cluster.LogPosition{Term: last.Term, Index: last.Index}})

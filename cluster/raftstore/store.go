@@ -63,7 +63,8 @@ type Config struct {
 	StallTimeout     time.Duration // a write that takes longer counts as a stalled disk; 5 s
 	CallTimeout      time.Duration // of calls to other replicas, and of calls to Store without a deadline; 10 s
 
-	HasSpace func() bool // reports whether the log can grow; nil: ask the file system
+	Now      func() time.Time // the time of the entries that this replica appends as the leader; nil: the wall clock
+	HasSpace func() bool      // reports whether the log can grow; nil: ask the file system
 	// called before each write to the log or the probe file, so that tests can stall it; may be nil
 	BeforeWrite func() error
 	Failpoint   func(point string) error // called around every command, so that tests can stop a replica; may be nil

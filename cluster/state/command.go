@@ -191,6 +191,7 @@ var commands = map[Kind]row{
 	280: command[SettleOperations](FreesSpace, sentBy[struct{}](itsHost)),
 	281: command[BeginCloneJob](),
 	282: command[EndCloneJob](FreesSpace, Awaited, recordsFact),
+	283: command[RewindSchedules](recordsFact),
 }
 
 // kinds finds the kind of a command by its type.

@@ -224,6 +224,7 @@ func everyCommand() []Command {
 		SettleOperations{"h1", []string{"m"}},
 		BeginCloneJob{cluster.Operation{ID: "j", Kind: cluster.OpClones}, CloneJob{Count: 2}},
 		EndCloneJob{"j", "why", "failed", "try again", at(1)},
+		RewindSchedules{at(1)},
 		BeginClones{Source: 101, Snapshot: "s", Items: []NewClone{{"o", "copy", "h2", "why"}}, At: at(1)},
 		Reassign{101, "h1", 1, "h2", true, at(1)},
 	}

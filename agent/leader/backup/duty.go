@@ -436,10 +436,16 @@ func (d *Duty) prune(ctx context.Context, t *cluster.BackupTarget, job *cluster.
 	ids := job.Remove
 	s := d.Store.State()
 	if p := s.Backups().Schedule(job.Schedule); p != nil {
+		date := d.Store.Clock.Read()
+		if !date.Trusted {
+			return 0, nil // the next run prunes
+		}
 		all, err := d.Repositories.List(ctx, t)
 		if err != nil {
 			return 0, err
 		}
+		// A backup with a future date would count as the newest, and displace the real ones.
+		all = slices.DeleteFunc(all, func(b cluster.Backup) bool { return cluster.IsInFuture(b.Time, date.Now) })
 		ids = p.Expired(s.Settings().ID, all)
 	}
 	if len(ids) == 0 {

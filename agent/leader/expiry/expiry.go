@@ -38,7 +38,7 @@ const (
 
 // Tick implements leader.Duty.
 func (d *Duty) Tick(ctx context.Context, now time.Time) (err error) {
-	if now.Sub(d.checked) < interval {
+	if now.Sub(d.checked).Abs() < interval {
 		return nil
 	}
 	d.checked = now

@@ -41,7 +41,7 @@ func (d *Duty) Tick(ctx context.Context, now time.Time) (err error) {
 	if d.busy.Load() {
 		return nil
 	}
-	commands, tasks := due(d.Store.State(), now.UTC(), d.Alive, d.Dead)
+	commands, tasks := due(d.Store.State(), now.UTC(), d.Store.Clock.Read().Trusted, d.Alive, d.Dead)
 	for _, c := range commands[:min(len(commands), commitsPerTick)] {
 		_, failed := d.Store.Commit(ctx, c)
 		err = errors.Join(err, failed)
@@ -88,7 +88,7 @@ const taskTurn = 5 * time.Minute
 // due returns the commands and the tasks that the schedules need now. They run one task at a time on each host, so that
 // its disk stays responsive. Deletions come first, because they free space and quota.
 func due(
-	s *state.State, now time.Time, alive, dead func(host string) bool,
+	s *state.State, now time.Time, mayDelete bool, alive, dead func(host string) bool,
 ) (commands []state.Command, tasks []cluster.Operation) {
 	schedules := s.SnapshotSchedules()
 	if len(schedules) == 0 {
@@ -112,6 +112,9 @@ func due(
 		})
 	}
 	for _, p := range schedules {
+		if !mayDelete {
+			break
+		}
 		for _, id := range p.Pruning {
 			// The newest comes first, so that one which cannot be deleted does not keep the later ones.
 			if c := s.Container(id); exists(c) && ready(c) && len(p.Expired(c)) > 0 {

@@ -55,7 +55,7 @@ func (f *fixture) apply(commands ...state.Command) {
 func (f *fixture) run(now time.Time, tasks, failure string) {
 	f.t.Helper()
 	next := func() []state.Command {
-		commands, tasks := due(f.s, now, func(string) bool { return f.alive }, func(string) bool { return f.dead })
+		commands, tasks := due(f.s, now, true, func(string) bool { return f.alive }, func(string) bool { return f.dead })
 		for _, op := range tasks {
 			commands = append(commands, state.BeginTask{Operation: op})
 		}
@@ -110,7 +110,7 @@ func TestLockedAndDestroyedContainers(t *testing.T) {
 func TestStuckTaskHoldsUpOnlyItsContainer(t *testing.T) {
 	f := newFixture(t)
 	tasksAt := func(now time.Time) []cluster.Operation {
-		commands, tasks := due(f.s, now, func(string) bool { return true }, func(string) bool { return false })
+		commands, tasks := due(f.s, now, true, func(string) bool { return true }, func(string) bool { return false })
 		f.apply(commands...)
 		return tasks
 	}

@@ -28,6 +28,7 @@ type Cluster interface {
 	Leader() (name string, mine bool)
 	IsMember(name, key string) bool
 	ReadCredential(ctx context.Context, id string) (cluster.Credential, error)
+	CredentialTime() time.Time
 }
 
 // Observer wraps the handling of one request. The request carries its rpc.Caller, whose user is empty if

@@ -275,3 +275,5 @@ func TestEveryStreamIsLimitedOnlyByItsToken(t *testing.T) {
 		})
 	}
 }
+
+func (*fakeCluster) CredentialTime() time.Time { return time.Now() }

@@ -81,8 +81,10 @@ func (g *Middleware) login(m *membership, r *http.Request, s *sender) error {
 		return errNoLeader()
 	case err != nil, !matches(c, secret):
 		return fail(invalid)
-	case !time.Now().Before(c.Token.Expires):
+	case !m.CredentialTime().Before(c.Token.Expires):
 		return fail("the API token expired at " + c.Token.Expires.Format(time.RFC3339))
+	case cluster.IsInFuture(c.Token.Created, m.CredentialTime()):
+		return fail("the API token was created at " + c.Token.Created.Format(time.RFC3339) + ", so a clock is or was wrong")
 	case c.Suspension != nil:
 		return api.Errorf(api.CodeDenied, "ask an administrator of the cluster", "%s",
 			c.Suspension.Describe(c.User.Project))
@@ -175,7 +177,7 @@ func (m *membership) confirm(ctx context.Context, o origin) error {
 	if err != nil {
 		return errNoLeader()
 	}
-	if !o.grants(c) || !time.Now().Before(o.Expires) {
+	if !o.grants(c) || !m.CredentialTime().Before(o.Expires) {
 		return errRevoked()
 	}
 	return nil

@@ -82,7 +82,8 @@ func (r *Runner) carryOut(ctx context.Context, t *Task) error {
 func (r *Runner) report(t *Task, failure error) state.EndTask {
 	o := t.Outcome
 	level := r.Store.State().Level()
-	end := state.EndTask{Operation: t.Op.ID, Bytes: o.Bytes, Notes: o.Notes, Result: o.Move, At: time.Now().UTC()}
+	end := state.EndTask{Operation: t.Op.ID, Bytes: o.Bytes, Notes: o.Notes, Result: o.Move}
+	end.At = r.Store.Clock.Read().Now.UTC()
 	if level >= state.PausesLevel {
 		end.PauseMS = (o.Pause + time.Millisecond - 1).Milliseconds()
 		end.PredictedPauseMS = o.Predicted.Milliseconds()

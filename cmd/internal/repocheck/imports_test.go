@@ -270,7 +270,7 @@ func rules() []rule {
 		{
 			"agent/store", []string{
 				"agent/api", "agent/config", "agent/rpc", "agent/peer", "cluster", "cluster/state", "cluster/lease",
-				"cluster/raftstore", "cluster/trust",
+				"cluster/raftstore", "cluster/trust", "cluster/clock",
 			}, "both the leader and the workers depend on it",
 		},
 		{

@@ -136,7 +136,7 @@ func (s *Service) capture(ctx context.Context, op *cluster.Operation, c *cluster
 	if err != nil {
 		return nil, err
 	}
-	m := s.Store.State().Backups().Manifest(op, time.Now())
+	m := s.Store.State().Backups().Manifest(op, s.Store.Clock.Read().Now)
 	if m == nil {
 		return nil, fmt.Errorf("%s no longer exists", c.Ref())
 	}

@@ -79,14 +79,28 @@ func printEvent(e *command.Env, c *cli.Context, ev api.Event) error {
 	return err
 }
 
-// eventsView sorts by time, because a request is recorded after the events that it has caused.
+// inOrder sorts events by time, because a request is recorded after the events that it has caused. No event passes a
+// long gap, which may be the jump of a clock.
+func inOrder(events []api.Event) []api.Event {
+	const longGap = 24 * time.Hour
+	events = slices.Clone(events)
+	start := 0
+	for i := range events {
+		endsPart := i+1 == len(events) || events[i+1].Time.Sub(events[i].Time).Abs() > longGap
+		if endsPart {
+			slices.SortStableFunc(events[start:i+1], func(a, b api.Event) int { return a.Time.Compare(b.Time) })
+			start = i + 1
+		}
+	}
+	return events
+}
+
 func eventsView(events []api.Event) view.View {
 	v := view.View{
 		Header:      []string{"TIME", "TYPE", "PROJECT", "CONTAINER", "USER", "EVENT", "HOST", "REQUEST", "ID"},
 		WideColumns: 3, Optional: []string{"PROJECT", "TYPE"},
 	}
-	for _, ev := range slices.SortedStableFunc(slices.Values(events),
-		func(a, b api.Event) int { return a.Time.Compare(b.Time) }) {
+	for _, ev := range inOrder(events) {
 		id := strconv.FormatUint(ev.ID, 10)
 		container := "-"
 		user := cmp.Or(ev.User, "-")

@@ -85,7 +85,7 @@ func Status(st api.Status) View {
 		v.Parts = append(v.Parts, Operations(st.Operations))
 	}
 	v.Parts = append(v.Parts, View{Prose: haWarnings(st)}, View{Prose: orphanLine(st.Hosts)})
-	for _, text := range st.NearLimits {
+	for _, text := range slices.Concat(st.Warnings, st.NearLimits) {
 		v.Parts = append(v.Parts, View{Prose: "warning: " + text + "\n"})
 	}
 	if st.CAFingerprint != "" {

@@ -1,0 +1,26 @@
+package gossip
+
+import (
+	"encoding/binary"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+
+	"github.com/vzcluster/vzcluster/cluster/clock"
+)
+
+// timeExchange implements memberlist.PingDelegate. It adds the wall clock to the answer to each probe, in Unix
+// milliseconds. Unlike a call with TLS, that works between hosts whose clocks are years apart.
+type timeExchange struct{ clock *clock.Clock }
+
+func (x timeExchange) AckPayload() []byte {
+	return binary.AppendVarint(nil, x.clock.Wall().UnixMilli())
+}
+
+func (x timeExchange) NotifyPingComplete(other *memberlist.Node, _ time.Duration, payload []byte) {
+	var wall time.Time
+	if ms, n := binary.Varint(payload); n > 0 {
+		wall = time.UnixMilli(ms)
+	}
+	x.clock.Observe(other.Name, wall)
+}

@@ -85,6 +85,11 @@ type Network struct {
 	MTU       int  `json:"mtu,omitempty"`       // of an encrypted overlay; the state chooses it
 }
 
+// PoolIndex returns the position in Pools of the one for IPv4 or for IPv6, or -1.
+func (n *Network) PoolIndex(is4 bool) int {
+	return slices.IndexFunc(n.Pools, func(p AddressPool) bool { return strings.Contains(p.Prefix, ":") != is4 })
+}
+
 // AllowsPublishedPorts reports whether hosts can forward ports into the network, as its members or gateways.
 func (n *Network) AllowsPublishedPorts() bool {
 	if n == nil {

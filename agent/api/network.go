@@ -31,6 +31,32 @@ type Floating struct {
 	Standby   string   `json:"standby,omitempty"` // takes over if that host fails; ignored in a request
 }
 
+// PoolChange replaces the address pool that a network has for an address family. If Prefix is empty or unchanged, empty
+// fields keep their values. With another one, they get defaults.
+type PoolChange struct {
+	Prefix  string `json:"prefix,omitempty"`
+	First   string `json:"first,omitempty"`
+	Last    string `json:"last,omitempty"`
+	Gateway string `json:"gateway,omitempty"` // "none" removes it
+	DryRun  bool   `json:"dry_run,omitempty"`
+}
+
+// Renumbering describes what a PoolChange does.
+type Renumbering struct {
+	Network   Network         `json:"network"`
+	Addresses []AddressChange `json:"addresses"` // all in that address pool
+}
+
+// AddressChange describes one address of a container, in CIDR notation. Was and Is may be equal.
+type AddressChange struct {
+	Container string `json:"container"`
+	NIC       string `json:"nic"`
+	Was       string `json:"was"`
+	Is        string `json:"is"`
+	// Outdated lists its name servers, firewall peers and allowed sources that lie only in the former subnet.
+	Outdated []string `json:"outdated,omitempty"`
+}
+
 // FloatingRequest replaces the floating addresses of a network.
 type FloatingRequest struct {
 	Addresses []string `json:"addresses,omitempty"` // empty: remove them

@@ -453,6 +453,8 @@ var (
 	// Empty fields get defaults.
 	RouteNetworkAddPool = route("POST /v1/networks/{name}/pools", "Add an address pool to a network",
 		ByLeader, ClusterAdmin, cluster.AddressPool{}, Network{}, method("AddPool"))
+	RouteNetworkChangePool = route("PUT /v1/networks/{name}/pools", "Change an address pool of a network",
+		ByLeader, ClusterAdmin, PoolChange{}, Renumbering{}, method("ChangePool"))
 	RouteNetworkFloating = route("PUT /v1/networks/{name}/floating",
 		"Replace or remove the floating address of a NAT network", ByLeader, ClusterAdmin, FloatingRequest{}, Network{})
 	RouteOrphans = route("GET /v1/orphans", "List orphans",

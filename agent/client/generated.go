@@ -588,6 +588,11 @@ func (c *Client) AddPool(ctx context.Context, name string, r cluster.AddressPool
 	return call[api.Network](ctx, c, api.RouteNetworkAddPool.With(name), r)
 }
 
+// ChangePool asks the agent to change an address pool of a network.
+func (c *Client) ChangePool(ctx context.Context, name string, r api.PoolChange) (api.Renumbering, error) {
+	return call[api.Renumbering](ctx, c, api.RouteNetworkChangePool.With(name), r)
+}
+
 // Orphans asks the agent to list orphans.
 func (c *Client) Orphans(ctx context.Context) (api.OrphanList, error) {
 	return call[api.OrphanList](ctx, c, api.RouteOrphans, nil)

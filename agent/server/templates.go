@@ -39,7 +39,8 @@ func (ra *resourceAPI) handlers() rpc.Handlers {
 		api.RouteNetworkDelete:  rpc.JSON(ra.handleNetworkDelete),
 		api.RouteNetworkAddPool: rpc.WithBody(ra.handleNetworkPool),
 
-		api.RouteNetworkFloating: rpc.WithBody(ra.handleNetworkFloating),
+		api.RouteNetworkChangePool: rpc.WithBody(ra.handlePoolChange),
+		api.RouteNetworkFloating:   rpc.WithBody(ra.handleNetworkFloating),
 	}
 }
 

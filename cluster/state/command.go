@@ -192,6 +192,7 @@ var commands = map[Kind]row{
 	281: command[BeginCloneJob](),
 	282: command[EndCloneJob](FreesSpace, Awaited, recordsFact),
 	283: command[RewindSchedules](recordsFact),
+	284: command[ChangePool](Awaited),
 }
 
 // kinds finds the kind of a command by its type.

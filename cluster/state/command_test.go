@@ -73,7 +73,7 @@ func everyCommand() []Command {
 			Operation: cluster.Operation{ID: "t", Kind: cluster.OpSnapshot, Task: &cluster.Task{Snapshot: "a"}},
 			IP:        "none",
 		},
-		EndTask{"t", "why", "trial", 7, []string{"note"}, at(3), "failed", &cluster.MoveResult{From: "h1"}, 9},
+		EndTask{"t", "why", "trial", 7, []string{"note"}, at(3), "failed", &cluster.MoveResult{From: "h1"}, 9, 9},
 		TrashContainer{ID: 101, At: at(3)},
 		RestoreContainer{ID: 101, Name: "back"},
 		CreateContainers{
@@ -225,6 +225,7 @@ func everyCommand() []Command {
 		BeginCloneJob{cluster.Operation{ID: "j", Kind: cluster.OpClones}, CloneJob{Count: 2}},
 		EndCloneJob{"j", "why", "failed", "try again", at(1)},
 		RewindSchedules{at(1)},
+		ChangePool{"inner", cluster.AddressPool{Prefix: "fd00::/64", First: "fd00::1", Last: "fd00::ff"}},
 		BeginClones{Source: 101, Snapshot: "s", Items: []NewClone{{"o", "copy", "h2", "why"}}, At: at(1)},
 		Reassign{101, "h1", 1, "h2", true, at(1)},
 	}

@@ -215,24 +215,34 @@ func (c AddPool) apply(s *State) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	now := *n
-	now.Pools = append(slices.Clone(n.Pools), c.Pool)
+	return s.putPool(n, c.Pool, pool.prefix.Addr().Is4()), nil
+}
+
+// putPool gives a network the pool for an address family, and returns the network.
+func (s *State) putPool(n *cluster.Network, pool cluster.AddressPool, is4 bool) *cluster.Network {
 	if n.Name != cluster.DefaultNetwork {
+		now := *n
+		now.Pools = slices.Clone(n.Pools)
+		if i := n.PoolIndex(is4); i >= 0 {
+			now.Pools[i] = pool
+		} else {
+			now.Pools = append(now.Pools, pool)
+		}
 		put(s, &s.networks, now.Key(), &now)
-		return &now, nil
+		return &now
 	}
 	settings := *s.settings
-	if pool.prefix.Addr().Is4() {
-		settings.Pool = c.Pool.Prefix
-		settings.PoolFirst = c.Pool.First
-		settings.PoolLast = c.Pool.Last
-		settings.Gateway = c.Pool.Gateway
+	if is4 {
+		settings.Pool = pool.Prefix
+		settings.PoolFirst = pool.First
+		settings.PoolLast = pool.Last
+		settings.Gateway = pool.Gateway
 	} else {
-		settings.Pool6 = &c.Pool
+		settings.Pool6 = &pool
 	}
 	s.settings = &settings
 	s.touch()
-	return s.Network(""), nil
+	return s.Network("")
 }
 
 // checkPool checks that a pool can be added to a network.
@@ -263,6 +273,9 @@ func (s *State) checkPool(n *cluster.Network, a cluster.AddressPool) (*addressPo
 		}
 	}
 	for _, o := range s.Networks() {
+		if o.Key() == n.Key() { // its pool of this family is about to be replaced
+			continue
+		}
 		for _, old := range o.Pools {
 			if p, err := netip.ParsePrefix(old.Prefix); err == nil && p.Overlaps(pool.prefix) {
 				return nil, cluster.Refuse(cluster.ErrConflict,

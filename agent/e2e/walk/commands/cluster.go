@@ -32,6 +32,7 @@ func clusterRows() []row {
 		{"project resume", 40, stepwise, nil, drawResumeProject, always(resumeProject)},
 		{"network create", 1, 0, lacksNetwork, drawCreateNetwork, always(putNetwork)},
 		{"network add-pool", 0.2, 0, nil, drawAddPool, always(putNetwork)},
+		{"network set", 0.5, 0, nil, drawRenumber, always(renumber)},
 		{"network rm", 0.2, 0, nil, drawNetwork, always(removeNetwork)},
 	}
 }
@@ -263,6 +264,24 @@ func drawAddPool(d *draw) bool {
 	exists := drawNetwork(d)
 	d.add("fd00:90::/64")
 	return exists
+}
+
+func drawRenumber(d *draw) bool {
+	subnet := d.pick("10.90.0.", "10.91.0.")
+	d.flag("yes", "")
+	d.flag("pool", subnet+"0/24")
+	d.maybe(0.3, "first", subnet+"20")
+	d.maybe(0.3, "last", subnet+"220")
+	return drawNetwork(d)
+}
+
+// renumber forgets the addresses. The audit checks that no two containers have the same one.
+func renumber(c *change) {
+	for _, id := range c.world.IDs(model.Container) {
+		if ct := c.world.Get(model.Container, id); ct["nic-add"] != "" {
+			ct.Forget("nic-add")
+		}
+	}
 }
 
 func drawNetwork(d *draw) bool {

@@ -56,7 +56,7 @@ func Exclusions() []Exclusion {
 		because("the guest of the walk boots BusyBox's init, without cloud-init, services or an SSH server",
 			"* --entrypoint --command --user --workdir --stop-signal --user-data --ssh-key", "clone --restart"),
 		because("the walk reaches its guests on the default network, and has one further plain overlay",
-			"* --network", "network set", "network create --nat --routed --floating --gateway",
+			"* --network", "network set --floating --gateway", "network create --nat --routed --floating --gateway",
 			"network add-pool --gateway", "run --nic-add", "create --nic-add"),
 		because("the model has no directories of hosts", "* --bind", "volume create --on --shared"),
 		because("it needs a file that the walk does not make",

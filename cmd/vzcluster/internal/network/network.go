@@ -68,12 +68,16 @@ Example:
 				Action: command.WithClient(1, 1, createNetwork),
 			},
 			{
-				Name: "set", Usage: "set or remove the floating address of a NAT network", ArgsUsage: "NAME",
-				Flags: []cli.Flag{floating},
-				Description: `Published ports answer at the floating address, and outgoing connections come from it.
+				Name: "set", Usage: "change the subnet, gateway or floating address of a network", ArgsUsage: "NAME",
+				Flags: slices.Concat(renumberFlags(), poolFlags, []cli.Flag{floating}),
+				Description: `With another address pool, each container keeps the host part of its address if that is free
+in the new range. The command shows each address, and asks before it changes one.
+
+Published ports answer at the floating address, and outgoing connections come from it.
 It moves with its connections when its host is drained or fails. '--floating none' removes it.
 
-Example:
+Examples:
+  vzcluster network set default --pool 192.168.9.0/24 --gateway 192.168.9.1
   vzcluster network set default --floating 192.168.1.50`,
 				Action: command.WithClient(1, 1, setNetwork),
 			},
@@ -155,8 +159,12 @@ func createNetwork(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 }
 
 func setNetwork(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-	if !c.IsSet("floating") {
-		return command.Usagef(c, "give --floating with an address, or with none")
+	changesPool := slices.ContainsFunc([]string{"pool", "first", "last", "gateway", "dry-run"}, c.IsSet)
+	if changesPool == c.IsSet("floating") {
+		return command.Usagef(c, "give either --floating, or some of --pool, --first, --last and --gateway")
+	}
+	if changesPool {
+		return renumber(ctx, e, c, cl)
 	}
 	n, err := cl.SetFloating(ctx, c.Args().First(), floatingAddresses(c)...)
 	if err != nil {

@@ -55,6 +55,7 @@ func (sv *saving) Copy(ctx context.Context) (f runtime.Forecast, _ error) {
 		return f, err
 	}
 	if sv.suspends {
+		pages.WriteBack(ctx, sv.images)
 		if err := sv.sync(ctx); err != nil {
 			return f, err
 		}
@@ -64,7 +65,7 @@ func (sv *saving) Copy(ctx context.Context) (f runtime.Forecast, _ error) {
 		return f, err
 	}
 	pids, err := sv.cgroups.PIDs(s.ID)
-	f = precopy.Forecast(pids, trial.NearLimit(scan.Memory))
+	f = precopy.Forecast(pids, trial.NearLimit(scan.Memory, len(pids)))
 	f.Dump += tmpfsTime
 	f.Suspend += tmpfsTime
 	return f, err
@@ -272,6 +273,7 @@ func (sv *saving) Complete(ctx context.Context, disks runtime.DiskCopies, tempor
 	if err := sv.compress(ctx, limit); err != nil {
 		return err
 	}
+	pages.WriteBack(ctx, sv.images)
 	return sv.prove(ctx, func(from trial.Source) error {
 		return sv.prover.proveOnCopies(ctx, sv.spec, template, disks, from)
 	})

@@ -54,7 +54,11 @@ func (v View) Prepare(limit, available int64) error {
 	if err != nil {
 		return err
 	}
-	if needsMemory(footprint, limitsServices, available-2*unpacked) {
+	processes, err := imagesNamed(v.Images(), "mm-*.img")
+	if err != nil {
+		return err
+	}
+	if needsMemory(footprint, len(processes), limitsServices, available-2*unpacked) {
 		return nil
 	}
 	if err := omitMemory(v.Images()); err != nil {
@@ -64,14 +68,20 @@ func (v View) Prepare(limit, available int64) error {
 }
 
 // needsMemory reports whether a trial restores the contents of the memory.
-func needsMemory(f runtime.Footprint, limitsServices bool, available int64) bool {
+func needsMemory(f runtime.Footprint, processes int, limitsServices bool, available int64) bool {
 	required := f.Required(false)
 	hasCapacity := available > 3*required // two containers may fall asleep at once
-	return (NearLimit(f) || limitsServices) && hasCapacity
+	return (NearLimit(f, processes) || limitsServices) && hasCapacity
 }
 
-// NearLimit reports whether a container uses so much of its memory limit that its trial needs the contents.
-func NearLimit(f runtime.Footprint) bool { return f.Limit > 0 && f.Required(false) > f.Limit/4*3 }
+// NearLimit reports whether a container uses so much of its memory limit that its trial needs the contents. A quarter
+// of the limit is enough for the restore's own needs. In a large container less is, because only the page tables grow
+// with the memory.
+func NearLimit(f runtime.Footprint, processes int) bool {
+	const forCRIU, perProcess = 256 << 20, 2 << 20
+	margin := min(f.Limit/4, forCRIU+f.Limit/32+int64(processes)*perProcess)
+	return f.Limit > 0 && f.Required(false) > f.Limit-margin
+}
 
 // omitMemory removes the pages of processes and of shared memory, and the contents of the files in memory.
 func omitMemory(images string) error {

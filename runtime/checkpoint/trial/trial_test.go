@@ -29,7 +29,7 @@ func TestNeedsMemory(t *testing.T) {
 		"near its limit, short host": {limit: 100, used: 90, available: 100, limitsServices: true},
 	} {
 		footprint := runtime.Footprint{Limit: c.limit, Used: c.used}
-		if got := needsMemory(footprint, c.limitsServices, c.available); got != c.want {
+		if got := needsMemory(footprint, 1, c.limitsServices, c.available); got != c.want {
 			t.Errorf("%s: got %v", name, got)
 		}
 	}

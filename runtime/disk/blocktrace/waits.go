@@ -5,6 +5,8 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // waitInterval is the resolution of WatchWaits.
@@ -18,15 +20,20 @@ func WatchWaits(devices ...uint64) (stop func() time.Duration) {
 	go func() {
 		var longest time.Duration
 		queues := make([]queue, len(devices))
+		stats := make([]*os.File, len(devices))
+		for i, device := range devices {
+			stats[i], _ = os.Open(Sysfs(device) + "stat") // without it, no request seems to wait
+			defer stats[i].Close()
+		}
 		for {
-			for i, device := range devices {
-				longest = max(longest, queues[i].waited(device))
+			for i, stat := range stats {
+				longest = max(longest, queues[i].waited(stat))
 			}
 			select {
 			case <-done:
 				result <- longest
 				return
-			case <-time.After(waitInterval):
+			case <-time.After(wait.Aligned(waitInterval)):
 			}
 		}
 	}()
@@ -40,11 +47,12 @@ type queue struct {
 }
 
 // waited reads the counters of the device, and returns for how long its pending requests have waited at least.
-func (q *queue) waited(device uint64) time.Duration {
+func (q *queue) waited(stat *os.File) time.Duration {
 	began := time.Now()
-	stat, _ := os.ReadFile(Sysfs(device) + "stat")
+	var text [512]byte
+	n, _ := stat.ReadAt(text[:], 0) // it always ends with io.EOF
 	var reads, writes, pending, other int64
-	_, _ = fmt.Sscan(string(stat), &reads, &other, &other, &other, &writes, &other, &other, &other, &pending)
+	_, _ = fmt.Sscan(string(text[:n]), &reads, &other, &other, &other, &writes, &other, &other, &other, &pending)
 	switch {
 	case pending == 0:
 		*q = queue{}

@@ -2,7 +2,12 @@ package changes
 
 import (
 	"os"
+	"path/filepath"
 	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 const (
@@ -50,9 +55,7 @@ func (u *unmounting) await() {
 	polled := make(chan struct{})
 	go func() {
 		defer close(polled)
-		for start := time.Now(); time.Since(start) < unmountWait && !u.store.closed.Load() && u.trySeal(); {
-			time.Sleep(min(time.Millisecond+time.Since(start)/10, maxPoll))
-		}
+		u.poll(ended)
 	}()
 	select {
 	case <-ended:
@@ -61,6 +64,26 @@ func (u *unmounting) await() {
 	case <-polled:
 	}
 	u.close()
+}
+
+// poll must be cheap: after each temporary mount of a running container's disk, it runs until unmountWait has passed.
+func (u *unmounting) poll(ended <-chan struct{}) {
+	whileMounted := filepath.Join("/sys/fs/ext4", filepath.Base(nodeOf(u.number)), "errors_count")
+	for start := time.Now(); time.Since(start) < unmountWait && !u.store.closed.Load(); {
+		stillMounted := unix.Access(whileMounted, unix.F_OK) == nil
+		if !stillMounted && !u.trySeal() {
+			return
+		}
+		pause := time.Millisecond + time.Since(start)/4
+		if pause > maxPoll {
+			pause = wait.Aligned(maxPoll) // all disks share one wake-up
+		}
+		select {
+		case <-ended:
+			return
+		case <-time.After(pause):
+		}
+	}
 }
 
 func (u *unmounting) close() {

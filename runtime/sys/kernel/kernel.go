@@ -6,6 +6,7 @@ package kernel
 import (
 	"os"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -21,9 +22,17 @@ func BootTime() time.Duration {
 
 // BootID returns the boot ID of the running kernel, or "" if it cannot be read.
 func BootID() string {
-	id, _ := ReadBootID()
+	if known := bootID.Load(); known != nil {
+		return *known
+	}
+	id, err := ReadBootID()
+	if err == nil {
+		bootID.Store(&id)
+	}
 	return id
 }
+
+var bootID atomic.Pointer[string]
 
 // ReadBootID is BootID for callers that cannot continue without the ID.
 func ReadBootID() (string, error) {

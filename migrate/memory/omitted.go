@@ -105,13 +105,21 @@ func (o *omitted) pages(e extent) error {
 			failed = o.send.Same(space, e.first, e.end-e.first, pePresent|peLazy)
 		}
 	})
-	if err == nil { // a scan finds no pages and no error in a process that has been killed
-		err = entries(o.pagemap, extent{e.first, e.first + 1}, func(_, _ uint64) {})
-	}
 	if err != nil {
 		return fmt.Errorf("failed to find the changed pages of process %s: %w", proc.Guest(p.pid), err)
 	}
 	return failed
+}
+
+// checkAlive must follow the last range of a space. A scan finds no pages and no error in a process that was killed.
+func (o *omitted) checkAlive() error {
+	if o.granted == 0 || o.granted.Shared() {
+		return nil
+	}
+	if err := entries(o.pagemap, extent{0, 1}, func(_, _ uint64) {}); err != nil {
+		return fmt.Errorf("failed to find the changed pages of process %d: %w", o.granted.id(), err)
+	}
+	return nil
 }
 
 // minZeros is how many zero pages of one read are worth a look at the mappings during the downtime.

@@ -93,6 +93,7 @@ func (p *pageServer) step() (end bool, err error) {
 	case psAddFlags:
 		return false, p.pages(space, addr, pages, cmd>>psFlagShift)
 	case psClose, psForceClose:
+		p.try(p.omit.checkAlive)
 		p.try(func() error { return p.omit.sendSegments(true) })
 		status := int32(0)
 		if p.failed != nil {
@@ -105,6 +106,7 @@ func (p *pageServer) step() (end bool, err error) {
 
 // open starts a space. If CRIU expects a reply, open tells it whether to omit the pages.
 func (p *pageServer) open(space Space, reply, offered bool, birth uint64) error {
+	p.try(p.omit.checkAlive)
 	granted := p.omit.open(space, reply && offered, birth)
 	if reply {
 		answer := []byte{0}

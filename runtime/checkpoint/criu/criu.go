@@ -50,6 +50,7 @@ type Criu struct {
 	ready   map[string]*session // by images directory: started by Ready and not used yet
 
 	// By images directory, from the first round of runtime.TmpfsCopier to the dump or the restore.
+	layouts          sync.Map // proc.Layouts of the dumps in progress, by the PID of init
 	savers, builders sync.Map
 }
 
@@ -245,7 +246,9 @@ func (c *Criu) Inventory(r runtime.ScanRequest) (runtime.Scan, error) {
 
 // Recheck implements runtime.Checkpointer.
 func (c *Criu) Recheck(r runtime.ScanRequest) (runtime.Scan, error) {
-	return scan.Recheck(r, c.HasExtension)
+	stored, _ := c.layouts.Load(r.Init)
+	layouts, _ := stored.(proc.Layouts)
+	return scan.Recheck(r, c.HasExtension, layouts)
 }
 
 // Quiesce implements runtime.Checkpointer.

@@ -124,6 +124,7 @@ func withGuestIDs(err error, pids []int) error {
 func (d *dump) end(err error) error {
 	s := d.session
 	_ = d.steps.wait() // after a failure of CRIU, steps may still write to the images directory
+	s.criu.layouts.Delete(d.init)
 	d.networks.Close()
 	d.capture.Close()
 	d.tmpfs.Close()

@@ -73,6 +73,7 @@ func (d *dump) notified(script string, _ int) error {
 func (d *dump) inspectFiles() error {
 	d.inspectOnce.Do(func() {
 		if d.layouts, d.inspectErr = readLayouts(d.pids); d.inspectErr == nil {
+			d.session.criu.layouts.Store(d.init, d.layouts)
 			d.inspectErr = d.session.files.Inspect(d.ct, d.init, d.pids, d.layouts, true)
 		}
 	})

@@ -69,9 +69,16 @@ func Inventory(r runtime.ScanRequest, has HasExtension) (runtime.Scan, error) {
 }
 
 // Recheck does the work of runtime.ProcessScanner.Recheck.
-func Recheck(r runtime.ScanRequest, has HasExtension) (runtime.Scan, error) {
+// Layouts are those of the frozen processes, or nil if nobody has read them yet.
+func Recheck(r runtime.ScanRequest, has HasExtension, layouts proc.Layouts) (runtime.Scan, error) {
 	b := budget.New()
-	layouts := proc.ReadLayoutsWithin(b, r.PIDs)
+	isUnknown := func(pid int) bool {
+		_, known := layouts[pid]
+		return !known
+	}
+	if slices.ContainsFunc(r.PIDs, isUnknown) {
+		layouts = proc.ReadLayoutsWithin(b, r.PIDs)
+	}
 	found := runtime.Scan{Init: r.Init, Processes: databaseUsers(b, r, layouts)}
 	found.Memory.Sharing = sharing(b, r, layouts, has)
 	return found, b.Err()

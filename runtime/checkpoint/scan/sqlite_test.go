@@ -58,7 +58,7 @@ func TestDatabasesAreFoundWithoutSideEffects(t *testing.T) {
 	check(err)
 
 	var names []string
-	found, err := Recheck(runtime.ScanRequest{Init: pid, PIDs: []int{pid}}, nil)
+	found, err := Recheck(runtime.ScanRequest{Init: pid, PIDs: []int{pid}}, nil, nil)
 	check(err)
 	for _, p := range found.Processes {
 		for _, d := range p.Databases {

@@ -61,6 +61,29 @@ func Each[P any](processes []P, read func(P)) {
 	_ = readers.Wait() // no call fails
 }
 
+// EachThread calls do for the numbers from 0 to count-1. It uses several cores if there are many. It returns one of the
+// errors, after which some calls may be left out.
+func EachThread(count int, do func(i int) error) error {
+	const batch = 64
+	run := func(first int) error {
+		for i := first; i < min(first+batch, count); i++ {
+			if err := do(i); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	if count <= batch {
+		return run(0)
+	}
+	var readers errgroup.Group
+	readers.SetLimit(min(maxReaders, runtime.GOMAXPROCS(0)))
+	for first := 0; first < count; first += batch {
+		readers.Go(func() error { return run(first) })
+	}
+	return readers.Wait()
+}
+
 // The memory that a layout needs, in bytes.
 const (
 	pointerCost = 8

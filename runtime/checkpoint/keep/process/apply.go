@@ -74,8 +74,9 @@ type writer struct {
 	Container
 	remotes      *remotes
 	cpus         cpuMap
-	keyringUsers map[int]int // threads that have yet to join each session keyring
-	threads      []thread    // those that were restored
+	keyringUsers map[int]int      // threads that have yet to join each session keyring
+	searchable   map[uintptr]bool // the new keyrings that they can find, by serial number
+	threads      []thread         // those that were restored
 }
 
 func apply(c Container, s *state) error {
@@ -92,7 +93,7 @@ func apply(c Container, s *state) error {
 	if rs.byInner[1] == nil {
 		return errors.New("process 1 was not restored")
 	}
-	w := writer{Container: c, remotes: rs, keyringUsers: map[int]int{}}
+	w := writer{Container: c, remotes: rs, keyringUsers: map[int]int{}, searchable: map[uintptr]bool{}}
 	for i, p := range s.Processes {
 		if rs.byInner[p.PID] == nil {
 			return fmt.Errorf("process %d was not restored", p.PID)
@@ -132,12 +133,13 @@ func apply(c Container, s *state) error {
 	if err := rs.release(); err != nil {
 		return err
 	}
-	for _, th := range w.threads { // last, because the calls in a thread use its CPU affinity
+	return proc.EachThread(len(w.threads), func(i int) error { // last, because the calls in a thread use its CPU affinity
+		th := w.threads[i]
 		if err := th.apply(th.host, w.cpus); err != nil {
 			return fmt.Errorf("thread %d: %w", th.TID, err)
 		}
-	}
-	return nil
+		return nil
+	})
 }
 
 func (w *writer) applyProcess(t *task, p process) error {

@@ -204,7 +204,10 @@ func (w *writer) joinKeyring(in *ptrace.Thread, former int) error {
 	permissions := uintptr(searchable)
 	if w.keyringUsers[former]--; w.keyringUsers[former] == 0 {
 		permissions = private
+	} else if w.searchable[serial] {
+		return nil
 	}
+	w.searchable[serial] = true
 	_, err = in.Call(unix.SYS_KEYCTL, unix.KEYCTL_SETPERM, serial, permissions)
 	return err
 }

@@ -84,18 +84,18 @@ func (t *task) threadsByInnerID() (map[int]int, error) {
 	if err != nil {
 		return nil, err
 	}
+	tids = slices.DeleteFunc(tids, func(tid int) bool { return tid == t.pid })
+	inner := make([]int, len(tids))
+	err = proc.EachThread(len(tids), func(i int) error {
+		status, err := proc.ReadStatus(tids[i])
+		inner[i] = status.OuterPID()
+		return err
+	})
 	out := map[int]int{t.inner: t.pid}
-	for _, tid := range tids {
-		if tid == t.pid {
-			continue
-		}
-		status, err := proc.ReadStatus(tid)
-		if err != nil {
-			return nil, err
-		}
-		out[status.OuterPID()] = tid
+	for i, tid := range tids {
+		out[inner[i]] = tid
 	}
-	return out, nil
+	return out, err
 }
 
 // renumber gives the threads of a nested process the IDs that the container's init sees.

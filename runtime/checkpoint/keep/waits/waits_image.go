@@ -6,10 +6,12 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"sync"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // maxCoreImg bounds CRIU's thread images, core-N.img, in bytes.
@@ -34,15 +36,18 @@ func (w *waits) Save(images string) error {
 	for _, n := range w.recorded {
 		inside[n.inner] = n
 	}
-	buf := make([]byte, maxCoreImg+1)
-	for _, file := range files {
+	buffers := sync.Pool{New: func() any { return new([maxCoreImg + 1]byte) }}
+	return proc.EachThread(len(files), func(i int) error {
+		buf := buffers.Get().(*[maxCoreImg + 1]byte)
+		defer buffers.Put(buf)
+		file := files[i]
 		var tid int
 		_, _ = fmt.Sscanf(filepath.Base(file), "core-%d.img", &tid) // no wait is recorded for 0
-		if err := restartWait(file, inside[tid], buf); err != nil {
+		if err := restartWait(file, inside[tid], buf[:]); err != nil {
 			return fmt.Errorf("failed to edit the thread image %s: %w", file, err)
 		}
-	}
-	return nil
+		return nil
+	})
 }
 
 // restartWait edits a thread image in place, because ext4 would write a file to the disk that replaces another. The

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -22,6 +23,8 @@ import (
 type waits struct {
 	recorded map[int]recordedWait // by thread number on this host
 	at       time.Time            // of the last Note
+
+	recording sync.Mutex // guards recorded and the scheduler's clocks during Record
 }
 
 // NewWaits returns an empty record of the blocked system calls of one container.
@@ -67,9 +70,11 @@ func (w *waits) Record(pids []int) {
 		return
 	}
 	clocks := schedulerClocks{}
-	for t := range threads(pids) {
-		w.record(t, clocks)
-	}
+	all := slices.Collect(threads(pids))
+	_ = proc.EachThread(len(all), func(i int) error { // no call fails
+		w.record(all[i], clocks)
+		return nil
+	})
 	w.at = time.Now()
 }
 
@@ -92,6 +97,8 @@ func (w *waits) record(t thread, clocks schedulerClocks) {
 	}
 	n := recordedWait{syscallState: s, Wrapper: timed && inWrapper(t.pid, s.IP)}
 	n.inner, n.switches = t.status()
+	w.recording.Lock()
+	defer w.recording.Unlock()
 	if n.Wrapper && s.timeoutMS() != nil {
 		n.Waited = clocks.asleep(t)
 	}

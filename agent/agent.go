@@ -321,7 +321,7 @@ func (a *Agent) serveHTTP(ln net.Listener) {
 		IdleTimeout:       time.Minute,
 		BaseContext:       func(net.Listener) context.Context { return a.ctx },
 		ConnContext:       auth.ConnContext,
-		ErrorLog:          slog.NewLogLogger(a.log.Handler(), slog.LevelDebug),
+		ErrorLog:          rpc.ServerLog(a.log),
 	}
 	a.spawn("api", func(ctx context.Context) error {
 		stop := context.AfterFunc(ctx, func() { srv.Close() })

@@ -45,6 +45,8 @@ type PoolChange struct {
 type Renumbering struct {
 	Network   Network         `json:"network"`
 	Addresses []AddressChange `json:"addresses"` // all in that address pool
+	// Outdated describes the name servers, firewall rules and allowed sources that still name a former address.
+	Outdated []string `json:"outdated,omitempty"`
 }
 
 // AddressChange describes one address of a container, in CIDR notation. Was and Is may be equal.
@@ -53,8 +55,6 @@ type AddressChange struct {
 	NIC       string `json:"nic"`
 	Was       string `json:"was"`
 	Is        string `json:"is"`
-	// Outdated lists its name servers, firewall peers and allowed sources that lie only in the former subnet.
-	Outdated []string `json:"outdated,omitempty"`
 }
 
 // FloatingRequest replaces the floating addresses of a network.

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -56,6 +57,26 @@ func (c *crashLab) fillExcept(host string, left int) (free func()) {
 		if out, code := c.on(host, "rm -f /var/lib/vzcluster/ballast; sync"); code != 0 {
 			c.t.Fatal(out)
 		}
+		c.waitForSpace(host)
+	}
+}
+
+// waitForSpace waits until a host no longer reports a full disk.
+func (k *kit) waitForSpace(host string) {
+	k.t.Helper()
+	k.waitFor(host+" is healthy", recoveryTimeout, func() error {
+		if h := k.host(host); !h.Healthy {
+			return errors.New(h.Unhealthy)
+		}
+		return nil
+	})
+}
+
+// checkFull checks that a command has named a full disk. Once the host has reported it, the scheduler refuses first.
+func (c *crashLab) checkFull(r result, host, what string) {
+	c.t.Helper()
+	if isRefused := r.code != 0 && strings.Contains(r.stderr, "out of disk space"); !isRefused {
+		c.checkFailure(r, 1, []string{"no space is left", host}, what)
 	}
 }
 
@@ -71,7 +92,7 @@ func (c *crashLab) failsWhenFull(host, name string, args ...string) {
 		return c.try(args...)
 	}
 	what := strings.Join(args, " ")
-	c.checkFailure(run(), 1, []string{"no space is left", host}, what)
+	c.checkFull(run(), host, what)
 	if name != "" {
 		c.checkUndamaged(name, what)
 	}
@@ -118,7 +139,7 @@ func (c *crashLab) commandsWhenFull(name string) {
 	r := c.try("resume", name)
 	free()
 	if r.code != 0 { // it may succeed without free space
-		c.checkFailure(r, 1, []string{"no space is left", host}, "resume")
+		c.checkFull(r, host, "resume")
 		c.vz("resume", name)
 	}
 	c.checkUndamaged(name, "resume")
@@ -134,16 +155,18 @@ func TestFullDisk(t *testing.T) {
 	}
 	c.useSmallDisk("host2", "400M")
 	const small = "small"
+	runSmall := strings.Fields("run " + small + " --template busybox --ram 64M --disk 24M --cpus 0.1 --host host2")
 	c.subtest(func() {
 		defer c.fill("host2")()
-		r := c.try("run", small, "--template", "busybox", "--ram", "64M", "--disk", "24M", "--cpus", "0.1", "--host",
-			"host2")
-		c.checkFailure(r, 1, []string{"no space is left", "host2"}, "run")
+		c.checkFull(c.try(runSmall...), "host2", "run")
 		if left := c.leftTemplates("host2"); len(left) > 0 {
 			c.t.Errorf("a template that did not fit left %v", left)
 		}
 	})
 	c.subtest(func() {
+		if c.try("show", small).code != 0 { // the scheduler has refused it
+			c.vz(runSmall...)
+		}
 		c.vz("start", small)
 		c.inside(small, fmt.Sprintf("head -c %d /dev/urandom > %s; sync", bigSize, bigFile))
 		c.failsWhenFull("host2", "", "snapshot", "create", small, "kept")
@@ -153,7 +176,7 @@ func TestFullDisk(t *testing.T) {
 		r := c.try("start", small)
 		free()
 		if r.code != 0 { // it may succeed without free space
-			c.checkFailure(r, 1, []string{"no space is left", "host2"}, "start")
+			c.checkFull(r, "host2", "start")
 			c.vz("start", small)
 		}
 		if got := c.inside(small, "stat -c %s "+bigFile); got != fmt.Sprint(bigSize) {
@@ -218,6 +241,7 @@ func TestFullDiskOfTheOnlyHost(t *testing.T) {
 	k.vz("stop", "--force", "modest")
 	k.vz("destroy", "-y", "-f", "--now", "greedy")
 	k.vz("start", "modest")
+	k.waitForSpace("host1")
 	k.run("another", "busybox")
 }
 

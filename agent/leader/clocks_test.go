@@ -44,7 +44,9 @@ func TestWrongClockOfOneHostChangesNothing(t *testing.T) {
 	store := leader.Node().Store
 	ct := leader.RunHere("web", api.SetRequest{"expires": cluster.MomentOf(time.Now().Add(48 * time.Hour))})
 	addNightly(t, leader)
-	agenttest.WaitUntil(t, "the schedule has run", func() bool { return len(store.State().Container(ct.ID).Snapshots) == 1 })
+	agenttest.WaitUntil(t, "the schedule has run", func() bool {
+		return len(store.State().Container(ct.ID).Snapshots) == 1
+	})
 
 	for _, h := range []*agenttest.Host{l.Followers()[0], leader} {
 		for _, jump := range []time.Duration{year, -year} {

@@ -106,8 +106,8 @@ func (e *MissingError) Error() string {
 			cluster.UnsyncedLost)
 	}
 	if e.OnlyRecord {
-		return fmt.Sprintf("%s is missing on %s: %s does not exist; mount the disk that holds it, or restore that file "+
-			"from a backup; see \"Recover from missing data\" in the documentation", e.What, e.Host, e.Path)
+		return fmt.Sprintf("%s is missing on %s: %s does not exist; mount the disk that holds it, or restore that "+
+			"file from a backup; see \"Recover from missing data\" in the documentation", e.What, e.Host, e.Path)
 	}
 	return fmt.Sprintf("%s is missing on %s: %s does not exist; mount the disk that holds it or restore it, "+
 		"or look for it with 'vzcluster orphan ls'", e.What, e.Host, e.Path)

@@ -3,8 +3,6 @@ package server
 import (
 	"cmp"
 	"net/http"
-	"net/netip"
-	"slices"
 	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -36,12 +34,11 @@ func (ra *resourceAPI) handlePoolChange(r *http.Request, req api.PoolChange) (an
 	reply := api.Renumbering{Network: ra.network(done.Network), Addresses: []api.AddressChange{}}
 	for _, a := range done.Addresses {
 		if c := ra.Store.State().Container(a.Container); c != nil {
-			reply.Addresses = append(reply.Addresses, api.AddressChange{
-				Container: c.Ref(), NIC: a.NIC, Was: a.Was.String(), Is: a.Is.String(),
-				Outdated: outdatedAddresses(c, done.Former, change.Pool),
-			})
+			reply.Addresses = append(reply.Addresses,
+				api.AddressChange{Container: c.Ref(), NIC: a.NIC, Was: a.Was.String(), Is: a.Is.String()})
 		}
 	}
+	reply.Outdated = done.Outdated(s)
 	return reply, nil
 }
 
@@ -69,19 +66,4 @@ func changedPool(n *cluster.Network, req api.PoolChange) (cluster.AddressPool, e
 	}
 	err := fillPool(&pool, n)
 	return pool, err
-}
-
-// outdatedAddresses returns api.AddressChange.Outdated. They may belong to machines whose new addresses are unknown.
-func outdatedAddresses(c *cluster.Container, was, is cluster.AddressPool) []string {
-	all := slices.Concat(c.NameServers, c.AllowedSources)
-	for _, rule := range c.Firewall.Rules {
-		all = append(all, rule.Peer)
-	}
-	former, _ := netip.ParsePrefix(was.Prefix) // the state has checked both
-	current, _ := netip.ParsePrefix(is.Prefix)
-	return slices.DeleteFunc(all, func(text string) bool {
-		bare, _, _ := strings.Cut(text, "/")
-		a, _ := netip.ParseAddr(bare) // no subnet contains an invalid one
-		return !former.Contains(a) || current.Contains(a)
-	})
 }

@@ -89,6 +89,8 @@ func (q *request) preview() bool {
 		return api.Decode(q.body, &body) == nil && body.CheckOnly
 	case api.PlanRequest:
 		return api.Decode(q.body, &body) == nil && body.DryRun
+	case api.PoolChange:
+		return api.Decode(q.body, &body) == nil && body.DryRun
 	case api.CollectRequest:
 		return api.Decode(q.body, &body) == nil && body.DryRun
 	}

@@ -25,10 +25,11 @@ type Clock struct {
 	alone   func() bool
 
 	mu sync.Mutex
-	// A host's origin is what its wall clock would have shown at the time started. It changes only when that clock does.
+	// A host's origin is what its wall clock would have shown at the time started. Only a jump changes it.
 	origins  map[string]time.Time
 	agreed   time.Time // the own origin when it last agreed with another host; may be zero
 	answered bool      // by any host
+	down     string    // the host whose reading Forget has kept
 }
 
 // New returns the Clock of a host. Wall reads its wall clock. Alone reports whether the cluster has no other hosts.
@@ -45,6 +46,7 @@ func (c *Clock) originOf(wall time.Time) time.Time { return wall.Round(0).Add(-t
 func (c *Clock) Observe(host string, wall time.Time) {
 	c.mu.Lock()
 	c.answered = true
+	c.dropDown()
 	if !wall.IsZero() {
 		c.origins[host] = c.originOf(wall)
 	}
@@ -52,11 +54,22 @@ func (c *Clock) Observe(host string, wall time.Time) {
 	c.Read() // records the agreement, even if nobody else reads before a jump
 }
 
-// Forget drops the reading of a host that is down.
+// Forget drops the reading of a host that is down. The last reading stays until any host answers, because a wrong
+// clock must not become trusted by being left alone.
 func (c *Clock) Forget(host string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if _, known := c.origins[host]; known && len(c.origins) == 1 {
+		c.down = host
+		return
+	}
 	delete(c.origins, host)
+}
+
+// dropDown drops the reading that Forget has kept. It needs mu.
+func (c *Clock) dropDown() {
+	delete(c.origins, c.down)
+	c.down = ""
 }
 
 // Reading is the time, as well as this host can know it.
@@ -77,6 +90,11 @@ func (c *Clock) Read() Reading {
 	alone := c.alone()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	hasNotJumped := agree(c.agreed, own)
+	othersHaveJumped := hasNotJumped && !c.hasMajority(own, own)
+	if alone || othersHaveJumped {
+		c.dropDown()
+	}
 	if len(c.origins) == 0 {
 		awaitsOthers := !alone && !c.answered && time.Since(c.started) < patience
 		return Reading{Trusted: !awaitsOthers, Now: wall, Latest: wall}
@@ -84,6 +102,10 @@ func (c *Clock) Read() Reading {
 	if c.hasMajority(own, own) {
 		c.agreed = own
 		return Reading{Trusted: true, Now: wall, Latest: wall}
+	}
+
+	if hasNotJumped && !c.hasMajority(c.median(), own) { // one wrong host must not end all sessions
+		return Reading{Now: wall, Latest: wall}
 	}
 
 	others := c.median().Sub(own)

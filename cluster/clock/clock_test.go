@@ -50,3 +50,24 @@ func TestClockThatIsWrongFromTheStart(t *testing.T) {
 		}
 	}
 }
+
+func TestLossOfTheOtherHost(t *testing.T) {
+	for _, jumps := range []string{"a", "b"} {
+		offsets := map[string]time.Duration{}
+		alone := false
+		clock := New("a", func() time.Time { return shift(time.Now(), offsets["a"]) }, func() bool { return alone })
+		clock.Observe("b", time.Now())
+		offsets[jumps] = year
+		clock.Observe("b", time.Now().Add(offsets["b"]))
+		if r := clock.Read(); !agree(r.Latest, clock.Wall()) {
+			t.Errorf("after a jump of %s: %+v", jumps, r)
+		}
+		clock.Forget("b")
+		if r := clock.Read(); r.Trusted != (jumps == "b") {
+			t.Errorf("after a jump of %s, while b is down: %+v", jumps, r)
+		}
+		if alone = true; !clock.Read().Trusted {
+			t.Errorf("after a jump of %s, a removed host still counts", jumps)
+		}
+	}
+}

@@ -21,7 +21,6 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/cluster/clock"
 )
 
 // Timing, chosen to detect a dead host on a LAN in about three seconds.
@@ -75,7 +74,7 @@ type Config struct {
 	OtherKey  []byte // also accepted, if set
 	Seeds     func() []string
 	Meta      Meta
-	Clock     *clock.Clock // gets the time of each host that answers a probe; may be nil
+	Clock     Clock // gets the time of each host that answers a probe; may be nil
 	Log       *slog.Logger
 }
 

@@ -5,13 +5,18 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
-
-	"github.com/vzcluster/vzcluster/cluster/clock"
 )
+
+// Clock compares the wall clocks of the hosts. Package clock implements it.
+type Clock interface {
+	Wall() time.Time
+	Observe(host string, wall time.Time)
+	Forget(host string)
+}
 
 // timeExchange implements memberlist.PingDelegate. It adds the wall clock to the answer to each probe, in Unix
 // milliseconds. Unlike a call with TLS, that works between hosts whose clocks are years apart.
-type timeExchange struct{ clock *clock.Clock }
+type timeExchange struct{ clock Clock }
 
 func (x timeExchange) AckPayload() []byte {
 	return binary.AppendVarint(nil, x.clock.Wall().UnixMilli())

@@ -2,6 +2,7 @@ package state
 
 import (
 	"cmp"
+	"fmt"
 	"net/netip"
 	"slices"
 
@@ -22,8 +23,45 @@ func (ChangePool) Since() cluster.Level { return 3 }
 // Renumbering is the result of a ChangePool.
 type Renumbering struct {
 	Network   *cluster.Network
-	Former    cluster.AddressPool
+	Was, Is   netip.Prefix        // the subnet
 	Addresses []RenumberedAddress // all of that pool, by CTID
+}
+
+// Outdated describes the settings of all containers and projects that name a former address. The change leaves them
+// alone, because they may mean machines whose new addresses are unknown.
+func (r Renumbering) Outdated(s *State) (found []string) {
+	check := func(owner, setting string, words []string) {
+		for _, word := range words {
+			if a, err := cluster.ParseAllowedSource(word); err == nil && r.isFormer(a.Prefix) {
+				found = append(found, fmt.Sprintf("%s still has the %s %s", owner, setting, word))
+			}
+		}
+	}
+	for _, ct := range s.Containers() {
+		check(ct.Ref(), "name server", ct.NameServers)
+		check(ct.Ref(), "allowed source", ct.AllowedSources)
+		check(ct.Ref(), "firewall peer", firewallPeers(ct.Firewall))
+	}
+	for _, p := range s.Projects() {
+		check("project "+p.Name, "firewall peer", firewallPeers(p.Firewall))
+	}
+	return found
+}
+
+func (r Renumbering) isFormer(p netip.Prefix) bool {
+	leaves := func(a RenumberedAddress) bool { return p.Contains(a.Was.Addr()) && !p.Contains(a.Is.Addr()) }
+	isLeftBehind := p.Overlaps(r.Was) && !p.Overlaps(r.Is)
+	return isLeftBehind || slices.ContainsFunc(r.Addresses, leaves)
+}
+
+func firewallPeers(f *cluster.Firewall) (peers []string) {
+	if f == nil {
+		return nil
+	}
+	for _, rule := range f.Rules {
+		peers = append(peers, rule.Peer)
+	}
+	return peers
 }
 
 // RenumberedAddress is one address of a container. Was and Is may be equal.
@@ -67,7 +105,25 @@ func (c ChangePool) apply(s *State) (any, error) {
 		return nil, err
 	}
 	r.store()
-	return Renumbering{s.putPool(n, c.Pool, is4), n.Pools[i], r.addresses}, nil
+	changed := s.putPool(n, c.Pool, is4)
+	return Renumbering{changed, former.prefix, pool.prefix, r.addresses}, r.checkSources(n)
+}
+
+// checkSources refuses a pool whose addresses a container could claim as its allowed sources.
+func (r *renumberer) checkSources(n *cluster.Network) error {
+	for _, ct := range r.s.Containers() {
+		for _, word := range ct.AllowedSources {
+			a, _ := cluster.ParseAllowedSource(word) // the state holds only valid ones
+			if nic, _ := ct.NIC(a.NIC); cmp.Or(nic.Network, cluster.DefaultNetwork) != n.Key() {
+				continue
+			}
+			if err := r.s.CheckAllowedSource(ct, a); err != nil {
+				return cluster.Refuse(cluster.ErrConflict, "%s has the allowed source %s, which conflicts with that "+
+					"address pool; remove the source first, or choose another range", ct.Ref(), word)
+			}
+		}
+	}
+	return nil
 }
 
 // renumberer moves the addresses of one subnet into a pool.
@@ -149,11 +205,9 @@ func (r *renumberer) withHostPartOf(a netip.Addr) netip.Addr {
 	return similar
 }
 
+// store also replaces the records that keep their addresses, so that their hosts apply a new gateway.
 func (r *renumberer) store() {
 	for _, a := range r.addresses {
-		if a.Is == a.Was {
-			continue
-		}
 		ct := *r.s.Container(a.Container)
 		nic, _ := ct.NIC(a.NIC)
 		nic.Addresses = slices.Clone(nic.Addresses)

@@ -49,8 +49,8 @@ var protocols = []string{
 	"NETLINK", "PACKET", "",
 }
 
-// OnSameHost returns mounts as Check must see them for a checkpoint that stays on its host: the restore finds every host
-// directory there, as if it were shared.
+// OnSameHost returns mounts as Check must see them for a checkpoint that stays on its host: the restore finds every
+// host directory there, as if it were shared.
 func OnSameHost(dirs []runtime.DirMount) []runtime.DirMount {
 	dirs = slices.Clone(dirs)
 	for i, dir := range dirs {

@@ -55,7 +55,8 @@ func (f *fixture) apply(commands ...state.Command) {
 func (f *fixture) run(now time.Time, tasks, failure string) {
 	f.t.Helper()
 	next := func() []state.Command {
-		commands, tasks := due(f.s, now, true, func(string) bool { return f.alive }, func(string) bool { return f.dead })
+		commands, tasks := due(f.s, now, true,
+			func(string) bool { return f.alive }, func(string) bool { return f.dead })
 		for _, op := range tasks {
 			commands = append(commands, state.BeginTask{Operation: op})
 		}

@@ -84,7 +84,8 @@ func (g *Middleware) login(m *membership, r *http.Request, s *sender) error {
 	case !m.CredentialTime().Before(c.Token.Expires):
 		return fail("the API token expired at " + c.Token.Expires.Format(time.RFC3339))
 	case cluster.IsInFuture(c.Token.Created, m.CredentialTime()):
-		return fail("the API token was created at " + c.Token.Created.Format(time.RFC3339) + ", so a clock is or was wrong")
+		return fail("the API token was created at " + c.Token.Created.Format(time.RFC3339) +
+			", so a clock is or was wrong")
 	case c.Suspension != nil:
 		return api.Errorf(api.CodeDenied, "ask an administrator of the cluster", "%s",
 			c.Suspension.Describe(c.User.Project))

@@ -86,7 +86,10 @@ func (c *instantCopy) copyWithMemory(ctx context.Context, copies runtime.DiskCop
 			return err
 		}
 	}
-	err = c.WithinDowntime(ctx, forecast.Dump, func(ctx context.Context) error {
+	if err := c.Predict(forecast.Dump); err != nil {
+		return err
+	}
+	err = c.WithinDowntime(ctx, 0, func(ctx context.Context) error {
 		return c.whileFrozen(ctx, c.Checkpointer.Freeze, func(ctx context.Context) error {
 			if err := memory.Dump(ctx); err != nil {
 				return err

@@ -35,20 +35,29 @@ func CopyAhead(ctx context.Context, memory runtime.Saving, disks runtime.LayerCo
 	return forecast, nil
 }
 
-// WithinDowntime calls freeze, unless the prediction exceeds the operation's downtime limit. The context of freeze ends
-// at that limit. If freeze succeeds nevertheless, so does the call.
-func (t *Task) WithinDowntime(ctx context.Context, predicted time.Duration, freeze func(context.Context) error) error {
-	t.Outcome.Predicted = predicted
-	limit := time.Duration(t.Op.MaxDowntimeMS) * time.Millisecond
+func (t *Task) maxDowntime() time.Duration {
+	return time.Duration(t.Op.MaxDowntimeMS) * time.Millisecond
+}
+
+// Predict records the predicted downtime, and fails if it exceeds the operation's limit.
+func (t *Task) Predict(downtime time.Duration) error {
+	t.Outcome.Predicted = downtime
+	if limit := t.maxDowntime(); limit > 0 && downtime > limit {
+		return fmt.Errorf("the predicted downtime is about %s, and the limit is %s; %w",
+			downtime.Round(time.Millisecond), limit, errDowntime)
+	}
+	return nil
+}
+
+// WithinDowntime calls freeze with a context that ends when only rest is left of the operation's downtime limit. If
+// freeze succeeds nevertheless, so does the call.
+func (t *Task) WithinDowntime(ctx context.Context, rest time.Duration, freeze func(context.Context) error) error {
+	limit := t.maxDowntime()
 	if limit == 0 {
 		return freeze(ctx)
 	}
-	if predicted > limit {
-		return fmt.Errorf("the predicted downtime is about %s, and the limit is %s; %w",
-			predicted.Round(time.Millisecond), limit, errDowntime)
-	}
 
-	limited, cancel := context.WithTimeoutCause(ctx, limit, errDowntime)
+	limited, cancel := context.WithTimeoutCause(ctx, limit-rest, errDowntime)
 	defer cancel()
 	err := freeze(limited)
 	isLate := errors.Is(context.Cause(limited), errDowntime)
@@ -56,5 +65,6 @@ func (t *Task) WithinDowntime(ctx context.Context, predicted time.Duration, free
 		return err
 	}
 	t.Log.Info("a task has reached its downtime limit", "operation", t.Op.ID, "error", err)
-	return fmt.Errorf("the container was thawed, because its downtime had reached the limit of %s; %w", limit, errDowntime)
+	return fmt.Errorf("the container was thawed, because its downtime could not stay within the limit of %s; %w",
+		limit, errDowntime)
 }

@@ -24,10 +24,13 @@ func TestWithinDowntime(t *testing.T) {
 	} {
 		task := &Task{Host: &Host{Log: slog.New(slog.DiscardHandler)}, Op: new(cluster.Operation)}
 		task.Op.MaxDowntimeMS = limit.Milliseconds()
-		err := task.WithinDowntime(t.Context(), c.predicted, func(ctx context.Context) error {
-			<-ctx.Done()
-			return c.result
-		})
+		err := task.Predict(c.predicted)
+		if err == nil {
+			err = task.WithinDowntime(t.Context(), 0, func(ctx context.Context) error {
+				<-ctx.Done()
+				return c.result
+			})
+		}
 		if !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, want %v", name, err, c.want)
 		}

@@ -30,17 +30,20 @@ func faultOf(c *cluster.Container, err error) applied.Fault {
 	return ""
 }
 
-// mayPass reports whether a restore has failed for a shortage or a fault of the host, and not for its memory.
-func mayPass(err error) bool {
-	if runtime.IsDiskFault(err) || runtime.IsKilled(err) {
-		return true
-	}
+// maxDoubtful is how often a restore is repeated for an error that its own memory or limits could cause too.
+const maxDoubtful = 60
+
+// mayPass reports whether a restore has failed for a shortage or a fault of the host, and not for its memory. Failures
+// counts the earlier attempts.
+func mayPass(err error, failures int) bool {
 	if errors.Is(err, runtime.ErrNoRestoreSpace) || errors.Is(err, pool.ErrUnavailable) {
 		return true
 	}
 	text := strings.ToLower(err.Error()) // CRIU reports an errno only as text
-	shortages := []unix.Errno{unix.ENOSPC, unix.EDQUOT, unix.ENOMEM, unix.EMFILE, unix.ENFILE}
-	return slices.ContainsFunc(shortages, func(errno unix.Errno) bool { return strings.Contains(text, errno.Error()) })
+	isShort := slices.ContainsFunc([]unix.Errno{unix.ENOSPC, unix.EDQUOT, unix.ENOMEM, unix.EMFILE, unix.ENFILE},
+		func(errno unix.Errno) bool { return strings.Contains(text, errno.Error()) })
+	isDoubtful := isShort || runtime.IsDiskFault(err) || runtime.IsKilled(err)
+	return isDoubtful && failures < maxDoubtful
 }
 
 // afterFault decides for a container that should run, if its disks have failed in its current epoch. It reports false

@@ -47,6 +47,7 @@ type SleepSteps struct {
 	boot     *LeaderlessBoot
 	restores chan struct{} // a semaphore; wakes do not wait behind boots
 	tasks    sync.Map      // CTID -> the context.CancelFunc of a task that gives way to a wake
+	failures sync.Map      // CTID -> the number of restores that have failed in a row
 }
 
 // SleepSteps returns the SleepSteps of an open reconciler.
@@ -305,6 +306,8 @@ func (ss *SleepSteps) wake(
 	turn()
 	<-ss.restores
 	toStop := c.Desired != cluster.WantRunning || l.Sleep.Epoch != c.Epoch
+	known, _ := ss.failures.LoadAndDelete(c.ID)
+	failures, _ := known.(int)
 	var lost runtime.ResumeError
 	switch {
 	case err == nil:
@@ -318,9 +321,11 @@ func (ss *SleepSteps) wake(
 		a.Failed = runtime.Explain(err, rc.Host)
 		a.Fault = faultOf(c, err)
 		return errors.Join(err, rc.Applied.Record(c.ID, a))
-	case mayPass(err), ss.lacksSpace(ctx): // the memory is intact, so it sleeps on
-		_ = wait.Sleep(ctx, wakePause)
-		return fmt.Errorf("%w: %w", worker.ErrBusy, err)
+	case ss.lacksSpace(ctx):
+		return sleepOn(ctx, err)
+	case mayPass(err, failures):
+		ss.failures.Store(c.ID, failures+1)
+		return sleepOn(ctx, err)
 	case errors.As(err, &lost):
 		return ss.bootInstead(ctx, c, l.Sleep, lost.Err)
 	default:
@@ -335,8 +340,11 @@ func (ss *SleepSteps) wake(
 	return errors.Join(err, rc.Applied.Record(c.ID, done)) // the container runs, even if its stand-in is left
 }
 
-// wakePause separates the attempts to restore a container while its host has a fault.
-const wakePause = 500 * time.Millisecond
+// sleepOn ends a wake that has left the memory intact, so that it is repeated after a pause.
+func sleepOn(ctx context.Context, cause error) error {
+	_ = wait.Sleep(ctx, 500*time.Millisecond)
+	return fmt.Errorf("%w: %w", worker.ErrBusy, cause)
+}
 
 // lacksSpace reports whether the data directory is full or cannot be written. CRIU then cannot log why it has failed.
 func (ss *SleepSteps) lacksSpace(ctx context.Context) bool {

@@ -23,7 +23,9 @@ func (c *Criu) SendTmpfs(
 }
 
 // SaveTmpfs implements runtime.TmpfsCopier.
-func (c *Criu) SaveTmpfs(ctx context.Context, ct runtime.Checkpoint, pid int, images string) (runtime.TmpfsRound, error) {
+func (c *Criu) SaveTmpfs(
+	ctx context.Context, ct runtime.Checkpoint, pid int, images string,
+) (runtime.TmpfsRound, error) {
 	saver := c.takeSaver(images)
 	defer c.savers.Store(images, saver)
 	image, err := saver.CreatePass(images)

@@ -92,7 +92,9 @@ func (v View) Mount(from Source) error {
 		lower, changed := from.filesOf(m, strings.TrimPrefix(m.Mountpoint, filepath.Dir(root)))
 		o := v.newOverlay(strconv.Itoa(i), lower, stores[m.Mountpoint])
 		if changed {
-			o.stub = func(lower, upper string, open []openFile) error { return stubChanged(lower, upper, open, from.UID) }
+			o.stub = func(lower, upper string, open []openFile) error {
+				return stubChanged(lower, upper, open, from.UID)
+			}
 		}
 		if err := o.mountStore(m, files.in(m), from.UID); err != nil {
 			return fmt.Errorf("failed to mount an overlay of %s: %w", m.Mountpoint, err)

@@ -49,7 +49,7 @@ type move struct {
 	disks         runtime.LayerCopy // nil until the copy has begun
 	running       bool              // when the task began
 	memory        runtime.Saving    // nil unless a live move has begun to copy it
-	predicted     time.Duration     // the downtime of a live move
+	forecast      runtime.Forecast  // of a live move
 	down, up      time.Time         // when the downtime began and ended; zero before
 }
 
@@ -93,7 +93,7 @@ func (mv *Mover) Move(ctx context.Context, t *operations.Task) error {
 	result := &cluster.MoveResult{From: op.From, To: op.From, Mode: op.Mode, TotalMS: milliseconds(time.Since(began))}
 	if !m.down.IsZero() {
 		result.DowntimeMS = milliseconds(cmp.Or(m.up, time.Now()).Sub(m.down))
-		result.PredictedMS = milliseconds(m.predicted)
+		result.PredictedMS = milliseconds(m.forecast.Suspend)
 		result.MaxDowntimeMS = op.MaxDowntimeMS
 	}
 	result.AddWriteWait(waited)
@@ -179,9 +179,10 @@ func (m *move) copyWhileRunning(ctx context.Context) (err error) {
 	if m.memory, err = m.Suspender.BeginSaving(ctx, m.current, ""); err != nil {
 		return err
 	}
-	forecast, err := operations.CopyAhead(ctx, m.memory, m.disks)
-	m.predicted = forecast.Suspend
-	return err
+	if m.forecast, err = operations.CopyAhead(ctx, m.memory, m.disks); err != nil {
+		return err
+	}
+	return m.Predict(m.forecast.Suspend)
 }
 
 func (m *move) copySnapshots(ctx context.Context) error {
@@ -309,7 +310,8 @@ func (m *move) takeDown(ctx context.Context) error {
 		defer stall.Exempt(ctx)() // a shutdown has its own limit
 		return m.mover.Scripted.Stop(context.WithoutCancel(ctx), m.Container, restartTimeout)
 	}
-	err := m.WithinDowntime(ctx, m.predicted, func(ctx context.Context) error {
+	restore := (m.forecast.Suspend - m.forecast.Dump) / 2 // the trial restore takes at most the other half
+	err := m.WithinDowntime(ctx, restore, func(ctx context.Context) error {
 		m.down = time.Now()
 		m.stage("frozen, saving the memory")
 		return m.memory.Suspend(ctx)

@@ -111,10 +111,8 @@ func refuseRequests(runDir string, reason error) (*http.Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	server := &http.Server{
-		ReadHeaderTimeout: time.Minute,
-		Handler:           http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { rpc.Respond(w, nil, reason) }),
-	}
+	refuse := func(w http.ResponseWriter, _ *http.Request) { rpc.Respond(w, nil, reason) }
+	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(refuse)}
 	go func() { _ = server.Serve(listener) }() // it ends with Close
 	return server, nil
 }

@@ -2,8 +2,8 @@ package network
 
 import (
 	"context"
+	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -30,6 +30,9 @@ func renumber(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cl
 	if err != nil {
 		return err
 	}
+	for _, setting := range preview.Outdated {
+		fmt.Fprintf(e.Stderr, "warning: %s; change it yourself\n", setting)
+	}
 	if c.Bool("dry-run") {
 		return e.Show(c, preview, renumberingView(preview))
 	}
@@ -55,11 +58,9 @@ func renumberingView(r api.Renumbering) view.View {
 	if len(r.Addresses) == 0 {
 		return network
 	}
-	const outdated = "STILL REFERS TO"
-	addresses := view.View{Header: []string{"CONTAINER", "NIC", "FROM", "TO", outdated}, Optional: []string{outdated}}
+	addresses := view.View{Header: []string{"CONTAINER", "NIC", "FROM", "TO"}}
 	for _, a := range r.Addresses {
-		row := []string{a.Container, a.NIC, a.Was, a.Is, view.Dash(strings.Join(a.Outdated, ","))}
-		addresses.Rows = append(addresses.Rows, row)
+		addresses.Rows = append(addresses.Rows, []string{a.Container, a.NIC, a.Was, a.Is})
 	}
 	return view.View{Names: network.Names, Parts: []view.View{network, addresses}}
 }

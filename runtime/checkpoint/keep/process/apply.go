@@ -133,7 +133,8 @@ func apply(c Container, s *state) error {
 	if err := rs.release(); err != nil {
 		return err
 	}
-	return proc.EachThread(len(w.threads), func(i int) error { // last, because the calls in a thread use its CPU affinity
+	// This comes last, because the calls in a thread use its CPU affinity.
+	return proc.EachThread(len(w.threads), func(i int) error {
 		th := w.threads[i]
 		if err := th.apply(th.host, w.cpus); err != nil {
 			return fmt.Errorf("thread %d: %w", th.TID, err)

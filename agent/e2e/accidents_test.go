@@ -1,0 +1,138 @@
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/agent/lab"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
+)
+
+// ownDisk is where a host of a lab mounts a disk that only it sees.
+const ownDisk = "/tmp/disk"
+
+// addDisk mounts a new ext4 at ownDisk, and returns its image.
+func (k *kit) addDisk(host string) string {
+	image := filepath.Join(shared.dir, k.lab.Name()+host+".img")
+	k.mustOn(host, fmt.Sprintf("truncate -s 700M %s; "+
+		"mkfs.ext4 -q -m0 %[1]s; mkdir %s; mount -o loop %[1]s %[2]s",
+		image, ownDisk))
+	return image
+}
+
+// moveDataDirectory puts the data directory of a host on a small disk, and returns its image.
+func (k *kit) moveDataDirectory(host string) string {
+	image := k.addDisk(host)
+	k.must(k.lab.Kill(k.t.Context(), host, true))
+	k.mustOn(host, "cp -a /var/lib/vzcluster/. "+ownDisk+"; sed -i 's|^data_dir:.*|data_dir: "+ownDisk+
+		"|; s/thin: true/thin: false/' /etc/vzcluster/agent.yaml")
+	k.must(k.lab.Start(k.t.Context(), host))
+	k.must(k.lab.WaitReady(k.t.Context(), host))
+	return image
+}
+
+func TestAgentWaitsForItsDataDirectoryAndKeepsItsName(t *testing.T) {
+	k := ownLab(t, "late-mount", 1)
+	image := k.moveDataDirectory("host1")
+	k.must(k.lab.Kill(t.Context(), "host1", true))
+	k.mustOn("host1", "umount -l "+ownDisk)
+	k.mustOn("host1", `hostname renamed; sed -i 's/^name:.*/name: ""/' /etc/vzcluster/agent.yaml`)
+	started := wait.Async(func() error { return k.lab.Start(t.Context(), "host1") })
+	k.waitFor("the agent's explanation", recoveryTimeout, func() error {
+		if r := k.try("status"); !strings.Contains(r.String(), "nothing is mounted on "+ownDisk) {
+			return errors.New(r.String())
+		}
+		return nil
+	})
+	k.mustOn("host1", fmt.Sprintf(`test -z "$(ls -A %s)" && mount -o loop %s %[1]s`, ownDisk, image))
+	k.must(started())
+	k.waitForText("leader", "host", "show", "host1")
+}
+
+func TestFullDataDirectoryCostsASleeperNoMemory(t *testing.T) {
+	k := ownLab(t, "full-wake", 2)
+	k.moveDataDirectory("host2")
+	c := k.run("web", "busybox", "--host", "host2", "--disk", "64M", "--wait-for-capacity")
+	k.awaitState("web", cluster.Running)
+	k.inside("web", "echo kept >/dev/shm/mark; httpd </dev/null >/dev/null 2>&1")
+	k.vz("sleep", "web")
+	fill := "mountpoint " + ownDisk + "; cd " + ownDisk +
+		"; for size in 1M 1k; do dd if=/dev/zero of=$(mktemp junkXXXX) bs=$size || true; done"
+	k.mustOn("host2", fill)
+	k.waitForText("host2 is unhealthy: its disk is full", "status")
+	k.mustOn("host2", fill)
+	k.on(lab.Outside, "curl --noproxy '*' -sm3 http://"+address(c))
+	k.mustOn("host2", "rm "+ownDisk+"/junk*; sync -f "+ownDisk)
+	k.awaitState("web", cluster.Running)
+	k.inside("web", "cat /dev/shm/mark")
+}
+
+func TestFailoverWhenAPoolIsMissingAtTheBoot(t *testing.T) {
+	k := ownLab(t, "lost-pool", 3)
+	k.addDisk("host2")
+	k.addDisk("host3")
+	k.vz("storage", "create", "fast", "--dir", ownDisk)
+	k.run("web", "busybox", "--host", "host3", "--disk", "64M", "--storage", "fast", "--ha")
+	k.waitForText("standby.ready", "events", "web")
+	k.must(k.lab.PowerOff(t.Context(), "host3"))
+	k.must(k.lab.Start(t.Context(), "host3"))
+	k.waitFor("the failover", failoverTimeout, func() error {
+		if c := k.show("web"); c.Host != "host2" || c.State != cluster.Running {
+			return fmt.Errorf("it is %s on %s", c.State, c.Host)
+		}
+		return nil
+	})
+}
+
+func TestDamagedOwnershipRecordsAreRepaired(t *testing.T) {
+	k := ownLab(t, "records", 1)
+	k.vz("volume", "create", "data", "--size", "16M")
+	c := k.run("web", "busybox", "--volume", "data:/data")
+	k.inside("web", "echo kept | tee /note /data/note; sync")
+	for _, damage := range []string{"rm", "truncate -s 0", "sed -i 's/:/;/'"} {
+		k.vz("stop", "--force", "web")
+		k.mustOn("host1",
+			fmt.Sprintf("cd /var/lib/vzcluster/containers && %s %d/owner.json volume-owners/*", damage, c.ID))
+		k.vz("start", "web")
+		k.inside("web", "grep kept /note && grep kept /data/note")
+	}
+}
+
+func TestNetworkGetsAnotherSubnet(t *testing.T) {
+	k := ownLab(t, "subnet", 2)
+	k.vz("network", "create", "inner", "--overlay", "--nat", "--pool", "10.90.0.0/24")
+	for i, name := range []string{"runs", "sleep", "suspend"} {
+		k.run(name, "busybox", "--network", "inner", "--host", fmt.Sprint("host", 1+i%2),
+			"--publish", fmt.Sprint(8000+i, ":80"))
+		k.inside(name, "httpd -h /etc </dev/null >/dev/null 2>&1")
+	}
+	k.vz("sleep", "sleep")
+	k.vz("suspend", "suspend")
+	change := []string{"network", "set", "inner", "--pool", "10.91.0.0/24"}
+	k.vz("set", "runs", "--nameserver", "10.90.0.130")
+	r := k.try(change...)
+	for _, want := range []string{"10.90.0.129/24 -> 10.91.0.129/24", "still has the name server 10.90.0.130"} {
+		if r.code == 0 || !strings.Contains(r.String(), want) {
+			t.Errorf("it has not asked with %q: %v", want, r)
+		}
+	}
+	k.vz(append(change, "--yes")...)
+	k.vz("start", "suspend")
+	for port := 8000; port < 8003; port++ {
+		get := fmt.Sprintf("curl --noproxy '*' -fsSm2 http://%s:%d/os-release", k.lab.Address("host1"), port)
+		k.waitFor(get, recoveryTimeout, func() error {
+			if out, code := k.on(lab.Outside, get); code != 0 {
+				return errors.New(out)
+			}
+			return nil
+		})
+	}
+	k.inside("runs", "ip route | grep 'via 10.91.0.1' && ! ip address | grep 10.90.0")
+
+	k.vz("network", "set", "inner", "--gateway", "10.91.0.2")
+	k.inside("runs", "timeout 30 sh -c 'until ip route | grep via.10.91.0.2; do sleep 0.1; done'")
+}

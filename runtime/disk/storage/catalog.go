@@ -138,8 +138,9 @@ func walkLinks(dir *os.File, visit func(entry, target string)) error {
 	err = ignoreMissing(err)
 	for _, f := range files {
 		path := filepath.Join(dir.Name(), f.Name())
+		isIncomplete := !f.IsDir() && strings.HasSuffix(path, directory.Incomplete("")) // users name snapshots
 		switch {
-		case f.Name() == notesDir, strings.HasSuffix(path, directory.Incomplete("")):
+		case f.Name() == notesDir, isIncomplete:
 		case f.Type() == fs.ModeSymlink:
 			target, failed := targetOf(path)
 			if err = errors.Join(err, failed); target != "" {

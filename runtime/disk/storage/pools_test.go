@@ -95,6 +95,18 @@ func TestDisksInEachKindOfPool(t *testing.T) {
 	}
 }
 
+func TestDirectoriesMayBeNamedLikeFiles(t *testing.T) {
+	h := newHost(t)
+	names := []string{"v2.new", "layer.img", "layer.img.mark", "s_partial.new"}
+	for _, name := range names {
+		withFile(t, h.in("files"), h.path("101/saved/snapshots/"+name+"/layer.img"), limit(16), mib)
+	}
+	h.restart()
+	h.expect("files", len(names), 0)
+	must(t, h.RemoveAll(h.path("101")))
+	h.expect("files", 0, 0)
+}
+
 func TestSnapshotsArriveInThePoolOfTheirDisk(t *testing.T) {
 	from := newHost(t)
 	image := from.path("101/layer.img")

@@ -25,7 +25,7 @@ func hasFewSnapshots(d *draw) bool { return len(d.World.Snapshots(d.Container)) 
 func canGrow(d *draw) bool         { return !isCrowded(d) }
 
 func drawSnapshot(d *draw) bool {
-	names := []string{"s1", "s2", "s3"}
+	names := []string{"s1", "s2.new", "layer.img"} // they become directories beside the files of the agent
 	for _, name := range d.World.Snapshots(d.Container) {
 		names = without(names, name)
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 // errDowntime marks a task that has given up, because it could not keep the user's limit.
-var errDowntime = errors.New("raise --max-downtime, or omit it")
+var errDowntime = errors.New("the limit is too short; raise --max-downtime, or omit it")
 
 // CopyAhead copies the memory of a running container, and then what it has written to its disks meanwhile. The
 // forecast includes the last pass of the disks.
@@ -43,8 +43,7 @@ func (t *Task) maxDowntime() time.Duration {
 func (t *Task) Predict(downtime time.Duration) error {
 	t.Outcome.Predicted = downtime
 	if limit := t.maxDowntime(); limit > 0 && downtime > limit {
-		return fmt.Errorf("the predicted downtime is about %s, and the limit is %s; %w",
-			downtime.Round(time.Millisecond), limit, errDowntime)
+		return fmt.Errorf("the predicted downtime is about %s, so %w", downtime.Round(time.Millisecond), errDowntime)
 	}
 	return nil
 }
@@ -65,6 +64,5 @@ func (t *Task) WithinDowntime(ctx context.Context, rest time.Duration, freeze fu
 		return err
 	}
 	t.Log.Info("a task has reached its downtime limit", "operation", t.Op.ID, "error", err)
-	return fmt.Errorf("the container was thawed, because its downtime could not stay within the limit of %s; %w",
-		limit, errDowntime)
+	return fmt.Errorf("the container was thawed before its memory was saved, because %w", errDowntime)
 }

@@ -62,7 +62,7 @@ func (h *host) checkStateAfterRestores(s runtime.Spec) {
 func TestStatesOfCommonServicesAreKept(t *testing.T) {
 	states := []string{
 		"shared-code", "watches", "locks-in-datagrams", "locks-in-stream", "renamed-sockets", "workers", "sparse-memfd",
-		"ignored-trap", "ipc-limits", "partial-ack",
+		"ignored-trap", "ipc-limits", "partial-ack", "thread-capabilities",
 	}
 	for _, state := range states {
 		t.Run(state, func(t *testing.T) {

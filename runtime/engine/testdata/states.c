@@ -4,6 +4,7 @@
 #include <dirent.h>
 #include <fcntl.h>
 #include <net/if.h>
+#include <linux/capability.h>
 #include <linux/if_tun.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
@@ -20,11 +21,14 @@
 #include <sys/ioctl.h>
 #include <sys/mman.h>
 #include <sys/mount.h>
+#include <sys/prctl.h>
+#include <sys/resource.h>
 #include <sys/sem.h>
 #include <sys/msg.h>
 #include <sys/shm.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
+#include <sys/syscall.h>
 #include <sys/un.h>
 #include <sys/wait.h>
 #include <time.h>
@@ -541,6 +545,47 @@ static void sparse_memfd(void) {
 #include "descriptors.h"
 #include "nested.h"
 
+static pthread_barrier_t capable_turn;
+
+static unsigned long capability_set(int ambient) {
+	unsigned long set = 0;
+	for (long bit = 0; bit < 64; bit++) {
+		int has = ambient ? prctl(PR_CAP_AMBIENT, PR_CAP_AMBIENT_IS_SET, bit, 0L, 0L) : prctl(PR_CAPBSET_READ, bit);
+		if (has == 1) set |= 1UL << bit;
+	}
+	return set;
+}
+
+static void *keep_capabilities(void *number) {
+	struct __user_cap_header_struct head = {_LINUX_CAPABILITY_VERSION_3};
+	struct __user_cap_data_struct sets[2];
+	long raised = (long)number % 2 ? CAP_KILL : CAP_CHOWN;
+	CHECK(!syscall(SYS_capget, &head, sets));
+	sets[0].inheritable = 1 << raised;
+	CHECK(!syscall(SYS_capset, &head, sets) && !prctl(PR_CAP_AMBIENT, PR_CAP_AMBIENT_RAISE, raised, 0L, 0L));
+	CHECK(!prctl(PR_CAPBSET_DROP, 10 + (long)number % 30));
+	unsigned long bounding = capability_set(0);
+	pthread_barrier_wait(&capable_turn);
+	pthread_barrier_wait(&capable_turn);
+	CHECK(capability_set(0) == bounding && capability_set(1) == 1UL << raised);
+	return NULL;
+}
+
+// Each thread has its own bounding and ambient capabilities. A restore touches few pages for it.
+static void thread_capabilities(void) {
+	enum { COUNT = 200, MOST_FAULTS = 13 }; // for each thread; a whole stack makes it 15
+	pthread_t threads[COUNT];
+	struct rusage since_restore;
+	pthread_barrier_init(&capable_turn, NULL, COUNT + 1);
+	for (long i = 0; i < COUNT; i++) CHECK(!pthread_create(&threads[i], NULL, keep_capabilities, (void *)i));
+	pthread_barrier_wait(&capable_turn);
+	await_checkpoints();
+	CHECK(!getrusage(RUSAGE_THREAD, &since_restore));
+	pthread_barrier_wait(&capable_turn);
+	for (int i = 0; i < COUNT; i++) pthread_join(threads[i], NULL);
+	CHECK(since_restore.ru_minflt < COUNT * MOST_FAULTS);
+}
+
 // System V objects are older than limits that would refuse or remove them.
 static void ipc_limits(void) {
 	struct { long type; char text[100]; } message = {1, "kept"};
@@ -564,6 +609,7 @@ int main(int argc, char **argv) {
 	if (!strcmp(argv[1], "process-settings")) process_settings();
 	if (!strcmp(argv[1], "lost-settings")) lost_settings();
 	if (!strcmp(argv[1], "shared-code")) shared_code();
+	if (!strcmp(argv[1], "thread-capabilities")) thread_capabilities();
 	if (!strcmp(argv[1], "ipc-limits")) ipc_limits();
 	if (!strcmp(argv[1], "workers")) workers();
 	if (!strcmp(argv[1], "sparse-memfd")) sparse_memfd();

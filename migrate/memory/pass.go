@@ -47,6 +47,9 @@ func (p *pass) apply(r record) error {
 	if err != nil {
 		return err
 	}
+	if data != nil {
+		p.equals.forget(r)
+	}
 	for done := uint32(0); done < r.n; {
 		n, err := p.store(r, done, data)
 		if err != nil {
@@ -56,6 +59,7 @@ func (p *pass) apply(r record) error {
 	}
 	if data != nil {
 		p.stage.update(r, data)
+		p.equals.remember(r)
 	}
 	return nil
 }
@@ -283,6 +287,9 @@ func (p *pass) settle(f *pagesFile) error {
 	f.slots = newTable[uint32]()
 	for _, e := range p.list {
 		f.assign(e.page, e.at, e.n)
+	}
+	if err := p.equals.write(p.dir, p.space); err != nil {
+		return err
 	}
 	return writePagemap(p.dir, p.space.image(), f.number, p.list, p.scattered)
 }

@@ -18,6 +18,7 @@ type Store struct {
 	buf       *runBuffer // nil after the last pass
 	scattered bool       // CRIU reads pages files in any order
 	stage     stager
+	equals    *equals // nil without a stage, because saved memory is edited later
 }
 
 // pagesFile holds the pages of one space.
@@ -44,9 +45,10 @@ func Open(images string, charge func(bytes int64) error) (*Store, error) {
 func (s *Store) KeepScattered() { s.scattered = true }
 
 // StageIn makes the store also write dense memory to a stage, and implies KeepScattered. Call it before the first pass.
-// A failure of the stage fails no pass.
+// A failure of the stage fails no pass. Nothing else may change the pages files.
 func (s *Store) StageIn(stage runtime.Stage) {
 	s.KeepScattered()
+	s.equals = &equals{tags: map[Space]*table[uint64]{}}
 	s.stage = stager{to: stage, size: stage.Size(), spaces: map[Space]*stagedSpace{}}
 }
 

@@ -154,6 +154,17 @@ static struct loan *loan_of(struct vma_area *vma)
 	return l;
 }
 
+bool vz_share_is_lent(unsigned long address)
+{
+	for (struct loan *l = loans; l; l = l->next) {
+		unsigned long offset = address - l->vma->e->start;
+
+		if (offset < vma_area_len(l->vma) && test_bit(offset / PAGE_SIZE, l->pages))
+			return true;
+	}
+	return false;
+}
+
 static int lend(struct vma_area *own, unsigned long page, const void *content)
 {
 	struct loan *l = loan_of(own);

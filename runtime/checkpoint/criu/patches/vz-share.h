@@ -2,6 +2,8 @@
 #ifndef VZ_SHARE_H
 #define VZ_SHARE_H
 
+#include <stdbool.h>
+
 struct pstree_item;
 struct vma_area;
 
@@ -13,6 +15,9 @@ void *vz_share_remap(struct vma_area *vma, void *from, unsigned long size, void 
 
 /* Runs in the parent, before it forks a child. */
 int vz_share_lend(struct pstree_item *child);
+
+/* Reports whether an ancestor has lent the page at an address. */
+bool vz_share_is_lent(unsigned long address);
 
 /* Runs after the last fork, and gives the lent pages their own content again. */
 int vz_share_take_back(struct pstree_item *self);

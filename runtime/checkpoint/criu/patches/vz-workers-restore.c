@@ -112,6 +112,7 @@ int vz_workers_enter(struct pstree_item *item)
 	struct vma_area *vma = list_first_entry(own, struct vma_area, list), *old;
 	struct pstree_item *ancestor = owner;
 
+	vz_workers_load_tags(item);
 	owner = item;
 	if (!ancestor)
 		return 0;
@@ -208,13 +209,17 @@ int vz_workers_place(struct pstree_item *item, struct vma_area *vma, struct page
 	return 1;
 }
 
-int vz_workers_read(struct page_read *pr, unsigned long address, unsigned long count, void **page)
+int vz_workers_read(struct page_read *pr, struct vma_area *vma, unsigned long address, unsigned long count, void **page)
 {
 	static unsigned long first, end; /* the addresses whose content the buffer has yet to deliver */
 	static char *buffer, *next;
 
 	if (address != first || first == end) {
 		count = min_t(unsigned long, count, READ_AHEAD);
+		for (unsigned long i = 1; i < count; i++) {
+			if (vz_workers_is_equal(vma, address + i * PAGE_SIZE))
+				count = i;
+		}
 		if (!buffer)
 			buffer = xmalloc(READ_AHEAD * PAGE_SIZE);
 		if (!buffer || pr->read_pages(pr, address, count, buffer, 0) < 0)

@@ -2,6 +2,8 @@
 #ifndef VZ_WORKERS_RESTORE_H
 #define VZ_WORKERS_RESTORE_H
 
+#include <stdbool.h>
+
 struct page_read;
 struct pstree_item;
 struct vma_area;
@@ -19,7 +21,17 @@ int vz_workers_enter(struct pstree_item *item);
 /* Returns 1 if the mapping is now at its final address, 0 if CRIU must map it in its own way, or -1. */
 int vz_workers_place(struct pstree_item *item, struct vma_area *vma, struct page_read *pr);
 
-/* Points page to the content of address. The caller must go on to ask for all of the count pages from there on. */
-int vz_workers_read(struct page_read *pr, unsigned long address, unsigned long count, void **page);
+/* Runs in each process, before it restores its pages. */
+void vz_workers_load_tags(struct pstree_item *item);
+
+/* Reports whether a page of an inherited mapping already has its content. The page must not be restored yet. */
+bool vz_workers_is_equal(struct vma_area *vma, unsigned long address);
+
+/*
+ * Points page to the content of address. The caller must go on to ask for all of the count pages from there on, except
+ * for the equal ones.
+ */
+int vz_workers_read(struct page_read *pr, struct vma_area *vma, unsigned long address, unsigned long count,
+		    void **page);
 
 #endif

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/fault"
 )
 
 // Memory is copied while the guest writes to it and to its disks. Each copy must still be of one instant.
@@ -52,4 +54,34 @@ func TestSnapshotWithMemoryOfAWriterInAHostDirectory(t *testing.T) {
 	if r := k.try("snapshot", "create", "writer", "s", "--memory"); !strings.Contains(r.String(), "(predicted: ") {
 		t.Errorf("the snapshot reports no freeze: %v", r)
 	}
+}
+
+// The processes have already ended when the files change.
+func TestMoveBetweenPoolsOutlastsAWriterOnTheHost(t *testing.T) {
+	k := newCrashLabOf(t, "writer", 1, "busybox")
+	k.on("host1", "mkdir "+secondPool)
+	k.vz("storage", "create", "second", "--dir", secondPool)
+	dir, err := os.MkdirTemp(shared.dir, "files")
+	k.must(err)
+	file := filepath.Join(dir, "file")
+	k.must(os.WriteFile(file, []byte("old"), 0o644))
+	k.run("reader", "busybox", "--cpus", "0", "--disk", "48M", "--bind", dir+":/files:ro", "--host", "host1")
+	pid := k.inside("reader", "setsid sleep 9999 </files/file >/dev/null 2>&1 & echo $!")
+	k.inside("reader", "until grep -q sleep /proc/"+pid+"/comm; do sleep 0.01; done")
+
+	hostOf := roles{localRole: "host1"}
+	down := injection{localRole, "network.unplug", 1, fault.Hold}
+	k.arm(hostOf, down)
+	ended := make(chan result, 1)
+	go func() { ended <- k.try("migrate", "reader", "--storage", "second") }()
+	k.awaitHold(hostOf, down, ended)
+	if len(ended) > 0 {
+		t.Fatalf("it was not held: %v", <-ended)
+	}
+	k.must(os.WriteFile(file, []byte("longer"), 0o644))
+	k.release(hostOf, down)
+	if r := <-ended; r.code != 0 {
+		t.Fatal(r)
+	}
+	k.inside("reader", "grep longer /proc/"+pid+"/fd/0")
 }

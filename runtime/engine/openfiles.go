@@ -2,11 +2,15 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/openfiles"
+	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
 // openFilesImage is the file of a checkpoint that holds the versions of its open files in volumes and host directories.
@@ -35,6 +39,30 @@ func (c *Checkpointer) writeOpenFiles(s runtime.Spec, root, images string) error
 		return fmt.Errorf("failed to record the open files in volumes: %w", err)
 	}
 	return openFilesImage.Write(images, versions)
+}
+
+// allowHostWrites lets a checkpoint be restored although open files in host directories have changed. It is for one
+// that is restored at once. Nothing can stop the writers of those files, and a running process sees such changes too.
+func allowHostWrites(s runtime.Spec, images string) error {
+	versions, err := openFilesImage.Read(images)
+	if err != nil {
+		return err
+	}
+	mounts := mountsOf(s, "")
+	isOnHost := func(path string) bool {
+		at := mounts.Above(path)
+		i := slices.IndexFunc(s.Mounts, func(m runtime.DirMount) bool { return m.Path == at })
+		return i >= 0 && !s.Mounts[i].IsLocalVolume()
+	}
+	recorded := len(versions)
+	maps.DeleteFunc(versions, func(path string, _ openfiles.Version) bool { return isOnHost(path) })
+	if len(versions) == recorded {
+		return nil
+	}
+	if err := errors.Join(openFilesImage.Write(images, versions), openfiles.ForgetSizes(images, isOnHost)); err != nil {
+		return err
+	}
+	return atomicfile.SyncFS(images)
 }
 
 // CheckOpenFiles returns a runtime.ChangedFilesError if the processes of a checkpoint have files open in volumes or

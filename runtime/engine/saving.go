@@ -288,7 +288,8 @@ func (sv *saving) Suspend(ctx context.Context) error {
 		}
 		return nil
 	}
-	return sv.suspend(ctx, func() error { return nil }, skipReseed, func(string) error { return nil })
+	proved := func(images string) error { return allowHostWrites(sv.spec, images) }
+	return sv.suspend(ctx, func() error { return nil }, skipReseed, proved)
 }
 
 // suspend calls frozen before the dump, dumped after it, and proved after the trial restore. An error of any of them

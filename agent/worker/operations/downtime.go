@@ -58,11 +58,13 @@ func (t *Task) WithinDowntime(ctx context.Context, rest time.Duration, freeze fu
 
 	limited, cancel := context.WithTimeoutCause(ctx, limit-rest, errDowntime)
 	defer cancel()
+	began := time.Now()
 	err := freeze(limited)
 	isLate := errors.Is(context.Cause(limited), errDowntime)
 	if err == nil || !isLate || errors.Is(err, runtime.ErrBroken) {
 		return err
 	}
 	t.Log.Info("a task has reached its downtime limit", "operation", t.Op.ID, "error", err)
-	return fmt.Errorf("the container was thawed before its memory was saved, because %w", errDowntime)
+	return fmt.Errorf("the container was thawed after %s without saving its memory, because %w",
+		time.Since(began).Round(time.Millisecond), errDowntime)
 }

@@ -112,14 +112,19 @@ func onlyAppends(fdinfo string) bool {
 	return info.Flags()&(unix.O_ACCMODE|unix.O_APPEND) == unix.O_WRONLY|unix.O_APPEND
 }
 
-// version reports found if the path is a regular file below a mount.
-func (m Mounts) version(path string) (v Version, found bool, err error) {
-	mount := ""
+// Above returns the innermost mount that contains a path, or "".
+func (m Mounts) Above(path string) (mount string) {
 	for at := range m {
 		if strings.HasPrefix(path, at+"/") && len(at) > len(mount) {
 			mount = at
 		}
 	}
+	return mount
+}
+
+// version reports found if the path is a regular file below a mount.
+func (m Mounts) version(path string) (v Version, found bool, err error) {
+	mount := m.Above(path)
 	if mount == "" {
 		return v, false, nil
 	}

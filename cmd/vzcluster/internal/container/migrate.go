@@ -251,6 +251,9 @@ func migrationSummary(ct string, r cluster.MoveResult, storage string) string {
 		return fmt.Sprintf("%s was migrated to %s (not running), %s total%s\n", ct, to, view.Duration(r.TotalMS), sent)
 	}
 	over := ""
+	if r.From == r.To && r.PredictedMS > 0 {
+		over = fmt.Sprintf(" (predicted: %s)", view.Millis(r.PredictedMS))
+	}
 	if r.MaxDowntimeMS > 0 && r.DowntimeMS > float64(r.MaxDowntimeMS) {
 		over = fmt.Sprintf(" (the limit of %s was exceeded after the commit)", view.Millis(float64(r.MaxDowntimeMS)))
 	}

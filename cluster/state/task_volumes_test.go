@@ -186,7 +186,8 @@ func TestCloneGetsACopyOfAReadOnlyVolume(t *testing.T) {
 	for name, commands := range map[string][]Command{
 		"beside": {beside},
 		"of a snapshot that lacks it": {
-			task("s", cluster.OpSnapshot, cluster.Task{Snapshot: "one"}), EndTask{Operation: "s", At: at(5)},
+			task("s", cluster.OpSnapshot, cluster.Task{Snapshot: "one"}),
+			EndTask{Operation: "s", At: at(5)},
 			ofSnapshot,
 		},
 		"elsewhere": {

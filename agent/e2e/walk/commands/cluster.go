@@ -277,6 +277,7 @@ func drawRenumber(d *draw) bool {
 
 // renumber forgets the addresses. The audit checks that no two containers have the same one.
 func renumber(c *change) {
+	putNetwork(c)
 	for _, id := range c.world.IDs(model.Container) {
 		if ct := c.world.Get(model.Container, id); ct["nic-add"] != "" {
 			ct.Forget("nic-add")

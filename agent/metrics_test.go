@@ -161,20 +161,20 @@ func TestMetricsMatchTheGuideAndTheRules(t *testing.T) {
 		e.Counters = []runtime.Bean{{Name: runtime.BeanOOM, Failures: 3}}
 		e.CPU = map[int]int64{101: 1, 102: 1}
 	})
+	now := time.Now().UTC()
+	later := cluster.Schedule{
+		Name: "later", EveryMS: (24 * time.Hour).Milliseconds(), Created: now, At: now.Add(time.Hour).Format("15:04"),
+	}
 	for _, c := range []state.Command{
 		state.AddBackupTarget{
 			Target: cluster.BackupTarget{Name: "nas", URL: "/mnt/nas", Secrets: cluster.BackupSecrets{Password: "p"}},
 		},
-		state.AddBackupSchedule{Schedule: cluster.BackupSchedule{
-			Schedule: cluster.Schedule{Name: "later", EveryMS: 1000, Created: time.Now().Add(time.Hour)},
-		}},
+		state.AddBackupSchedule{Schedule: cluster.BackupSchedule{Schedule: later}},
 		state.AddStoragePool{
 			Pool:  cluster.StoragePool{Name: "fast", ID: "1", Kind: cluster.StorageDir, Source: "/mnt/fast"},
 			Hosts: map[string]cluster.HostStorage{"host1": {Capacity: 1 << 30}},
 		},
-		state.AddSnapshotSchedule{
-			Schedule: cluster.Schedule{Name: "later", EveryMS: 1000, Created: time.Now().Add(time.Hour)},
-		},
+		state.AddSnapshotSchedule{Schedule: later},
 	} {
 		_, err := l.Leader().Node().Store.Commit(t.Context(), c)
 		agenttest.Must(t, err)

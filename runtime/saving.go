@@ -35,7 +35,7 @@ type Forecast struct {
 	Suspend time.Duration // for Saving.Suspend and the restore after it
 }
 
-// Precopy writes the pages of processes into a checkpoint directory, in the way of a live migration.
+// Precopy writes the pages of processes into a checkpoint directory, as a live migration does.
 type Precopy interface {
 	// Rounds copies the pages of running processes until few are left. A further call copies what has changed since.
 	Rounds(ctx context.Context, pids func() ([]int, error)) error

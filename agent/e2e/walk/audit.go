@@ -107,7 +107,7 @@ ls /sys/class/net | grep '^vz.*[0-9][0-9][0-9]'
 
 // remains returns what a cluster without containers, volumes and templates must not have.
 func (o *observer) remains(ctx context.Context) (left []string, err error) {
-	if _, _, err := o.settle(ctx, false); err != nil {
+	if _, _, err := o.settle(ctx, 0); err != nil {
 		return nil, err
 	}
 	for _, h := range o.hosts {

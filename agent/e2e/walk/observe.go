@@ -24,9 +24,10 @@ import (
 
 // Times for settle.
 const (
-	restLimit      = 150 * time.Second // until the cluster must have come to rest; an import waits 120 s for its file
-	failedLimit    = 15 * time.Second  // likewise, if only failed containers remain
-	restAfterFault = 2 * time.Second   // for which it must stay so, because hosts report a fault with a delay
+	restLimit        = 150 * time.Second // until the cluster must have come to rest; an import waits 120 s for its file
+	failedLimit      = 15 * time.Second  // likewise, if only failed containers remain
+	restAfterFault   = 2 * time.Second   // for which it must stay so, because hosts report a fault with a delay
+	restAfterLeaving = time.Second       // likewise, because the request of a client that has left may still be committed
 )
 
 // observer reads the cluster through its API, and the guests through the network.
@@ -56,8 +57,9 @@ type unrest struct {
 	failed    bool
 }
 
-// settle waits until nothing is in progress, and returns what it then sees. After a time, it returns what still is.
-func (o *observer) settle(ctx context.Context, afterFault bool) (model.World, []unrest, error) {
+// settle waits until nothing has been in progress for the time rest, and returns what it then sees. After restLimit, it
+// returns what still is.
+func (o *observer) settle(ctx context.Context, rest time.Duration) (model.World, []unrest, error) {
 	began := time.Now()
 	restingSince := began
 	for {
@@ -68,7 +70,7 @@ func (o *observer) settle(ctx context.Context, afterFault bool) (model.World, []
 		onlyFailed := len(busy) > 0 && !slices.ContainsFunc(busy, func(u unrest) bool { return !u.failed })
 		waited := time.Since(began)
 		late := waited > restLimit || onlyFailed && waited > failedLimit
-		rests := len(busy) == 0 && (!afterFault || time.Since(restingSince) > restAfterFault)
+		rests := len(busy) == 0 && time.Since(restingSince) >= rest
 
 		if err == nil && (rests || late) {
 			var seen model.World

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -87,6 +88,18 @@ func (c *call) message() string {
 // undisturbed reports whether the step is one command that nothing interfered with.
 func (s *step) undisturbed() bool {
 	return len(s.calls) == 1 && s.fault == nil && !s.calls[0].interrupted
+}
+
+// rest returns how long the cluster must be idle before it shows all effects of the step.
+func (s *step) rest() time.Duration {
+	hasLeft := func(c *call) bool { return c.code != 0 && (c.interrupted || c.code == exitTimeout) }
+	switch {
+	case s.fault != nil:
+		return restAfterFault
+	case slices.ContainsFunc(s.calls, hasLeft):
+		return restAfterLeaving
+	}
+	return 0
 }
 
 // outcome says what the user of a command knows. Failed means that the cluster has recorded a failure of an operation.

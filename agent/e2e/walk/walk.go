@@ -127,7 +127,7 @@ func (w *walk) setUp(ctx context.Context) error {
 	if out, err := shell.CombinedOutput(); err != nil {
 		return fmt.Errorf("%w: %s", err, out)
 	}
-	seen, busy, err := w.observer.settle(ctx, false)
+	seen, busy, err := w.observer.settle(ctx, 0)
 	if err != nil || len(busy) > 0 {
 		return cmp.Or(err, fmt.Errorf("the lab is not idle: %v", busy))
 	}
@@ -294,7 +294,7 @@ func (w *walk) take(ctx context.Context, s *step) error {
 	if err := w.runner.step(ctx, s); err != nil {
 		return err
 	}
-	seen, busy, err := w.observer.settle(ctx, s.fault != nil)
+	seen, busy, err := w.observer.settle(ctx, s.rest())
 	if err != nil {
 		return err
 	}
@@ -432,7 +432,7 @@ func (w *walk) removeStuck(ctx context.Context, busy []unrest) error {
 			w.runner.call(ctx, single(commands.On(what.container, "destroy", "yes", "force", "now")).calls[0])
 		}
 	}
-	seen, busy, err := w.observer.settle(ctx, false)
+	seen, busy, err := w.observer.settle(ctx, 0)
 	if err != nil || len(busy) > 0 {
 		return cmp.Or(err, fmt.Errorf("the walk cannot go on: %v", busy))
 	}

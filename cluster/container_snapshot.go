@@ -74,6 +74,20 @@ func (c *Container) CopiedVolumes(sources []string) (volumes []Mount) {
 	return volumes
 }
 
+// ClonedVolumes returns the volumes that a clone task can copy. Own is the clone's OwnVolumes.
+func (c *Container) ClonedVolumes(t *Task, own []string) []Mount {
+	current := c.CopiedVolumes(own)
+	snap := c.Snapshot(t.Snapshot)
+	if snap == nil {
+		return current
+	}
+	if extra := c.Snapshot(t.VolumesFrom); extra != nil {
+		current = slices.Clone(extra.Volumes)
+	}
+	onlyRead := slices.DeleteFunc(current, func(m Mount) bool { return !m.ReadOnly || snap.HasVolume(m.Source) })
+	return slices.Concat(snap.Volumes, onlyRead)
+}
+
 // MountsAt returns the mounts that belong to the files of the named snapshot: its volumes, and the current mounts that
 // no snapshot holds. Without such a snapshot, it returns a copy of the current mounts.
 func (c *Container) MountsAt(snapshot string) []Mount {

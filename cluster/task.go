@@ -37,6 +37,8 @@ type Task struct {
 	Expires Moment `json:"expires,omitempty" since:"3"` // snapshot: when it is deleted
 	// snapshot for clones: the sources of the volumes that it holds even if the container only reads them
 	Volumes []string `json:"volumes,omitempty" since:"3"`
+	// clones of an existing snapshot: a temporary snapshot with the read-only volumes that it lacks
+	VolumesFrom string `json:"volumes_from,omitempty" since:"3"`
 	// clone with memory: the services to restart in it
 	Restart []string `json:"restart,omitempty" since:"3"`
 }

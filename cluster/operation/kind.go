@@ -121,5 +121,9 @@ func holdsOfClone(op *cluster.Operation) []Hold {
 
 // holdsOfClones keeps the snapshot where the hosts of the clones fetch it.
 func holdsOfClones(op *cluster.Operation) []Hold {
-	return []Hold{reads(op.Container, Location), readsSnapshot(op.Container, op.Task.Snapshot)}
+	holds := []Hold{reads(op.Container, Location), readsSnapshot(op.Container, op.Task.Snapshot)}
+	if op.Task.VolumesFrom != "" {
+		holds = append(holds, readsSnapshot(op.Container, op.Task.VolumesFrom))
+	}
+	return holds
 }

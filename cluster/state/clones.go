@@ -13,6 +13,8 @@ type BeginClones struct {
 	Source int `json:"source" since:"3"`
 	// Snapshot may be empty only in a dry run, which then checks the current settings of Source.
 	Snapshot string `json:"snapshot" since:"3"`
+	// VolumesFrom is as in cluster.Task.
+	VolumesFrom string `json:"volumes_from,omitempty" since:"3"`
 	// Digest names a template that was made of the snapshot. The clones then begin with empty layers on top of it.
 	Digest string            `json:"digest,omitempty" since:"3"`
 	Clone  cluster.Container `json:"clone" since:"3"` // as in BeginTask, and with the project
@@ -55,6 +57,7 @@ func (c BeginClones) apply(s *State) (any, error) {
 	for _, item := range c.Items {
 		task := &cluster.Task{
 			Snapshot: c.Snapshot, Source: from.ID, Digest: c.Digest, Memory: c.Memory, Restart: c.Restart,
+			VolumesFrom: c.VolumesFrom,
 		}
 		op := &cluster.Operation{ID: item.Operation, Kind: cluster.OpClone, From: item.Host, Task: task, Started: c.At}
 		if err := s.checkNewOperation(op, cluster.OpClone); err != nil {
@@ -103,10 +106,9 @@ func (s *State) ShapeOfClone(
 	from *cluster.Container, snapshot string, as cluster.Container,
 ) (*cluster.Container, string) {
 	shape := &as
-	copied := from.CopiedVolumes(as.OwnVolumes)
+	copied := from.ClonedVolumes(&cluster.Task{Snapshot: snapshot}, as.OwnVolumes)
 	if snap := from.Snapshot(snapshot); snap != nil {
 		shape = as.AtSnapshot(snap)
-		copied = snap.Volumes
 	}
 	sharing := cluster.Container{Project: as.Project}
 	shape.Mounts = nil

@@ -70,13 +70,7 @@ func (s *State) replacesVolume(ct *cluster.Container, v *cluster.Volume) bool {
 // addCopies creates a volume for each volume of the original, or of its snapshot, that a mount of the clone names by
 // its Source. The clone mounts the new volumes instead. clone.Storage is the storage pool that the user has named.
 func (s *State) addCopies(from, clone *cluster.Container, op *cluster.Operation) error {
-	originals := from.CopiedVolumes(clone.OwnVolumes)
-	if snap := from.Snapshot(op.Task.Snapshot); snap != nil {
-		onlyRead := slices.DeleteFunc(originals, func(m cluster.Mount) bool {
-			return !m.ReadOnly || snap.HasVolume(m.Source)
-		})
-		originals = slices.Concat(snap.Volumes, onlyRead)
-	}
+	originals := from.ClonedVolumes(op.Task, clone.OwnVolumes)
 	op.Task.Copies = nil
 	wanted := clone.OwnVolumes
 	clone.OwnVolumes = nil

@@ -48,6 +48,7 @@ func newJob(m *Maker, op *cluster.Operation, stored state.CloneJob, source *clus
 	begin := state.BeginClones{
 		Parent: op.ID, Source: op.Container, Snapshot: op.Task.Snapshot, Memory: op.Task.Memory,
 		Restart: op.Task.Restart, Clone: stored.Clone, IP: stored.IP, At: stored.Clone.Created,
+		VolumesFrom: op.Task.VolumesFrom,
 	}
 	return &job{Maker: m, CloneJob: stored, source: source, begin: begin, maxDowntimeMS: op.MaxDowntimeMS}
 }
@@ -72,7 +73,9 @@ func (m *Maker) Make(
 	}
 	op.MaxDowntimeMS = req.MaxDowntimeMS
 	if j.TakesSnapshot {
-		task.Snapshot = "clone-" + op.ID
+		task.Snapshot = temporarySnapshot(op.ID)
+	} else if j.lacksVolumes() {
+		task.VolumesFrom = temporarySnapshot(op.ID)
 	}
 	if _, err := m.Store.Commit(ctx, state.BeginCloneJob{Operation: op, Job: j.CloneJob}); err != nil {
 		return nil, nil, err
@@ -80,6 +83,15 @@ func (m *Maker) Make(
 	ctx, cancel := context.WithTimeout(ctx, req.Clone.Timeout())
 	defer cancel()
 	return m.Await(ctx, op.ID)
+}
+
+// temporarySnapshot returns the name of the snapshot that a job takes, if it needs one.
+func temporarySnapshot(job string) string { return "clone-" + job }
+
+// lacksVolumes reports whether the clones get copies of volumes that their snapshot does not hold.
+func (j *job) lacksVolumes() bool {
+	snap := j.source.Snapshot(j.begin.Snapshot)
+	return snap != nil && slices.ContainsFunc(j.Clone.OwnVolumes, func(v string) bool { return !snap.HasVolume(v) })
 }
 
 // check refuses what would fail later, before anything is copied. It decides whether to try a template.
@@ -112,9 +124,7 @@ func (m *Maker) Await(ctx context.Context, id string) (made []*cluster.Container
 		late.Operation = id
 		return nil, nil, late
 	}
-	if stored.TakesSnapshot {
-		defer m.awaitDeletion(ctx, op)
-	}
+	defer m.awaitDeletion(ctx, op)
 	if op.Status != cluster.OpDone {
 		code := cmp.Or(api.Code(stored.Code), api.CodeFailed)
 		return nil, nil, api.Errorf(code, stored.Hint, "%s", op.Error)
@@ -155,7 +165,7 @@ func (m *Maker) awaitDeletion(ctx context.Context, op *cluster.Operation) {
 	ctx, cancel := context.WithTimeout(ctx, deletionWait)
 	defer cancel()
 	_, _ = m.Wait(ctx, op.Container, func(c *cluster.Container) (bool, error) {
-		if c == nil || c.Snapshot(op.Task.Snapshot) == nil {
+		if c == nil || c.Snapshot(temporarySnapshot(op.ID)) == nil {
 			return true, nil
 		}
 		other := m.Store.State().Obstacle(operation.Change(c.ID))
@@ -198,9 +208,6 @@ func (m *Maker) admit(ctx context.Context, ct string, req api.ClonesRequest) (*j
 	as, err := containers.CloneOf(s, c, req.Clone)
 	if err != nil {
 		return nil, err
-	}
-	if snap := c.Snapshot(req.Clone.Snapshot); snap != nil { // nothing else of the original is held
-		as.OwnVolumes = slices.DeleteFunc(as.OwnVolumes, func(source string) bool { return !snap.HasVolume(source) })
 	}
 	if req.Project != "" {
 		as.Project = cluster.StoredProject(req.Project)

@@ -83,8 +83,8 @@ func (d *Duty) carryOut(term context.Context, op *cluster.Operation) error {
 	if failure != nil {
 		j.dropTemplate(term)
 	}
-	if source := d.Store.State().Container(op.Container); j.TakesSnapshot && source != nil {
-		task := cluster.Task{Snapshot: j.begin.Snapshot}
+	task := cluster.Task{Snapshot: temporarySnapshot(id)}
+	if source := d.Store.State().Container(op.Container); source != nil && source.Snapshot(task.Snapshot) != nil {
 		_, _ = d.BeginTask(term, source, containers.NewTask(cluster.OpDropSnapshot, task)) // or package expiry does
 	}
 	return nil
@@ -121,16 +121,17 @@ func (d *Duty) runSteps(ctx context.Context, j *job) error {
 
 // provideSnapshot returns once the snapshot of a job exists, and stays on its host.
 func (d *Duty) provideSnapshot(ctx context.Context, j *job) error {
-	if !j.TakesSnapshot {
+	if !j.TakesSnapshot && j.begin.VolumesFrom == "" {
 		holds := operation.HoldsOf(d.Store.State().Operation(j.Operation))
 		return d.Store.WaitFor(ctx, func(s *state.State) bool { return s.Obstacle(holds) == nil })
 	}
 	id := snapshotStep(j.Operation)
+	memory := j.begin.Memory && j.TakesSnapshot
 	if d.Store.State().Operation(id) == nil {
 		_, err := d.QueueTask(ctx, j.source, func(source *cluster.Container) (state.BeginTask, error) {
 			begin := containers.NewTask(cluster.OpSnapshot, cluster.Task{
-				Snapshot: j.begin.Snapshot, Text: "temporary, for clones", Memory: j.begin.Memory,
-				Bytes: d.SnapshotSize(ctx, source, j.begin.Memory), Expires: cluster.MomentOf(time.Now().Add(jobLimit)),
+				Snapshot: temporarySnapshot(j.Operation), Text: "temporary, for clones", Memory: memory,
+				Bytes: d.SnapshotSize(ctx, source, memory), Expires: cluster.MomentOf(time.Now().Add(jobLimit)),
 				Volumes: j.Clone.OwnVolumes,
 			})
 			begin.Operation.ID = id

@@ -8,8 +8,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/ownership"
@@ -147,49 +149,75 @@ func (t task) cloneSnapshot(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	snap := source.Snapshot(t.Params.Snapshot)
-	if snap == nil {
-		return fmt.Errorf("%s no longer has the snapshot %s", source.Ref(), t.Params.Snapshot)
-	}
-	var names []string
-	if t.Params.Digest == "" { // otherwise the template has the files
-		names = append(names, entry.Layer(""))
-	}
-	var volumes []runtime.VolumeCopy
-	for _, v := range operations.ImagesIn("", snap.Volumes) {
-		if v.Source = t.Params.Copies[v.Source]; v.Source != "" {
-			volumes = append(volumes, v)
-			names = append(names, v.Image)
-		}
-	}
 	scratch := filepath.Join(filepath.Dir(t.Snapshots.SavedDir(t.to.ID)), "fetched")
 	if err := t.Disks.RemoveImages(scratch); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, t.Disks.RemoveImages(scratch)) }()
-	dir, err := t.maker.Origin.Fetch(ctx, source, snap.Name, names, scratch)
+
+	f := fetcher{origin: t.maker.Origin, source: source, scratch: scratch, missing: maps.Clone(t.Params.Copies)}
+	withLayer := t.Params.Digest == "" // otherwise the template has the files
+	if err := f.fetch(ctx, t.Params.Snapshot, withLayer); err != nil {
+		return err
+	}
+	if t.Params.VolumesFrom != "" {
+		if err := f.fetch(ctx, t.Params.VolumesFrom, false); err != nil {
+			return err
+		}
+	}
+	if _, err = t.Layers.NextLayer(ctx, t.to, f.layer, f.volumes...); err != nil {
+		return err
+	}
+	return t.copyReadOnly(ctx, f.missing)
+}
+
+// fetcher collects the images of a clone from the snapshots of its original.
+type fetcher struct {
+	origin  *origin.Service
+	source  *cluster.Container
+	scratch string            // a directory for the images of another host
+	missing map[string]string // the part of cluster.Task.Copies that has no image yet
+
+	layer   string
+	volumes []runtime.VolumeCopy
+}
+
+// fetch adds the missing volumes that a snapshot holds, and optionally its layer.
+func (f *fetcher) fetch(ctx context.Context, snapshot string, withLayer bool) error {
+	snap := f.source.Snapshot(snapshot)
+	if snap == nil {
+		return fmt.Errorf("%s no longer has the snapshot %s", f.source.Ref(), snapshot)
+	}
+	var names []string
+	if withLayer {
+		names = append(names, entry.Layer(""))
+	}
+	volumes := slices.DeleteFunc(operations.ImagesIn("", snap.Volumes),
+		func(v runtime.VolumeCopy) bool { return f.missing[v.Source] == "" })
+	for _, v := range volumes {
+		names = append(names, v.Image)
+	}
+	dir, err := f.origin.Fetch(ctx, f.source, snapshot, names, f.scratch)
 	if err != nil {
 		return err
 	}
-	layer := ""
-	if t.Params.Digest == "" {
-		layer = entry.Layer(dir)
+
+	if withLayer {
+		f.layer = entry.Layer(dir)
 	}
-	for i := range volumes {
-		volumes[i].Image = filepath.Join(dir, volumes[i].Image)
+	for _, v := range volumes {
+		original := v.Source
+		v.Source = f.missing[original]
+		v.Image = filepath.Join(dir, v.Image)
+		f.volumes = append(f.volumes, v)
+		delete(f.missing, original)
 	}
-	if _, err = t.Layers.NextLayer(ctx, t.to, layer, volumes...); err != nil {
-		return err
-	}
-	return t.copyReadOnly(ctx, snap)
+	return nil
 }
 
 // copyReadOnly copies the volumes that a snapshot lacks because the original only reads them.
-func (t task) copyReadOnly(ctx context.Context, snap *cluster.Snapshot) error {
-	for source := range t.Params.Copies {
-		if snap.HasVolume(source) {
-			continue
-		}
+func (t task) copyReadOnly(ctx context.Context, copies map[string]string) error {
+	for source := range copies {
 		if err := t.Guard.Prepare(ctx, t.Container, ownership.Everything); err != nil {
 			return err
 		}

@@ -136,3 +136,16 @@ func TestNetworkGetsAnotherSubnet(t *testing.T) {
 	k.vz("network", "set", "inner", "--gateway", "10.91.0.2")
 	k.inside("runs", "timeout 30 sh -c 'until ip route | grep via.10.91.0.2; do sleep 0.1; done'")
 }
+
+func TestAddressesChangeWhileTheMemoryIsSaved(t *testing.T) {
+	k := sharedLab(t)
+	k.run("twofold", "busybox")
+	for _, save := range []string{"suspend", "sleep"} {
+		k.vz("set", "twofold", "--ip-add", "auto")
+		k.inside("twofold", "touch /dev/shm/"+save)
+		k.vz(save, "twofold")
+		k.vz("set", "twofold", "--ip-del", address(k.show("twofold")))
+		k.vz("start", "twofold")
+		k.inside("twofold", "rm /dev/shm/"+save+" && ip route | grep 'src "+address(k.show("twofold"))+"'")
+	}
+}

@@ -77,6 +77,9 @@ func configureNIC(h *netlink.Handle, nic runtime.NIC) error {
 	if err := h.LinkSetUp(link); err != nil {
 		return fmt.Errorf("cannot bring %s up: %w", name, err)
 	}
+	if err := routeSubnets(h, link, nic.Addresses); err != nil {
+		return err
+	}
 	if nic.Segment.Routed {
 		if err := routeOut(h, link, nic); err != nil {
 			return err
@@ -130,6 +133,24 @@ func setAddresses(h *netlink.Handle, link netlink.Link, nic runtime.NIC) error {
 		}
 		if err := h.AddrReplace(link, a); err != nil {
 			return fmt.Errorf("cannot add address %s: %w", p, err)
+		}
+	}
+	return nil
+}
+
+// routeSubnets adds the missing routes to the IPv4 subnets of an interface. The kernel adds one only together with a
+// new address. A restored route ends with its source address, even if another address of its subnet stays.
+func routeSubnets(h *netlink.Handle, link netlink.Link, addrs []netip.Prefix) error {
+	for _, p := range addrs {
+		if !p.Addr().Is4() || p.IsSingleIP() {
+			continue
+		}
+		err := h.RouteAdd(&netlink.Route{
+			LinkIndex: link.Attrs().Index, Dst: ipNet(p.Masked()), Src: p.Addr().AsSlice(),
+			Scope: netlink.SCOPE_LINK, Protocol: unix.RTPROT_KERNEL,
+		})
+		if err != nil && !errors.Is(err, unix.EEXIST) {
+			return fmt.Errorf("cannot add the route to %s: %w", p.Masked(), err)
 		}
 	}
 	return nil

@@ -52,6 +52,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/operations"
 	backupdata "github.com/vzcluster/vzcluster/agent/worker/operations/backup"
 	"github.com/vzcluster/vzcluster/agent/worker/operations/clone"
+	"github.com/vzcluster/vzcluster/agent/worker/operations/mounts"
 	"github.com/vzcluster/vzcluster/agent/worker/operations/replace"
 	"github.com/vzcluster/vzcluster/agent/worker/operations/snapshot"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
@@ -359,6 +360,8 @@ func (a *Agent) wireTasks(n *node) {
 			cluster.OpReinstall:    replace.Reinstall,
 			cluster.OpMoveStorage:  n.mover.Move,
 			cluster.OpClone:        clone.Maker{Origin: n.origin, Cloner: rt.Cloner, Admit: admit}.Run,
+			cluster.OpMount:        mounts.Changer{Mounter: rt.Mounter}.Mount,
+			cluster.OpUnmount:      mounts.Changer{Mounter: rt.Mounter}.Unmount,
 			cluster.OpBackup:       n.backups.BackUp,
 			cluster.OpRestore:      n.backups.Restore,
 		},

@@ -169,6 +169,8 @@ type Status struct {
 	// NetworkFault names the addresses and routes that the running container has removed. In the API, it also
 	// describes a fault of the host that affects the container.
 	NetworkFault string `json:"network_fault,omitempty"`
+	// Pending says why some settings of the running container are not in effect. Its next start applies them.
+	Pending string `json:"pending,omitempty" since:"3"`
 	// DHCPLeases has one record for each interface that uses DHCP.
 	DHCPLeases []DHCPLease `json:"dhcp_leases,omitempty"`
 	Sleep      SleepStatus `json:"sleep,omitzero"`

@@ -13,6 +13,8 @@ const (
 	FailureProcessesEnded Failure = "processes_ended"
 	// FailureDowntime means that a task could not keep its downtime limit. Nothing has changed.
 	FailureDowntime Failure = "downtime"
+	// FailureSavedMemory means that a task needed running processes, and found them saved. Nothing has changed.
+	FailureSavedMemory Failure = "saved_memory"
 	// FailureDamaged means that a verification has found damage, rather than failed to run.
 	FailureDamaged Failure = "damaged"
 )
@@ -38,7 +40,7 @@ var uncodedFailures = map[Failure]string{
 
 // FailedWith reports whether the operation has failed in a particular way.
 func (op *Operation) FailedWith(f Failure) bool {
-	if op.Failure != "" {
+	if op.Failure != "" || uncodedFailures[f] == "" {
 		return op.Failure == f
 	}
 	return strings.Contains(op.Error, uncodedFailures[f])

@@ -33,6 +33,8 @@ type MoveResult struct {
 	Bytes      int64   `json:"bytes"` // on the network, after compression
 	Phases     []Phase `json:"phases"`
 	Restarted  bool    `json:"restarted,omitempty"` // a fault lost the memory, so it was restarted from disk
+	// why the container, which has moved, does not boot on the target
+	StartFailure string `json:"start_failure,omitempty" since:"3"`
 	// the parts of the downtime in a near-live or offline migration of a running container
 	Restart *RestartTimes `json:"restart,omitempty"`
 	// the longest time for which the container's writes waited outside the downtime; 0 unless it exceeds the downtime

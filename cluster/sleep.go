@@ -78,6 +78,12 @@ type Wake struct {
 	MS    float64 `json:"ms"`    // from the cause until it ran
 }
 
+// IsSuspending reports whether the container's host has yet to finish a suspend.
+func (s *Status) IsSuspending() bool {
+	hasEnded := s.State == Suspended || s.State == Stopped || s.State == Failed || s.State == Pending
+	return s.Desired == WantSuspended && !hasEnded
+}
+
 // ShouldRun reports whether the container must have processes.
 func (s *Status) ShouldRun() bool { return s.Desired == WantRunning && s.State != Sleeping }
 

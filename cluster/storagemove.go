@@ -27,7 +27,8 @@ func (k OperationKind) MovesDisks() bool { return k == OpMigrate || k == OpMoveS
 
 // Since implements Leveled.
 func (k OperationKind) Since() Level {
-	if k == OpMoveStorage || k == OpClones {
+	switch k {
+	case OpMoveStorage, OpClones, OpMount, OpUnmount:
 		return 3
 	}
 	return FirstLevel

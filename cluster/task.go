@@ -8,6 +8,8 @@ const (
 	OpClone        OperationKind = "clone"         // copy the layer and volumes to a new container
 	OpReinstall    OperationKind = "reinstall"     // reset the layer to the template
 	OpMoveStorage  OperationKind = "storage-move"  // move the disks to another storage pool of the same host
+	OpMount        OperationKind = "mount"         // give its processes volumes or host directories
+	OpUnmount      OperationKind = "unmount"       // take them away
 )
 
 // OpClones makes several clones of a snapshot. The leader runs it, with steps of the kinds OpSnapshot and OpClone.
@@ -39,6 +41,8 @@ type Task struct {
 	Volumes []string `json:"volumes,omitempty" since:"3"`
 	// clones of an existing snapshot: a temporary snapshot with the read-only volumes that it lacks
 	VolumesFrom string `json:"volumes_from,omitempty" since:"3"`
+	// mount, unmount: the mount points in the container
+	Paths []string `json:"paths,omitempty" since:"3"`
 	// clone with memory: the services to restart in it
 	Restart []string `json:"restart,omitempty" since:"3"`
 }

@@ -26,6 +26,8 @@ type Roots interface {
 	PersonalizeClone(spec Spec, root string) error
 	// Unmount unmounts the root and the layer, even if MountOnHost mounted them (idempotent).
 	Unmount(id int) error
+	// KeepMounts unmounts all other volumes and host directories next to a root (idempotent).
+	KeepMounts(id int, keep []DirMount) error
 	// Mounted reports whether the root is mounted.
 	Mounted(id int) bool
 	// MountOnHost mounts the root of a stopped container for users of the host, and returns the path (idempotent).

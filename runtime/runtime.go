@@ -10,12 +10,13 @@ package runtime
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
+	"fmt"
 	"io"
 	"net/netip"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"time"
 )
@@ -31,10 +32,11 @@ var (
 	ErrLeft       = errors.New("the container migrated before the command started")
 	ErrInUse      = errors.New("another client is using it")
 	// As the cause of an Exec's context, it leaves the command running.
-	ErrDetached  = errors.New("the client detached and may reattach")
-	ErrNoSession = errors.New("the command has exited and its exit code was already read")
-	ErrBroken    = errors.New("an interrupted checkpoint has killed or damaged a process of the container")
-	ErrCutOff    = errors.New("criu was killed; a connection that was active at that moment may be lost")
+	ErrDetached     = errors.New("the client detached and may reattach")
+	ErrNoSession    = errors.New("the command has exited and its exit code was already read")
+	ErrBroken       = errors.New("an interrupted checkpoint has killed or damaged a process of the container")
+	ErrCutOff       = errors.New("criu was killed; a connection that was active at that moment may be lost")
+	ErrStillMounted = errors.New("the container keeps a part of its new mounts")
 	// A backup repository lacks data, or has wrong data.
 	ErrRepositoryDamaged = errors.New("the repository is damaged")
 )
@@ -138,6 +140,8 @@ type Change struct {
 	Limits  *Limits    `json:"limits,omitempty"` // nil: unchanged
 	Mounts  []DirMount `json:"mounts,omitempty"` // those that are new or have a new size
 	Devices []string   `json:"devices,omitempty"`
+	// LiveDisk is a new limit of the private layer that the running container must take at once; nil: none.
+	LiveDisk *Space `json:"live_disk,omitempty"`
 }
 
 // ResolvConf returns the host's lines of the container's /etc/resolv.conf.
@@ -190,9 +194,13 @@ func SharedPaths(mounts []DirMount) (paths []string) {
 // Volumes is the directory of a host's volumes, next to the directories of its containers.
 const Volumes = "volumes"
 
-// MountPoint returns where Roots mounts the DirMount with the given index, next to the root.
-func MountPoint(root string, index int) string {
-	return filepath.Join(filepath.Dir(root), "folders", strconv.Itoa(index))
+// MountPoints returns the directory next to a root in which Roots mounts the volumes and host directories.
+func MountPoints(root string) string { return filepath.Join(filepath.Dir(root), "folders") }
+
+// MountPoint returns where Roots mounts a DirMount. That depends only on its path, so that others can come and go.
+func MountPoint(root string, m DirMount) string {
+	sum := sha256.Sum256([]byte(m.Path))
+	return filepath.Join(MountPoints(root), fmt.Sprintf("%x", sum[:12]))
 }
 
 // DevDir is the directory next to a mounted root on which the root's /dev is mounted. Device files work only there.

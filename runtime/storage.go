@@ -167,8 +167,8 @@ type Storage interface {
 	WatchWrites(images ...string) (stop func() time.Duration)
 	// DeviceFree reports whether the loop device with this minor number is unused.
 	DeviceFree(minor uint32) bool
-	// CheckResize returns an UnsupportedError if the image could not get a limit now, were it not in use.
-	CheckResize(image string, limit Space) error
+	// CheckResize returns an UnsupportedError if the image could not get a limit now. Live is as in Resize.
+	CheckResize(image string, limit Space, live bool) error
 	// Resize changes the limit. Live means that a container uses the image. A limit that cannot be applied is refused
 	// with an UnsupportedError. After any error but ErrNotReserved, the file system has its former size.
 	Resize(image string, limit Space, live bool) error

@@ -45,6 +45,7 @@ type Engine struct {
 	CPU              map[int]int64         // the CPU time of each container, in microseconds
 
 	// Faults.
+	ResumeErr   error             // from Start with saved memory
 	StartErr    error             // from Start
 	Kills       int               // the number of future starts whose runc is killed
 	IgnoreStop  bool              // containers ignore a graceful stop
@@ -98,7 +99,8 @@ func NewEngine(dir string) *Engine {
 func (e *Engine) Runtime() worker.Runtime {
 	return worker.Runtime{
 		Setup: e.Setup, Lifecycle: e, Inspector: e, Updater: e, Suspender: e, Checkpointer: e, RootFS: e, Execer: e,
-		Layers: e, Disks: e, Snapshots: e, Volumes: e, Network: e, Flows: &noFlows{e}, Fencer: &e.fence,
+		Mounter: fakeMounter{e},
+		Layers:  e, Disks: e, Snapshots: e, Volumes: e, Network: e, Flows: &noFlows{e}, Fencer: &e.fence,
 		Floating: fakeFloating{}, Stats: e, DiskStats: e, DiskHealth: fakeHealth{e}, Data: e, Sleeper: &e.sleeper,
 		Memory: fakeMemory{e}, Pressure: fakeMemory{e}, DiskStalls: fakeStalls{e}, Images: fakeImages{},
 	}
@@ -140,6 +142,9 @@ func (e *Engine) Start(ctx context.Context, spec runtime.Spec) error {
 	defer e.mu.Unlock()
 	if e.StartErr != nil {
 		return e.StartErr
+	}
+	if missing, _ := absent(e.MemoryDir(spec.ID)); e.ResumeErr != nil && missing == "" {
+		return e.ResumeErr
 	}
 	if e.DiskFault.ReadOnly {
 		return runtime.MountError{Err: errors.New("failed to mount the layer")}

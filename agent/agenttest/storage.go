@@ -333,3 +333,24 @@ func (e *Engine) MoveOut(ctx context.Context, id int, to string) error {
 func (e *Engine) MoveVolumeOut(name, to string) error {
 	return os.Rename(filepath.Join(e.Dir, "volumes", name), to)
 }
+
+func (e *Engine) ResizeVolume(runtime.DirMount) (err error) {
+	e.With(func(e *Engine) { err = e.UpdateErr })
+	return err
+}
+
+type fakeMounter struct{ *Engine }
+
+func (e fakeMounter) Attach(ctx context.Context, spec runtime.Spec, _ []string) (time.Duration, error) {
+	if err := e.CreateData(spec); err != nil {
+		return 0, err
+	}
+	if err := spec.Mounted(ctx, ""); err != nil {
+		return 0, err
+	}
+	return 0, e.at(ctx, "attach")
+}
+
+func (e fakeMounter) Detach(ctx context.Context, _ runtime.Spec, _ []string) error {
+	return e.at(ctx, "detach")
+}

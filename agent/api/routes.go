@@ -610,6 +610,8 @@ var (
 	RoutePeerKill        = peerRoute("POST /v1/local/containers/{id}/kill", "Kill the container's processes")
 	RoutePeerCheckChange = peerRoute("POST /v1/local/containers/{id}/check-change",
 		"Check that the host could start the container with new settings")
+	RoutePeerResolve = peerRoute("POST /v1/local/containers/{id}/resolve",
+		"Resolve the symbolic links in paths of the container")
 	RoutePeerSleep = peerRoute("POST /v1/local/containers/{id}/sleep", "Put the container to sleep")
 	RoutePeerWake  = peerRoute("POST /v1/local/containers/{id}/wake",
 		"Wake the container, and deliver packets to it")

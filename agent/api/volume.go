@@ -25,6 +25,8 @@ type Volume struct {
 	AdoptedFrom string    `json:"adopted_from,omitempty"` // ID of the orphan that it was created from
 
 	Storage string `json:"storage,omitempty"` // the storage pool of a migrating volume; omitted for local
+
+	Notes []string `json:"notes,omitempty"` // messages for the user about this request, one sentence each
 }
 
 // VolumeRequest creates a volume.

@@ -226,7 +226,7 @@ func (c *Client) SetPassword(ctx context.Context, user, password string) error {
 	return c.Call(ctx, api.RouteUserPassword.With(user), api.PasswordRequest{Password: password}, nil)
 }
 
-// ResizeVolume sets the size in bytes of a managed volume. It takes effect at the next start of the volume's container.
+// ResizeVolume sets the size in bytes of a managed volume. The notes name a container that needs a restart for it.
 func (c *Client) ResizeVolume(ctx context.Context, name string, size int64) (api.Volume, error) {
 	return call[api.Volume](ctx, c, api.RouteVolumeResize.With(name), api.VolumeResizeRequest{Size: size})
 }

@@ -43,7 +43,7 @@ func (a activity) held() []operation.Hold {
 	return operation.HoldsOf(a.sample)
 }
 
-// activities lists all activities. Each container has the snapshots "base" and "spare".
+// activities lists all activities. Each container has the snapshots "base" and "spare", and a mount on /old.
 var activities = []activity{
 	{title: "`migrate`", sample: sample(cluster.OpMigrate, cluster.Task{}), run: migrate},
 	{title: "`migrate --storage`", sample: sample(cluster.OpMoveStorage, cluster.Task{}), run: moveStorage},
@@ -53,6 +53,8 @@ var activities = []activity{
 	{title: "`reinstall`", sample: sample(cluster.OpReinstall, cluster.Task{}), run: reinstall},
 	{title: "`clone`", sample: sample(cluster.OpClone, cluster.Task{Clone: 2}), run: clone},
 	{title: "`clone --count`", sample: sample(cluster.OpClones, cluster.Task{Snapshot: "base"}), run: cloneBase},
+	{title: "`set --volume` or `--bind`", sample: sample(cluster.OpMount, cluster.Task{}), run: bind},
+	{title: "`set --unbind`", sample: sample(cluster.OpUnmount, cluster.Task{}), run: unbind},
 	// These two need restic and mounted file systems. The random walk crosses them with the others.
 	{title: "`backup create`", sample: sample(cluster.OpBackup, cluster.Task{})},
 	{title: "`backup restore`", sample: sample(cluster.OpRestore, cluster.Task{})},
@@ -169,6 +171,17 @@ func cloneBase(ctx context.Context, s *subject) error {
 
 func setLimit(ctx context.Context, s *subject) error {
 	_, err := s.client().Set(ctx, s.name, api.SetRequest{"ram": 2 * memory})
+	return err
+}
+
+func bind(ctx context.Context, s *subject) error {
+	mount := cluster.Mount{Source: "/mnt", Path: "/" + s.newName(), ReadOnly: true, Shared: true}
+	_, err := s.client().Set(ctx, s.name, api.SetRequest{"bind": []cluster.Mount{mount}})
+	return err
+}
+
+func unbind(ctx context.Context, s *subject) error {
+	_, err := s.client().Set(ctx, s.name, api.SetRequest{"unbind": []string{"/old"}})
 	return err
 }
 

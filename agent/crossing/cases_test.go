@@ -3,13 +3,16 @@ package crossing_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/raftstore"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // TestCases has the meetings that need more than the table says.
@@ -28,6 +31,12 @@ func TestCases(t *testing.T) {
 		"clones outlast their request and their leader":     clonesOutlastTheirLeader,
 		"stopped clones leave nothing":                      stoppedClonesLeaveNothing,
 		"a forced deletion of the original ends its clones": forcedDeletionEndsClones,
+		"a refused limit is shown as pending":               refusedLimitIsPending,
+		"a mount meets a sleep":                             mountMeetsASleep,
+		"a start waits for an interrupted suspend":          startWaitsForASuspend,
+		"a suspend overtakes a restart":                     suspendOvertakesARestart,
+		"a start outlasts a lost leader":                    startOutlastsALostLeader,
+		"a follower reports a lost wake":                    followerReportsALostWake,
 		"a drain waits for a start":                         drainWaitsForAStart,
 		"a drain moves a container that has failed":         drainMovesAFailedContainer,
 	} {
@@ -102,12 +111,53 @@ func limitIsSetDuringASleep(s *subject) {
 	}
 }
 
-func limitIsSetDuringASuspend(s *subject) {
-	suspend := func(ctx context.Context, s *subject) error {
-		_, err := s.client().Action(ctx, s.name, "suspend", api.ActionRequest{})
+func action(name string) activity {
+	return activity{run: func(ctx context.Context, s *subject) error {
+		_, err := s.client().Action(ctx, s.name, name, api.ActionRequest{})
 		return err
-	}
-	release, suspended := s.hold(activity{run: suspend}, "suspend")
+	}}
+}
+
+func startWaitsForASuspend(s *subject) {
+	release, _ := s.hold(action("suspend"), "suspend")
+	_, err := s.client().Action(s.t.Context(), s.name, "start", api.ActionRequest{Wait: api.Duration(patience)})
+	agenttest.WantError(s.t, err, api.CodeConflict, "has not finished the suspend")
+	agenttest.WantError(s.t, migrate(s.t.Context(), s), api.CodeConflict, "is being suspended")
+	started := s.start(action("start"))
+	release()
+	agenttest.Must(s.t, <-started)
+}
+
+func suspendOvertakesARestart(s *subject) {
+	release, _ := s.hold(action("restart"), "stop")
+	suspended := s.start(action("suspend"))
+	agenttest.WaitUntil(s.t, "it is requested", func() bool { return s.record().IsSuspending() })
+	release()
+	agenttest.Must(s.t, <-suspended)
+}
+
+func startOutlastsALostLeader(s *subject) {
+	s.leader.Act(s.name, "stop", api.ActionRequest{})
+	s.owner.Engine.With(func(e *agenttest.Engine) { e.StartErr = raftstore.ErrUnknownOutcome })
+	_, err := s.client().Action(s.t.Context(), s.name, "start", api.ActionRequest{Wait: api.Duration(time.Second)})
+	s.owner.Engine.With(func(e *agenttest.Engine) { e.StartErr = nil })
+	agenttest.WantError(s.t, err, api.CodeTimeout, "continues")
+}
+
+func followerReportsALostWake(s *subject) {
+	putToSleep(s)
+	_, err := s.client().Set(s.t.Context(), s.name, api.SetRequest{"sleep_after": cluster.Millis(3600_000)})
+	agenttest.Must(s.t, err)
+	s.owner.Engine.With(func(e *agenttest.Engine) { e.ResumeErr = runtime.ResumeError{Err: errors.New("damaged")} })
+	defer s.owner.Engine.With(func(e *agenttest.Engine) { e.ResumeErr = nil })
+	agenttest.Must(s.t, <-s.start(activity{run: wake}))
+	agenttest.WaitUntil(s.t, "it runs, and sleeps no more", func() bool {
+		return s.record().State == cluster.Running && s.record().SleepAfter == 0
+	})
+}
+
+func limitIsSetDuringASuspend(s *subject) {
+	release, suspended := s.hold(action("suspend"), "suspend")
 	set := s.start(activity{run: setLimit})
 	agenttest.WaitUntil(s.t, "the limit is recorded", func() bool { return s.record().Limits.RAM == 2*memory })
 	release()
@@ -120,6 +170,30 @@ func hostnameOutlastsItsRequest(s *subject) {
 	_, err := s.leader.Node().Store.Commit(s.t.Context(), set)
 	agenttest.Must(s.t, err)
 	agenttest.WaitUntil(s.t, "the guest has it", func() bool { return s.owner.Engine.Hostname(s.id) == "other" })
+}
+
+// refusedLimitIsPending only commits the change, like a leader that dies before it can undo that.
+func refusedLimitIsPending(s *subject) {
+	s.owner.Engine.With(func(e *agenttest.Engine) { e.UpdateErr = errors.New("too low") })
+	set := state.SetContainer{ID: s.id, Values: cluster.Values{"ram": int64(3 * memory)}}
+	_, err := s.leader.Node().Store.Commit(s.t.Context(), set)
+	agenttest.Must(s.t, err)
+	agenttest.WaitUntil(s.t, "it is shown", func() bool { return strings.Contains(s.record().Pending, "too low") })
+
+	s.owner.Engine.With(func(e *agenttest.Engine) { e.UpdateErr = nil })
+	agenttest.Must(s.t, <-s.start(activity{run: setLimit}))
+	agenttest.WaitUntil(s.t, "nothing is pending", func() bool { return s.record().Pending == "" })
+}
+
+func mountMeetsASleep(s *subject) {
+	release, _ := s.hold(sleepWithin(0), "suspend")
+	unbound := s.start(activity{run: unbind})
+	agenttest.WaitUntil(s.t, "the task has begun", func() bool { return s.record().Operation != "" })
+	release()
+	agenttest.Must(s.t, <-unbound)
+	if mounts := s.record().Mounts; len(mounts) > 0 || !s.owner.Engine.Runs(s.id) {
+		s.t.Errorf("it is %s, with the mounts %v", s.record().State, mounts)
+	}
 }
 
 // cloneTwice makes two clones of the current state, and waits for them at most for some time.
@@ -182,11 +256,7 @@ func (s *subject) report(now cluster.ContainerState) {
 }
 
 func drainWaitsForAStart(s *subject) {
-	restart := func(ctx context.Context, s *subject) error {
-		_, err := s.client().Action(ctx, s.name, "restart", api.ActionRequest{})
-		return err
-	}
-	release, restarted := s.hold(activity{run: restart}, "stop")
+	release, restarted := s.hold(action("restart"), "stop")
 	s.report(cluster.Starting)
 	op, err := s.client().Drain(s.t.Context(), s.owner.Config.Name, api.PlanRequest{})
 	agenttest.Must(s.t, err)

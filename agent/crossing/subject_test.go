@@ -137,7 +137,10 @@ func (st *stage) newSubject(t *testing.T) *subject {
 	t.Helper()
 	st.gate.Store(nil)
 	s := &subject{stage: st, t: t, name: st.newName()}
-	s.id = st.owner.RunHere(s.name, api.SetRequest{"expires": cluster.MomentOf(time.Now().Add(lifetime))}).ID
+	s.id = st.owner.RunHere(s.name, api.SetRequest{
+		"expires": cluster.MomentOf(time.Now().Add(lifetime)),
+		"bind":    []cluster.Mount{{Source: "/mnt", Path: "/old", ReadOnly: true, Shared: true}},
+	}).ID
 	for _, name := range []string{"base", "spare"} {
 		_, err := st.client().Snapshot(t.Context(), s.name, api.SnapshotRequest{Name: name})
 		agenttest.Must(t, err)

@@ -256,7 +256,8 @@ func TestTerraform(t *testing.T) {
 
 	t.Log("a change that needs a restart")
 	w.edit(`:/srv/"`, `:/data"`)
-	w.checkText(w.tofu(1, "apply", "-auto-approve"), "stop it before you unbind")
+	w.inside(web, "cd /srv; setsid sleep 1000 </dev/null >/dev/null 2>&1 &")
+	w.checkText(w.tofu(1, "apply", "-auto-approve"), "cannot unbind")
 	w.edit(`state    = "running"`, "state = \"running\"\n restart_on_change = true")
 	w.apply("update container.web")
 	w.checkText(w.inside(web, "cat /data/file /file"), "kept\nkept")

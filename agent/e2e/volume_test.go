@@ -93,3 +93,26 @@ setsid sh -c 'i=0; while :; do i=$((i+1)); echo $i >> /srv/log; done' </dev/null
 		return nil
 	})
 }
+
+// TestClonesOfASnapshotCopyAReadOnlyVolume uses a volume that no snapshot holds.
+func TestClonesOfASnapshotCopyAReadOnlyVolume(t *testing.T) {
+	k := sharedLab(t)
+	k.createVolumes("atlas")
+	c := k.run("library", "busybox", "--volume", "atlas:/srv")
+	k.inside("library", "echo maps >/srv/file")
+	k.vz("set", "library", "--unbind", "/srv", "--volume", "atlas:/srv:ro")
+	k.inside("library", "echo then >/note; setsid sleep 1000 </srv/file >/dev/null 2>&1 &")
+	k.vz("snapshot", "create", "library", "old", "--memory")
+	k.inside("library", "echo now >/note")
+
+	for _, how := range []string{"--start", "--memory"} {
+		k.vz("clone", "library", "branch", "--snapshot", "old", "--host", k.otherHost(c.Host), how)
+		if got := k.inside("branch", "cat /note /srv/file"); got != "then\nmaps" {
+			t.Errorf("with %s, the clone has %q", how, got)
+		}
+		k.vz("destroy", "-y", "-f", "--now", "--volumes", "branch")
+	}
+	if left := k.show("library").Snapshots; len(left) != 1 {
+		t.Errorf("the original has the snapshots %v", left)
+	}
+}

@@ -30,6 +30,7 @@ type SyncRequest struct {
 	Network  string          `json:"network,omitempty"` // a fingerprint
 	DNS      *string         `json:"dns,omitempty"`     // a fingerprint
 	Hostname string          `json:"hostname,omitempty"`
+	Volumes  string          `json:"volumes,omitempty"` // a fingerprint
 }
 
 // RestorableRequest asks a container's host whether it can restore saved memory.

@@ -115,6 +115,7 @@ func (fw *forwarder) forward(host string, w http.ResponseWriter, r *http.Request
 	responded := make(chan struct{}) // closed when the response starts or the attempt fails
 	go fw.watchLeader(ctx, host, responded, cancel)
 	handled = true
+	client := r.Context()
 	proxy := &httputil.ReverseProxy{
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL.Scheme = "https"
@@ -142,6 +143,10 @@ func (fw *forwarder) forward(host string, w http.ResponseWriter, r *http.Request
 			}
 			if errors.Is(err, peer.ErrDial) || r.Method == http.MethodGet {
 				handled = false
+				return
+			}
+			if left := client.Err(); left != nil {
+				rpc.Respond(w, nil, left)
 				return
 			}
 			rpc.Respond(w, nil, fw.Store.ErrLeaderLost(host))

@@ -130,7 +130,7 @@ func (s *Server) Attach(svc Services, host ...rpc.Handlers) error {
 	for _, handlers := range append(host,
 		(&containerAPI{svc, vw}).handlers(), (&hostAPI{Services: svc, views: vw}).handlers(),
 		(&operationAPI{svc}).handlers(), projects.handlers(),
-		(&resourceAPI{Store: svc.Store, Peers: svc.Peers}).handlers(),
+		(&resourceAPI{Store: svc.Store, Peers: svc.Peers, Containers: svc.Containers}).handlers(),
 		(&orphanAPI{Store: svc.Store, Peers: svc.Peers}).handlers(), recordAPI{svc.Store.State}.handlers(),
 		backupAPI{svc.Backups}.handlers(), (&userAPI{svc.Store}).handlers(), sessions.handlers(),
 		account.Handlers(svc.Store, svc.Log),

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/leader/containers"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
@@ -16,8 +17,9 @@ import (
 
 // resourceAPI serves the routes of templates, volumes and networks.
 type resourceAPI struct {
-	Store *store.Store
-	Peers *peer.Client
+	Store      *store.Store
+	Peers      *peer.Client
+	Containers *containers.Controller
 
 	locks wait.Locks[string] // by name; a change that reads a volume must not undo a concurrent one
 }

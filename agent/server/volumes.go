@@ -108,7 +108,12 @@ func (ra *resourceAPI) handleVolumeResize(r *http.Request, req api.VolumeResizeR
 		}
 	}
 	v, err := store.CommitAs[*cluster.Volume](r.Context(), ra.Store, resize)
-	return toWire(api.NewVolume)(v, err)
+	if err != nil {
+		return nil, err
+	}
+	resized := api.NewVolume(v)
+	resized.Notes = ra.Containers.ApplyVolumeSize(r.Context(), v)
+	return resized, nil
 }
 
 func (ra *resourceAPI) handleVolumeRelease(r *http.Request) (any, error) {

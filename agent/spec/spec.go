@@ -133,3 +133,14 @@ func wakeOn(c *cluster.Container) (all []runtime.PortRange) {
 	}
 	return all
 }
+
+// VolumesFingerprint identifies the sizes of a container's managed volumes. It is empty if there are none.
+func VolumesFingerprint(c *cluster.Container) string {
+	var sizes []string
+	for _, m := range c.Mounts {
+		if m.Managed() {
+			sizes = append(sizes, fmt.Sprint(m.Source, "=", m.Size))
+		}
+	}
+	return strings.Join(sizes, " ")
+}

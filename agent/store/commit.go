@@ -136,7 +136,7 @@ func (s *Store) retryOnLeader(
 		s.waitLeaderChange(pause, leader)
 		done()
 		if ctx.Err() != nil {
-			return fmt.Errorf("%w (%w)", err, context.Cause(ctx))
+			return noLeaderError{fmt.Errorf("%w (%w)", err, context.Cause(ctx))}
 		}
 	}
 }
@@ -166,4 +166,14 @@ func (s *Store) handleApply(r *http.Request) (any, error) {
 		return nil, err
 	}
 	return s.apply(r.Context(), c)
+}
+
+// Outlast returns a context with the values of a request's, which ends only with the store or by cancel.
+func (s *Store) Outlast(request context.Context) (_ context.Context, cancel func()) {
+	ctx, end := context.WithCancel(context.WithoutCancel(request))
+	stop := context.AfterFunc(s.ctx, end)
+	return ctx, func() {
+		stop()
+		end()
+	}
 }

@@ -54,6 +54,16 @@ func (s *Store) FullVoters() []string {
 	return peer.FanOut[string](ctx, s.peers, s.voters(), api.RoutePeerDiskFull)
 }
 
+// LacksLeader reports whether some work has failed because this host could not reach a leader.
+func LacksLeader(err error) bool {
+	return errors.Is(err, raftstore.ErrUnknownOutcome) || errors.As(err, new(noLeaderError))
+}
+
+// noLeaderError is the last error of a request that no leader has answered in time.
+type noLeaderError struct{ error }
+
+func (e noLeaderError) Unwrap() error { return e.error }
+
 // ErrNoLeader returns the error for a request that found no leader. It names full disks if they are the cause.
 func (s *Store) ErrNoLeader() error {
 	if full := s.FullVoters(); len(full) > 0 {

@@ -26,6 +26,7 @@ type Runtime struct {
 	Updater      Updater
 	Suspender    Suspender
 	Cloner       Cloner
+	Mounter      Mounter
 	Sleeper      Sleeper
 	Checkpointer Checkpointer
 	RootFS       RootFS
@@ -99,12 +100,23 @@ type Inspector interface {
 	ExitReasonFromLog(id int) (runtime.ExitReason, error)
 }
 
+// Mounter changes the mounts of running containers. The spec has all mounts, also those that the paths name. Both
+// methods change all of those or none, and can be repeated after a crash.
+type Mounter interface {
+	// Attach calls spec.Mounted before the processes get the mounts. It returns how long they were frozen.
+	Attach(ctx context.Context, spec runtime.Spec, paths []string) (time.Duration, error)
+	// Detach returns a runtime.UnsupportedError that names the users of a busy mount.
+	Detach(ctx context.Context, spec runtime.Spec, paths []string) error
+}
+
 // Updater changes running containers.
 type Updater interface {
 	// Check returns a runtime.UnsupportedError if this host could not start a container with new settings.
 	Check(id int, c runtime.Change) error
 	// Update applies all limits or none.
 	Update(id int, l runtime.Limits) error
+	// ResizeVolume applies the size of a volume that is in use. It does nothing for any other mount.
+	ResizeVolume(m runtime.DirMount) error
 	// Connect sets the network interfaces. It is idempotent, and keeps the changes made before an error.
 	Connect(id int, nics []runtime.NIC) error
 	// ProtectInit makes the OOM killer choose init last. It must be called periodically.

@@ -37,6 +37,8 @@ var kinds = []Kind{
 	{Name: cluster.OpDropSnapshot, RunsOn: Owner, Holds: holdsOfDrop},
 	{Name: cluster.OpSwitch, RunsOn: Owner, Holds: holdsOfReplacement},
 	{Name: cluster.OpReinstall, RunsOn: Owner, Holds: holdsOfReplacement},
+	{Name: cluster.OpMount, RunsOn: Owner, Holds: holdsOfReplacement},
+	{Name: cluster.OpUnmount, RunsOn: Owner, Holds: holdsOfReplacement},
 	{Name: cluster.OpClone, RunsOn: Owner, Holds: holdsOfClone, Queues: true},
 	{Name: cluster.OpClones, RunsOn: Leader, Holds: holdsOfClones, Queues: true},
 	{Name: cluster.OpBackup, RunsOn: Owner, Holds: holdsOfCopy, Routine: true, UsesTarget: true},

@@ -274,23 +274,20 @@ var table = sync.OnceValue(func() []*Setting {
 
 		{
 			Key: "bind", Kind: list("bind", parseBinds, formatMounts), Group: Mounts,
-			Access: Access{Scope: AdminScope}, ByValue: true, Effect: AtNextStart, Copies: kept,
-			Help: "mount a host directory at the next start, as `DIR:PATH[:ro][:shared]` (repeatable)",
-			NewHelp: "mount a host directory, as `DIR:PATH[:ro][:shared]`; shared means that all hosts see the same " +
+			Access: Access{Scope: AdminScope}, ByValue: true, Copies: kept,
+			Help: "mount a host directory, as `DIR:PATH[:ro][:shared]`; shared means that all hosts see the same " +
 				"directory (repeatable)",
 			get: mountsOf("bind"), add: addMounts, Remove: unbind,
 		},
 		{
 			Key: "volume", Kind: list("volume", ParseVolumes, formatMounts), Group: Common, Access: project,
-			Effect: AtNextStart, Copies: Copies{Refused, Refused, Refused},
-			Help:    "mount a volume at the next start, as `NAME:PATH[:ro]` (repeatable)",
-			NewHelp: "mount a volume, as `NAME:PATH[:ro]` (repeatable)",
-			get:     mountsOf("volume"), add: addMounts, Remove: unbind,
+			Copies: Copies{Refused, Refused, Refused},
+			Help:   "mount a volume, as `NAME:PATH[:ro]` (repeatable)",
+			get:    mountsOf("volume"), add: addMounts, Remove: unbind,
 		},
 		{
 			Key: "unbind", Kind: list("list", cleanPaths, slices.Clone), Group: Mounts, Access: project, Edit: true,
-			Effect: AtNextStart,
-			Help:   "remove the directory or volume mounted at `PATH` (repeatable)",
+			Help: "remove the directory or volume mounted at `PATH` (repeatable)",
 		},
 		{
 			Key: "feature", Kind: list("list", checkFeatures, slices.Clone), Group: Mounts,

@@ -20,7 +20,7 @@ func (r restorer) planDiscard(original *cluster.Container) (*State, error) {
 			job.Restore.DiscardVolumes = append(job.Restore.DiscardVolumes, v.Source)
 		}
 	}
-	r.note("the quota of project %s is too small for both, so the replaced container and volumes are not kept",
+	r.note("the quota of project %s is too small for both, so the disks that the restore replaces are not kept",
 		job.Project)
 
 	scratch := *r.s

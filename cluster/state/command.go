@@ -193,6 +193,8 @@ var commands = map[Kind]row{
 	282: command[EndCloneJob](FreesSpace, Awaited, recordsFact),
 	283: command[RewindSchedules](recordsFact),
 	284: command[ChangePool](Awaited),
+	285: command[ReportPending](sentBy[struct{}](itsHost)),
+	286: command[BeginMount](Awaited, when(func(c BeginMount) bool { return c.Set.Rollback }, recordsFact)),
 }
 
 // kinds finds the kind of a command by its type.

@@ -129,6 +129,9 @@ type SetDesired struct {
 	Volumes bool      `json:"volumes,omitempty" since:"3"` // with WantDestroyed; see Container.DropsVolumes
 	// IfTrashed makes the command fail with ErrConflict unless the container is in the trash.
 	IfTrashed bool `json:"if_trashed,omitempty" since:"3"`
+	// UnlessSuspending makes the command fail with ErrConflict during a suspend. A host that has not saved the memory
+	// would take the new epoch for a restart.
+	UnlessSuspending bool `json:"unless_suspending,omitempty" since:"3"`
 }
 
 func (c SetDesired) apply(s *State) (any, error) {
@@ -156,6 +159,8 @@ func (c SetDesired) set(s *State) (*cluster.Container, error) {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "the stop timeout cannot be negative")
 	case c.IfTrashed && !old.InTrash():
 		return nil, ErrLeftTrash(old)
+	case c.UnlessSuspending && old.IsSuspending():
+		return nil, ErrSuspending(old)
 	case c.Desired == old.Desired && !c.Restart && old.Held != cluster.WantRunning:
 		return old, nil
 	case old.Desired == cluster.WantDestroyed:
@@ -192,6 +197,11 @@ func (c SetDesired) set(s *State) (*cluster.Container, error) {
 	ct.Epoch++
 	s.putContainer(&ct)
 	return &ct, nil
+}
+
+// ErrSuspending refuses a request that must wait for the end of a suspend.
+func ErrSuspending(c *cluster.Container) error {
+	return cluster.Refuse(cluster.ErrConflict, "%s is being suspended; try again when that has finished", c.Ref())
 }
 
 // owned returns a container if host and generation are its owner's.
@@ -255,6 +265,8 @@ type ReportContainer struct {
 	SavedCPUClass string `json:"saved_cpu_class,omitempty"`
 	// Ended is when the init of a container with Spec.Remove has ended for good. The container goes to the trash.
 	Ended time.Time `json:"ended,omitzero" since:"3"`
+	// StaysAwake turns off its automatic sleep.
+	StaysAwake bool `json:"stays_awake,omitempty" since:"3"`
 }
 
 func (c ReportContainer) apply(s *State) (any, error) {
@@ -300,7 +312,7 @@ func (c ReportContainer) apply(s *State) (any, error) {
 	sameState := old.State == c.State && want == old.Desired && sameDetail
 	sameRestarts := old.Lost == lost && !count
 	sameStorage := former == old.FormerSpace && memory == old.SavedMemory && c.SavedCPUClass == old.SavedCPUClass
-	if sameState && sameRestarts && sameStorage {
+	if sameState && sameRestarts && sameStorage && !c.StaysAwake {
 		return old, nil
 	}
 
@@ -314,6 +326,9 @@ func (c ReportContainer) apply(s *State) (any, error) {
 	ct.State = c.State
 	ct.Detail = c.Detail
 	ct.Lost = lost
+	if c.StaysAwake {
+		ct.SleepAfter = 0
+	}
 	if c.State != cluster.Running {
 		ct.Preflight = nil
 	}

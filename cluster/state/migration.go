@@ -196,9 +196,15 @@ func (c FinishMigration) apply(s *State) (any, error) {
 			ct.Detail = fmt.Sprintf("restarted from disk after a fault during the migration from %s to %s",
 				op.From, op.To)
 		}
+		if result.StartFailure != "" {
+			ct.State = cluster.Failed
+			ct.Detail = result.StartFailure
+		}
 	})
 	// Every container keeps this record, so only the operation has the times of the steps.
-	s.moves.put(uint32Key(uint32(op.Container)), result.WithoutSteps())
+	kept := result
+	kept.StartFailure = "" // it may name paths of the host
+	s.moves.put(uint32Key(uint32(op.Container)), kept.WithoutSteps())
 	s.putOperation(&op)
 	return &op, nil
 }

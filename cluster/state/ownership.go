@@ -190,6 +190,7 @@ func (s *State) ContainerRecord(c *cluster.Container) cluster.OwnerRecord {
 	settings.Backup = cluster.BackupStatus{}
 	settings.Sleep = cluster.SleepStatus{}
 	settings.NetworkFault = ""
+	settings.Pending = ""
 	settings.DiskFault = nil
 	settings.SavedMemory = 0
 	settings.SavedCPUClass = ""

@@ -223,7 +223,8 @@ func (c SetContainer) setFeatures(ct *cluster.Container) error {
 	return ct.Features.Check()
 }
 
-// setMounts changes a container's mounts from its next start on. A host-local directory pins the container.
+// setMounts changes a container's mounts, but not those of its processes; see BeginMount.
+// A host-local directory pins the container.
 func (c SetContainer) setMounts(s *State, ct *cluster.Container) error {
 	if len(c.MountAdd)+len(c.MountDel) == 0 {
 		return nil
@@ -235,8 +236,7 @@ func (c SetContainer) setMounts(s *State, ct *cluster.Container) error {
 	for _, path := range c.MountDel {
 		i := slices.IndexFunc(ct.Mounts, func(m cluster.Mount) bool { return m.Path == path })
 		if i < 0 {
-			return cluster.Refuse(cluster.ErrInvalid,
-				"%s has no directory mounted on %q; 'vzcluster show %s' lists its mounts", ct.Ref(), path, ct.Key())
+			return errNotMounted(ct, path)
 		}
 		// It can write until it stops, so no other writer may be added.
 		if m := ct.Mounts[i]; m.Volume != "" && !m.ReadOnly && !isQuiescent(ct) {

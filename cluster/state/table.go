@@ -410,6 +410,7 @@ func (s *State) putContainer(c *cluster.Container) {
 	c.UpdateDemand(s.policy)
 	if c.State != cluster.Running && c.State != cluster.Migrating { // only a running container has a network
 		c.NetworkFault = ""
+		c.Pending = ""
 	}
 	s.containers.replace(s.claim(old), s.claim(c))
 	s.written(c.Project)

@@ -124,6 +124,8 @@ func (s *State) checkTask(ct *cluster.Container, kind cluster.OperationKind, t *
 		if kind == cluster.OpSwitch {
 			t.Bytes, err = s.checkSwitch(ct, t)
 		}
+	case cluster.OpUnmount:
+		return checkUnmount(ct, t.Paths)
 	case cluster.OpReinstall:
 		for _, p := range t.Keep {
 			if !path.IsAbs(p) || path.Clean(p) != p || p == "/" {
@@ -246,6 +248,7 @@ func (c EndTask) apply(s *State) (any, error) {
 	clone := s.containers.get(op.Task.Clone)
 	isLockedClone := op.Kind == cluster.OpClone && clone != nil && clone.Operation == op.ID
 	s.unlock(&op, func(ct *cluster.Container) {
+		dropMounts(ct, &op)
 		if c.Error != "" {
 			recordFailure(ct, c.CheckpointFailure)
 			return

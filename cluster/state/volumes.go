@@ -350,6 +350,11 @@ func (s *State) pinToVolume(v *cluster.Volume, ct *cluster.Container) error {
 				"volume %s is being moved or deleted with %s; see 'vzcluster volume ls' afterwards", v.Name, o.Ref())
 		case s.replacesVolume(o, v):
 			return s.checkUnlocked(o)
+		case !o.InTrash() && !o.Waiting() && ct.InTrash() && o.Host != ct.Host:
+			at := o.Mounts[slices.IndexFunc(o.Mounts, func(m cluster.Mount) bool { return m.Volume == v.Name })]
+			return cluster.Refuse(cluster.ErrConflict,
+				"%s now has volume %s on another host; detach it with 'vzcluster set %s --unbind %s'",
+				o.Ref(), v.Name, o.Key(), at.Path)
 		case o.HighlyAvailable() && !o.InTrash():
 			return cluster.Refuse(cluster.ErrConflict,
 				"volume %s fails over with %s, so no other container can mount it; "+

@@ -298,10 +298,12 @@ func updateContainer(s step, o, changes object) error {
 	}
 	stop := changes.text("state") == "stopped"
 	mayRestart := running && !stop && o.on("restart_on_change")
-	restart := mayRestart && slices.ContainsFunc(setting.All(),
-		func(s *setting.Setting) bool { return s.Effect == setting.AtNextStart && patch[s.Key] != nil })
+	restart := mayRestart && slices.ContainsFunc(setting.All(), func(s *setting.Setting) bool {
+		isMount := slices.Contains([]string{"bind", "volume", "unbind"}, s.Key)
+		return patch[s.Key] != nil && (isMount || s.Effect == setting.AtNextStart)
+	})
 	needsStop := stop && ct.Desired != cluster.WantStopped
-	if restart || needsStop { // first, because a running container keeps its volumes
+	if restart || needsStop { // first, because its processes may use the mount points
 		if err := act("stop"); err != nil {
 			return err
 		}

@@ -252,7 +252,7 @@ func TestSetShowsChanges(t *testing.T) {
 				api.RouteVolumes:      []api.Volume{{Name: "v", Size: 2 << 30}},
 				api.RouteVolumeResize: api.Volume{Name: "v", Size: 1 << 30},
 			},
-			`"delta":-1073741824`, "v: size 2G -> 1G (takes effect at the next start)\n",
+			`"delta":-1073741824`, "v: size 2G -> 1G\n",
 		},
 		"user set ann --role viewer": {
 			map[api.Route]any{

@@ -80,8 +80,11 @@ type LayerStash interface {
 // Volumes fills, measures, moves and deletes the volumes of a host. No method creates a volume.
 type Volumes interface {
 	// Seed gives the new volumes of a container that is about to boot the owner, mode and contents of the directories
-	// that they cover in its mounted root. It does nothing for a volume that has been used.
-	Seed(ctx context.Context, spec runtime.Spec, root string) error
+	// that they cover in its mounted root. It does nothing for a volume that has been used. Only selects mounts
+	// by their paths.
+	Seed(ctx context.Context, spec runtime.Spec, root string, only ...string) error
+	// Resize applies the limit of a volume. With onlyInUse, it skips one that is not in use.
+	Resize(m runtime.DirMount, onlyInUse bool) error
 	// VolumeSize returns the bytes that the files of a volume take, or 0 if the host does not have it.
 	VolumeSize(name string) (int64, error)
 	// MissingVolume returns the path that a volume lacks, or "" if its data exists.
@@ -98,6 +101,7 @@ type Engine struct {
 	Lifecycle    *Lifecycle
 	Inspector    *Inspector
 	Updater      *Updater
+	Mounter      *Mounter
 	Execer       *Execer
 	Stats        *Stats
 	RootFS       *RootFS
@@ -137,7 +141,9 @@ func New(c Config) (e Engine) {
 		_ = oomScores(c.Cgroups, id, init).AddCommand(command) // Updater.ProtectInit tries again
 	}
 	e.Execer = &Execer{guests: guests, dir: dir, oci: c.OCI, cgroups: freezer, disks: c.Disks, sessions: sessions}
-	e.Updater = &Updater{oci: c.OCI, cgroups: c.Cgroups, network: c.Network, disks: c.Disks, rootFS: e.RootFS}
+	e.Updater = &Updater{
+		oci: c.OCI, cgroups: c.Cgroups, network: c.Network, disks: c.Disks, volumes: c.Volumes, rootFS: e.RootFS,
+	}
 	prover := &prover{
 		dir: dir, oci: c.OCI, cgroups: freezer.Cgroups, network: c.Network, criu: c.Checkpoints, roots: c.Roots,
 	}
@@ -153,6 +159,10 @@ func New(c Config) (e Engine) {
 		dir: dir, oci: c.OCI, cgroups: freezer, network: c.Network, criu: c.Checkpoints, inspector: e.Inspector,
 		scanner: scanner, identities: identities, rootFS: e.RootFS, resources: resources, sessions: sessions,
 		waits: waits, machine: machine, prover: prover,
+	}
+	e.Mounter = &Mounter{
+		oci: c.OCI, cgroups: c.Cgroups, roots: c.Roots, volumes: c.Volumes, rootFS: e.RootFS,
+		checkpointer: e.Checkpointer,
 	}
 	restorer := &restorer{
 		oci: c.OCI, cgroups: c.Cgroups, network: c.Network, criu: c.Checkpoints, rootFS: e.RootFS,

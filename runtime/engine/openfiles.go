@@ -23,8 +23,8 @@ var openFilesImage = checkpoint.File[map[string]openfiles.Version]{
 
 func mountsOf(s runtime.Spec, root string) openfiles.Mounts {
 	mounts := openfiles.Mounts{}
-	for i, f := range s.Mounts {
-		mounts[f.Path] = runtime.MountPoint(root, i)
+	for _, f := range s.Mounts {
+		mounts[f.Path] = runtime.MountPoint(root, f)
 	}
 	return mounts
 }

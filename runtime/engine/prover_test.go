@@ -76,7 +76,7 @@ func TestCheckpointThatCannotBeRestoredIsRefused(t *testing.T) {
 	h.eventually("the log is written", func() bool { return h.run("test -s /root/log && echo yes || :") == "yes" })
 	root, err := h.Lifecycle.Root(ctx, s)
 	must(t, err)
-	disks := []string{root + "/root", root + "/dev", data, runtime.MountPoint(root, 1)}
+	disks := []string{root + "/root", root + "/dev", data, runtime.MountPoint(root, s.Mounts[1])}
 	before := fileTimes(t, disks...)
 	pid := h.pid()
 

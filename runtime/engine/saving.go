@@ -248,7 +248,7 @@ func (sv *saving) prove(ctx context.Context, restore func(trial.Source) error) e
 		return err
 	}
 	synced := wait.Async(func() error { return sv.sync(ctx) })
-	from := trial.Source{Root: sv.root, Mounts: len(s.Mounts), Images: sv.images, UID: s.UIDBase}
+	from := trial.Source{Root: sv.root, Mounts: s.Mounts, Images: sv.images, UID: s.UIDBase}
 	if err := restore(from); err != nil {
 		return err
 	}

@@ -19,6 +19,7 @@ type Updater struct {
 	cgroups runtime.Cgroups
 	network runtime.Ports
 	disks   Disks
+	volumes Volumes
 	rootFS  *RootFS
 
 	scores sync.Mutex // held while OOM scores change
@@ -75,6 +76,9 @@ func (u *Updater) Update(id int, l runtime.Limits) error {
 	}
 	return nil
 }
+
+// ResizeVolume applies the size of a volume that is in use. It does nothing for any other mount.
+func (u *Updater) ResizeVolume(m runtime.DirMount) error { return u.volumes.Resize(m, true) }
 
 // Connect changes the NICs of a running container to match nics. A stopped container gets them at its next start.
 func (u *Updater) Connect(id int, nics []runtime.NIC) error {

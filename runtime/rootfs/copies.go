@@ -91,11 +91,11 @@ func (m copyMounter) mountVolume(mounts []runtime.DirMount, v runtime.VolumeCopy
 	if err != nil {
 		return err
 	}
-	for i, mount := range mounts {
+	for _, mount := range mounts {
 		if mount.Source != v.Source {
 			continue
 		}
-		err := m.bind(filepath.Join(whole, volumeData), runtime.MountPoint(m.root(), i), unix.MOUNT_ATTR_RDONLY)
+		err := m.bind(filepath.Join(whole, volumeData), runtime.MountPoint(m.root(), mount), unix.MOUNT_ATTR_RDONLY)
 		if err != nil {
 			return err
 		}
@@ -109,7 +109,7 @@ func (r *Roots) UnmountCopies(id int) error {
 	if _, err := os.Lstat(m.dir); err != nil {
 		return nil //nolint:nilerr // nothing is mounted below a directory that cannot be reached
 	}
-	volumes := filepath.Dir(runtime.MountPoint(m.root(), 0))
+	volumes := runtime.MountPoints(m.root())
 	images := filepath.Join(m.dir, copiedImages)
 	// The images come last, so that their file systems end with that call.
 	err := errors.Join(

@@ -26,10 +26,10 @@ func (r *Roots) Identity(spec runtime.Spec, template string) (id runtime.Identit
 		return id, err
 	}
 	id.Majors = map[string]uint32{}
-	for i, f := range spec.Mounts {
+	for _, f := range spec.Mounts {
 		if minor := r.storage.Device(r.volumeImage(spec, f.Source)); f.IsLocalVolume() && minor != 0 {
 			id.Volumes[f.Source] = minor
-			id.Majors[f.Source] = majorOf(runtime.MountPoint(root, i))
+			id.Majors[f.Source] = majorOf(runtime.MountPoint(root, f))
 		}
 	}
 	if minor, _ := minorOf(r.path(spec.ID, layerDir)); minor >= runtime.FirstChosenMinor {

@@ -20,7 +20,7 @@ import (
 // identities returns st_dev and st_ino of every file in a root and its first directory.
 func identities(t *testing.T, root string) map[string]string {
 	all := map[string]string{}
-	for _, top := range []string{root, runtime.MountPoint(root, 0)} {
+	for _, top := range []string{root, runtime.MountPoint(root, runtime.DirMount{Path: "/srv"})} {
 		must(t, filepath.WalkDir(top, func(path string, _ fs.DirEntry, err error) error {
 			var st unix.Stat_t
 			err = errors.Join(err, unix.Lstat(path, &st))
@@ -43,7 +43,7 @@ func TestFilesKeepTheirIdentity(t *testing.T) {
 	must(t, os.Chmod(filepath.Join(root, "bin/sh"), 0o700)) // copied up
 	must(t, os.WriteFile(filepath.Join(root, "new"), nil, 0o600))
 	must(t, os.Link(filepath.Join(root, "usr/sbin/sshd"), filepath.Join(root, "link")))
-	must(t, os.WriteFile(filepath.Join(runtime.MountPoint(root, 0), "db"), nil, 0o600))
+	must(t, os.WriteFile(filepath.Join(runtime.MountPoint(root, s.Mounts[0]), "db"), nil, 0o600))
 	before := identities(t, root)
 	id, err := a.Identity(s, template)
 	must(t, err)

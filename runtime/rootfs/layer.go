@@ -157,13 +157,15 @@ func (l *Layers) SetLimit(id int, limit runtime.Space) error {
 // CheckResize returns why the layer or a volume could not get a new size. It skips images that do not exist yet.
 func (l *Layers) CheckResize(id int, c runtime.Change) error {
 	check := func(image string, limit runtime.Space) error {
-		if err := l.storage.CheckResize(image, limit); !errors.Is(err, fs.ErrNotExist) {
+		if err := l.storage.CheckResize(image, limit, false); !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 		return nil
 	}
 	var err error
-	if c.Limits != nil && !c.Limits.KeepDisk {
+	if c.LiveDisk != nil {
+		err = l.storage.CheckResize(entry.Layer(l.roots.path(id)), *c.LiveDisk, true)
+	} else if c.Limits != nil && !c.Limits.KeepDisk {
 		err = check(entry.Layer(l.roots.path(id)), c.Limits.Disk)
 	}
 	for _, f := range c.Mounts {
@@ -191,9 +193,7 @@ func (l *Layers) Resize(spec runtime.Spec) error {
 	}
 	report("", l.storage.Resize(entry.Layer(l.roots.path(spec.ID)), spec.Limits.Disk, false))
 	for _, f := range spec.Mounts {
-		if f.IsLocalVolume() {
-			report(f.Source, l.volumes.resize(f))
-		}
+		report(f.Source, l.volumes.Resize(f, false))
 	}
 	return nil
 }

@@ -77,8 +77,8 @@ func TestVolumes(t *testing.T) {
 	one, two := spec(101), spec(102)
 	one.Mounts = []runtime.DirMount{{Source: "data.1", Path: "/srv", Size: 32 << 20}}
 	two.Mounts = one.Mounts
-	first, second := runtime.MountPoint(mount(t, r, one, template),
-		0), runtime.MountPoint(mount(t, r, two, template), 0)
+	first := runtime.MountPoint(mount(t, r, one, template), one.Mounts[0])
+	second := runtime.MountPoint(mount(t, r, two, template), two.Mounts[0])
 	if entries, err := os.ReadDir(first); err != nil || len(entries) > 0 {
 		t.Errorf("a new volume contains %v: %v", entries, err)
 	}

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/moby/sys/mountinfo"
@@ -28,8 +29,8 @@ func (r *Roots) mountDirs(spec runtime.Spec) error {
 	if err := r.mountNested(spec); err != nil {
 		return fmt.Errorf("failed to mount the data of nested containers for container %d: %w", spec.ID, err)
 	}
-	for i, f := range spec.Mounts {
-		to := runtime.MountPoint(r.path(spec.ID, "root"), i)
+	for _, f := range spec.Mounts {
+		to := runtime.MountPoint(r.path(spec.ID, "root"), f)
 		if err := r.mountDir(spec, f, to); err != nil {
 			return fmt.Errorf("failed to mount %s for container %d: %w", f.Source, spec.ID, err)
 		}
@@ -119,7 +120,19 @@ func (r *Roots) unmountDirs(id int) error {
 		loop.Unmount(nested.MountPoint(r.path(id, "root")))); err != nil {
 		return err
 	}
-	top := r.path(id, "folders")
+	if err := r.KeepMounts(id, nil); err != nil {
+		return err
+	}
+	if err := unix.Rmdir(r.path(id, "folders")); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// KeepMounts implements runtime.Roots.
+func (r *Roots) KeepMounts(id int, keep []runtime.DirMount) error {
+	root := r.path(id, "root")
+	top := runtime.MountPoints(root)
 	entries, err := os.ReadDir(top)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -129,11 +142,14 @@ func (r *Roots) unmountDirs(id int) error {
 	}
 	for _, e := range entries {
 		at := filepath.Join(top, e.Name())
+		if slices.ContainsFunc(keep, func(m runtime.DirMount) bool { return runtime.MountPoint(root, m) == at }) {
+			continue
+		}
 		if err := errors.Join(r.storage.Unmount(at), unix.Rmdir(at)); err != nil {
 			return fmt.Errorf("failed to unmount %s: %w", at, err)
 		}
 	}
-	return unix.Rmdir(top)
+	return nil
 }
 
 // mountVolume mounts a volume for a container (idempotent).

@@ -17,7 +17,7 @@ func TestVolumesFollowTheLayer(t *testing.T) {
 	s.Mounts = []runtime.DirMount{{Source: "data.1", Path: "/srv", Size: 32 << 20}}
 	files := func(s runtime.Spec) []string {
 		root := mount(t, r, s, template)
-		return []string{filepath.Join(root, "file"), filepath.Join(runtime.MountPoint(root, 0), "file")}
+		return []string{filepath.Join(root, "file"), filepath.Join(runtime.MountPoint(root, s.Mounts[0]), "file")}
 	}
 	write := func(text string) {
 		for _, name := range files(s) {

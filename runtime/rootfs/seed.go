@@ -26,11 +26,13 @@ const (
 
 // Seed gives each new volume of a container the owner, mode and contents of the directory that it covers. A volume is
 // new until it has files or a container has started with write access to it. Root must be mounted, and the container
-// must not run yet. A call that fails or is interrupted is repeated from the beginning by the next one.
-func (v *Volumes) Seed(ctx context.Context, spec runtime.Spec, root string) error {
+// must not run yet, or be frozen. A call that fails or is interrupted is repeated from the beginning by the next one.
+// Only, unless it is empty, selects the mounts by their paths.
+func (v *Volumes) Seed(ctx context.Context, spec runtime.Spec, root string, only ...string) error {
 	for _, i := range outerFirst(spec.Mounts) {
 		f := spec.Mounts[i]
-		if !f.IsLocalVolume() {
+		isSelected := len(only) == 0 || slices.Contains(only, f.Path)
+		if !f.IsLocalVolume() || !isSelected {
 			continue
 		}
 		name := strings.TrimSuffix(f.Source, filepath.Ext(f.Source))
@@ -38,7 +40,7 @@ func (v *Volumes) Seed(ctx context.Context, spec runtime.Spec, root string) erro
 		if errors.Is(err, unix.ENOSPC) {
 			return runtime.UnsupportedError(fmt.Sprintf("the volume %s is too small for the files in %s, which a new "+
 				"volume takes over; "+
-				"enlarge it with 'vzcluster volume resize %[1]s SIZE' and start the container again", name, f.Path))
+				"enlarge it with 'vzcluster volume resize %[1]s SIZE' and try again", name, f.Path))
 		}
 		if err != nil {
 			return fmt.Errorf("failed to copy %s to the new volume %s: %w", f.Path, name, err)
@@ -76,7 +78,7 @@ func (v *Volumes) seed(ctx context.Context, mounts []runtime.DirMount, i int, ro
 	if _, err := os.Lstat(used); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	data, err := openWritable(runtime.MountPoint(root, i))
+	data, err := openWritable(runtime.MountPoint(root, mounts[i]))
 	if err != nil {
 		return err
 	}
@@ -178,7 +180,8 @@ func makeMountPoint(data *os.File, path string) {
 func openCovered(mounts []runtime.DirMount, i int, root string) (*os.File, error) {
 	for _, outer := range slices.Backward(outerFirst(mounts)) {
 		if rest, ok := strings.CutPrefix(mounts[i].Path, mounts[outer].Path+"/"); ok && mounts[outer].IsLocalVolume() {
-			if dir, err := openWithin(runtime.MountPoint(root, outer), rest); dir != nil || err != nil {
+			dir, err := openWithin(runtime.MountPoint(root, mounts[outer]), rest)
+			if dir != nil || err != nil {
 				return dir, err
 			}
 		}

@@ -60,7 +60,7 @@ func (s *seeding) boot(ctx context.Context) error {
 
 func (s *seeding) want(volume int, script, want string) {
 	s.t.Helper()
-	if got := sh(s.t, runtime.MountPoint(s.root, volume), script); got != want {
+	if got := sh(s.t, runtime.MountPoint(s.root, s.spec.Mounts[volume]), script); got != want {
 		s.t.Errorf("%s in volume %d: got\n%s\nwant\n%s", script, volume, got, want)
 	}
 }
@@ -84,7 +84,7 @@ func TestSeedCopiesEverythingOnce(t *testing.T) {
 	s.want(0, describe, sh(t, filepath.Join(s.root, "real/db"), describe))
 	for name, want := range xattrs {
 		got := make([]byte, 64)
-		_, err := unix.Getxattr(filepath.Join(runtime.MountPoint(s.root, 0), "file"), name, got)
+		_, err := unix.Getxattr(filepath.Join(runtime.MountPoint(s.root, s.spec.Mounts[0]), "file"), name, got)
 		if err != nil || string(got[4:len(want)]) != want[4:] { // a capability starts with its version
 			t.Errorf("%s is %q, %v", name, got, err)
 		}
@@ -107,7 +107,7 @@ func TestSeedStaysInTheRoot(t *testing.T) {
 
 func TestSeedKeepsData(t *testing.T) {
 	s := newSeeding(t, "mkdir srv; touch srv/template", volume("a", "/srv"))
-	sh(t, runtime.MountPoint(mount(t, s.roots, s.spec, s.template), 0), "touch own")
+	sh(t, runtime.MountPoint(mount(t, s.roots, s.spec, s.template), s.spec.Mounts[0]), "touch own")
 	must(t, s.boot(t.Context()))
 	s.want(0, "ls -A", "own")
 }

@@ -101,13 +101,19 @@ func (v *Volumes) MoveVolumeOut(name, to string) error {
 	return nil
 }
 
-// resize applies the limit of a volume.
-func (v *Volumes) resize(f runtime.DirMount) error {
+// Resize applies the limit of a volume. With onlyInUse, it skips one that is not in use.
+func (v *Volumes) Resize(f runtime.DirMount, onlyInUse bool) error {
+	if !f.IsLocalVolume() {
+		return nil
+	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	image := v.image(f.Source)
-	// Another container may use it.
-	return v.storage.Resize(image, runtime.Space{Bytes: f.Size}, v.storage.Device(image) != 0)
+	inUse := v.storage.Device(image) != 0 // also by another container
+	if onlyInUse && !inUse {
+		return nil
+	}
+	return v.storage.Resize(image, runtime.Space{Bytes: f.Size}, inUse)
 }
 
 // VolumeSize returns the bytes that the files of a volume take, or 0 if this host does not have the volume.

@@ -229,13 +229,13 @@ func (r *Runc) procMounts(s runtime.Spec) (ms []specs.Mount) {
 
 // dirMounts binds the volumes and host directories, which are mounted next to the root with the container's ids.
 func dirMounts(s runtime.Spec, root string) (ms []specs.Mount) {
-	for i, f := range s.Mounts {
+	for _, f := range s.Mounts {
 		options := []string{"bind", "nosuid", "nodev"}
 		if f.ReadOnly {
 			options = append(options, "ro")
 		}
 		ms = append(ms, specs.Mount{
-			Destination: f.Path, Type: "bind", Source: runtime.MountPoint(root, i), Options: options,
+			Destination: f.Path, Type: "bind", Source: runtime.MountPoint(root, f), Options: options,
 		})
 	}
 	// A mount would hide an earlier one below it.
@@ -287,8 +287,8 @@ func (r *Runc) Checkpoint(s runtime.Spec, root, cgroup string) ([]runtime.Bind, 
 	for _, d := range r.Volatile() { // in a container that an earlier version has booted
 		binds = append(binds, runtime.Bind{Path: "/" + d.Path, Source: filepath.Join(root, d.Path)})
 	}
-	for i, f := range s.Mounts {
-		binds = append(binds, runtime.Bind{Path: f.Path, Source: runtime.MountPoint(root, i)})
+	for _, f := range s.Mounts {
+		binds = append(binds, runtime.Bind{Path: f.Path, Source: runtime.MountPoint(root, f)})
 	}
 	return append(binds, r.procBinds(s)...), masked(s)
 }

@@ -27,7 +27,7 @@ const (
 	restLimit        = 150 * time.Second // until the cluster must have come to rest; an import waits 120 s for its file
 	failedLimit      = 15 * time.Second  // likewise, if only failed containers remain
 	restAfterFault   = 2 * time.Second   // for which it must stay so, because hosts report a fault with a delay
-	restAfterLeaving = time.Second       // likewise, because the request of a client that has left may still be committed
+	restAfterLeaving = time.Second       // likewise, because an interrupted request may still be committed
 )
 
 // observer reads the cluster through its API, and the guests through the network.
@@ -151,6 +151,8 @@ func unrestOf(c api.Container) string {
 		return "has the operation " + c.Operation
 	case c.HA.Failover != cluster.Failover{}:
 		return "has a pending failover"
+	case c.State == cluster.Stopped && c.Desired == cluster.WantSuspended: // the model knows whether it may have exited
+		return ""
 	case stateOf(string(c.State)) != stateOf(string(c.Desired)):
 		return fmt.Sprintf("is %s, and should be %s: %s", c.State, c.Desired, c.Detail)
 	case c.Trashed.IsZero() && c.Expires.HasPassed(time.Now().Add(time.Minute)):

@@ -31,6 +31,7 @@ for color in red green blue; do echo $color >"$work/notes/$color"; done
 			case $path in /) path=/rec fd=7 ;; /dev/shm) fd=6 ;; /v1) fd=8 ;; /v2) fd=9 ;; *) continue ;; esac
 			if [ "$verb" = put ] && [ "${options%%,*}" = rw ]; then
 				yes "$word" | head -n 3000 >$path/data
+				[ -e /proc/$$/fd/$fd ] || eval "exec $fd>>$path/log" # it was mounted after the boot
 				echo "$word" >&$fd || echo "error cannot write to $path"
 				sync $path $path/data $path/log || echo "error cannot sync $path"
 			fi

@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -98,6 +97,11 @@ func (cc *Controller) act(
 	if action == "sleep" {
 		return sleep(ctx, cc, c)
 	}
+	if want == cluster.WantRunning && action != "restart" {
+		if c, err = awaitSuspend(ctx, cc, c); err != nil {
+			return nil, err
+		}
+	}
 	if cc.mayReassign(ctx, c, action) {
 		if c, err = cc.Reassign(ctx, c, false); err != nil {
 			return nil, err
@@ -110,11 +114,21 @@ func (cc *Controller) act(
 		return nil, err
 	}
 
+	return cc.setDesired(request, ctx, c, action, req)
+}
+
+// setDesired commits the desired state of an action, and waits for it until ctx ends.
+func (cc *Controller) setDesired(
+	request, ctx context.Context, c *cluster.Container, action string, req api.ActionRequest,
+) (*cluster.Container, error) {
+	want := actions()[action]
 	startsFailed := want == cluster.WantRunning && c.State == cluster.Failed
 	restart := action == "restart" || startsFailed
 	set := state.SetDesired{ID: c.ID, Desired: want, Restart: restart, GraceMS: time.Duration(req.Grace).Milliseconds()}
 	set.Volumes = req.Volumes
 	set.IfTrashed = req.IfTrashed && cc.Store.State().Level() >= state.IfTrashedLevel
+	keepsMemory := want == cluster.WantRunning || want == cluster.WantStopped && !req.Force
+	set.UnlessSuspending = keepsMemory && cc.Store.State().Level() >= state.LiveChangesLevel
 	endsLife := action == "stop" && c.Remove && !req.Keep && c.Desired != cluster.WantStopped
 	if endsLife {
 		set.TrashAt = time.Now().UTC()
@@ -132,6 +146,19 @@ func (cc *Controller) act(
 		waitForPool(ctx, cc.Store, c.ID)
 	}
 	return now, err
+}
+
+// awaitSuspend returns the record of a container when no suspend of it is in progress.
+func awaitSuspend(ctx context.Context, cc *Controller, c *cluster.Container) (*cluster.Container, error) {
+	now, err := cc.Wait(ctx, c.ID, func(now *cluster.Container) (bool, error) {
+		return now == nil || !now.IsSuspending(), nil
+	})
+	if err != nil {
+		return nil, api.Errorf(api.CodeConflict,
+			"try again later, or discard its memory with 'vzcluster stop --force "+c.Key()+"'",
+			"%s has not finished the suspend of %s", c.Host, c.Ref())
+	}
+	return now, CheckSame(c, now)
 }
 
 // poolWait is how long a command waits for the copy of saved memory to a shared storage pool, which then goes on.
@@ -161,11 +188,9 @@ func (cc *Controller) checkAction(
 	unforcedStop := action == "stop" && !req.Force
 	discardsMemory := action == "restart" || unforcedStop
 	resumes := action == "resume" || action == "start"
-	isSuspending := c.Desired == cluster.WantSuspended &&
-		!slices.Contains([]cluster.ContainerState{cluster.Suspended, cluster.Stopped, cluster.Failed}, c.State)
 	switch {
-	case isSuspending && discardsMemory: // a restart would resume it, and a stop would skip its shutdown
-		return api.Errorf(api.CodeConflict, "try again when that has finished", "%s is being suspended", c.Ref())
+	case c.IsSuspending() && discardsMemory: // a restart would resume it, and a stop would skip its shutdown
+		return state.ErrSuspending(c)
 	case c.State == cluster.Suspended && discardsMemory:
 		return api.Errorf(api.CodeRefused,
 			fmt.Sprintf("resume it with 'vzcluster start %s', or discard its memory with 'vzcluster stop --force %s'",

@@ -36,7 +36,7 @@ func CheckNextStart(
 
 func askHost(ctx context.Context, peers *peer.Client, old, now *cluster.Container) error {
 	change := deferredChange(old, now)
-	if change.Limits == nil && len(change.Mounts)+len(change.Devices) == 0 {
+	if change.Limits == nil && change.LiveDisk == nil && len(change.Mounts)+len(change.Devices) == 0 {
 		return nil
 	}
 	var err error = rpc.ErrHostDown(old.Host)
@@ -56,7 +56,7 @@ func askHost(ctx context.Context, peers *peer.Client, old, now *cluster.Containe
 	return nil
 }
 
-// deferredChange returns the settings that the host applies only at the next start.
+// deferredChange returns the settings that the host can check before it applies them.
 func deferredChange(old, now *cluster.Container) runtime.Change {
 	change := runtime.Change{
 		Mounts:  Difference(spec.Mounts(now), spec.Mounts(old)),
@@ -67,6 +67,8 @@ func deferredChange(old, now *cluster.Container) runtime.Change {
 	if is != was && old.State != cluster.Running {
 		is.KeepDisk = is.Disk == was.Disk
 		change.Limits = &is
+	} else if is.Disk != was.Disk {
+		change.LiveDisk = &is.Disk
 	}
 	return change
 }

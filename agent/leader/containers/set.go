@@ -54,49 +54,80 @@ func (cc *Controller) Set(
 	if err != nil {
 		return nil, nil, err
 	}
-	next, err := old.With(set.Values)
+	changesMounts := len(set.MountAdd)+len(set.MountDel) > 0
+	if changesMounts && cc.Store.State().NeedsMountTasks(old) {
+		m := mountChange{Controller: cc, old: old, set: set, onlyUnbinds: len(patch) == 1 && len(set.MountDel) > 0}
+		now, notes, err = m.run(ctx)
+	} else {
+		now, notes, err = cc.change(ctx, old, set)
+	}
 	if err != nil {
 		return nil, nil, err
 	}
-	if err := cc.checkLimits(ctx, old, next.Limits); err != nil {
+	return now, slices.Concat(notes, cc.applyRemaining(ctx, old, now), Notes(cc.Store.State(), old, now)), nil
+}
+
+// change commits and applies a change that needs no task.
+func (cc *Controller) change(
+	ctx context.Context, old *cluster.Container, set state.SetContainer,
+) (now *cluster.Container, notes []string, err error) {
+	if err := cc.prepareSet(ctx, old, &set); err != nil {
 		return nil, nil, err
 	}
+	if now, err = store.CommitAs[*cluster.Container](ctx, cc.Store, set); err != nil {
+		return nil, nil, err
+	}
+	mayRun := now.State == cluster.Running || now.State == cluster.Starting
+	if mayRun && !slices.Equal(now.Mounts, old.Mounts) {
+		notes = append(notes, "the change of mounts needs a restart")
+	}
+	now, err = cc.applySet(ctx, old, now)
+	return now, notes, err
+}
+
+// prepareSet refuses a change that the host could not apply. It brings new volumes there, and chooses a standby.
+func (cc *Controller) prepareSet(ctx context.Context, old *cluster.Container, set *state.SetContainer) error {
+	next, err := old.With(set.Values)
+	if err != nil {
+		return err
+	}
+	if err := cc.checkLimits(ctx, old, next.Limits); err != nil {
+		return err
+	}
 	if len(set.MountAdd) > 0 {
-		if err := cc.BringVolumesFor(ctx, set); err != nil {
-			return nil, nil, err
+		if err := cc.BringVolumesFor(ctx, *set); err != nil {
+			return err
 		}
 	}
 	if next.HighlyAvailable() || old.HighlyAvailable() {
-		if err := cc.Standbys.Prepare(ctx, old, &set); err != nil {
-			return nil, nil, err
+		if err := cc.Standbys.Prepare(ctx, old, set); err != nil {
+			return err
 		}
 	}
-	newLimits := next.Limits != old.Limits
-	if newLimits || len(set.MountAdd)+len(set.Features) > 0 {
-		if err := CheckNextStart(ctx, cc.Peers, cc.Store.State(), set, old); err != nil {
-			return nil, nil, err
-		}
+	if next.Limits != old.Limits || len(set.MountAdd)+len(set.Features) > 0 {
+		return CheckNextStart(ctx, cc.Peers, cc.Store.State(), *set, old)
 	}
-	now, err = store.CommitAs[*cluster.Container](ctx, cc.Store, set)
-	if err != nil {
-		return nil, nil, err
+	return nil
+}
+
+// applySet waits until the host has applied a committed change, and rolls back if the host rejects it. It does so even
+// if the client has left.
+func (cc *Controller) applySet(ctx context.Context, old, now *cluster.Container) (*cluster.Container, error) {
+	if now.State != cluster.Running {
+		return now, nil
 	}
-	if newLimits && now.State == cluster.Running {
+	ctx, cancel := cc.Store.Outlast(ctx)
+	defer cancel()
+	if now.Limits != old.Limits {
 		if err := cc.applyLimits(ctx, old, now); err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 	}
-	if now.State == cluster.Running {
-		now = cc.Store.WaitDHCP(ctx, now) // the host may never apply the interfaces as they are without the lease
-		if err := cc.applyNetwork(ctx, old, now); err != nil {
-			return nil, nil, err
-		}
-		if err := cc.applyResolver(ctx, old, now); err != nil {
-			return nil, nil, err
-		}
+	now = cc.Store.WaitDHCP(ctx, now) // the host may never apply the interfaces as they are without the lease
+	if err := cc.applyNetwork(ctx, old, now); err != nil {
+		return nil, err
 	}
-	remaining := cc.applyRemaining(ctx, old, now)
-	return now, append(remaining, Notes(cc.Store.State(), old, now)...), nil
+	return now, cc.applyResolver(ctx, old, now)
 }
 
 // newSet returns the command that applies a patch to old.
@@ -230,6 +261,8 @@ func isSuperseded(s *state.State, id int, req peer.SyncRequest) bool {
 		return true
 	case req.Hostname != "":
 		return req.Hostname != c.Hostname
+	case req.Volumes != "":
+		return req.Volumes != spec.VolumesFingerprint(c)
 	case req.DNS != nil:
 		return *req.DNS != spec.ResolverFingerprint(c)
 	}
@@ -270,26 +303,20 @@ func (cc *Controller) applyRemaining(ctx context.Context, old, now *cluster.Cont
 	if !now.Application.Equal(old.Application) {
 		notes = append(notes, "the change of the command or its environment needs a restart")
 	}
-	if !slices.Equal(now.Mounts, old.Mounts) {
-		notes = append(notes, "the change of mounts needs a restart")
-	}
 	return notes
 }
 
 // rollback undoes a change that the host rejected in part.
 func (cc *Controller) rollback(ctx context.Context, old, now *cluster.Container) error {
-	set := inverse(old, now)
-	set.Rollback = true
-	_, err := store.CommitAs[*cluster.Container](ctx, cc.Store, set)
-	if err == nil || len(set.MountAdd)+len(set.MountDel) == 0 {
-		return err
+	undo := mountChange{Controller: cc, old: now, set: inverse(old, now), hasBegun: true}
+	undo.set.Rollback = true
+	left := undo.unmount(ctx)
+	if left != nil { // the processes may use a new mount by now
+		undo.set.MountAdd = nil
+		delete(undo.set.Values, "pin") // the mounts may require it
 	}
-	// A running container cannot lose a writable volume.
-	set.MountAdd = nil
-	set.MountDel = nil
-	delete(set.Values, "pin") // the mounts may require it
-	_, rest := store.CommitAs[*cluster.Container](ctx, cc.Store, set)
-	return errors.Join(err, rest)
+	_, err := undo.commit(ctx)
+	return errors.Join(left, err)
 }
 
 // inverse returns the command that changes now back to old. It omits equal fields to preserve concurrent changes.

@@ -50,6 +50,9 @@ func (mc *Controller) resolve(
 	if c.Waiting() {
 		return nil, "", rpc.ErrNotPlaced(c)
 	}
+	if c.IsSuspending() {
+		return nil, "", state.ErrSuspending(c)
+	}
 	if req.Storage == "" {
 		to, err = mc.chooseTarget(c, req.To)
 		return c, to, err

@@ -114,7 +114,8 @@ func isInTransition(c *cluster.Container) bool {
 	case c.State == cluster.Pending:
 		return !c.AwaitsImport()
 	}
-	return slices.Contains([]cluster.ContainerState{cluster.Starting, cluster.Stopping, cluster.Migrating}, c.State)
+	passing := []cluster.ContainerState{cluster.Starting, cluster.Stopping, cluster.Migrating}
+	return slices.Contains(passing, c.State) || c.IsSuspending()
 }
 
 // waitForContainer waits for what must end before a step migrates its container. A first attempt waits only for what is

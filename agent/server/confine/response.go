@@ -78,6 +78,7 @@ func (p *policy) FilterResponse(value any, err error) (any, error) {
 	case []api.Created:
 		return each(v, filterCreated), nil
 	case api.Volume:
+		v.Notes = each(v.Notes, p.filterText)
 		return filterVolume(v), nil
 	case []api.Volume:
 		return each(v, filterVolume), nil
@@ -174,6 +175,7 @@ func (p *policy) filterContainer(c api.Container) api.Container {
 		return c
 	}
 	c.NetworkFault = filterNetworkFault(c.NetworkFault)
+	c.Pending = p.filterText(hidePaths(c.Pending, c.Mounts))
 	c.Placement = ""
 	c.ReservedDemand = cluster.Demand{} // it would reveal the overcommit ratios
 	c.UIDBase = 0
@@ -284,6 +286,10 @@ func (p *policy) filterOperation(op api.Operation) api.Operation {
 		op.Error = p.hideTargets(op.Error)
 	}
 	op.Error = p.filterText(hidePaths(op.Error, p.mountsOf(op.Container)))
+	if op.Result != nil {
+		op.Result = new(*op.Result)
+		op.Result.StartFailure = p.filterText(hidePaths(op.Result.StartFailure, p.mountsOf(op.Container)))
+	}
 	if op.Kind.MovesDisks() && op.Error != "" {
 		op.Error = "the migration did not finish" // the cause describes the hosts
 	}

@@ -3,6 +3,7 @@ package applied
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -30,6 +31,11 @@ type State struct {
 	Hostname      string `json:"hostname,omitempty"`       // the last one that its processes were given; empty: unknown
 	HostnameError string `json:"hostname_error,omitempty"` // why Hostname could not be applied
 
+	Volumes      string `json:"volumes,omitempty"`       // fingerprint of the sizes of its volumes
+	VolumesError string `json:"volumes_error,omitempty"` // why Volumes could not be applied
+	// Updated is the uptime at which a setting of the running container was last applied or refused.
+	Updated time.Duration `json:"updated,omitempty"`
+
 	Unreported Unreported `json:"unreported,omitzero"`
 	Disks      Disks      `json:"disks,omitzero"`
 	Backoff    Backoff    `json:"backoff,omitzero"`
@@ -44,6 +50,13 @@ type Asleep struct {
 	Timer  time.Time `json:"timer,omitzero"` // as in runtime.Sleep
 	Memory int64     `json:"memory"`
 	WakeOn []string  `json:"wake_on,omitempty"` // the setting that its stand-in has
+}
+
+// Pending returns the text for cluster.Status.Pending.
+func (a State) Pending() string {
+	all := []string{a.LimitsError, a.VolumesError, a.NetworkError, a.DNSError, a.HostnameError}
+	all = slices.DeleteFunc(all, func(text string) bool { return text == "" })
+	return cluster.Shorten(strings.Join(all, "; "))
 }
 
 // Current reports whether a has the generation and epoch of c.

@@ -73,6 +73,7 @@ func (ca *ContainerAPI) Handlers() rpc.Handlers {
 		api.RoutePeerProcesses:   rpc.JSON(ca.handleProcesses),
 		api.RouteProcessOwner:    rpc.JSON(ca.handleProcessOwner),
 		api.RoutePeerDisk:        rpc.JSON(ca.handleDisk),
+		api.RoutePeerResolve:     rpc.WithBody(ca.handleResolve),
 		api.RoutePeerCheckChange: rpc.WithBody(ca.handleCheckChange),
 		api.RoutePeerRestorable:  rpc.WithBody(ca.handleRestorable),
 	}
@@ -159,6 +160,25 @@ func (ca *ContainerAPI) withPath(
 		err = api.Errorf(api.CodeNotFound, "", "%s: %v", c.Ref(), err)
 	}
 	return err
+}
+
+// handleResolve responds with the paths without their symbolic links.
+func (ca *ContainerAPI) handleResolve(r *http.Request, paths []string) (any, error) {
+	id, err := rpc.CTID(r)
+	if err != nil {
+		return nil, err
+	}
+	c, err := ca.Store.Owned(r.Context(), id)
+	if err != nil {
+		return nil, err
+	}
+	err = ca.withRoot(r.Context(), c, false, func(_ context.Context, root runtime.Inside) error {
+		for i, name := range paths {
+			paths[i] = root.Resolve(name)
+		}
+		return nil
+	})
+	return paths, err
 }
 
 // checkMounts refuses a path in or above a mount point unless c runs, because its root has no mounts otherwise.

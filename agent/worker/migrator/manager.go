@@ -276,6 +276,7 @@ func (m metered) Finish(ctx context.Context, operation string, result cluster.Mo
 	_ = m.host.ReportUsage(ctx)                           // the meter tries again by itself
 	if m.host.Store.State().Level() < state.PausesLevel { // a report cannot raise the level
 		result.WriteWaitMS = 0
+		result.StartFailure = ""
 	}
 	return m.ClusterCoordinator.Finish(ctx, operation, result)
 }

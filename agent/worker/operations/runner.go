@@ -101,6 +101,8 @@ func (r *Runner) report(t *Task, failure error) state.EndTask {
 		ended := ErrProcessesEnded.Error()
 		end.Error = strings.TrimSuffix(end.Error, "\n"+ended) + "; " + ended
 		end.Failure = cluster.FailureProcessesEnded.At(level)
+	case errors.Is(failure, ErrSavedMemory):
+		end.Failure = cluster.FailureSavedMemory.At(level)
 	case errors.Is(failure, errDowntime):
 		end.Failure = cluster.FailureDowntime.At(level)
 	case errors.Is(failure, runtime.ErrTrialFailed):

@@ -24,6 +24,9 @@ var ErrUnfinished = errors.New("the task is unfinished")
 // ErrProcessesEnded marks the failure of a task that has kept the files of a container, but not its processes.
 var ErrProcessesEnded = errors.New("its processes have ended, so it boots again")
 
+// ErrSavedMemory is the failure of a task that needs running processes, and has found them saved.
+var ErrSavedMemory = errors.New("its saved memory depends on its mounts; start it, and try again")
+
 // Host is what every task may use. All fields must be set.
 type Host struct {
 	Name      string

@@ -36,26 +36,28 @@ type observedState struct {
 type verb string
 
 const (
-	doNothing     verb = "nothing"
-	doAdopt       verb = "adopt"         // record a container that already runs
-	doStart       verb = "start"         // fetch the template if needed, start, report
-	doStop        verb = "stop"          // stop, then decide again
-	doHandleExit  verb = "handle-exit"   // init exited: tear down and record why
-	doUpdate      verb = "update"        // apply new limits
-	doConnect     verb = "connect"       // update its network interfaces
-	doRename      verb = "rename"        // update its hostname
-	doResolve     verb = "resolve"       // update its name servers
-	doReport      verb = "report"        // report the observed state
-	doReportStart verb = "report-start"  // report a start that happened without a leader
-	doFail        verb = "fail"          // kill it, because its disk has failed
-	doReportFault verb = "report-fault"  // report that its disks cannot be used
-	doDestroy     verb = "destroy"       // delete it, then its record
-	doSuspend     verb = "suspend"       // write its memory to disk and stop it
-	doCleanUp     verb = "clean-up"      // finish a teardown that a crashed agent started
-	doDropMemory  verb = "drop-memory"   // delete its suspended memory
-	doStartOnBoot verb = "start-on-boot" // request a start because its host booted
-	doHalt        verb = "halt"          // report that it must no longer run
-	doTask        verb = "task"          // run a task
+	doNothing       verb = "nothing"
+	doAdopt         verb = "adopt"          // record a container that already runs
+	doStart         verb = "start"          // fetch the template if needed, start, report
+	doStop          verb = "stop"           // stop, then decide again
+	doHandleExit    verb = "handle-exit"    // init exited: tear down and record why
+	doUpdate        verb = "update"         // apply new limits
+	doResize        verb = "resize"         // apply new sizes of its volumes
+	doReportPending verb = "report-pending" // report the settings that are not in effect
+	doConnect       verb = "connect"        // update its network interfaces
+	doRename        verb = "rename"         // update its hostname
+	doResolve       verb = "resolve"        // update its name servers
+	doReport        verb = "report"         // report the observed state
+	doReportStart   verb = "report-start"   // report a start that happened without a leader
+	doFail          verb = "fail"           // kill it, because its disk has failed
+	doReportFault   verb = "report-fault"   // report that its disks cannot be used
+	doDestroy       verb = "destroy"        // delete it, then its record
+	doSuspend       verb = "suspend"        // write its memory to disk and stop it
+	doCleanUp       verb = "clean-up"       // finish a teardown that a crashed agent started
+	doDropMemory    verb = "drop-memory"    // delete its suspended memory
+	doStartOnBoot   verb = "start-on-boot"  // request a start because its host booted
+	doHalt          verb = "halt"           // report that it must no longer run
+	doTask          verb = "task"           // run a task
 
 	doStandIn       verb = "stand-in"       // answer for a sleeping container
 	doEndStandIn    verb = "end-stand-in"   // it no longer sleeps here
@@ -168,7 +170,7 @@ func getSuspended(c *cluster.Container, l observedState) action {
 		return report(c, cluster.Failed, l.Missing)
 	case l.Memory == runtime.Suspended:
 		return report(c, cluster.Suspended, "")
-	case c.State == cluster.Stopping: // the suspend has overtaken a restart
+	case c.State == cluster.Stopping, c.State == cluster.Starting && !l.Applied.Current(c): // it has overtaken a start
 		return action{Do: doStart}
 	}
 	return report(c, cluster.Stopped, "it exited before it could be suspended")
@@ -220,6 +222,8 @@ func keepRunning(c *cluster.Container, l observedState) action {
 		return action{Do: doAdopt}
 	case l.Applied.Limits != c.Limits || l.Applied.Guarantee != c.Rules.Guarantee:
 		return action{Do: doUpdate}
+	case l.Applied.Volumes != spec.VolumesFingerprint(c):
+		return action{Do: doResize}
 	case l.Applied.Network != l.Network:
 		return action{Do: doConnect}
 	case l.Applied.DNS != spec.ResolverFingerprint(c):
@@ -227,11 +231,26 @@ func keepRunning(c *cluster.Container, l observedState) action {
 	case l.Applied.Hostname != c.Hostname:
 		return action{Do: doRename}
 	case c.State == cluster.Running: // keep the detail, which may describe an earlier fault
-		return action{Do: doNothing}
+		return showPending(c, l)
 	case c.State == cluster.Sleeping && l.Applied.Woke != nil: // package sleep reports it
 		return action{Do: doNothing}
 	}
 	return report(c, cluster.Running, "")
+}
+
+// rollbackTime is how long the leader gets to undo a change that this host has refused.
+const rollbackTime = 3 * time.Second
+
+// showPending reports the refused settings that nobody has undone, as after a change of the leader.
+func showPending(c *cluster.Container, l observedState) action {
+	due := l.Applied.Updated + rollbackTime
+	switch pending := l.Applied.Pending(); {
+	case pending == c.Pending:
+		return action{Do: doNothing}
+	case pending != "" && l.Uptime < due:
+		return action{Do: doNothing, Wake: due}
+	}
+	return action{Do: doReportPending}
 }
 
 func getRunning(c *cluster.Container, l observedState) action {

@@ -259,15 +259,11 @@ func (lb *LeaderlessBoot) launch(
 // reportStart makes the reports of an ordinary start for a container that was started without a leader.
 func reportStart(ctx context.Context, rc *Reconciler, c *cluster.Container, l observedState) error {
 	a := l.Applied
-	if strings.HasPrefix(a.Unreported.Fault, cluster.WakeLostMemory) {
-		if err := rc.sleep.turnOff(ctx, c); err != nil {
-			return fmt.Errorf("failed to turn off the sleep of %s: %w", c.Ref(), err)
-		}
-	}
+	lostWake := strings.HasPrefix(a.Unreported.Fault, cluster.WakeLostMemory) // the next one could fail too
 	now, err := rc.commitReport(ctx, state.ReportContainer{
 		ID: c.ID, Host: rc.Host, Generation: c.Generation, State: cluster.Starting,
 		Detail: a.Unreported.Fault, Restarted: a.Unreported.Fault != "", Earlier: a.Unreported.Earlier,
-		Booted: a.Unreported.OnBoot,
+		Booted: a.Unreported.OnBoot, StaysAwake: lostWake && rc.Store.State().MayUse(state.LiveChangesLevel),
 	})
 	if err != nil {
 		return err

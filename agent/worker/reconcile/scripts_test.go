@@ -128,7 +128,7 @@ func TestPinOutlivesItsMount(t *testing.T) {
 	agenttest.Must(t, err)
 	now, err := h.Set(t.Context(), "web", api.SetRequest{"unbind": []string{"/data"}})
 	agenttest.Must(t, err)
-	if now.Rules.Pinned == "" || len(now.Notes) != 2 || !strings.Contains(now.Notes[0], "--pin none") {
+	if now.Rules.Pinned == "" || len(now.Notes) != 1 || !strings.Contains(now.Notes[0], "--pin none") {
 		t.Errorf("pinned to %q, it notes %q", now.Rules.Pinned, now.Notes)
 	}
 }

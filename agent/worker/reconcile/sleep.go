@@ -332,6 +332,7 @@ func (ss *SleepSteps) wake(
 		return err
 	}
 	rc.watchExit(c.ID)
+	done.LimitsError = done.Disks.Problems
 	if !toStop {
 		done.Woke = &cluster.Wake{Cause: cause, MS: float64(time.Since(since).Milliseconds())}
 	}
@@ -375,18 +376,6 @@ func (ss *SleepSteps) bootInstead(ctx context.Context, c *cluster.Container, was
 		}
 	}
 	return ss.endStandIn(ctx, c.ID, c)
-}
-
-// turnOff ends the automatic sleep of a container whose wake had to boot, because the next wake could fail too.
-func (ss *SleepSteps) turnOff(ctx context.Context, c *cluster.Container) error {
-	if c.SleepAfter == 0 {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, ss.rc.Timing.Quorum)
-	defer cancel()
-	never := cluster.Values{"sleep_after": cluster.Millis(0)}
-	_, err := ss.rc.Store.Commit(ctx, state.SetContainer{ID: c.ID, Values: never})
-	return err
 }
 
 // endStandIn takes the record of the container, which is nil if there is none.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/spec"
+	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -122,6 +123,10 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 		return false, reportFault(ctx, rc, c, l.Applied)
 	case doUpdate:
 		return true, rc.updateLimits(c, l.Applied)
+	case doResize:
+		return true, rc.updateVolumes(c, l.Applied)
+	case doReportPending:
+		return false, reportPending(ctx, rc, c, l.Applied)
 	case doConnect:
 		return true, rc.updateNetwork(s, c, l.Applied)
 	case doResolve:
@@ -176,7 +181,7 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 func keepsRoot(do verb) bool {
 	switch do {
 	case doNothing, doReport, doReportStart, doAdopt, doUpdate, doConnect, doResolve, doRename,
-		doStandIn, doEndStandIn:
+		doResize, doReportPending, doStandIn, doEndStandIn:
 		return true
 	}
 	return false
@@ -335,10 +340,11 @@ func (rc *Reconciler) start(
 	rc.kills.take(c.ID) // discard one that is left from an earlier run
 	done := applied.State{
 		Generation: now.Generation, Epoch: now.Epoch, Limits: now.Limits, Guarantee: now.Rules.Guarantee,
-		DNS: spec.ResolverFingerprint(now), Hostname: now.Hostname,
+		DNS: spec.ResolverFingerprint(now), Hostname: now.Hostname, Volumes: spec.VolumesFingerprint(now),
 	}
 	if l.Memory != "" { // a resumed container keeps its files
 		done.DNS = unknownDNS
+		done.Volumes = ""
 		done.Hostname = savedHostname(now, l.Applied)
 	}
 	started := time.Now()
@@ -358,6 +364,9 @@ func (rc *Reconciler) start(
 	if err != nil {
 		if ctx.Err() != nil {
 			return false, nil
+		}
+		if store.LacksLeader(err) { // the step is repeated
+			return false, err
 		}
 		rc.Log.Error("failed to start a container", "container", c.ID, "error", err)
 		done.Failed = runtime.Explain(err, rc.Host)

@@ -42,21 +42,10 @@ func (rc *Reconciler) handleSync(r *http.Request, req peer.SyncRequest) (any, er
 		hasNetwork := req.Network == "" || a.Network == req.Network
 		hasDNS := req.DNS == nil || a.DNS == *req.DNS
 		hasHostname := req.Hostname == "" || a.Hostname == req.Hostname
-		hasSettings := hasLimits && hasNetwork && hasDNS && hasHostname
+		hasVolumes := req.Volumes == "" || a.Volumes == req.Volumes
+		hasSettings := hasLimits && hasNetwork && hasDNS && hasHostname && hasVolumes
 		if a.Epoch >= req.Epoch && hasSettings {
-			if a.LimitsError != "" && req.Limits != nil {
-				return nil, api.Errorf(api.CodeRefused, "nothing was changed", "%s", a.LimitsError)
-			}
-			if a.NetworkError != "" && req.Network != "" {
-				return nil, api.Errorf(api.CodeRefused, "nothing was changed", "%s", a.NetworkError)
-			}
-			if a.DNSError != "" && req.DNS != nil {
-				return nil, api.Errorf(api.CodeRefused, "nothing was changed", "%s", a.DNSError)
-			}
-			if a.HostnameError != "" && req.Hostname != "" {
-				return nil, api.Errorf(api.CodeFailed, "", "%s", a.HostnameError)
-			}
-			return nil, nil
+			return nil, refusalOf(a, req)
 		}
 		if isOvertaken(rc.Host, rc.Store.State().Container(id), a, req) {
 			return nil, nil
@@ -68,6 +57,55 @@ func (rc *Reconciler) handleSync(r *http.Request, req peer.SyncRequest) (any, er
 			return nil, r.Context().Err()
 		}
 	}
+}
+
+// refusalOf returns why a setting that a request waits for is not in effect. The leader undoes the change for the code
+// api.CodeRefused.
+func refusalOf(a applied.State, req peer.SyncRequest) error {
+	const undone = "nothing was changed"
+	switch {
+	case a.LimitsError != "" && req.Limits != nil:
+		return api.Errorf(api.CodeRefused, undone, "%s", a.LimitsError)
+	case a.NetworkError != "" && req.Network != "":
+		return api.Errorf(api.CodeRefused, undone, "%s", a.NetworkError)
+	case a.DNSError != "" && req.DNS != nil:
+		return api.Errorf(api.CodeRefused, undone, "%s", a.DNSError)
+	case a.HostnameError != "" && req.Hostname != "":
+		return api.Errorf(api.CodeFailed, "", "%s", a.HostnameError)
+	case a.VolumesError != "" && req.Volumes != "":
+		return api.Errorf(api.CodeFailed, "", "%s", a.VolumesError)
+	}
+	return nil
+}
+
+func (rc *Reconciler) recordUpdate(id int, a applied.State) error {
+	a.Updated = uptime()
+	return rc.Applied.Record(id, a)
+}
+
+// reportPending does not wait long for a leader, because the container may need a restart meanwhile.
+func reportPending(ctx context.Context, rc *Reconciler, c *cluster.Container, a applied.State) error {
+	if !rc.Store.State().MayUse(state.LiveChangesLevel) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	report := state.ReportPending{ID: c.ID, Host: rc.Host, Generation: c.Generation, Pending: a.Pending()}
+	_, err := rc.Store.Commit(ctx, report)
+	return err
+}
+
+// updateVolumes applies changed sizes of volumes. It records a failure for handleSync.
+func (rc *Reconciler) updateVolumes(c *cluster.Container, a applied.State) error {
+	var problems applied.Disks
+	for _, m := range spec.Mounts(c) {
+		if err := rc.Updater.ResizeVolume(m); err != nil {
+			problems.Add(c, runtime.DiskError{Volume: m.Source, Err: err})
+		}
+	}
+	a.Volumes = spec.VolumesFingerprint(c)
+	a.VolumesError = problems.Problems
+	return rc.recordUpdate(c.ID, a)
 }
 
 // isOvertaken reports whether a host will not apply a change to running processes. The record c may be nil.
@@ -96,7 +134,7 @@ func (rc *Reconciler) updateLimits(c *cluster.Container, a applied.State) error 
 		a.LimitsError = explainRefusal(c, err)
 		rc.Log.Warn("failed to update the limits of a container", "container", c.ID, "error", err)
 	}
-	return rc.Applied.Record(c.ID, a)
+	return rc.recordUpdate(c.ID, a)
 }
 
 // explainRefusal translates the error of a limit update into a message for the user.
@@ -123,7 +161,7 @@ func (rc *Reconciler) updateNetwork(s *state.State, c *cluster.Container, a appl
 		a.NetworkError = "the kernel rejected the network settings: " + err.Error()
 		rc.Log.Warn("failed to update the network of a container", "container", c.ID, "error", err)
 	}
-	return rc.Applied.Record(c.ID, a)
+	return rc.recordUpdate(c.ID, a)
 }
 
 // unknownDNS is the fingerprint of a resumed container, which keeps the resolver settings that it was suspended with.
@@ -152,7 +190,7 @@ func (rc *Reconciler) updateResolver(ctx context.Context, c *cluster.Container, 
 		a.DNSError = "failed to write /etc/resolv.conf in the container: " + err.Error()
 		rc.Log.Warn("failed to update the resolver of a container", "container", c.ID, "error", err)
 	}
-	return rc.Applied.Record(c.ID, a)
+	return rc.recordUpdate(c.ID, a)
 }
 
 // updateHostname applies a changed hostname. It records a failure for handleSync.
@@ -175,5 +213,5 @@ func (rc *Reconciler) updateHostname(ctx context.Context, c *cluster.Container, 
 		a.HostnameError = err.Error()
 		rc.Log.Warn("failed to change the hostname of a running container", "container", c.ID, "error", err)
 	}
-	return rc.Applied.Record(c.ID, a)
+	return rc.recordUpdate(c.ID, a)
 }

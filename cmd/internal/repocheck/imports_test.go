@@ -141,6 +141,7 @@ func rules() []rule {
 		{"runtime", nil, "the contracts of a host are a leaf: they know nothing of the cluster"},
 		{"runtime/testenv/...", []string{"runtime/testenv"}, "the tests of every package may import it"},
 		{"runtime/sys/atomicfile", nil, everywhere},
+		{"runtime/sys/spare", nil, everywhere},
 		{"runtime/sys/budget", nil, everywhere},
 		{"runtime/sys/formatversion/...", nil, everywhere},
 		{"runtime/sys/stall", nil, everywhere},
@@ -203,7 +204,7 @@ func rules() []rule {
 		{
 			"runtime/engine/...", append(system, "runtime/engine/...", "runtime/checkpoint",
 				"runtime/checkpoint/openfiles", "runtime/checkpoint/pages", "runtime/checkpoint/trial",
-				"runtime/files/rootdir", "runtime/rootfs/nested", "runtime/rootfs/guest"),
+				"runtime/files/rootdir", "runtime/rootfs/nested", "runtime/rootfs/guest", "runtime/rootfs/hotplug"),
 			"the engine knows adapters only through interfaces",
 		},
 		{"runtime/disk/entry", []string{"runtime"}, "every package that runs on a host may import it"},
@@ -402,6 +403,7 @@ func withinAny(pkg string, patterns []string) bool {
 // portableLeaves may be imported by every package. They import only each other.
 func portableLeaves() []string {
 	return []string{
+		"runtime/sys/spare",
 		"runtime/sys/atomicfile", "runtime/sys/budget", "runtime/sys/compression", "runtime/sys/formatversion",
 		"runtime/sys/stall", "runtime/sys/wait",
 	}

@@ -35,7 +35,7 @@ type View struct{ Dir string }
 // Source names the mounted files of a container, and its checkpoint.
 type Source struct {
 	Root   string // the mount point of its root
-	Mounts int    // the number of its volumes and host directories
+	Mounts []runtime.DirMount
 	Images string
 	UID    uint32 // of its root user, on the host
 	// Copies is the result of runtime.Roots.MountCopies for a container that runs again, or "" for a frozen one.
@@ -79,8 +79,8 @@ func (v View) Mount(from Source) error {
 		return err
 	}
 	stores := map[string]string{root: v.Root(), nested.MountPoint(root): nested.MountPoint(v.Root())}
-	for i := range from.Mounts {
-		stores[runtime.MountPoint(root, i)] = runtime.MountPoint(v.Root(), i)
+	for _, m := range from.Mounts {
+		stores[runtime.MountPoint(root, m)] = runtime.MountPoint(v.Root(), m)
 	}
 	mounts, err := mountinfo.GetMounts(func(m *mountinfo.Info) (skip, stop bool) {
 		return stores[m.Mountpoint] == "", false
@@ -126,7 +126,7 @@ func (v View) mountScratch(uid uint32) error {
 	if err := os.Chown(v.Dir, int(uid), int(uid)); err != nil {
 		return err
 	}
-	return makeDir(filepath.Dir(runtime.MountPoint(v.Root(), 0)))
+	return makeDir(runtime.MountPoints(v.Root()))
 }
 
 // mountDev binds the root's /dev without nodev, as for a container.

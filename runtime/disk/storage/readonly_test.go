@@ -123,7 +123,7 @@ func TestThinCopiesDoNotFillAPool(t *testing.T) {
 	}
 
 	wantRefusal("a new disk", h.In("disk").Create(h.path("103/layer.img"), limit(16)))
-	wantRefusal("growth", h.CheckResize(image, limit(200)))
+	wantRefusal("growth", h.CheckResize(image, limit(200), false))
 	must(t, h.Resize(image, limit(96), false), h.Remove(h.path("102/layer.img")))
 	must(t, h.In("disk").Create(h.path("103/layer.img"), limit(16)))
 }

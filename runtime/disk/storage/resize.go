@@ -60,7 +60,7 @@ func (r resize) checkUse() error {
 }
 
 // CheckResize implements runtime.Storage.
-func (s Images) CheckResize(image string, limit runtime.Space) error {
+func (s Images) CheckResize(image string, limit runtime.Space, live bool) error {
 	r, err := s.planResize(image, limit)
 	if err != nil {
 		return err
@@ -68,7 +68,24 @@ func (s Images) CheckResize(image string, limit runtime.Space) error {
 	if err := s.WithSpace(image, r.admitGrowth); err != nil {
 		return err
 	}
+	if live && r.grows() {
+		return checkMayGrowMounted()
+	}
 	return r.checkUse()
+}
+
+// checkMayGrowMounted returns an UnsupportedError if ext4 would refuse this process to grow a mounted file system.
+func checkMayGrowMounted() error {
+	header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
+	var sets [2]unix.CapUserData
+	if err := unix.Capget(&header, &sets[0]); err != nil {
+		return os.NewSyscallError("capget", err)
+	}
+	if sets[0].Effective&(1<<unix.CAP_SYS_RESOURCE) == 0 {
+		return runtime.UnsupportedError("the disk of a running container can grow only if the agent has " +
+			"CAP_SYS_RESOURCE, which it lacks on this host; stop the container first")
+	}
+	return nil
 }
 
 // admitGrowth refuses to enlarge a disk in a pool that lacks the space, or is nearly full.
@@ -143,15 +160,17 @@ func (r resize) mounted() error {
 }
 
 func (r resize) growMounted(root *os.File) error {
+	if err := checkMayGrowMounted(); err != nil {
+		return err
+	}
 	if err := r.disk.resize(max(r.to, r.from), r.reserves(r.limit)); err != nil {
 		return err
 	}
 	blocks := uint64(r.to / blockSize)
 	switch err := ioctl(root, ext4IocResizeFS, unsafe.Pointer(&blocks)); {
 	case errors.Is(err, unix.EPERM): // the kernel has changed nothing
-		return errors.Join(runtime.UnsupportedError("the disk of a running container can grow only if the agent has "+
-			"CAP_SYS_RESOURCE, "+
-			"which it lacks on this host; stop the container first"), r.disk.resize(r.from, r.reserves(r.limit)))
+		return errors.Join(runtime.UnsupportedError("the kernel does not permit this disk to grow while it is in use; "+
+			"stop the container first"), r.disk.resize(r.from, r.reserves(r.limit)))
 	case err != nil:
 		return fmt.Errorf("failed to grow the file system of %s: %w", r.image, err)
 	}

@@ -137,12 +137,12 @@ func testResizeOnAFullHost(t *testing.T, kind string) {
 	verify := withFile(t, s, image, limit(100), 50*mib)
 	free, err := directory.Available(host)
 	must(t, errors.Join(err, run("fallocate", "-l", fmt.Sprint(free-40*mib), filepath.Join(host, "filler"))))
-	must(t, errors.Join(s.CheckResize(image, limit(125)), s.Resize(image, limit(125), false)))
+	must(t, errors.Join(s.CheckResize(image, limit(125), false), s.Resize(image, limit(125), false)))
 	if verify(limit(125)); !fullyReserved(image) {
 		t.Errorf("after the growth, %+v is not reserved", directory.Shortfall(image))
 	}
 	for _, n := range []int64{300, 40} { // more than the host has, and less than the file
-		if err := s.CheckResize(image, limit(n)); !errors.As(err, new(runtime.UnsupportedError)) {
+		if err := s.CheckResize(image, limit(n), false); !errors.As(err, new(runtime.UnsupportedError)) {
 			t.Errorf("the check of %d MiB: %v", n, err)
 		}
 	}

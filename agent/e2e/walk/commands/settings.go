@@ -132,7 +132,7 @@ func (d *draw) drawSettings(p float64, ct model.Facts, suits func(setting) bool)
 func drawSet(d *draw) bool {
 	project := d.ct["project"]
 	path := d.pick(model.Paths()...)
-	mountsChange := !d.hasSnapshotWithMemory()
+	mountsChange := !d.hasSnapshotWithMemory() && notSuspended(d)
 	switch {
 	case d.chance(0.15) && d.ct[model.Mount+path] == "" && d.ct.Is(model.Mounted+path, ""):
 		d.drawVolume(project, path)
@@ -140,7 +140,7 @@ func drawSet(d *draw) bool {
 	case d.chance(0.15) && d.ct[model.Mount+path] != "":
 		d.flag("unbind", path)
 		_, writes := model.Source(d.ct[model.Mount+path])
-		d.mayFail(writes && d.ct[model.State] != model.Stopped)
+		d.mayFail(writes && d.ct[model.State] != model.Stopped) // the server opens those that it finds at its boot
 		d.mayFail(!mountsChange)
 	case d.chance(0.15):
 		d.drawNetworkChange()
@@ -204,6 +204,9 @@ func set(c *change) bool {
 	}
 	if !c.applySettings(c.ct) {
 		return false
+	}
+	if c.Has("volume") || c.Has("unbind") {
+		c.ct.Remount()
 	}
 	switch {
 	case c.ct[model.Trashed] == model.Yes:

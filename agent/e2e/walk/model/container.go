@@ -10,6 +10,14 @@ func (f Facts) Boot() {
 	f[State] = Up
 	f[Memory] = Empty
 	f.TakeAs(BootEnv, f, "env")
+	f.Remount()
+}
+
+// Remount gives the processes of a container its current mounts, unless it is stopped.
+func (f Facts) Remount() {
+	if f[State] == Stopped {
+		return
+	}
 	for _, path := range Paths() {
 		f.TakeAs(Mounted+path, f, Mount+path)
 	}

@@ -67,6 +67,9 @@ func (w World) AllowForFault(before, seen World, poweredOff string) {
 		if lostPower && slices.Contains([]string{Yes, No}, facts["onboot"]) {
 			facts.Forget(State)
 		}
+		if wasSuspending := was[State] == Up && facts[State] == Suspended; lostPower && wasSuspending {
+			facts.Forget(State)
+		}
 		hadProcesses := was[State] == Up || is[State] == Up
 		if lostPower && hadProcesses || was[Restarts] != is[Restarts] {
 			facts.MayHaveBooted()

@@ -151,7 +151,7 @@ func (c *container) mount() {
 	c.root, err = c.roots.Mount(c.t.Context(), c.spec, template)
 	must(c.t, err)
 	at := filepath.Join(c.root, "srv/data")
-	must(c.t, unix.Mount(runtime.MountPoint(c.root, 0), at, "", unix.MS_BIND, ""))
+	must(c.t, unix.Mount(runtime.MountPoint(c.root, c.spec.Mounts[0]), at, "", unix.MS_BIND, ""))
 	for _, at := range []string{c.root, at} { // the comparison must not change what it compares
 		must(c.t, unix.Mount("", at, "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_NOATIME, ""))
 	}

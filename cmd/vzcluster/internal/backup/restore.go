@@ -252,7 +252,7 @@ func restoreFiles(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 	if to == "-" {
 		return nil
 	}
-	to = cmp.Or(to, original.Name)
+	to = cmp.Or(to, original.Key())
 	return e.Show(c, map[string]any{"restored": paths, "to": to},
 		view.View{Names: paths, Prose: "restored " + strings.Join(paths, ", ") + " to " + to + "\n"})
 }

@@ -339,6 +339,7 @@ func hostDeps(
 		DiskStalls: &storage.Stalls{Images: disks}, Shared: storage.Shared{Images: disks},
 		SetSpare: disks.Spare.Set, Images: thin, TemplateRoot: images.Path, Volatile: oci.Volatile(),
 		DHCP: nics.DHCP(), Sleeper: e.Sleeper, Memory: cgroups, Pressure: cgroups, Guests: cgroups, Cloner: e.Cloner,
+		Mounter: e.Mounter,
 		Sniff: func(id, index int) (worker.Sniffer, error) { return sniffer.Open(id, index) },
 	}
 	deps.Migrator = func(h *migrator.Host) (migrator.Runner, migrator.Preflight) {

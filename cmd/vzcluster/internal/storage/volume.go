@@ -3,6 +3,7 @@ package storage
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -57,7 +58,7 @@ Examples:
 			},
 			{
 				Name: "resize", Usage: "resize a volume that was created without DIR", ArgsUsage: "NAME SIZE",
-				Description: `The new size applies when the volume's container next starts.
+				Description: `The new size applies at once, also while the volume's container runs.
 
 Examples:
   vzcluster volume resize data 40G
@@ -132,9 +133,12 @@ func resizeVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 	if err != nil {
 		return err
 	}
+	for _, note := range v.Notes {
+		fmt.Fprintln(e.Stderr, note)
+	}
 	sizes := func(v api.Volume) map[string]string { return map[string]string{"size": setting.ExactSize(v.Size)} }
 	return e.Show(c, v, view.View{
-		Names: []string{cluster.Qualify(v.Project, v.Name)}, Prose: view.Changes(name, sizes(old), sizes(v), "size"),
+		Names: []string{cluster.Qualify(v.Project, v.Name)}, Prose: view.Changes(name, sizes(old), sizes(v)),
 	})
 }
 

@@ -168,6 +168,7 @@ func Container(c api.Container, wide bool) View {
 	return View{Names: []string{c.Key()}, Fields: slices.Concat([]string{
 		"id", strconv.Itoa(c.ID), "name", c.Name, "project", cluster.StoredProject(c.Project), "host", c.Host, "state",
 		containerState(c.Summary()), "desired state", string(c.Desired), "detail", c.Detail,
+		"needs a restart", c.Pending,
 		"project suspended", map[cluster.Desired]string{
 			cluster.WantRunning: "yes; it starts when the project is resumed", cluster.WantStopped: "yes",
 		}[c.Held],

@@ -93,6 +93,8 @@ func operationTarget(o api.Operation) string {
 		return fmt.Sprintf("%d to %d", cmp.Or(o.Task.Source, o.Container), o.Task.Clone)
 	case cluster.OpSnapshot, cluster.OpSwitch, cluster.OpDropSnapshot, cluster.OpReinstall, cluster.OpClones:
 		return strings.TrimSpace(fmt.Sprintf("%d %s", o.Container, o.Task.Snapshot))
+	case cluster.OpMount, cluster.OpUnmount:
+		return fmt.Sprintf("%d %s", o.Container, strings.Join(o.Task.Paths, ", "))
 	case cluster.OpDrain:
 		return fmt.Sprintf("%s, %s", o.Host, Migrations(len(o.Steps)))
 	}

@@ -177,7 +177,7 @@ function AttachDialog({ volume: { name, project } }: { volume: Volume }) {
   return (
     <FormDialog title={`Attach ${name}`} action="Attach" disabled={!form.id} onSubmit={submit}>
       <SelectField label="Container" options={options} {...bind("id")} />
-      <TextField label="Path" required hint="The container mounts it at its next start." {...bind("where")} />
+      <TextField label="Path" required hint="Where the container mounts it." {...bind("where")} />
       <Checkbox label="Read-only" {...bind("ro")} />
     </FormDialog>
   );

@@ -1,0 +1,162 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/hotplug"
+)
+
+// Mounter changes the mounts of running containers. The spec has all mounts, also those that the paths name. Its
+// methods change all of those or none, and can be repeated after a crash.
+type Mounter struct {
+	oci          runtime.OCI
+	cgroups      runtime.Cgroups
+	roots        runtime.Roots
+	volumes      Volumes
+	rootFS       *RootFS
+	checkpointer *Checkpointer
+}
+
+// mountChange is one call of a Mounter.
+type mountChange struct {
+	*Mounter
+	spec    runtime.Spec
+	guest   hotplug.Guest
+	changed []runtime.DirMount // each after those that enclose it
+	kept    []runtime.DirMount
+}
+
+func (m *Mounter) begin(ctx context.Context, s runtime.Spec, paths []string) (c mountChange, err error) {
+	st, err := m.oci.Status(s.ID)
+	if err != nil {
+		return c, err
+	}
+	if !st.Running {
+		return c, fmt.Errorf("container %d: %w", s.ID, runtime.ErrNotRunning)
+	}
+	c = mountChange{Mounter: m, spec: s}
+	for _, f := range s.Mounts {
+		if slices.Contains(paths, f.Path) {
+			c.changed = append(c.changed, f)
+		} else {
+			c.kept = append(c.kept, f)
+		}
+	}
+	slices.SortFunc(c.changed, func(a, b runtime.DirMount) int { return strings.Compare(a.Path, b.Path) })
+	c.guest = hotplug.Guest{
+		Init: st.PID, UIDBase: s.UIDBase, Mounts: s.Mounts,
+		Processes: func() ([]int, error) { return m.cgroups.PIDs(s.ID) },
+	}
+	c.guest.Root, err = c.mountOnHost(ctx, c.kept...)
+	return c, err
+}
+
+// mountOnHost mounts some volumes and host directories next to the root, and returns the path of that.
+func (c mountChange) mountOnHost(ctx context.Context, mounts ...runtime.DirMount) (string, error) {
+	s := c.spec
+	s.Mounts = mounts
+	return c.rootFS.mount(ctx, s)
+}
+
+// Attach gives mounts to the processes of a container, and returns how long they were frozen. It calls s.Mounted once
+// the volumes exist. After an error other than runtime.ErrStillMounted, the processes have none of the mounts.
+func (m *Mounter) Attach(ctx context.Context, s runtime.Spec, paths []string) (pause time.Duration, err error) {
+	c, err := m.begin(ctx, s, paths)
+	if err != nil {
+		return 0, err
+	}
+	if err = c.prepare(ctx); err == nil {
+		// A write between the copy to a new volume and its mount would be hidden.
+		frozen := time.Now()
+		err = m.checkpointer.WhileFrozen(ctx, s.ID, func() error { return c.attach(ctx) })
+		pause = time.Since(frozen)
+	}
+	if err == nil {
+		return pause, nil
+	}
+	c.changed = slices.DeleteFunc(c.changed, func(f runtime.DirMount) bool { return !c.guest.Has(f) })
+	if left := c.detach(); left != nil {
+		return pause, errors.Join(runtime.ErrStillMounted, err, left)
+	}
+	return pause, errors.Join(err, m.roots.KeepMounts(s.ID, c.kept))
+}
+
+// prepare does the part of Attach that the processes do not notice.
+func (c mountChange) prepare(ctx context.Context) error {
+	for _, f := range c.changed {
+		_ = c.volumes.Resize(f, false) // Updater.ResizeVolume follows, and reports an error that lasts
+	}
+	root, err := c.mountOnHost(ctx, c.changed...)
+	if err != nil {
+		return err
+	}
+	if err := c.spec.Mounted(ctx, root); err != nil {
+		return err
+	}
+	return c.cgroups.Update(c.spec.ID, c.spec.Limits) // the I/O limits name each device
+}
+
+func (c mountChange) attach(ctx context.Context) error {
+	missing := slices.DeleteFunc(slices.Clone(c.changed), c.guest.Has)
+	for _, f := range missing {
+		if err := c.guest.CheckCoverable(f.Path); err != nil {
+			return err
+		}
+	}
+	for _, f := range missing {
+		if err := c.volumes.Seed(ctx, c.spec, c.guest.Root, f.Path); err != nil {
+			return err
+		}
+	}
+	return c.guest.Attach(missing...)
+}
+
+// Detach takes mounts from the processes of a container. It returns a runtime.UnsupportedError that names the users of
+// one that is busy.
+func (m *Mounter) Detach(ctx context.Context, s runtime.Spec, paths []string) error {
+	c, err := m.begin(ctx, s, paths)
+	if err != nil {
+		return err
+	}
+	for _, f := range c.changed {
+		_, _ = c.mountOnHost(ctx, f) // for a repeated call; a host directory that is gone must not prevent this one
+		if err := c.guest.CheckUnused(f.Path); err != nil {
+			return err
+		}
+	}
+	err = c.release(ctx)
+	if err == nil {
+		return nil
+	}
+	if _, undo := c.mountOnHost(context.WithoutCancel(ctx), c.changed...); undo != nil {
+		return errors.Join(err, undo)
+	}
+	return errors.Join(err, c.guest.Attach(slices.DeleteFunc(c.changed, c.guest.Has)...))
+}
+
+func (c mountChange) detach() error {
+	for _, f := range slices.Backward(c.changed) {
+		if err := c.guest.Detach(f); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// release ends the mounts in the container and on the host.
+func (c mountChange) release(ctx context.Context) error {
+	awaitEnd := c.guest.WatchVolumes(c.changed)
+	if err := c.detach(); err != nil {
+		return err
+	}
+	if err := c.roots.KeepMounts(c.spec.ID, c.kept); err != nil {
+		return err
+	}
+	return awaitEnd(ctx)
+}

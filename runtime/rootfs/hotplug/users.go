@@ -1,0 +1,290 @@
+package hotplug
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moby/sys/mountinfo"
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/budget"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
+)
+
+func refuse(format string, args ...any) error {
+	return runtime.UnsupportedError(fmt.Sprintf(format, args...))
+}
+
+// name describes a process as the container sees it.
+func name(pid int) string { return fmt.Sprintf("%q (PID %s)", proc.Name(pid), proc.Guest(pid)) }
+
+// within reports whether a path is a directory or lies below it.
+func within(path, dir string) bool {
+	return strings.HasPrefix(path+"/", strings.TrimSuffix(dir, "/")+"/")
+}
+
+// subtree is a directory of a file system, with everything below it.
+type subtree struct {
+	major, minor int
+	root         string // in the file system
+}
+
+// has reports whether a mount shows a part of the subtree.
+func (s subtree) has(m proc.Mount) bool {
+	return m.Major == s.major && m.Minor == s.minor && within(m.Root, s.root)
+}
+
+// source returns what the host has mounted for f.
+func (g Guest) source(f runtime.DirMount) (s subtree, mounted bool) {
+	root, _ := filepath.EvalSymlinks(g.Root) // as in the table of mounts; without it, nothing is mounted
+	found, _ := mountinfo.GetMounts(mountinfo.SingleEntryFilter(runtime.MountPoint(root, f)))
+	if len(found) == 0 {
+		return s, false
+	}
+	return subtree{found[0].Major, found[0].Minor, found[0].Root}, true
+}
+
+// namespace is a mount namespace of the container.
+type namespace struct {
+	pid     int // of the member whose mounts were read
+	mounts  []proc.Mount
+	members []int
+	// nested says that it has another root than init, so that its paths mean other files.
+	nested bool
+}
+
+// namespaces returns the mount namespaces that have processes. That of init is first.
+func (g Guest) namespaces() (all []*namespace, _ error) {
+	pids, err := g.Processes()
+	if err != nil {
+		return nil, err
+	}
+	limit := budget.New()
+	byLink := map[string]*namespace{}
+	pids = slices.DeleteFunc(pids, func(pid int) bool { return pid == g.Init })
+	for _, pid := range append([]int{g.Init}, pids...) {
+		link := proc.Link(pid, "ns/mnt")
+		if byLink[link] == nil {
+			mounts, _ := proc.MountsWithin(limit, pid) // it may have exited
+			byLink[link] = &namespace{pid: pid, mounts: mounts}
+			all = append(all, byLink[link])
+		}
+		byLink[link].members = append(byLink[link].members, pid)
+	}
+	for _, ns := range all {
+		top := ns.subtreeAt("/") // a process in a chroot may see none
+		ns.nested = top != subtree{} && top != all[0].subtreeAt("/")
+	}
+	return all, limit.Err()
+}
+
+// subtreeAt returns what the namespace shows at a path without symbolic links.
+func (ns *namespace) subtreeAt(dir string) (s subtree) {
+	longest := 0
+	for _, m := range ns.mounts {
+		if within(dir, m.Mountpoint) && len(m.Mountpoint) >= longest {
+			longest = len(m.Mountpoint)
+			s = subtree{m.Major, m.Minor, path.Join(m.Root, dir[longest:])}
+		}
+	}
+	return s
+}
+
+// CheckCoverable returns a runtime.UnsupportedError if a mount on a path would hide files that are in use. Their users
+// would go on writing there, and lose those writes at their next start.
+func (g Guest) CheckCoverable(dir string) error {
+	all, err := g.namespaces()
+	if err != nil {
+		return err
+	}
+	const remedy = "choose another path, or stop the container first"
+	if proc.ServedAmong(all[0].mounts).Covers(dir) {
+		return refuse("%s lies in a FUSE file system; %s", dir, remedy)
+	}
+	covered := all[0].subtreeAt(dir)
+	for _, ns := range all {
+		for _, m := range ns.mounts {
+			if ns == all[0] && within(m.Mountpoint, dir) {
+				return refuse("the container already has a mount on %q; %s", m.Mountpoint, remedy)
+			}
+			if covered.has(m) {
+				return errBound(dir, ns, m)
+			}
+		}
+	}
+	return checkUnused(all, dir)
+}
+
+func errBound(dir string, ns *namespace, m proc.Mount) error {
+	return refuse("%s is in use: the mount namespace of %s has it on %q; unmount it there, or stop that process",
+		dir, name(ns.pid), m.Mountpoint)
+}
+
+// checkNoOtherCopy refuses a mount that the container has bound to another path, or given to a nested container.
+func (g Guest) checkNoOtherCopy(all []*namespace, f runtime.DirMount, source subtree) error {
+	var others []subtree // they may show the same files
+	for _, o := range g.Mounts {
+		if s, mounted := g.source(o); mounted && o.Path != f.Path {
+			others = append(others, s)
+		}
+	}
+	for _, ns := range all {
+		for _, m := range ns.mounts {
+			isAtPath := m.Mountpoint == f.Path && !ns.nested
+			isOfOther := slices.ContainsFunc(others, func(s subtree) bool { return s.has(m) })
+			isCover := within(m.Mountpoint, "/proc") || within(m.Mountpoint, "/sys") // from the agent's directory
+			if source.has(m) && !isAtPath && !isOfOther && !isCover {
+				return errBound(f.Path, ns, m)
+			}
+		}
+	}
+	return nil
+}
+
+// CheckUnused returns a runtime.UnsupportedError that names the processes which use the files at or below a path.
+func (g Guest) CheckUnused(dir string) error {
+	all, err := g.namespaces()
+	if err != nil {
+		return err
+	}
+	return checkUnused(all, dir)
+}
+
+func checkUnused(all []*namespace, dir string) error {
+	var pids []int
+	for _, ns := range all {
+		if !ns.nested {
+			pids = append(pids, ns.members...)
+		}
+	}
+	return checkUsers(pids, dir, func(_, target string) bool { return within(target, dir) })
+}
+
+// fileTest gets a link in /proc to a file that a process uses, and the target of that link.
+type fileTest func(link, target string) bool
+
+// maxNames bounds the processes in a message.
+const maxNames = 8
+
+func checkUsers(pids []int, dir string, matches fileTest) error {
+	var users []string
+	limit := budget.New()
+	for _, pid := range pids {
+		if err := limit.Spend("the open files", 0); err != nil {
+			return err
+		}
+		if uses(pid, matches) {
+			users = append(users, name(pid))
+		}
+	}
+	if len(users) == 0 {
+		return nil
+	}
+	if more := len(users) - maxNames; more > 0 {
+		users = append(users[:maxNames], fmt.Sprintf("and %d more", more))
+	}
+	return refuse("%s is in use by %s; stop those processes first", dir, strings.Join(users, ", "))
+}
+
+var errFound = errors.New("found")
+
+// uses reports whether the directories, the open files or the mappings of a process include a file that matches.
+func uses(pid int, matches fileTest) bool {
+	for _, link := range []string{"cwd", "root"} {
+		if matches(proc.Path(pid, link), proc.Link(pid, link)) {
+			return true
+		}
+	}
+	for m := range proc.Mappings(pid) {
+		if path.IsAbs(m.Name) && matches(proc.Path(pid, fmt.Sprintf("map_files/%x-%x", m.Start, m.End)), m.Name) {
+			return true
+		}
+	}
+	err := proc.EachDescriptor(pid, func(d proc.Descriptor) error {
+		if matches(proc.Path(pid, fmt.Sprint("fd/", d.FD)), d.Target) {
+			return errFound
+		}
+		return nil
+	})
+	return errors.Is(err, errFound)
+}
+
+// releaseTimeout is how long the file system of a volume may outlast its last known mount. Each new mount namespace on
+// the host has a copy of that mount for a moment.
+const releaseTimeout = 5 * time.Second
+
+// WatchVolumes returns a function to call after the container and the host have unmounted some mounts. It returns a
+// runtime.UnsupportedError if one of the volumes among them is still held, as after a lazy unmount.
+func (g Guest) WatchVolumes(mounts []runtime.DirMount) func(context.Context) error {
+	volumes := map[string]subtree{}
+	for _, f := range mounts {
+		if s, mounted := g.source(f); mounted && f.IsLocalVolume() {
+			volumes[f.Path] = s
+		}
+	}
+	return func(ctx context.Context) error {
+		for dir, s := range volumes {
+			if err := g.awaitRelease(ctx, dir, s); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
+
+func (g Guest) awaitRelease(ctx context.Context, dir string, volume subtree) error {
+	isKept := slices.ContainsFunc(g.Mounts, func(f runtime.DirMount) bool {
+		s, _ := g.source(f)
+		return s == volume
+	})
+	if isKept || !volume.isMounted() {
+		return nil
+	}
+	pids, err := g.Processes()
+	if err != nil {
+		return err
+	}
+	if err := checkUsers(pids, dir, volume.holdsFile); err != nil {
+		return err
+	}
+
+	ofHost, err := proc.Mounts(os.Getpid())
+	if err != nil || slices.ContainsFunc(ofHost, volume.has) { // another container has it too
+		return err
+	}
+	for deadline := time.Now().Add(releaseTimeout); volume.isMounted(); {
+		if time.Now().After(deadline) {
+			return refuse("%s is held by something other than a process, such as a persistent mount namespace; "+
+				"stop the container first", dir)
+		}
+		if err := wait.Sleep(ctx, 20*time.Millisecond); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// isMounted reports whether the kernel still has the ext4 file system of a volume.
+func (s subtree) isMounted() bool {
+	device, err := os.Readlink(fmt.Sprintf("/sys/dev/block/%d:%d", s.major, s.minor))
+	if err == nil {
+		_, err = os.Stat("/sys/fs/ext4/" + path.Base(device))
+	}
+	return err == nil
+}
+
+// holdsFile is a fileTest for the whole file system. It asks no FUSE server.
+func (s subtree) holdsFile(link, _ string) bool {
+	var st unix.Statx_t
+	err := unix.Statx(unix.AT_FDCWD, link, unix.AT_STATX_DONT_SYNC, 0, &st)
+	return err == nil && int(st.Dev_major) == s.major && int(st.Dev_minor) == s.minor
+}

@@ -141,8 +141,11 @@ func (src *Source) rollBack(ctx context.Context, op *cluster.Operation, spec run
 	} else if err != nil {
 		return fmt.Errorf("failed to start container %d from disk: %w", op.Container, err)
 	}
-	if err := src.Host.Start(ctx, spec); err != nil {
-		return fmt.Errorf("failed to start container %d from disk: %w", op.Container, err)
+	if err := startFromDisk(ctx, src.Host.Start, spec); errors.As(err, new(startError)) {
+		src.Log.Error("failed to start a container after a rollback", "container", op.Container, "error", err)
+		return nil
+	} else if err != nil {
+		return err
 	}
 	if err := src.Hook.at(FailpointSourceRestarted, op.ID); err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // Recover takes over an incoming migration that has no stream: the agent was restarted, or a step failed after the
@@ -56,7 +57,8 @@ func (t *Target) recoverWithReason(ctx context.Context, op *cluster.Operation, s
 	}
 	a.running = ct.ShouldRun()
 	restarted, err := a.ensureRunning(ctx)
-	if err != nil {
+	var unstarted startError
+	if err != nil && !errors.As(err, &unstarted) {
 		return err
 	}
 	if err := t.Hook.at(FailpointTargetRecovered, op.ID); err != nil {
@@ -65,6 +67,9 @@ func (t *Target) recoverWithReason(ctx context.Context, op *cluster.Operation, s
 	if !now.Final() {
 		result := cluster.MoveResult{
 			From: op.From, To: op.To, Mode: op.Mode, TotalMS: milliseconds(a.clock.total()), Restarted: restarted,
+		}
+		if unstarted.error != nil {
+			result.StartFailure = runtime.Explain(unstarted.error, op.To)
 		}
 		if err := t.Coordinator.Finish(ctx, op.ID, result); err != nil {
 			return err
@@ -125,10 +130,29 @@ func (a *incoming) ensureRunning(ctx context.Context) (restarted bool, err error
 	if err := a.Disk.RemoveAll(a.images); err != nil {
 		return false, fmt.Errorf("failed to remove the checkpoint of container %d: %w", a.spec.ID, err)
 	}
-	if err := a.Host.Start(ctx, a.spec); err != nil {
-		return false, fmt.Errorf("failed to start container %d from disk: %w", a.spec.ID, err)
+	return lost, startFromDisk(ctx, a.Host.Start, a.spec)
+}
+
+// startError says that a container does not boot. Its migration must end nevertheless, because nobody could repair or
+// stop a container that stays locked. The host then reports the failure like that of any start.
+type startError struct{ error }
+
+// startTries is how often a migration tries to boot a container.
+const startTries = 3
+
+// startFromDisk returns a startError if the container does not boot, or the error of ctx.
+func startFromDisk(
+	ctx context.Context, start func(context.Context, runtime.Spec) error, spec runtime.Spec,
+) (err error) {
+	for range startTries {
+		if err = start(ctx, spec); err == nil {
+			return nil
+		}
+		if err := wait.Sleep(ctx, retryInterval); err != nil {
+			return err
+		}
 	}
-	return lost, nil
+	return startError{err}
 }
 
 // committedTries is how often a committed checkpoint is restored before its memory, the only copy, is given up.

@@ -208,3 +208,17 @@ func TestApplicationExits(t *testing.T) {
 		t.Errorf("after a migration, PID 1 and the log are %q", got)
 	}
 }
+
+// TestMigrationEndsIfTheContainerDoesNotStart then follows the advice of the error.
+func TestMigrationEndsIfTheContainerDoesNotStart(t *testing.T) {
+	k := sharedLab(t)
+	c := k.run("broken", "busybox")
+	k.vz("set", "broken", "--", "/missing")
+	k.inside("broken", "echo kept >/file")
+	for _, to := range []string{k.otherHost(c.Host), c.Host} { // it runs, and then it has failed
+		k.mustFail(1, []string{"is now on " + to, "/missing"}, "migrate", "broken", to, "--offline")
+	}
+	k.vz("set", "broken", "--", "sleep", "1000")
+	k.vz("restart", "broken")
+	k.wantInside("broken", "cat /file", "kept")
+}

@@ -206,6 +206,10 @@ func migrationError(ct string, op api.Operation) error {
 		return api.Errorf(api.CodeFailed, hint, "migration of %s was rolled back; it is still on %s: %s", ct, op.From,
 			view.Dash(op.Error))
 	}
+	if op.Result != nil && op.Result.StartFailure != "" {
+		return api.Errorf(api.CodeFailed, "", "%s is now on %s, but does not start: %s", ct, op.To,
+			op.Result.StartFailure)
+	}
 	return operation.Err(op, "migration of "+ct)
 }
 

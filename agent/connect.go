@@ -11,8 +11,11 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/defaultnetwork"
+	"github.com/vzcluster/vzcluster/cluster/trust"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
+	"github.com/vzcluster/vzcluster/runtime/sys/spare"
 )
 
 // Connector connects a host to the network of the cluster that it creates or joins.
@@ -91,7 +94,7 @@ func (a *Agent) settleConnection() error {
 	if err == nil && !IsMember(a.cfg) {
 		var r runtime.Rollback
 		if err = json.Unmarshal(raw, &r); err == nil {
-			err = errors.Join(a.deps.Connector.Undo(r), os.RemoveAll(connectionPath(a.cfg)))
+			err = errors.Join(a.deps.Connector.Undo(r), spare.Remove(connectionPath(a.cfg)))
 		}
 	}
 	if err != nil {
@@ -105,6 +108,7 @@ func (a *Agent) saveConnection(c connection) error {
 	if err := os.MkdirAll(a.identityDir(), 0o700); err != nil {
 		return err
 	}
+	defer spare.Keep(connectionPath(a.cfg))
 	return saveJSON(connectionPath(a.cfg), c)
 }
 
@@ -114,4 +118,15 @@ func saveJSON(path string, v any) error {
 		return err
 	}
 	return atomicfile.WriteFile(path, raw, 0o600)
+}
+
+// RepairIdentity restores the damaged files that make the host a member. It must precede each use of them.
+func RepairIdentity(cfg config.Config) error {
+	if errors.Is(CheckFormats(cfg), formatversion.ErrNewer) { // that is no damage
+		return nil
+	}
+	if err := trust.RepairIdentity(filepath.Join(cfg.DataDir, identityDir)); err != nil {
+		return err
+	}
+	return spare.Repair(connectionPath(cfg), json.Valid)
 }

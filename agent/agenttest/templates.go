@@ -122,3 +122,5 @@ func (t *Templates) Age(by time.Duration) {
 		t.touch(d, time.Now().Add(-by))
 	}
 }
+
+func (t *Templates) CheckArchive(string) error { return nil }

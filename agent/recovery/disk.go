@@ -21,6 +21,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
 	"github.com/vzcluster/vzcluster/cluster/trust"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/spare"
 )
 
 // Paths locates what a host stores about its cluster.
@@ -78,6 +79,7 @@ func (p Paths) save(r record) error {
 	if err := atomicfile.WriteFile(p.record(), raw, 0o600); err != nil {
 		return fmt.Errorf("failed to record the cluster epoch: %w", err)
 	}
+	spare.Keep(p.record())
 	return nil
 }
 
@@ -101,6 +103,9 @@ func Load(p Paths, log *slog.Logger) (*RaftDir, error) {
 
 // Open calls Load, completes a change of epoch, and sets aside what is damaged in the raft directory.
 func Open(p Paths, log *slog.Logger) (*RaftDir, error) {
+	if err := spare.Repair(p.record(), json.Valid); err != nil {
+		return nil, err
+	}
 	d, err := Load(p, log)
 	if err != nil || d.Fenced() {
 		return d, err

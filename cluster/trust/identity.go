@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/spare"
 )
 
 // Identity holds the credentials of a cluster host.
@@ -62,7 +63,16 @@ func SaveIdentity(dir string, id *Identity) error {
 	if err := atomicfile.WriteFile(filepath.Join(dir, identityFile), text.Bytes(), 0o600); err != nil {
 		return fmt.Errorf("failed to save the host's identity: %w", err)
 	}
+	spare.Keep(filepath.Join(dir, identityFile))
 	return nil
+}
+
+// RepairIdentity restores an identity whose file is missing or damaged, if it has a spare copy.
+func RepairIdentity(dir string) error {
+	return spare.Repair(filepath.Join(dir, identityFile), func(text []byte) bool {
+		_, err := parseIdentity(text)
+		return err == nil
+	})
 }
 
 // LoadIdentity reads the file written by SaveIdentity. The error matches fs.ErrNotExist if the host has no identity.
@@ -73,7 +83,8 @@ func LoadIdentity(dir string) (*Identity, error) {
 	}
 	id, err := parseIdentity(text)
 	if err != nil {
-		return nil, fmt.Errorf("failed to load the host's identity from %s: %w", filepath.Join(dir, identityFile), err)
+		return nil, fmt.Errorf("failed to load the host's identity from %s: %w; restore it from a backup",
+			filepath.Join(dir, identityFile), err)
 	}
 	return id, nil
 }

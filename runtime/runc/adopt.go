@@ -14,6 +14,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/spare"
 )
 
 // Prepare implements runtime.OCI. It uses runc's libraries to create the cgroup's device rules and runc's record. `runc
@@ -142,5 +143,6 @@ func (r *Runc) Adopt(id, pid int) error {
 	if err != nil {
 		return fmt.Errorf("failed to adopt container %d: %w", id, err)
 	}
+	spare.Keep(r.recordFile(id))
 	return nil
 }

@@ -22,6 +22,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+	"github.com/vzcluster/vzcluster/runtime/sys/spare"
 	"github.com/vzcluster/vzcluster/runtime/sys/stall"
 )
 
@@ -146,6 +147,7 @@ func (r *Runc) writeBundle(s runtime.Spec, root, cgroup, userNS string) (string,
 	if err != nil {
 		return "", nil, fmt.Errorf("failed to write the specification of container %d: %w", s.ID, err)
 	}
+	spare.Keep(filepath.Join(dir, "config.json"))
 	return dir, spec, nil
 }
 
@@ -205,7 +207,21 @@ func createCgroupAs(dir string, owner int) error {
 
 // Start implements runtime.OCI.
 func (r *Runc) Start(ctx context.Context, id int) error {
+	spare.Keep(r.recordFile(id))
 	return r.run(ctx, id, "start", strconv.Itoa(id))
+}
+
+// RepairRecords restores the damaged records and specifications of running containers. A container without its record
+// would be taken for one that has exited.
+func (r *Runc) RepairRecords() (err error) {
+	entries, _ := os.ReadDir(r.cfg.State) // there are none after a boot
+	for _, e := range entries {
+		if id, notID := strconv.Atoi(e.Name()); notID == nil {
+			specification := filepath.Join(r.bundle(id), "config.json")
+			err = errors.Join(err, spare.Repair(r.recordFile(id), json.Valid), spare.Repair(specification, json.Valid))
+		}
+	}
+	return err
 }
 
 // state is the part of runc's state.json that is read back.

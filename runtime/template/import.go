@@ -60,7 +60,7 @@ func (s *Store) Fetch(ctx context.Context, digest string, r io.Reader) (Info, er
 	if _, err := parseDigest(digest); err != nil {
 		return Info{}, err
 	}
-	if info, err := s.Info(digest); err == nil && s.Has(digest) {
+	if info, err := s.Info(digest); err == nil && s.Has(digest) && s.CheckArchive(digest) == nil {
 		return info, nil
 	}
 	info, err := s.importArchive(ctx, r, digest, ImportOptions{accepted: true})

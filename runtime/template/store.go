@@ -30,6 +30,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/spare"
 )
 
 // Parts of a template's directory.
@@ -70,6 +71,8 @@ func (i *Info) recordDropped(notes []string) {
 type Store struct {
 	dir string
 	mu  sync.Mutex // guards mounts and the renames that add or remove a template
+
+	checked sync.Map // by digest, the fs.FileInfo of the archive that CheckArchive has last found intact
 }
 
 var _ runtime.Templates = (*Store)(nil)
@@ -95,6 +98,9 @@ func Open(dir string) (*Store, error) {
 			if err := os.RemoveAll(filepath.Join(dir, e.Name())); err != nil {
 				return nil, fmt.Errorf("failed to clean up after an interrupted import: %w", err)
 			}
+		}
+		for _, name := range []string{infoFile, manifestFile} {
+			_ = spare.Repair(filepath.Join(dir, e.Name(), name), json.Valid) // the other templates stay usable
 		}
 	}
 	return &Store{dir: dir}, nil
@@ -176,6 +182,34 @@ func (s *Store) Archive(digest string) (io.ReadCloser, int64, error) {
 		return nil, 0, errors.Join(fmt.Errorf("template %s: %w", digest, err), f.Close())
 	}
 	return f, info.Size(), nil
+}
+
+// CheckArchive fails if the archive of a template is missing or damaged. Fetch and Import replace such an archive. It
+// reads the file only the first time, and after a change.
+func (s *Store) CheckArchive(digest string) error {
+	info, err := s.Info(digest)
+	if err != nil {
+		return err
+	}
+	templateDir, _ := s.templateDir(digest) // Info has checked the digest
+	f, err := os.Open(filepath.Join(templateDir, archiveFile))
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	now, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	known, _ := s.checked.Load(digest)
+	if was, ok := known.(fs.FileInfo); ok && os.SameFile(was, now) && was.ModTime().Equal(now.ModTime()) {
+		return nil
+	}
+	if err := checkArchive(f, info); err != nil {
+		return fmt.Errorf("%s is damaged: %w", f.Name(), err)
+	}
+	s.checked.Store(digest, now)
+	return nil
 }
 
 // Info describes a template, or returns ErrNoTemplate.
@@ -271,11 +305,17 @@ func (s *Store) publish(tmp string, info Info) error {
 	if err := os.WriteFile(filepath.Join(tmp, infoFile), data, 0o600); err != nil {
 		return err
 	}
+	spare.Keep(filepath.Join(tmp, infoFile))
+	spare.Keep(filepath.Join(tmp, manifestFile))
 	if err := atomicfile.SyncFS(tmp); err != nil {
 		return err
 	}
+	lacksArchive := s.CheckArchive(info.Digest) != nil
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.Has(info.Digest) && lacksArchive {
+		return os.Rename(filepath.Join(tmp, archiveFile), filepath.Join(templateDir, archiveFile))
+	}
 	if s.Has(info.Digest) {
 		return nil
 	}

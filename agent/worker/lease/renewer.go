@@ -29,6 +29,7 @@ import (
 	protocol "github.com/vzcluster/vzcluster/cluster/lease"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
+	"github.com/vzcluster/vzcluster/runtime/sys/spare"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -94,8 +95,11 @@ func (r *Renewer) Open() error {
 	return nil
 }
 
-// readJSON decodes a file, unless it does not exist.
+// readJSON repairs and decodes a file, unless it does not exist.
 func readJSON(file string, to any) error {
+	if err := spare.Repair(file, json.Valid); err != nil {
+		return err
+	}
 	raw, err := os.ReadFile(file)
 	if err == nil {
 		err = json.Unmarshal(raw, to)
@@ -175,6 +179,7 @@ func (r *Renewer) save(leases []protocol.Lease) error {
 	if err != nil {
 		return fmt.Errorf("failed to store the leases: %w", err)
 	}
+	spare.Keep(r.File)
 	r.stored = leases
 	return nil
 }

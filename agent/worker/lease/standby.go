@@ -20,6 +20,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
+	"github.com/vzcluster/vzcluster/runtime/sys/spare"
 )
 
 // Copies gives access to the standby copies of this host.
@@ -212,6 +213,7 @@ func (sb *Standby) save() error {
 		err = atomicfile.WriteFile(sb.File, raw, 0o600)
 	}
 	if err == nil {
+		spare.Keep(sb.File)
 		sb.stored = takeovers
 	}
 	return err

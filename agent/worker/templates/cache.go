@@ -75,6 +75,8 @@ type LocalStore interface {
 	Has(digest string) bool
 	// Archive returns the compressed archive and its size, -1 when unknown.
 	Archive(digest string) (io.ReadCloser, int64, error)
+	// CheckArchive fails if that archive is missing or damaged. Fetch and Import then replace it.
+	CheckArchive(digest string) error
 	// Fetch stores an archive that another host sent, and checks its digest.
 	Fetch(ctx context.Context, digest string, r io.Reader) (template.Info, error)
 	// OpenBundle returns the finished image with its archive, if they have the digest bundle.
@@ -240,6 +242,23 @@ func (tc *Cache) Ensure(ctx context.Context, digest string) error {
 	return err
 }
 
+// EnsureArchive is Ensure for a backup, which could not be restored with a damaged archive of its template.
+func (tc *Cache) EnsureArchive(ctx context.Context, digest string) error {
+	if err := tc.Ensure(ctx, digest); err != nil {
+		return err
+	}
+	defer stall.Exempt(ctx)()
+	damage := tc.Local.CheckArchive(digest)
+	if damage == nil {
+		return nil
+	}
+	tc.Log.Warn("fetching the archive of a template again", "error", damage)
+	if err := tc.fetch(ctx, digest); err != nil {
+		return fmt.Errorf("%w, and %w; import the same archive again on %s", damage, err, tc.Host)
+	}
+	return nil
+}
+
 func (tc *Cache) handleFetch(r *http.Request) (any, error) {
 	digest := r.PathValue("digest")
 	known, cancel := context.WithTimeout(r.Context(), store.ReadTimeout) // the replica may be behind
@@ -317,7 +336,7 @@ func (tc *Cache) sources(t *cluster.Template) []source {
 			down = append(down, source{host: host})
 		default:
 			archives = append(archives, source{host: host})
-			if t.Bundle != "" {
+			if t.Bundle != "" && !tc.Local.Has(t.Digest) { // an image that is here stays
 				bundles = append(bundles, source{host, t.Bundle})
 			}
 		}

@@ -107,7 +107,7 @@ func OpenSet(dataDir string, kinds map[string]Kind) (*Set, error) {
 		s.members, err = s.build(definitions...)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("failed to read the storage pools from %s: %w; delete that file, and the agent writes "+
+		return nil, fmt.Errorf("failed to read the storage pools from %s: %w; delete it, and the agent writes "+
 			"it again", filepath.Join(dataDir, setFile), err)
 	}
 	return s, nil

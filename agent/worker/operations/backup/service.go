@@ -127,7 +127,7 @@ func (s *Service) capture(ctx context.Context, op *cluster.Operation, c *cluster
 		err = s.Guard.Prepare(ctx, c, ownership.Everything)
 	}
 	if err == nil {
-		err = s.Templates.Ensure(ctx, c.Digest)
+		err = s.Templates.EnsureArchive(ctx, c.Digest)
 	}
 	if err != nil {
 		return nil, err

@@ -94,9 +94,12 @@ func agentCommand() *cli.Command {
 				if mount.await(c.Context, notifier) != nil {
 					return nil //nolint:nilerr // a signal has ended the agent
 				}
-				if cfg, err = agentConfig(c); err != nil { // the name and the capacity depend on the directory
-					return err
-				}
+			}
+			if err := agent.RepairIdentity(cfg); err != nil {
+				return err
+			}
+			if cfg, err = agentConfig(c); err != nil { // the name and the capacity depend on the directory
+				return err
 			}
 			tuneCollector(c.Context, leastMemoryLimit)
 			for {
@@ -297,6 +300,9 @@ func hostDeps(
 		Binary: cfg.Runtime.Runc, State: filepath.Join(cfg.RunDir, "runc"), Bundles: containers, Unified: tree.V2(),
 		ProcFS: runc.ProcFS{Dir: procFSDir(cfg), Files: procview.Files()}, ExpectCommand: cgroups.ExpectCommand,
 	})
+	if err := oci.RepairRecords(); err != nil {
+		log.Warn("failed to repair the record of a container", "error", err)
+	}
 	layers := rootfs.NewLayers(roots, oci.Volatile())
 	c := engine.Config{
 		Dir: containers, Templates: images, Roots: roots, Disks: layers, Stash: layers, Volumes: roots.Volumes(),
@@ -340,7 +346,7 @@ func hostDeps(
 		SetSpare: disks.Spare.Set, Images: thin, TemplateRoot: images.Path, Volatile: oci.Volatile(),
 		DHCP: nics.DHCP(), Sleeper: e.Sleeper, Memory: cgroups, Pressure: cgroups, Guests: cgroups, Cloner: e.Cloner,
 		Mounter: e.Mounter,
-		Sniff: func(id, index int) (worker.Sniffer, error) { return sniffer.Open(id, index) },
+		Sniff:   func(id, index int) (worker.Sniffer, error) { return sniffer.Open(id, index) },
 	}
 	deps.Migrator = func(h *migrator.Host) (migrator.Runner, migrator.Preflight) {
 		return migrator.New(h, migrator.Engine{

@@ -11,6 +11,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime/disk/pool"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/spare"
 )
 
 // markerFile holds the pool.Definition of the pool that a directory belongs to. Every pool and host uses the same name
@@ -58,6 +59,9 @@ func (p Pool) checkMarker() error {
 		}
 		err = p.readMarker()
 	}
+	if err != nil && spare.Repair(p.marker(), json.Valid) == nil {
+		err = p.readMarker()
+	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return pool.Unavailable(p.definition.Name, fmt.Sprintf("%s is missing on %s; mount its disk on %s",
 			p.marker(), p.definition.Host, p.definition.Source))
@@ -98,6 +102,7 @@ func (p Pool) SetUp(context.Context) error {
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return errors.Join(err, os.Remove(f.Name()))
 	}
+	spare.Keep(p.marker())
 	return atomicfile.Sync(p.dir, source)
 }
 
@@ -126,7 +131,7 @@ func (p Pool) TearDown(context.Context) error {
 			return fmt.Errorf("the storage pool %s still has disks in %s on %s; see 'vzcluster orphan ls'",
 				p.definition.Name, p.dir, p.definition.Host)
 		}
-		if err := os.Remove(p.marker()); err != nil {
+		if err := spare.Remove(p.marker()); err != nil {
 			return err
 		}
 		_ = os.Remove(p.dir) // it stays if it holds other files

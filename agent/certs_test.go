@@ -2,8 +2,12 @@ package agent_test
 
 import (
 	"bytes"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
@@ -294,4 +298,28 @@ func TestInstalledCertificate(t *testing.T) {
 	agenttest.Must(t, h.UninstallCertificate(ctx))
 	agenttest.Eventually(t, "the cluster's certificate is back", func() error { return verifiedBy(h, own, "") })
 	agenttest.WantError(t, h.UninstallCertificate(ctx), api.CodeNotFound)
+}
+
+func TestStatusWarnsOfACertificateThatExpires(t *testing.T) {
+	t.Parallel()
+	_, hosts := agenttest.NewCluster(t, 1)
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	agenttest.Must(t, err)
+	rawKey, err := x509.MarshalPKCS8PrivateKey(key)
+	agenttest.Must(t, err)
+	encode := func(kind string, raw []byte) string {
+		return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: raw}))
+	}
+
+	for days, warnings := range map[int]int{10: 1, 60: 0} {
+		c := &x509.Certificate{DNSNames: []string{"vz.example.org"}, NotAfter: time.Now().AddDate(0, 0, days)}
+		raw, err := x509.CreateCertificate(rand.Reader, c, c, key.Public(), key)
+		agenttest.Must(t, err)
+		_, err = hosts[0].InstallCertificate(t.Context(),
+			api.InstallCertificateRequest{Cert: encode("CERTIFICATE", raw), Key: encode("PRIVATE KEY", rawKey)})
+		agenttest.Must(t, err)
+		if st, err := hosts[0].Status(t.Context()); err != nil || len(st.Warnings) != warnings {
+			t.Errorf("with %d days left: %v, %v", days, st.Warnings, err)
+		}
+	}
 }

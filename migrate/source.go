@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"sync"
 	"time"
@@ -30,9 +31,12 @@ type Source struct {
 	Copy        Copier
 	Disk        FileSystem
 	Dir         string // on Disk; checkpoints are in Dir/<operation>
-	Hook        Hook
-	Log         *slog.Logger
-	Memory      func() Memory // returns a reader for one migration; nil disables pre-copy
+	// MemoryDir takes the place of Dir for the migrations that begin while IsFull reports true. Both may be unset.
+	MemoryDir string
+	IsFull    func() bool
+	Hook      Hook
+	Log       *slog.Logger
+	Memory    func() Memory // returns a reader for one migration; nil disables pre-copy
 	// NewPageSource serves post-copy pages from the frozen processes pids. Nil disables post-copy.
 	NewPageSource func(send *memory.Sender, pids []int) (PageSource, error)
 	Dial          func(ctx context.Context, host string) (io.ReadWriteCloser, error)
@@ -137,7 +141,7 @@ func (src *Source) Run(ctx context.Context, op *cluster.Operation, spec runtime.
 		return src.Resolve(ctx, op, spec, err)
 	}
 	m := &outgoing{
-		Source: src, agent: ctx, op: op, spec: spec, clock: newStopwatch(), images: src.imagesOf(op.ID),
+		Source: src, agent: ctx, op: op, spec: spec, clock: newStopwatch(), images: src.newImages(op.ID),
 		running: st.Running, live: st.Running && cluster.IsLiveMode(op.Mode),
 		postCopy: st.Running && op.Mode == cluster.ModePostCopy,
 		progress: src.Progress.begin(op.ID), oom: watchOOM(src.Host, spec.ID),
@@ -184,7 +188,24 @@ func (src *Source) Run(ctx context.Context, op *cluster.Operation, spec runtime.
 	return m.finish(ctx, resumed)
 }
 
-func (src *Source) imagesOf(operation string) string { return filepath.Join(src.Dir, operation) }
+// imagesOf returns the directory that has the checkpoint of a migration, if there is one.
+func (src *Source) imagesOf(operation string) string {
+	if inMemory := filepath.Join(src.MemoryDir, operation); src.MemoryDir != "" {
+		if dir, err := src.Disk.Open(inMemory, os.O_RDONLY, 0); err == nil {
+			dir.Close()
+			return inMemory
+		}
+	}
+	return filepath.Join(src.Dir, operation)
+}
+
+// newImages chooses that directory. The source's checkpoint has no pages, and is useless after a reboot anyway.
+func (src *Source) newImages(operation string) string {
+	if src.MemoryDir != "" && src.IsFull() {
+		return filepath.Join(src.MemoryDir, operation)
+	}
+	return filepath.Join(src.Dir, operation)
+}
 
 // cleanUp removes the checkpoint, or the preparations for one.
 func (m *outgoing) cleanUp(ctx context.Context) {

@@ -56,8 +56,16 @@ func meet(s *subject, first activity, step string, second activity) {
 	if second.prepare != nil {
 		second.prepare(s)
 	}
+	wasAsleep := s.record().State == cluster.Sleeping
 	release, firstResult := s.hold(first, step)
 	if release == nil { // the prepared container does not need that step
+		s.settle()
+		return
+	}
+
+	if hasWokenIt := wasAsleep && s.owner.Engine.Runs(s.id); hasWokenIt {
+		release()
+		agenttest.Must(t, <-firstResult)
 		s.settle()
 		return
 	}

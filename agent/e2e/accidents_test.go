@@ -24,6 +24,12 @@ func (k *kit) addDisk(host string) string {
 	return image
 }
 
+// fillOwnDisk leaves no byte free on ownDisk.
+func (k *kit) fillOwnDisk(host string) {
+	k.mustOn(host, "mountpoint "+ownDisk+"; cd "+ownDisk+
+		"; for size in 1M 1k; do dd if=/dev/zero of=$(mktemp junkXXXX) bs=$size || true; sync -f .; done")
+}
+
 // moveDataDirectory puts the data directory of a host on a small disk, and returns its image.
 func (k *kit) moveDataDirectory(host string) string {
 	image := k.addDisk(host)
@@ -60,11 +66,9 @@ func TestFullDataDirectoryCostsASleeperNoMemory(t *testing.T) {
 	k.awaitState("web", cluster.Running)
 	k.inside("web", "echo kept >/dev/shm/mark; httpd </dev/null >/dev/null 2>&1")
 	k.vz("sleep", "web")
-	fill := "mountpoint " + ownDisk + "; cd " + ownDisk +
-		"; for size in 1M 1k; do dd if=/dev/zero of=$(mktemp junkXXXX) bs=$size || true; done"
-	k.mustOn("host2", fill)
+	k.fillOwnDisk("host2")
 	k.waitForText("host2 is unhealthy: its disk is full", "status")
-	k.mustOn("host2", fill)
+	k.fillOwnDisk("host2")
 	k.on(lab.Outside, "curl --noproxy '*' -sm3 http://"+address(c))
 	k.mustOn("host2", "rm "+ownDisk+"/junk*; sync -f "+ownDisk)
 	k.awaitState("web", cluster.Running)

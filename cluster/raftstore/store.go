@@ -189,7 +189,8 @@ func Open(cfg Config) (_ *Store, err error) {
 		cfg.Log.Warn("failed to read the last known state", "error", err)
 	}
 	notify := make(chan bool)
-	log := guardedLog{pacedLog{cache, s.pacer}, func() bool { return s.leads.Load() && s.Full() && !s.soleVoter() }}
+	mustHandOver := func() bool { return s.leads.Load() && s.Full() && !s.soleVoter() }
+	log := guardedLog{pacedLog{cache, s.pacer}, mustHandOver, ballastIn(cfg.Dir)}
 	if s.guard, err = newGuard(s, db); err != nil {
 		return nil, fmt.Errorf("failed to restore the term in %s: %w", path, err)
 	}

@@ -18,7 +18,7 @@ var switchClasses = map[string]string{
 
 	"cannot change": "ID Project UIDBase Created UserData AdoptedFrom Origin RestoredFrom",
 	"not a setting": "Host Generation Desired Held Epoch Arrival State Detail DNSSerial NetworkFault DiskFault " +
-		"Operation Restarted Lost " +
+		"Operation Restarted Lost Pending " +
 		"Placement History Preflight GraceMS Snapshots Trashed Backup HasLayer TrashedTick Replaced " +
 		"DHCPLeases FormerSpace SavedMemory SavedCPUClass Sleep NextRootLogin Demand ReservedDemand " +
 		"OwnVolumes DropsVolumes",

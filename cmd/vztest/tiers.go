@@ -43,6 +43,7 @@ var extraEndToEnd = []string{
 	"TestPlansOutliveTheirLeaders", "TestRestoredAgainAfterTheCommit", "TestAgentsAreKilledDuringMigration",
 	"TestAFailedCheckpointIsRemembered", "TestPartition", "TestFullDisk", "TestEveryNetworkObjectIsRepaired",
 	"TestFaultsOfSharedStorage", "TestSavedMemoryOnSharedStorage", "TestSharedStorageWithoutAStandby",
+	"TestRemediesForALostVoter",
 }
 
 // extra lists the other tests of the third tier.

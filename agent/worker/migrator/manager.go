@@ -7,6 +7,7 @@ import (
 	"net"
 	"path/filepath"
 	"strconv"
+	"syscall"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -73,6 +74,7 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 		Host: h.withScripts(engine.Containers), Coordinator: metered{coordinator, h},
 		Copy: migrate.BlockCopier{Host: engine.Disks},
 		Disk: disk, Dir: dir, Hook: hook, Log: h.Log, Tmpfs: engine.Tmpfs,
+		MemoryDir: filepath.Join(cfg.RunDir, "migrations"), IsFull: func() bool { return isFull(cfg.DataDir) },
 		Dial: mv.dial, Spec: h.Spec, Before: h.beforeMigration, KeepsIdentity: h.keepsIdentity, Describe: mv.SourceInfo,
 		Progress: mv.progress, Cache: h.Guard, EndSessions: h.Suspender.EndSessions, Mismatch: h.recordMismatch,
 		Memory: func() migrate.Memory { return memory.NewReader(engine.Tracer) },
@@ -94,6 +96,13 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 	mv.migrations = migrate.NewManager(h, source, target)
 	mv.migrations.Cluster = h.Store
 	return mv, mv
+}
+
+// isFull reports whether a directory lacks the space for the checkpoint of an outgoing migration.
+func isFull(dir string) bool {
+	const needed = 32 << 20
+	var st syscall.Statfs_t
+	return syscall.Statfs(dir, &st) == nil && st.Blocks > 0 && int64(st.Bavail)*st.Bsize < needed
 }
 
 // openPages opens the page store of a container in its images directory.

@@ -1,6 +1,8 @@
 package reconcile
 
 import (
+	"errors"
+	"os/exec"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/worker/applied"
@@ -286,5 +288,19 @@ func TestRestartEndsBeforeASuspend(t *testing.T) {
 	c := &cluster.Container{Status: cluster.Status{Desired: cluster.WantSuspended, State: cluster.Stopping}}
 	if got := getSuspended(c, observedState{}); got.Do != doStart {
 		t.Errorf("after the shutdown of the restart, the action is %+v", got)
+	}
+}
+
+func TestOnlyFaultsOfTheHostMayPass(t *testing.T) {
+	for cause, want := range map[error]bool{
+		exec.Command("/missing/criu").Run():                    true,
+		exec.Command("missing-criu").Run():                     true,
+		errors.New("criu: Cannot allocate memory"):             true,
+		errors.New("criu: signal: killed"):                     true,
+		errors.New("criu: Magic doesn't match for pstree.img"): false,
+	} {
+		if got := mayPass(runtime.ResumeError{Err: cause}); got != want {
+			t.Errorf("%v: got %t", cause, got)
+		}
 	}
 }

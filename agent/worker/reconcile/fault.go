@@ -3,6 +3,8 @@ package reconcile
 import (
 	"context"
 	"errors"
+	"io/fs"
+	"os/exec"
 	"slices"
 	"strings"
 
@@ -30,20 +32,20 @@ func faultOf(c *cluster.Container, err error) applied.Fault {
 	return ""
 }
 
-// maxDoubtful is how often a restore is repeated for an error that its own memory or limits could cause too.
-const maxDoubtful = 60
+// unexplainedTries is how often a restore must fail for an unknown cause before its memory counts as unusable.
+const unexplainedTries = 3
 
-// mayPass reports whether a restore has failed for a shortage or a fault of the host, and not for its memory. Failures
-// counts the earlier attempts.
-func mayPass(err error, failures int) bool {
+// mayPass reports whether a restore has failed for a shortage or a fault of the host, and not for its memory.
+func mayPass(err error) bool {
 	if errors.Is(err, runtime.ErrNoRestoreSpace) || errors.Is(err, pool.ErrUnavailable) {
 		return true
 	}
+	var file *fs.PathError
+	lacksProgram := errors.Is(err, exec.ErrNotFound) || errors.As(err, &file) && file.Op == "fork/exec"
 	text := strings.ToLower(err.Error()) // CRIU reports an errno only as text
 	isShort := slices.ContainsFunc([]unix.Errno{unix.ENOSPC, unix.EDQUOT, unix.ENOMEM, unix.EMFILE, unix.ENFILE},
 		func(errno unix.Errno) bool { return strings.Contains(text, errno.Error()) })
-	isDoubtful := isShort || runtime.IsDiskFault(err) || runtime.IsKilled(err)
-	return isDoubtful && failures < maxDoubtful
+	return lacksProgram || isShort || runtime.IsDiskFault(err) || runtime.IsKilled(err)
 }
 
 // afterFault decides for a container that should run, if its disks have failed in its current epoch. It reports false

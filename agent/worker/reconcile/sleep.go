@@ -47,7 +47,7 @@ type SleepSteps struct {
 	boot     *LeaderlessBoot
 	restores chan struct{} // a semaphore; wakes do not wait behind boots
 	tasks    sync.Map      // CTID -> the context.CancelFunc of a task that gives way to a wake
-	failures sync.Map      // CTID -> the number of restores that have failed in a row
+	failures sync.Map      // CTID -> the number of restores in a row that have failed for an unknown cause
 }
 
 // SleepSteps returns the SleepSteps of an open reconciler.
@@ -321,9 +321,9 @@ func (ss *SleepSteps) wake(
 		a.Failed = runtime.Explain(err, rc.Host)
 		a.Fault = faultOf(c, err)
 		return errors.Join(err, rc.Applied.Record(c.ID, a))
-	case ss.lacksSpace(ctx):
+	case mayPass(err), ss.lacksSpace(ctx):
 		return sleepOn(ctx, err)
-	case mayPass(err, failures):
+	case errors.As(err, &lost) && lost.Remedy == "" && failures+1 < unexplainedTries:
 		ss.failures.Store(c.ID, failures+1)
 		return sleepOn(ctx, err)
 	case errors.As(err, &lost):

@@ -116,7 +116,7 @@ func (s *Sampler) measure(c *cluster.Container) bool {
 		return false
 	}
 	old := s.samples[c.ID] // only this goroutine writes
-	if old.read == usage {
+	if old.read == usage && old.Disk != nil {
 		return true
 	}
 	sample := Sample{Usage: usage.value, read: usage}

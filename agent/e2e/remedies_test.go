@@ -1,0 +1,131 @@
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
+)
+
+// The tests of this file run remedies of docs/recovery.md.
+
+// eventually repeats a command until it succeeds, because the cluster needs time to notice an accident.
+func (k *kit) eventually(args ...string) {
+	k.t.Helper()
+	k.waitFor(strings.Join(args, " "), failoverTimeout, func() error {
+		if r := k.try(args...); r.code != 0 {
+			return errors.New(r.String())
+		}
+		return nil
+	})
+}
+
+func TestRemediesForALostVoter(t *testing.T) {
+	k := ownLab(t, "lost-voter", 2)
+	k.vz("volume", "create", "data", "--size", "16M")
+	k.vz("volume", "create", "site", "/tmp", "--shared")
+	k.ensureTemplate("busybox")
+	k.vz("run", "web", "--template", "busybox", "--host", "host1", "--volume", "data:/data", "--volume", "site:/site")
+	k.vz("run", "other", "--template", "busybox", "--host", "host2")
+	k.must(k.lab.PowerOff(t.Context(), "host1"))
+	k.entry = "host2"
+
+	k.eventually("recover", "--yes")
+	k.eventually("set", "other", "--description", "it has a leader")
+	settings := k.vz("export", "web")
+	k.eventually("host", "leave", "host1", "--force", "--yes")
+	k.vz("volume", "rm", "-y", "data")
+	k.vz("volume", "create", "data", "--size", "16M")
+	k.mustFail(1, []string{"volume release site"}, "set", "other", "--volume", "site:/site")
+	k.vz("volume", "release", "site")
+	if r := k.at("host2", strings.NewReader(settings), "apply", "-f", "-"); r.code != 0 {
+		t.Fatal(r)
+	}
+	k.inside("web", "grep ' /data ' /proc/mounts && grep ' /site ' /proc/mounts")
+}
+
+func TestRemediesForLostData(t *testing.T) {
+	k := ownLab(t, "lost-data", 1)
+	source := vzJSON[api.Volume](k, "volume", "create", "data", "--size", "16M").Source
+	c := k.run("web", "busybox", "--volume", "data:/data")
+	lose := func(script string) {
+		k.inside("web", "echo kept >/note; sync")
+		k.vz("stop", "--force", "web")
+		k.mustOn("host1", fmt.Sprintf("cd /var/lib/vzcluster/containers; id=%d; %s", c.ID, script))
+		k.mustFail(1, []string{"is missing"}, "start", "web")
+	}
+
+	lose("rm -r volumes/" + source)
+	k.vz("set", "web", "--unbind", "/data")
+	k.vz("volume", "rm", "-y", "data")
+	source = vzJSON[api.Volume](k, "volume", "create", "data", "--size", "16M").Source
+	k.vz("set", "web", "--volume", "data:/data")
+	k.vz("start", "web")
+
+	lose("rm $id/layer.img")
+	k.vz("reinstall", "-y", "web")
+
+	lose("mv $id aside; mkdir $id; mv aside/layer.img $id; rm -r aside") // both records of its owner are gone
+	k.vz("reinstall", "-y", "web")
+	k.eventually("orphan", "adopt", fmt.Sprint(c.ID), "--template", "busybox", "--name", "found")
+	k.vz("start", "found")
+	k.wantInside("found", "cat /note", "kept")
+
+	t.Log("start over without a raft log")
+	k.inside("web", "echo last >/note; sync")
+	k.vz("stop", "--force", "web")
+	k.must(k.lab.Kill(t.Context(), "host1", true))
+	k.mustOn("host1", "cd /var/lib/vzcluster; rm -r identity raft containers/volumes/"+source)
+	k.must(k.lab.Start(t.Context(), "host1"))
+	k.vz("init")
+	k.eventually("orphan", "adopt", "web", "--unbind", "/data")
+	k.vz("start", "web")
+	k.wantInside("web", "cat /note", "last")
+}
+
+func TestRemedyForALostDataDirectory(t *testing.T) {
+	k := ownLab(t, "lost-disk", 1)
+	k.moveDataDirectory("host1")
+	k.must(k.lab.Kill(t.Context(), "host1", true))
+	k.mustOn("host1", "umount -l "+ownDisk)
+	started := wait.Async(func() error { return k.lab.Start(t.Context(), "host1") })
+	k.waitFor("the remedy", recoveryTimeout, func() error {
+		if r := k.try("status"); !strings.Contains(r.String(), "delete /etc/vzcluster/data-mount") {
+			return errors.New(r.String())
+		}
+		return nil
+	})
+	k.mustOn("host1", "rm /etc/vzcluster/data-mount")
+	k.must(started())
+	k.vz("init")
+}
+
+// TestRemediesForAFullDisk takes back the space that each command frees.
+func TestRemediesForAFullDisk(t *testing.T) {
+	k := ownLab(t, "no-byte", 2)
+	k.moveDataDirectory("host2")
+	for _, name := range []string{"live", "idle", "asleep", "junk"} {
+		k.run(name, "busybox", "--host", "host2", "--disk", "32M", "--wait-for-capacity")
+		k.awaitState(name, cluster.Running)
+		k.inside(name, "echo kept | tee /note /dev/shm/note")
+	}
+	k.vz("sleep", "asleep")
+	k.vz("snapshot", "create", "junk", "old")
+	for _, command := range []string{
+		"exec live -- true", "migrate live host1", "stop idle", "migrate idle host1", "migrate asleep host1",
+		"snapshot rm -y junk old", "destroy -y junk", "trash empty -y",
+	} {
+		k.fillOwnDisk("host2")
+		if r := k.try(strings.Fields(command)...); r.code != 0 {
+			t.Errorf("%s: %v", command, r)
+		}
+	}
+	k.vz("start", "idle")
+	for name, file := range map[string]string{"live": "/dev/shm/note", "asleep": "/dev/shm/note", "idle": "/note"} {
+		k.wantInside(name, "cat "+file, "kept")
+	}
+}

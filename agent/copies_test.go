@@ -25,6 +25,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/spare"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -256,7 +257,7 @@ func (e *episode) off(h *agenttest.Host) {
 	e.logf("%s loses power", h.Config.Name)
 	h.Engine.Exit(e.world.id)
 	h.PowerOff()
-	agenttest.Must(e.t, os.RemoveAll(filepath.Join(h.Config.RunDir, "leases.json")))
+	agenttest.Must(e.t, spare.Remove(filepath.Join(h.Config.RunDir, "leases.json")))
 	h.Engine.Forget()
 	e.world.mu.Lock()
 	defer e.world.mu.Unlock()

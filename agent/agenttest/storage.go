@@ -354,3 +354,5 @@ func (e fakeMounter) Attach(ctx context.Context, spec runtime.Spec, _ []string) 
 func (e fakeMounter) Detach(ctx context.Context, _ runtime.Spec, _ []string) error {
 	return e.at(ctx, "detach")
 }
+
+func (fakeMounter) Attached(context.Context, runtime.Spec, []string) bool { return false }

@@ -53,7 +53,7 @@ func TestMountsChangeWhileRunning(t *testing.T) {
 // TestRefusedMountChangesNothing has each way in which a container can hold a volume.
 func TestRefusedMountChangesNothing(t *testing.T) {
 	k := sharedLab(t)
-	k.createVolumes("held", "spare")
+	k.createVolumes("held", "spare", "small")
 	before := k.run("holder", "busybox", "--volume", "held:/srv")
 	k.inside("holder", "echo kept >/srv/file; mkdir -p /mnt /srv/sub; touch /plain")
 	wantUnchanged := func() {
@@ -82,6 +82,18 @@ func TestRefusedMountChangesNothing(t *testing.T) {
 	k.mustFail(7, []string{"not a directory"}, "set", "holder", "--ram", "77M", "--unbind", "/srv",
 		"--volume", "spare:/new", "--volume", "held:/plain")
 	wantUnchanged()
+
+	k.inside("holder", "echo old >/mnt/file; mkdir /large; yes | head -c 40000000 >/large/file")
+	k.mustFail(7, []string{"too small"}, "set", "holder", "--volume", "spare:/mnt", "--volume", "small:/large")
+	k.inside("holder", "echo new >/mnt/file")
+	k.vz("set", "holder", "--volume", "spare:/mnt")
+	k.wantInside("holder", "cat /mnt/file", "new")
+
+	k.vz("set", "holder", "--bind", "/usr/share:/host:ro:shared")
+	k.inside("holder", "mount --bind /host /large; cd /large; umount -l /large;"+holder)
+	k.mustFail(7, []string{"sleep"}, "set", "holder", "--unbind", "/host")
+	k.inside("holder", endHolder)
+	k.vz("set", "holder", "--unbind", "/host")
 
 	k.vz("volume", "resize", "held", "16M")
 	k.inside("holder", "! dd if=/dev/zero of=/srv/large bs=1M count=24 && rm /srv/large")

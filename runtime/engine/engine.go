@@ -80,9 +80,10 @@ type LayerStash interface {
 // Volumes fills, measures, moves and deletes the volumes of a host. No method creates a volume.
 type Volumes interface {
 	// Seed gives the new volumes of a container that is about to boot the owner, mode and contents of the directories
-	// that they cover in its mounted root. It does nothing for a volume that has been used. Only selects mounts
-	// by their paths.
-	Seed(ctx context.Context, spec runtime.Spec, root string, only ...string) error
+	// that they cover in its mounted root. It does nothing for a volume that has been used.
+	Seed(ctx context.Context, spec runtime.Spec, root string) error
+	// SeedTogether is Seed for some mounts of a frozen container. After an error, all of their volumes are still new.
+	SeedTogether(ctx context.Context, spec runtime.Spec, root string, paths []string) error
 	// Resize applies the limit of a volume. With onlyInUse, it skips one that is not in use.
 	Resize(m runtime.DirMount, onlyInUse bool) error
 	// VolumeSize returns the bytes that the files of a volume take, or 0 if the host does not have it.

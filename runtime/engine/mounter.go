@@ -53,7 +53,8 @@ func (m *Mounter) begin(ctx context.Context, s runtime.Spec, paths []string) (c 
 		Init: st.PID, UIDBase: s.UIDBase, Mounts: s.Mounts,
 		Processes: func() ([]int, error) { return m.cgroups.PIDs(s.ID) },
 	}
-	c.guest.Root, err = c.mountOnHost(ctx, c.kept...)
+	_, _ = c.mountOnHost(ctx, c.kept...) // an older agent used other mount points; a fault of theirs does not matter
+	c.guest.Root, err = c.mountOnHost(ctx)
 	return c, err
 }
 
@@ -62,6 +63,17 @@ func (c mountChange) mountOnHost(ctx context.Context, mounts ...runtime.DirMount
 	s := c.spec
 	s.Mounts = mounts
 	return c.rootFS.mount(ctx, s)
+}
+
+// Attached reports whether the processes of a container have all of some mounts.
+func (m *Mounter) Attached(ctx context.Context, s runtime.Spec, paths []string) bool {
+	c, err := m.begin(ctx, s, paths)
+	return err == nil && len(c.missing()) == 0
+}
+
+// missing returns the changed mounts that the processes do not have.
+func (c mountChange) missing() []runtime.DirMount {
+	return slices.DeleteFunc(slices.Clone(c.changed), c.guest.Has)
 }
 
 // Attach gives mounts to the processes of a container, and returns how long they were frozen. It calls s.Mounted once
@@ -103,16 +115,21 @@ func (c mountChange) prepare(ctx context.Context) error {
 }
 
 func (c mountChange) attach(ctx context.Context) error {
-	missing := slices.DeleteFunc(slices.Clone(c.changed), c.guest.Has)
+	missing := c.missing()
+	var paths []string
 	for _, f := range missing {
-		if err := c.guest.CheckCoverable(f.Path); err != nil {
+		isInside := func(outer string) bool { return strings.HasPrefix(f.Path, outer+"/") }
+		err := c.guest.CheckCoverable(f.Path)
+		if err == nil && !slices.ContainsFunc(paths, isInside) {
+			err = c.guest.MakeMountPoint(f.Path)
+		}
+		if err != nil {
 			return err
 		}
+		paths = append(paths, f.Path)
 	}
-	for _, f := range missing {
-		if err := c.volumes.Seed(ctx, c.spec, c.guest.Root, f.Path); err != nil {
-			return err
-		}
+	if err := c.volumes.SeedTogether(ctx, c.spec, c.guest.Root, paths); err != nil {
+		return err
 	}
 	return c.guest.Attach(missing...)
 }
@@ -126,18 +143,37 @@ func (m *Mounter) Detach(ctx context.Context, s runtime.Spec, paths []string) er
 	}
 	for _, f := range c.changed {
 		_, _ = c.mountOnHost(ctx, f) // for a repeated call; a host directory that is gone must not prevent this one
-		if err := c.guest.CheckUnused(f.Path); err != nil {
+	}
+	awaitRelease := c.guest.WatchVolumes(c.changed)
+	// The processes must not write to a bare mount point, which the undoing of a failure would hide.
+	err = m.checkpointer.WhileFrozen(ctx, s.ID, func() error { return c.undoAfter(ctx, c.detachUnused()) })
+	if err != nil {
+		return err
+	}
+	if err = m.roots.KeepMounts(s.ID, c.kept); err == nil {
+		err = awaitRelease(ctx)
+	}
+	return c.undoAfter(ctx, err)
+}
+
+// undoAfter gives the processes their mounts back, unless failure is nil.
+func (c mountChange) undoAfter(ctx context.Context, failure error) error {
+	if failure == nil {
+		return nil
+	}
+	if _, err := c.mountOnHost(context.WithoutCancel(ctx), c.changed...); err != nil {
+		return errors.Join(failure, err)
+	}
+	return errors.Join(failure, c.guest.Attach(c.missing()...))
+}
+
+func (c mountChange) detachUnused() error {
+	for _, f := range c.changed {
+		if err := c.guest.CheckUnused(f); err != nil {
 			return err
 		}
 	}
-	err = c.release(ctx)
-	if err == nil {
-		return nil
-	}
-	if _, undo := c.mountOnHost(context.WithoutCancel(ctx), c.changed...); undo != nil {
-		return errors.Join(err, undo)
-	}
-	return errors.Join(err, c.guest.Attach(slices.DeleteFunc(c.changed, c.guest.Has)...))
+	return c.detach()
 }
 
 func (c mountChange) detach() error {
@@ -147,16 +183,4 @@ func (c mountChange) detach() error {
 		}
 	}
 	return nil
-}
-
-// release ends the mounts in the container and on the host.
-func (c mountChange) release(ctx context.Context) error {
-	awaitEnd := c.guest.WatchVolumes(c.changed)
-	if err := c.detach(); err != nil {
-		return err
-	}
-	if err := c.roots.KeepMounts(c.spec.ID, c.kept); err != nil {
-		return err
-	}
-	return awaitEnd(ctx)
 }

@@ -26,27 +26,57 @@ const (
 
 // Seed gives each new volume of a container the owner, mode and contents of the directory that it covers. A volume is
 // new until it has files or a container has started with write access to it. Root must be mounted, and the container
-// must not run yet, or be frozen. A call that fails or is interrupted is repeated from the beginning by the next one.
-// Only, unless it is empty, selects the mounts by their paths.
-func (v *Volumes) Seed(ctx context.Context, spec runtime.Spec, root string, only ...string) error {
+// must not run yet. A call that fails or is interrupted is repeated from the beginning by the next one.
+func (v *Volumes) Seed(ctx context.Context, spec runtime.Spec, root string) error {
 	for _, i := range outerFirst(spec.Mounts) {
-		f := spec.Mounts[i]
-		isSelected := len(only) == 0 || slices.Contains(only, f.Path)
-		if !f.IsLocalVolume() || !isSelected {
+		if !spec.Mounts[i].IsLocalVolume() {
 			continue
 		}
-		name := strings.TrimSuffix(f.Source, filepath.Ext(f.Source))
-		err := v.seed(ctx, spec.Mounts, i, root)
-		if errors.Is(err, unix.ENOSPC) {
-			return runtime.UnsupportedError(fmt.Sprintf("the volume %s is too small for the files in %s, which a new "+
-				"volume takes over; "+
-				"enlarge it with 'vzcluster volume resize %[1]s SIZE' and try again", name, f.Path))
-		}
-		if err != nil {
-			return fmt.Errorf("failed to copy %s to the new volume %s: %w", f.Path, name, err)
+		if err := v.seedInOrder(ctx, spec.Mounts, []int{i}, root); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// SeedTogether is Seed for some mounts of a frozen container. After an error, all of their volumes are still new,
+// because the container goes on changing the files that they would cover.
+func (v *Volumes) SeedTogether(ctx context.Context, spec runtime.Spec, root string, paths []string) error {
+	var order []int
+	taken := map[string]bool{}
+	for _, i := range outerFirst(spec.Mounts) {
+		if f := spec.Mounts[i]; f.IsLocalVolume() && slices.Contains(paths, f.Path) && !taken[f.Source] {
+			taken[f.Source] = true
+			order = append(order, i)
+		}
+	}
+	if len(order) > 1 {
+		v.seeding.Lock()
+		defer v.seeding.Unlock()
+	}
+	return v.seedInOrder(ctx, spec.Mounts, order, root)
+}
+
+// seedInOrder seeds the mounts with some indexes. It marks none of them as used before all have their files.
+func (v *Volumes) seedInOrder(ctx context.Context, mounts []runtime.DirMount, order []int, root string) error {
+	if len(order) == 0 {
+		return nil
+	}
+	var ofOthers error
+	err := v.seed(ctx, mounts, order[0], root, func() error {
+		ofOthers = v.seedInOrder(ctx, mounts, order[1:], root)
+		return ofOthers
+	})
+	if err == nil || ofOthers != nil {
+		return err
+	}
+	f := mounts[order[0]]
+	name := strings.TrimSuffix(f.Source, filepath.Ext(f.Source))
+	if errors.Is(err, unix.ENOSPC) {
+		return runtime.UnsupportedError(fmt.Sprintf("the volume %s is too small for the files in %s, which a new "+
+			"volume takes over; enlarge it with 'vzcluster volume resize %[1]s SIZE' and try again", name, f.Path))
+	}
+	return fmt.Errorf("failed to copy %s to the new volume %s: %w", f.Path, name, err)
 }
 
 // outerFirst returns the indexes of the mounts, each after those that enclose it.
@@ -59,7 +89,8 @@ func outerFirst(mounts []runtime.DirMount) (order []int) {
 	return order
 }
 
-func (v *Volumes) seed(ctx context.Context, mounts []runtime.DirMount, i int, root string) error {
+// seed calls then once the volume has its files, and undoes the copy if that fails.
+func (v *Volumes) seed(ctx context.Context, mounts []runtime.DirMount, i int, root string, then func() error) error {
 	image, err := v.storage.Open(v.image(mounts[i].Source))
 	if err != nil {
 		return err
@@ -75,7 +106,9 @@ func (v *Volumes) seed(ctx context.Context, mounts []runtime.DirMount, i int, ro
 	}
 	used := below(top, usedMark)
 	seeding := below(top, seedingMark)
-	if _, err := os.Lstat(used); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Lstat(used); err == nil {
+		return then()
+	} else if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	data, err := openWritable(runtime.MountPoint(root, mounts[i]))
@@ -85,7 +118,7 @@ func (v *Volumes) seed(ctx context.Context, mounts []runtime.DirMount, i int, ro
 	defer data.Close()
 	if _, err := os.Lstat(seeding); errors.Is(err, fs.ErrNotExist) && !isEmpty(data) {
 		_ = os.WriteFile(used, nil, 0o600) // a full volume must not prevent the start
-		return nil
+		return then()
 	}
 	if err := os.WriteFile(seeding, nil, 0o600); err != nil {
 		return err
@@ -93,7 +126,10 @@ func (v *Volumes) seed(ctx context.Context, mounts []runtime.DirMount, i int, ro
 	if err := top.Sync(); err != nil {
 		return err
 	}
-	if err := fill(ctx, data, mounts, i, root); err != nil {
+	if err = fill(ctx, data, mounts, i, root); err == nil {
+		err = then()
+	}
+	if err != nil {
 		if failed := errors.Join(wipe(data), unix.Syncfs(int(data.Fd()))); failed != nil {
 			return errors.Join(err, failed)
 		}

@@ -25,6 +25,7 @@ type Volumes struct {
 	dir     string
 	storage runtime.Storage
 	mu      sync.Mutex // several containers may create or resize a volume at once
+	seeding sync.Mutex // held by a seed that locks several volumes
 }
 
 func (v *Volumes) image(name string) string {

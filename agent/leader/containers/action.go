@@ -97,13 +97,13 @@ func (cc *Controller) act(
 	if action == "sleep" {
 		return sleep(ctx, cc, c)
 	}
-	if want == cluster.WantRunning && action != "restart" {
-		if c, err = awaitSuspend(ctx, cc, c); err != nil {
+	if cc.mayReassign(ctx, c, action) {
+		if c, err = cc.Reassign(ctx, c, false); err != nil {
 			return nil, err
 		}
 	}
-	if cc.mayReassign(ctx, c, action) {
-		if c, err = cc.Reassign(ctx, c, false); err != nil {
+	if want == cluster.WantRunning && action != "restart" {
+		if c, err = awaitSuspend(ctx, cc, c); err != nil {
 			return nil, err
 		}
 	}

@@ -43,7 +43,7 @@ func (m *mountChange) run(request context.Context) (*cluster.Container, []string
 		return nil, nil, err
 	}
 	m.resolvePaths(request)
-	if err := m.dryRun(); err != nil {
+	if err := m.checkRest(request); err != nil {
 		return nil, nil, err
 	}
 	ctx, cancel := m.Store.Outlast(request)
@@ -114,31 +114,37 @@ func (m *mountChange) resolvePaths(ctx context.Context) {
 	}
 }
 
-// dryRun refuses a change that the state would refuse after the mounts were removed.
-func (m *mountChange) dryRun() error {
+// checkRest refuses what would fail after the removal of mounts, and brings the new volumes, so that a mount point is
+// bare only for a moment.
+func (m *mountChange) checkRest(ctx context.Context) error {
 	if len(m.set.MountDel) == 0 {
 		return nil
 	}
-	after, err := m.Store.State().AfterUnmount(m.old, m.set.MountDel)
-	if err != nil {
-		return err
-	}
 	rest := m.set
 	rest.MountDel = nil
-	_, err = after.PlanVolumeMoves(func(s *state.State) error {
-		_, _, err := s.Apply(rest)
+	var unmounted *state.State
+	try := func(s *state.State) (err error) {
+		if unmounted, err = s.AfterUnmount(m.old, m.set.MountDel); err == nil {
+			_, _, err = unmounted.Apply(rest)
+		}
+		if errors.Is(err, cluster.ErrStandbyNoFit) { // another host may take the standby
+			return nil
+		}
 		return err
-	})
-	if errors.Is(err, cluster.ErrStandbyNoFit) { // another host may take the standby
-		return nil
 	}
-	return err
+	if err := m.BringVolumes(ctx, try); err != nil {
+		return err
+	}
+	if err := try(m.Store.State()); err != nil {
+		return err
+	}
+	return CheckNextStart(ctx, m.Peers, unmounted, rest, m.old)
 }
 
 // unmount runs the task that removes mounts.
 func (m *mountChange) unmount(ctx context.Context) error {
 	paths := m.set.MountDel
-	if len(paths) == 0 || !m.Store.State().MayUse(state.LiveChangesLevel) {
+	if len(paths) == 0 {
 		return nil
 	}
 	m.set.MountDel = nil

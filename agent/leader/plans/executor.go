@@ -208,6 +208,8 @@ func (ex *Executor) migrate(ctx context.Context, plan *cluster.Operation, i int)
 	}
 	s := ex.Store.State()
 	migration := cluster.StepMigration(plan.ID, i)
+	before := s.Container(move.Container)
+	hadFailed := before != nil && before.State == cluster.Failed
 	if move.Operation == "" && s.Operation(migration) == nil {
 		ct := s.Container(move.Container)
 		if ct != nil && ct.Host == move.To {
@@ -250,6 +252,11 @@ func (ex *Executor) migrate(ctx context.Context, plan *cluster.Operation, i int)
 			return stepResult{err: err}
 		}
 	}
+	return ex.awaitStep(ctx, migration, hadFailed)
+}
+
+// awaitStep waits for the migration of a step. A container that had failed before need not start on its target.
+func (ex *Executor) awaitStep(ctx context.Context, migration string, hadFailed bool) stepResult {
 	op, err := ex.Store.WaitOperation(ctx, migration)
 	switch {
 	case errors.Is(err, cluster.ErrNotFound):
@@ -260,6 +267,8 @@ func (ex *Executor) migrate(ctx context.Context, plan *cluster.Operation, i int)
 		return withdrawn("%s", op.Error)
 	case op.Status != cluster.OpDone:
 		return stepResult{status: cluster.StepFailed, reason: op.Error}
+	case op.Result != nil && op.Result.StartFailure != "" && !hadFailed:
+		return stepResult{status: cluster.StepFailed, reason: "it does not start there: " + op.Result.StartFailure}
 	}
 	return stepResult{status: cluster.StepDone}
 }

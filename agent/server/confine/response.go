@@ -290,6 +290,9 @@ func (p *policy) filterOperation(op api.Operation) api.Operation {
 		op.Result = new(*op.Result)
 		op.Result.StartFailure = p.filterText(hidePaths(op.Result.StartFailure, p.mountsOf(op.Container)))
 	}
+	if op.Kind == cluster.OpMount && op.Error != "" {
+		op.Error = "the mount was not added" // the cause may name a directory of the host
+	}
 	if op.Kind.MovesDisks() && op.Error != "" {
 		op.Error = "the migration did not finish" // the cause describes the hosts
 	}

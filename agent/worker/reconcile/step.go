@@ -493,6 +493,9 @@ func (rc *Reconciler) startOnBoot(ctx context.Context, c *cluster.Container) err
 // after a delay if it keeps rebooting. For any other, the restart policy decides.
 func (rc *Reconciler) handleExit(ctx context.Context, c *cluster.Container) error {
 	end := rc.exits.take(ctx, c.ID)
+	if c.Lost != "" && c.State == cluster.Starting { // a migration has stopped it, and could not boot it again
+		return rc.Applied.Record(c.ID, applied.State{Generation: c.Generation, Epoch: c.Epoch - 1})
+	}
 	if end == "" || end == runtime.Finished {
 		logged, err := rc.Inspector.ExitReasonFromLog(c.ID)
 		if err != nil { // the container controls the log, so it may be invalid

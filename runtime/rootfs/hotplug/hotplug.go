@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -49,6 +50,17 @@ func (g Guest) Attach(mounts ...runtime.DirMount) error {
 	return nil
 }
 
+// MakeMountPoint creates a missing mount point, so that Attach is unlikely to fail.
+func (g Guest) MakeMountPoint(path string) error {
+	return g.enter(g.Init, func() error {
+		point, err := makeMountPoint(path)
+		if err != nil {
+			return refuse("cannot create the mount point %s: %v; choose another path", path, err)
+		}
+		return unix.Close(point)
+	})
+}
+
 func (g Guest) attach(f runtime.DirMount) error {
 	tree, err := lockedClone(runtime.MountPoint(g.Root, f))
 	if err != nil {
@@ -68,6 +80,9 @@ func (g Guest) attach(f runtime.DirMount) error {
 // lockedClone returns a private copy of a mount, whose flags ro, nosuid and nodev no container can clear. Linux locks
 // them only when it copies a mount namespace for another user namespace; see mount_namespaces(7).
 func lockedClone(mount string) (tree int, err error) {
+	if mount, err = filepath.EvalSymlinks(mount); err != nil { // a link would lead back to this namespace
+		return -1, err
+	}
 	holder := exec.Command("cat") // exits when its input is closed, also if this process dies
 	holder.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWUSER | syscall.CLONE_NEWNS}
 	input, err := holder.StdinPipe()
@@ -166,7 +181,7 @@ func makeMountPoint(path string) (int, error) {
 }
 
 // Detach removes a mount from its path in all mount namespaces of the container (idempotent). It returns a
-// runtime.UnsupportedError if the mount is busy, or if the container has bound it elsewhere.
+// runtime.UnsupportedError if the mount is busy. Call CheckUnused first.
 func (g Guest) Detach(f runtime.DirMount) error {
 	source, mounted := g.source(f)
 	if !mounted {
@@ -174,9 +189,6 @@ func (g Guest) Detach(f runtime.DirMount) error {
 	}
 	all, err := g.namespaces()
 	if err != nil {
-		return err
-	}
-	if err := g.checkNoOtherCopy(all, f, source); err != nil {
 		return err
 	}
 	for _, ns := range all { // init is first, and its unmount propagates to most others
@@ -198,6 +210,9 @@ func (g Guest) unmountIn(pid int, path string, source subtree) error {
 	stack := slices.DeleteFunc(slices.Clone(all), func(m proc.Mount) bool { return m.Mountpoint != path })
 	if !slices.ContainsFunc(stack, source.has) {
 		return nil
+	}
+	if proc.ServedAmong(all).Covers(filepath.Dir(path)) { // its server may be frozen
+		return errors.New("it lies in a FUSE file system")
 	}
 	for _, m := range slices.Backward(stack) {
 		isForeignChild := func(o proc.Mount) bool { return o.Parent == m.ID && !source.has(o) }

@@ -55,7 +55,8 @@ func (g Guest) source(f runtime.DirMount) (s subtree, mounted bool) {
 
 // namespace is a mount namespace of the container.
 type namespace struct {
-	pid     int // of the member whose mounts were read
+	link    string // as in /proc/PID/ns
+	pid     int    // of the member whose mounts were read
 	mounts  []proc.Mount
 	members []int
 	// nested says that it has another root than init, so that its paths mean other files.
@@ -75,7 +76,7 @@ func (g Guest) namespaces() (all []*namespace, _ error) {
 		link := proc.Link(pid, "ns/mnt")
 		if byLink[link] == nil {
 			mounts, _ := proc.MountsWithin(limit, pid) // it may have exited
-			byLink[link] = &namespace{pid: pid, mounts: mounts}
+			byLink[link] = &namespace{link: link, pid: pid, mounts: mounts}
 			all = append(all, byLink[link])
 		}
 		byLink[link].members = append(byLink[link].members, pid)
@@ -150,13 +151,52 @@ func (g Guest) checkNoOtherCopy(all []*namespace, f runtime.DirMount, source sub
 	return nil
 }
 
-// CheckUnused returns a runtime.UnsupportedError that names the processes which use the files at or below a path.
-func (g Guest) CheckUnused(dir string) error {
+// CheckUnused returns a runtime.UnsupportedError that names the users of a mount.
+func (g Guest) CheckUnused(f runtime.DirMount) error {
+	source, mounted := g.source(f)
 	all, err := g.namespaces()
+	if err != nil || !mounted {
+		return err
+	}
+	if slices.ContainsFunc(all[0].mounts, source.has) { // otherwise the path leads to other files
+		if err := checkUnused(all, f.Path); err != nil {
+			return err
+		}
+	}
+	if err := g.checkNoOtherCopy(all, f, source); err != nil {
+		return err
+	}
+	return checkNoHiddenCopy(all, f.Path, source)
+}
+
+// checkNoHiddenCopy refuses the copies of a mount that no table of mounts shows: those in a mount namespace without
+// processes, and those that were unmounted lazily.
+func checkNoHiddenCopy(all []*namespace, dir string, source subtree) error {
+	ofHost, err := proc.Mounts(os.Getpid())
 	if err != nil {
 		return err
 	}
-	return checkUnused(all, dir)
+	visible := map[uint64]bool{}
+	for _, m := range ofHost {
+		visible[uint64(m.ID)] = true
+	}
+	var pids []int
+	for _, ns := range all {
+		pids = append(pids, ns.members...)
+		for _, m := range ns.mounts {
+			visible[uint64(m.ID)] = true
+			isNamespace := m.FSType == "nsfs" && strings.HasPrefix(m.Root, "mnt:")
+			if isNamespace && !slices.ContainsFunc(all, func(o *namespace) bool { return o.link == m.Root }) {
+				return refuse("the persistent mount namespace %q may hold %s; unmount that first", m.Mountpoint, dir)
+			}
+		}
+	}
+	return checkUsers(pids, dir, func(link, _ string) bool {
+		var st unix.Statx_t
+		err := unix.Statx(unix.AT_FDCWD, link, unix.AT_STATX_DONT_SYNC, unix.STATX_MNT_ID, &st) // it asks no server
+		isOnSource := int(st.Dev_major) == source.major && int(st.Dev_minor) == source.minor
+		return err == nil && isOnSource && !visible[st.Mnt_id]
+	})
 }
 
 func checkUnused(all []*namespace, dir string) error {
@@ -223,7 +263,7 @@ func uses(pid int, matches fileTest) bool {
 const releaseTimeout = 5 * time.Second
 
 // WatchVolumes returns a function to call after the container and the host have unmounted some mounts. It returns a
-// runtime.UnsupportedError if one of the volumes among them is still held, as after a lazy unmount.
+// runtime.UnsupportedError if one of the volumes among them is held in a way that CheckUnused cannot see.
 func (g Guest) WatchVolumes(mounts []runtime.DirMount) func(context.Context) error {
 	volumes := map[string]subtree{}
 	for _, f := range mounts {
@@ -233,7 +273,7 @@ func (g Guest) WatchVolumes(mounts []runtime.DirMount) func(context.Context) err
 	}
 	return func(ctx context.Context) error {
 		for dir, s := range volumes {
-			if err := g.awaitRelease(ctx, dir, s); err != nil {
+			if err := awaitRelease(ctx, dir, s); err != nil {
 				return err
 			}
 		}
@@ -241,29 +281,14 @@ func (g Guest) WatchVolumes(mounts []runtime.DirMount) func(context.Context) err
 	}
 }
 
-func (g Guest) awaitRelease(ctx context.Context, dir string, volume subtree) error {
-	isKept := slices.ContainsFunc(g.Mounts, func(f runtime.DirMount) bool {
-		s, _ := g.source(f)
-		return s == volume
-	})
-	if isKept || !volume.isMounted() {
-		return nil
-	}
-	pids, err := g.Processes()
-	if err != nil {
-		return err
-	}
-	if err := checkUsers(pids, dir, volume.holdsFile); err != nil {
-		return err
-	}
-
+func awaitRelease(ctx context.Context, dir string, volume subtree) error {
 	ofHost, err := proc.Mounts(os.Getpid())
-	if err != nil || slices.ContainsFunc(ofHost, volume.has) { // another container has it too
+	if err != nil || slices.ContainsFunc(ofHost, volume.has) { // it has another mount
 		return err
 	}
 	for deadline := time.Now().Add(releaseTimeout); volume.isMounted(); {
 		if time.Now().After(deadline) {
-			return refuse("%s is held by something other than a process, such as a persistent mount namespace; "+
+			return refuse("%s is still held, perhaps by a descriptor in a Unix socket; "+
 				"stop the container first", dir)
 		}
 		if err := wait.Sleep(ctx, 20*time.Millisecond); err != nil {
@@ -280,11 +305,4 @@ func (s subtree) isMounted() bool {
 		_, err = os.Stat("/sys/fs/ext4/" + path.Base(device))
 	}
 	return err == nil
-}
-
-// holdsFile is a fileTest for the whole file system. It asks no FUSE server.
-func (s subtree) holdsFile(link, _ string) bool {
-	var st unix.Statx_t
-	err := unix.Statx(unix.AT_FDCWD, link, unix.AT_STATX_DONT_SYNC, 0, &st)
-	return err == nil && int(st.Dev_major) == s.major && int(st.Dev_minor) == s.minor
 }

@@ -19,6 +19,12 @@ type Changer struct{ Mounter worker.Mounter }
 // Mount is the operations.Func of cluster.OpMount.
 func (c Changer) Mount(ctx context.Context, t *operations.Task) error {
 	return ifRunning(ctx, t, func(spec runtime.Spec) (err error) {
+		if c.Mounter.Attached(ctx, spec, t.Params.Paths) { // by an earlier agent, so the task must not fail any more
+			return nil
+		}
+		if err := t.Guard.Prepare(ctx, t.Container, ownership.Everything); err != nil {
+			return err
+		}
 		spec.Mounted = func(ctx context.Context, _ string) error { return t.Guard.Confirm(ctx, t.Container) }
 		t.Outcome.Pause, err = c.Mounter.Attach(ctx, spec, t.Params.Paths)
 		if errors.Is(err, runtime.ErrStillMounted) { // a failure would free the volumes for other writers
@@ -30,7 +36,12 @@ func (c Changer) Mount(ctx context.Context, t *operations.Task) error {
 
 // Unmount is the operations.Func of cluster.OpUnmount.
 func (c Changer) Unmount(ctx context.Context, t *operations.Task) error {
-	return ifRunning(ctx, t, func(spec runtime.Spec) error { return c.Mounter.Detach(ctx, spec, t.Params.Paths) })
+	return ifRunning(ctx, t, func(spec runtime.Spec) error {
+		if err := t.Guard.Prepare(ctx, t.Container, ownership.Everything); err != nil {
+			return err
+		}
+		return c.Mounter.Detach(ctx, spec, t.Params.Paths)
+	})
 }
 
 // ifRunning calls change if the container has processes. Otherwise its next boot applies its record.
@@ -52,9 +63,6 @@ func ifRunning(ctx context.Context, t *operations.Task, change func(runtime.Spec
 		return t.RootFS.Unmount(id)
 	}
 
-	if err := t.Guard.Prepare(ctx, t.Container, ownership.Everything); err != nil {
-		return err
-	}
 	spec, err := t.SpecOf(t.Container)
 	if err != nil {
 		return err

@@ -97,8 +97,9 @@ func TestRefusedMountChangesNothing(t *testing.T) {
 
 	k.vz("volume", "resize", "held", "16M")
 	k.inside("holder", "! dd if=/dev/zero of=/srv/large bs=1M count=24 && rm /srv/large")
-	k.inside("holder", "unshare -m"+holder) // an idle copy does not keep it
-	k.vz("set", "holder", "--unbind", "/srv")
+	k.inside("holder", "unshare -m"+holder)
+	k.mustFail(7, []string{"sleep", "private"}, "set", "holder", "--volume", "small:/etc/new")
+	k.vz("set", "holder", "--unbind", "/srv") // an idle copy does not keep it
 	k.run("heir", "busybox", "--volume", "held:/srv", "--host", k.otherHost(before.Host))
 	k.wantInside("heir", "cat /srv/file", "kept")
 }

@@ -22,7 +22,7 @@ func pendingChanges(scan runtime.Scan, want runtime.Spec) (out []cluster.Blocker
 	}
 	for _, f := range want.Mounts {
 		if !has(f.Path) {
-			add(fmt.Sprintf("the directory %s will be mounted on %s at the next start", f.Source, f.Path))
+			add(fmt.Sprintf("its mount on %s is missing until the next start", f.Path))
 		}
 	}
 	for _, m := range scan.Mounts {

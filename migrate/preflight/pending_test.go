@@ -13,10 +13,10 @@ func TestPendingChanges(t *testing.T) {
 		{Path: "/", Type: "overlay"}, {Path: "/mnt/a", Type: "ext4"}, {Path: "/proc/meminfo", Type: runtime.ProcFSType},
 	}
 	for says, want := range map[string]runtime.Spec{
-		"":                      {Mounts: []runtime.DirMount{dir}},
-		"until the next start":  {},
-		"will be mounted on /b": {Mounts: []runtime.DirMount{dir, {Source: "/srv/b", Path: "/b"}}},
-		"the nesting feature":   {Mounts: []runtime.DirMount{dir}, Nesting: true},
+		"":                           {Mounts: []runtime.DirMount{dir}},
+		"until the next start":       {},
+		"its mount on /b is missing": {Mounts: []runtime.DirMount{dir, {Source: "/srv/b", Path: "/b"}}},
+		"the nesting feature":        {Mounts: []runtime.DirMount{dir}, Nesting: true},
 	} {
 		found := pendingChanges(runtime.Scan{Mounts: now}, want)
 		if says == "" && len(found) == 0 {

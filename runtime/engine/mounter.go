@@ -146,7 +146,7 @@ func (m *Mounter) Detach(ctx context.Context, s runtime.Spec, paths []string) er
 	}
 	awaitRelease := c.guest.WatchVolumes(c.changed)
 	// The processes must not write to a bare mount point, which the undoing of a failure would hide.
-	err = m.checkpointer.WhileFrozen(ctx, s.ID, func() error { return c.undoAfter(ctx, c.detachUnused()) })
+	err = m.checkpointer.WhileFrozen(ctx, s.ID, func() error { return c.detachUnused(ctx) })
 	if err != nil {
 		return err
 	}
@@ -167,13 +167,17 @@ func (c mountChange) undoAfter(ctx context.Context, failure error) error {
 	return errors.Join(failure, c.guest.Attach(c.missing()...))
 }
 
-func (c mountChange) detachUnused() error {
+func (c mountChange) detachUnused(ctx context.Context) error {
 	for _, f := range c.changed {
+		isInner := func(o runtime.DirMount) bool { return strings.HasPrefix(o.Path, f.Path+"/") }
+		if i := slices.IndexFunc(c.kept, isInner); i >= 0 {
+			return runtime.UnsupportedError("another mount lies inside it; add --unbind " + c.kept[i].Path)
+		}
 		if err := c.guest.CheckUnused(f); err != nil {
 			return err
 		}
 	}
-	return c.detach()
+	return c.undoAfter(ctx, c.detach())
 }
 
 func (c mountChange) detach() error {

@@ -242,7 +242,7 @@ func (cc *Controller) ApplyVolumeSize(ctx context.Context, v *cluster.Volume) (n
 		}
 		request := peer.SyncRequest{Epoch: c.Epoch, Volumes: spec.VolumesFingerprint(c)}
 		if err := cc.syncHost(ctx, c, c, request); err != nil {
-			notes = append(notes, fmt.Sprintf("the size takes effect at the next start of %s: %v", c.Name, err))
+			notes = append(notes, fmt.Sprintf("%s needs a restart: %v", c.Name, err))
 		}
 	}
 	return notes

@@ -278,6 +278,10 @@ func (cc *Controller) applyRemaining(ctx context.Context, old, now *cluster.Cont
 			fmt.Sprintf("the container no longer mounts a volume or directory of %s but stays pinned there; "+
 				"run 'vzcluster set %s --pin none' to allow migration", now.Rules.Pinned, now.Key()))
 	}
+	lostReadiness := old.HA.Ready && !now.HA.Ready && now.HighlyAvailable()
+	if lostReadiness && !slices.Equal(now.Mounts, old.Mounts) {
+		notes = append(notes, "the container cannot fail over until its standby is ready again")
+	}
 	runs := now.State == cluster.Running
 	hasSavedMemory := now.State == cluster.Sleeping || now.State == cluster.Suspended
 	if !runs && !hasSavedMemory && now.State != cluster.Starting {

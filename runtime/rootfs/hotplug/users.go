@@ -88,16 +88,80 @@ func (g Guest) namespaces() (all []*namespace, _ error) {
 	return all, limit.Err()
 }
 
-// subtreeAt returns what the namespace shows at a path without symbolic links.
-func (ns *namespace) subtreeAt(dir string) (s subtree) {
-	longest := 0
+// mountAt returns the mount that holds a path without symbolic links. Its Info is nil if there is none.
+func (ns *namespace) mountAt(dir string) (top proc.Mount) {
 	for _, m := range ns.mounts {
-		if within(dir, m.Mountpoint) && len(m.Mountpoint) >= longest {
-			longest = len(m.Mountpoint)
-			s = subtree{m.Major, m.Minor, path.Join(m.Root, dir[longest:])}
+		isDeeper := top.Info == nil || len(m.Mountpoint) >= len(top.Mountpoint)
+		if within(dir, m.Mountpoint) && isDeeper {
+			top = m
 		}
 	}
-	return s
+	return top
+}
+
+// subtreeAt returns what the namespace shows at such a path.
+func (ns *namespace) subtreeAt(dir string) subtree {
+	m := ns.mountAt(dir)
+	if m.Info == nil {
+		return subtree{}
+	}
+	return subtree{m.Major, m.Minor, path.Join(m.Root, strings.TrimPrefix(dir, m.Mountpoint))}
+}
+
+// receivers returns the IDs of the mounts to which a new mount on parent propagates, and that of parent.
+func receivers(all []*namespace, parent proc.Mount) map[int]bool {
+	members := map[string][]proc.Mount{} // the peers and slaves of each peer group
+	for _, ns := range all {
+		for _, m := range ns.mounts {
+			for tag := range strings.FieldsSeq(m.Optional) {
+				_, group, _ := strings.Cut(tag, ":")
+				members[group] = append(members[group], m)
+			}
+		}
+	}
+	found := map[int]bool{}
+	for queue := []proc.Mount{parent}; len(queue) > 0; queue = queue[1:] {
+		found[queue[0].ID] = true
+		for tag := range strings.FieldsSeq(queue[0].Optional) {
+			if group, shares := strings.CutPrefix(tag, "shared:"); shares {
+				queue = append(queue, members[group]...)
+				delete(members, group)
+			}
+		}
+	}
+	return found
+}
+
+// checkViews checks each place at which a namespace shows the directory that init has at dir. Nothing there may be in
+// use, and the place must get the new mount if it can be written.
+func checkViews(all []*namespace, dir string) error {
+	covered := all[0].subtreeAt(dir)
+	if covered == (subtree{}) {
+		return runtime.ErrNotRunning
+	}
+	receives := receivers(all, all[0].mountAt(dir))
+	limit := budget.New()
+	for _, ns := range all {
+		for _, m := range ns.mounts {
+			if err := limit.Spend("the mounts", 0); err != nil {
+				return err
+			}
+			encloses := m.Major == covered.major && m.Minor == covered.minor && within(covered.root, m.Root)
+			place := path.Join(m.Mountpoint, strings.TrimPrefix(covered.root, m.Root))
+			if !encloses || ns.mountAt(place).ID != m.ID {
+				continue
+			}
+			if !receives[m.ID] && strings.HasPrefix(m.Options, "rw") {
+				return refuse("%s would go on writing to the hidden files at %q, because its mounts are private; "+
+					"stop that process first", name(ns.pid), place)
+			}
+			err := checkUsers(ns.members, dir, func(_, target string) bool { return within(target, place) })
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // CheckCoverable returns a runtime.UnsupportedError if a mount on a path would hide files that are in use. Their users
@@ -122,7 +186,10 @@ func (g Guest) CheckCoverable(dir string) error {
 			}
 		}
 	}
-	return checkUnused(all, dir)
+	if err := checkUnused(all, dir); err != nil { // it also finds a process in a chroot
+		return err
+	}
+	return checkViews(all, dir)
 }
 
 func errBound(dir string, ns *namespace, m proc.Mount) error {

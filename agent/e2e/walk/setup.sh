@@ -51,7 +51,8 @@ for color in red green blue; do echo $color >"$work/notes/$color"; done
 		echo end
 	END
 	printf '#!/bin/sh\necho "$1" >/note && sync /note\n' >write
-	printf '#!/bin/sh\nyes | head -c 34000000 >/large && sync /large && /write "$1"\n' >fill
+	# The note comes first, because a command whose memory is saved continues in a later step.
+	printf '#!/bin/sh\n/write "$1" && yes | head -c 34000000 >/large && sync /large\n' >fill
 	chmod 755 etc/rc serve write fill
 )
 root=$work/root

@@ -105,11 +105,14 @@ func finishRestore(s *state.State, op *cluster.Operation, now time.Time, hosts l
 	original := s.Container(plan.Original)
 	finish.Unreachable = original != nil && hosts.gone(original.Host)
 	mayFailOver := original != nil && original.HA.Ready && !finish.Unreachable
+	isBeingDeleted := original != nil && original.Desired == cluster.WantDestroyed && !finish.Unreachable
 	switch {
 	case plan.Swapped:
 	case hosts.gone(op.From):
 		return state.EndBackup{Operation: op.ID, Error: hostLost(op), At: now}
 	case !hosts.alive(op.From), mayFailOver && !hosts.alive(original.Host):
+		return nil
+	case isBeingDeleted: // it keeps its name until then, and may still run with its addresses
 		return nil
 	}
 

@@ -121,6 +121,24 @@ func TestRestoreKeepsTheOriginalIfItsOwnHostDies(t *testing.T) {
 	}
 }
 
+func TestRestoreTakesTheNameOfAnOriginalThatIsBeingDeleted(t *testing.T) {
+	f := newFixture(t)
+	original := f.s.Container(101)
+	op := newOperation(cluster.OpRestore, cluster.BackupJob{Target: "nas", ID: "abc"})
+	m := f.s.Backups().Manifest(&cluster.Operation{Container: 101, Backup: &cluster.BackupJob{}}, minute(0))
+	f.apply(state.BeginRestore{
+		Operation: op, Manifest: *m, Options: cluster.RestoreOptions{Host: "host1", Replace: true},
+	}, state.EndTask{Operation: op.ID}, state.SetDesired{ID: 101, Desired: cluster.WantDestroyed})
+	if c := finishRestore(f.s, f.s.Operation(op.ID), minute(1), f.hosts); c != nil {
+		t.Errorf("while the original exists: %+v", c)
+	}
+	f.apply(state.RemoveContainer{ID: 101, Host: original.Host, Generation: original.Generation})
+	f.apply(finishRestore(f.s, f.s.Operation(op.ID), minute(1), f.hosts))
+	if restored := f.s.Container(f.s.Operation(op.ID).Container); restored.Name != original.Name {
+		t.Errorf("it is named %s", restored.Name)
+	}
+}
+
 // begin starts an operation on the target, for a container unless id is 0.
 func (f *fixture) begin(kind cluster.OperationKind, id int, job cluster.BackupJob) *cluster.Operation {
 	job.Target = "nas"

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/e2e/walk/model"
 )
@@ -167,10 +166,6 @@ func drawClone(d *draw) bool {
 	d.maybe(0.1, "expires", "1000h")
 	d.mayFail(!d.fits(project, count, count+1))
 	d.mayFail(d.Docker && d.Has("memory"))
-	hasOnlySnapshot := d.Has("snapshot") && slices.ContainsFunc([]string{"count", "host", "memory"}, d.Has)
-	for _, path := range model.Paths() { // no snapshot has a read-only volume
-		d.mayFail(hasOnlySnapshot && strings.HasSuffix(d.ct[model.Mount+path], model.ReadOnly))
-	}
 	d.needsHosts()
 	return true
 }
@@ -196,6 +191,7 @@ func clone(c *change) bool {
 		if !c.applySettings(ct) {
 			return false
 		}
+		ct.Take(original, "max-downtime") // that flag limits the freeze of the original
 		if c.Has("start") || c.Has("memory") {
 			ct.Boot()
 		}

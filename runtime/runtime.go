@@ -430,6 +430,8 @@ type UnpackOptions struct {
 	AsRoot bool // root owns all extracted files
 	// Dropped, if not nil, gets one sentence for each kind of device file or attribute that was not extracted.
 	Dropped func(note string)
+	// Admit, if not nil, gets the path of each top entry before anything of it is written. An error ends the call.
+	Admit func(path string) error
 }
 
 // OCI creates containers and starts processes in them.

@@ -116,3 +116,20 @@ func TestClonesOfASnapshotCopyAReadOnlyVolume(t *testing.T) {
 		t.Errorf("the original has the snapshots %v", left)
 	}
 }
+
+// TestCopyBesideTheVolumeOfAStoppedContainer refuses only the files that the volume would hide.
+func TestCopyBesideTheVolumeOfAStoppedContainer(t *testing.T) {
+	k := sharedLab(t)
+	k.createVolumes("beside")
+	k.run("resting", "busybox", "--volume", "beside:/srv/data")
+	k.vz("stop", "--force", "resting")
+	dir := filepath.Join(t.TempDir(), "srv")
+	k.must(os.Mkdir(dir, 0o755))
+	for _, to := range []string{"/", "/srv/data", "/srv/data/new", "/srv/data/a/b/"} {
+		k.mustFail(1, []string{"/srv/data is mounted only while"}, "cp", dir, "resting:"+to)
+	}
+	k.vz("cp", "/etc/passwd", "resting:/")
+	k.vz("cp", dir, "resting:/srv")
+	k.vz("start", "resting")
+	k.inside("resting", "test -s /passwd && test -d /srv/srv")
+}

@@ -80,7 +80,6 @@ func TestFilesInTheMountsOfAStoppedContainer(t *testing.T) {
 		state.SetContainer{ID: c.ID, MountAdd: []cluster.Mount{{Source: t.TempDir(), Path: "/srv/data"}}})
 	agenttest.Must(t, err)
 	for _, path := range []string{"/", "/srv", "/srv/data", "/srv/data/", "/srv/data/a"} {
-		agenttest.WantError(t, put(path), api.CodeConflict, "/srv/data is mounted only while")
 		agenttest.WantError(t, h.Files(t.Context(), "web", path, func(io.Reader) error { return nil }),
 			api.CodeConflict, "/srv/data is mounted only while")
 	}

@@ -227,11 +227,13 @@ func TestIdentity(t *testing.T) {
 		}
 	}
 	entries, err := os.ReadDir(dir)
-	if err != nil || len(entries) != 1 {
+	if err != nil || len(entries) != 2 { // with its spare copy
 		t.Fatalf("the directory holds %v (%v)", entries, err)
 	}
-	if info, err := entries[0].Info(); err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("the file has mode %v (%v)", info.Mode(), err)
+	for _, entry := range entries {
+		if info, err := entry.Info(); err != nil || info.Mode().Perm() != 0o600 {
+			t.Errorf("the file has mode %v (%v)", info.Mode(), err)
+		}
 	}
 }
 

@@ -5,6 +5,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -82,7 +83,10 @@ func (ca *ContainerAPI) Handlers() rpc.Handlers {
 // handleFilesGet sends a file or directory as a tar archive. An error after the headers is sent in a trailer.
 func (ca *ContainerAPI) handleFilesGet(w http.ResponseWriter, r *http.Request) {
 	started := false
-	err := ca.withPath(w, r, false, func(root runtime.Inside, name string) error {
+	err := ca.withPath(w, r, false, func(root runtime.Inside, name string, admit func(string) error) error {
+		if err := admit(name); err != nil {
+			return err
+		}
 		if err := root.Find(name); err != nil {
 			return err
 		}
@@ -106,8 +110,11 @@ func (ca *ContainerAPI) handleFilesPut(w http.ResponseWriter, r *http.Request) {
 		Rename: rpc.Flag(r, "rename"), AsRoot: rpc.Flag(r, "root"),
 		Dropped: func(note string) { reply.Notes = append(reply.Notes, note) },
 	}
-	err := ca.withPath(w, r, true, func(root runtime.Inside, name string) error {
-		if err := root.Unpack(name, r.Body, options); err != nil {
+	err := ca.withPath(w, r, true, func(root runtime.Inside, name string, admit func(string) error) error {
+		options.Admit = admit
+		if err := root.Unpack(name, r.Body, options); errors.Is(err, fs.ErrNotExist) {
+			return cmp.Or(admit(name), err) // a mount may have that directory
+		} else if err != nil {
 			return err
 		}
 		_, err := io.Copy(io.Discard, r.Body) // drain the data after the archive
@@ -120,9 +127,10 @@ func (ca *ContainerAPI) handleFilesPut(w http.ResponseWriter, r *http.Request) {
 const copyGrace = 500 * time.Millisecond
 
 // withPath calls do with the container's root and the requested path. It interrupts the transfer if the reconciler
-// revokes the root lock.
+// revokes the root lock. Do must pass each path that it copies to admit.
 func (ca *ContainerAPI) withPath(
-	w http.ResponseWriter, r *http.Request, write bool, do func(root runtime.Inside, name string) error,
+	w http.ResponseWriter, r *http.Request, write bool,
+	do func(root runtime.Inside, name string, admit func(path string) error) error,
 ) error {
 	id, err := rpc.CTID(r)
 	if err != nil {
@@ -138,9 +146,6 @@ func (ca *ContainerAPI) withPath(
 	}
 	out := http.NewResponseController(w)
 	err = ca.withRoot(r.Context(), c, write, func(ctx context.Context, root runtime.Inside) error {
-		if err := ca.checkMounts(c, root, name); err != nil {
-			return err
-		}
 		interrupt := func() {
 			setDeadline := out.SetWriteDeadline
 			if write { // the client must still get the answer
@@ -149,7 +154,7 @@ func (ca *ContainerAPI) withPath(
 			_ = setDeadline(time.Now().Add(copyGrace))
 		}
 		defer context.AfterFunc(ctx, interrupt)()
-		err := do(root, name)
+		err := do(root, name, func(path string) error { return ca.checkMounts(c, root, path) })
 		if err != nil && ctx.Err() != nil {
 			return api.Errorf(api.CodeConflict, "copy it again",
 				"the copy was interrupted because %s was started, stopped or migrated", c.Ref())

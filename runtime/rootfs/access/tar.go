@@ -2,6 +2,7 @@ package access
 
 import (
 	"archive/tar"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -107,7 +108,15 @@ func (r *Root) unpack(name string, archive io.Reader, o runtime.UnpackOptions) e
 		content, _, err := r.read(name)
 		return content, err
 	}}
+	admitted := ""
 	err = r.writer().Unpack(archive, top, rename, func(h *tar.Header) error {
+		first, _, _ := strings.Cut(path.Join("/", h.Name)[1:], "/")
+		if entry := path.Join(top, cmp.Or(rename, first)); o.Admit != nil && entry != admitted {
+			if err := o.Admit(entry); err != nil {
+				return err
+			}
+			admitted = entry
+		}
 		if !policy.Admit(tarfile.Files, "/"+h.Name, h) {
 			return fstree.ErrOmit
 		}

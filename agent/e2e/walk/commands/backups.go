@@ -98,9 +98,6 @@ func drawRestore(d *draw) bool {
 	d.Targets = []string{id}
 	d.mayFail(!ordinary(d.World, ct) || ct[model.State] == model.Suspended || ct["project"] != backup["project"])
 	d.mayFail(backup[model.Note] == model.Empty)
-	for _, path := range model.Paths() { // nothing is copied to a directory above a volume that is not mounted
-		d.mayFail(d.Has("to") && ct[model.State] != model.Up && ct[model.Mount+path] != "")
-	}
 	return true
 }
 
@@ -203,7 +200,8 @@ func (c *change) restoreContainer(saved model.Facts) bool {
 		ct["ip"] = model.With(c.value("ip"))
 	}
 	ct.Forget("disabled") // it also gets that from the container that it replaces
-	if c.value("start") == "true" && c.seen.Get(model.Container, id)["disabled"] != "true" {
+	isHeld := c.world.Get(model.Project, project)[model.Suspended] == model.Yes
+	if c.value("start") == "true" && !isHeld && c.seen.Get(model.Container, id)["disabled"] != "true" {
 		ct.Boot()
 	}
 	ct[wasRestored] = model.Yes

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/e2e/walk/model"
 )
@@ -138,6 +139,9 @@ func (c *change) bear(project, name string, facts model.Facts) (id string, ct mo
 	ids := c.seen.Where(model.Container, func(ct model.Facts) bool {
 		return ct["project"] == project && ct["name"] == name
 	})
+	// Of two new containers with one name, the earlier one is in the trash.
+	trashed := func(id string) string { return c.seen.Get(model.Container, id)[model.Trashed] }
+	slices.SortStableFunc(ids, func(a, b string) int { return strings.Compare(trashed(b), trashed(a)) })
 	i := slices.IndexFunc(ids, func(id string) bool { return c.world.Get(model.Container, id) == nil })
 	if i < 0 || c.world.Named(model.Container, project, name) != "" {
 		return "", nil

@@ -45,6 +45,12 @@ func (p Pool) readMarker() error {
 	return nil
 }
 
+// isOwnMarker keeps a repair from bringing back the marker of a former pool, which a user has deleted.
+func (p Pool) isOwnMarker(raw []byte) bool {
+	var has pool.Definition
+	return json.Unmarshal(raw, &has) == nil && has.ID == p.definition.ID && has.Cluster == p.definition.Cluster
+}
+
 // checkMarker returns pool.ErrUnavailable unless the directory has the marker of p.
 func (p Pool) checkMarker() error {
 	if p.dir == "" {
@@ -59,7 +65,7 @@ func (p Pool) checkMarker() error {
 		}
 		err = p.readMarker()
 	}
-	if err != nil && spare.Repair(p.marker(), json.Valid) == nil {
+	if err != nil && spare.Repair(p.marker(), p.isOwnMarker) == nil {
 		err = p.readMarker()
 	}
 	if errors.Is(err, fs.ErrNotExist) {

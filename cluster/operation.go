@@ -79,6 +79,8 @@ type Migration struct {
 	Restarted bool `json:"restarted,omitempty"`
 	// CheckpointFailed is set if a migration was aborted because its dump or restore failed.
 	CheckpointFailed bool `json:"checkpoint_failed,omitempty"`
+	// the mode was chosen for a container without processes, so the migration does not begin if it has started since
+	IfInactive bool `json:"if_inactive,omitempty" since:"3"`
 }
 
 // Plan is the payload of an operation that consists of migrations, such as a drain.

@@ -78,6 +78,21 @@ type Wake struct {
 	MS    float64 `json:"ms"`    // from the cause until it ran
 }
 
+// IsInactive reports whether the container is in a state in which it migrates without running processes.
+func (s *Status) IsInactive() bool {
+	switch s.State {
+	case Stopped, Failed:
+		return true
+	case Suspended: // unless it is about to resume
+		return s.Desired == WantSuspended
+	case Sleeping:
+		return s.Desired == WantRunning
+	case Pending:
+		return s.Desired == WantStopped
+	}
+	return false
+}
+
 // IsSuspending reports whether the container's host has yet to finish a suspend.
 func (s *Status) IsSuspending() bool {
 	hasEnded := s.State == Suspended || s.State == Stopped || s.State == Failed || s.State == Pending

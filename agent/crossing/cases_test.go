@@ -9,6 +9,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/leader/migrations"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
 	"github.com/vzcluster/vzcluster/cluster/state"
@@ -37,6 +38,7 @@ func TestCases(t *testing.T) {
 		"a suspend overtakes a restart":                     suspendOvertakesARestart,
 		"a start outlasts a lost leader":                    startOutlastsALostLeader,
 		"a follower reports a lost wake":                    followerReportsALostWake,
+		"a resume overtakes an offline migration":           resumeOvertakesAMigration,
 		"a drain waits for a start":                         drainWaitsForAStart,
 		"a drain moves a container that has failed":         drainMovesAFailedContainer,
 	} {
@@ -126,6 +128,21 @@ func startWaitsForASuspend(s *subject) {
 	started := s.start(action("start"))
 	release()
 	agenttest.Must(s.t, <-started)
+}
+
+// resumeOvertakesAMigration has the resume between the choice of the mode and the commit.
+func resumeOvertakesAMigration(s *subject) {
+	s.leader.Act(s.name, "suspend", api.ActionRequest{})
+	suspended := s.record()
+	s.leader.Act(s.name, "start", api.ActionRequest{})
+	controller := migrations.Controller{Store: s.leader.Node().Store}
+	for _, m := range []cluster.Migration{{To: s.target.Config.Name}, {To: suspended.Host, Storage: otherPool}} {
+		m.Mode = cluster.ModeOffline
+		_, err := controller.Begin(s.t.Context(), suspended, cluster.Operation{ID: s.newName(), Migration: m})
+		if !errors.Is(err, cluster.ErrConflict) {
+			s.t.Errorf("%+v would restart it: %v", m, err)
+		}
+	}
 }
 
 func suspendOvertakesARestart(s *subject) {

@@ -73,7 +73,11 @@ func (s *State) unlocked(id int) (*cluster.Container, error) {
 }
 
 // checkMayBegin returns ErrLocked if the holds of a new operation on a container conflict with those of another one.
+// It returns ErrConflict for a migration that would restart processes of which its user did not know.
 func (s *State) checkMayBegin(c *cluster.Container, op *cluster.Operation) error {
+	if op.IfInactive && !c.IsInactive() {
+		return cluster.Refuse(cluster.ErrConflict, "the state of %s has just changed; try again", c.Ref())
+	}
 	return s.checkFree(c, operation.HoldsOf(op), op.Parent)
 }
 

@@ -66,7 +66,7 @@ func (mc *Controller) resolve(
 		to, err = mc.chooseTarget(s.InStorage(c, req.Storage), to)
 		return c, to, err
 	}
-	if req.Mode == cluster.ModePostCopy && !isInactive(c) {
+	if req.Mode == cluster.ModePostCopy && !c.IsInactive() {
 		return nil, "", api.Errorf(api.CodeRefused, "omit --mode post-copy, or name another host",
 			"post-copy cannot move %s on its own host", c.Ref())
 	}
@@ -156,7 +156,7 @@ func (mc *Controller) Migrate(ctx context.Context, ct string, req api.MigrateReq
 			c.Host, c.Ref(), f.Reason)
 	}
 	c = mc.HoldSleep(ctx, c)
-	inactive := isInactive(c)
+	inactive := c.IsInactive()
 	if c.State != cluster.Running && !inactive {
 		return nil, api.Errorf(api.CodeConflict, "try again when it is running or stopped", "%s is %s", c.Ref(),
 			c.State)
@@ -220,19 +220,6 @@ func (mc *Controller) leaveReadOnly(
 	}
 	req.Mode = cluster.ModeOffline
 	return req, []string{why + ", so the container is restarted, and loses the writes that it has not synced"}, nil
-}
-
-// isInactive reports whether c is in a state in which it migrates without running processes.
-func isInactive(c *cluster.Container) bool {
-	switch {
-	case c.State == cluster.Stopped, c.State == cluster.Failed, suspended(c):
-		return true
-	case c.State == cluster.Sleeping:
-		return c.Desired == cluster.WantRunning
-	case c.State == cluster.Pending:
-		return c.Desired == cluster.WantStopped
-	}
-	return false
 }
 
 // chooseTarget validates the requested target, or asks the scheduler for one if want is empty.
@@ -305,11 +292,6 @@ func (mc *Controller) modeForDowntime(c *cluster.Container, check checkFunc, req
 	return cluster.ModePostCopy, nil
 }
 
-// suspended reports whether c is suspended and is not about to resume.
-func suspended(c *cluster.Container) bool {
-	return c.State == cluster.Suspended && c.Desired == cluster.WantSuspended
-}
-
 // Begin commits a migration of ct, which the agents of both hosts then run. The caller sets op.ID, op.To and op.Mode.
 func (mc *Controller) Begin(
 	ctx context.Context, ct *cluster.Container, op cluster.Operation,
@@ -319,6 +301,8 @@ func (mc *Controller) Begin(
 	op.Container = ct.ID
 	op.Generation = ct.Generation
 	op.From = ct.Host
+	hasNoProcesses := ct.IsInactive() || ct.State == cluster.Suspended
+	op.IfInactive = hasNoProcesses && mc.Store.State().Level() >= state.LiveChangesLevel
 	if op.To == ct.Host && op.Storage != "" { // the host runs it alone
 		op.Kind = cluster.OpMoveStorage
 		op.Task = &cluster.Task{}

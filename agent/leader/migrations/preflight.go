@@ -62,7 +62,7 @@ func targetCheckMode(c *cluster.Container, to, mode string) string {
 	if to == c.Host { // it needs only disk space
 		return cluster.ModeOffline
 	}
-	if suspended(c) {
+	if c.State == cluster.Suspended {
 		return cluster.ModeLive
 	}
 	return mode

@@ -111,6 +111,8 @@ func isInTransition(c *cluster.Container) bool {
 		return false
 	case c.Desired == cluster.WantDestroyed:
 		return true
+	case c.State == cluster.Suspended:
+		return !c.IsInactive()
 	case c.State == cluster.Pending:
 		return !c.AwaitsImport()
 	}

@@ -77,7 +77,7 @@ func TestSettingsWithoutRoleAreRefused(t *testing.T) {
 // A response type is reviewed with its number of fields, so that a new field needs another review.
 func TestEveryResponseIsReviewed(t *testing.T) {
 	reviewed := map[string]int{
-		"Status": 21, "Identity": 6, "Operation": 41, "Container": 94, "Setting": 13, "ContainerSummary": 14,
+		"Status": 21, "Identity": 6, "Operation": 42, "Container": 94, "Setting": 13, "ContainerSummary": 14,
 		"Created": 10, "Process": 7, "Stats": 23, "UsageReport": 5, "MonthRecord": 16,
 		"RootReply": 1, "FilesReply": 1, "UsageHistory": 3, "Disk": 14, "EventPage": 4, "Beancounter": 7,
 		"Template": 12, "Project": 21, "Volume": 15, "StoragePool": 9, "Network": 11,

@@ -195,6 +195,7 @@ func (c *change) restoreContainer(saved model.Facts) bool {
 		ct["scripts"] = ""
 	}
 	c.copyVolumes(id, saved)
+	c.restoreTemplate(id)
 	c.applySettings(ct)
 	if c.Has("ip") {
 		ct["ip"] = model.With(c.value("ip"))
@@ -206,6 +207,16 @@ func (c *change) restoreContainer(saved model.Facts) bool {
 	}
 	ct[wasRestored] = model.Yes
 	return true
+}
+
+// restoreTemplate allows the template of a restored container to exist again.
+func (c *change) restoreTemplate(ct string) {
+	digest := c.seen.Get(model.Container, ct)[model.Digest]
+	for _, id := range c.seen.Where(model.Template, func(t model.Facts) bool { return t[model.Digest] == digest }) {
+		if c.world.Get(model.Template, id) == nil {
+			c.world.Put(model.Template, id, model.Facts{model.Digest: digest})
+		}
+	}
 }
 
 // replace moves a container to the trash. It is deleted instead if its project may have no disk space for both.

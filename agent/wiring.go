@@ -333,6 +333,7 @@ func (a *Agent) wireReconciler(n *node) {
 		Go:         func(f func(context.Context) error) { a.spawn("reconciler", f) },
 		Takeover: reconcile.Takeover{
 			Inspector: rt.Inspector, Lifecycle: rt.Lifecycle, Promote: n.keeper.Promote, Unsynced: n.syncer.Unsynced,
+			Suspender: rt.Suspender,
 		},
 		Stalls: &reconcile.StallWatcher{
 			Host: a.cfg.Name, Store: n.store, Disks: rt.Disks, Stalls: rt.DiskStalls, Log: a.log,

@@ -82,3 +82,18 @@ func TestSwitchIsAllOrNothing(t *testing.T) {
 	switchWith("runc.prepare", fault.Kill)
 	want("damaged memory and a killed agent", "new", 20<<20)
 }
+
+// TestSwitchKeepsTheMemoryAfterAFailover restores processes on a new owner that has started nothing since its boot.
+func TestSwitchKeepsTheMemoryAfterAFailover(t *testing.T) {
+	k := ownLab(t, "switch-ha", 2)
+	k.run("web", "busybox", "--host", "host1", "--disk", "32M", "--ha")
+	k.waitForText("standby.ready", "events", "web")
+	k.vz("failover", "--yes", "web")
+	k.inside("web", "echo kept >/dev/shm/note")
+	k.vz("snapshot", "create", "web", "s", "--memory")
+	k.vz("stop", "--force", "web")
+	k.must(k.lab.PowerOff(t.Context(), "host2"))
+	k.must(k.lab.Start(t.Context(), "host2"))
+	k.eventually("snapshot", "switch", "-y", "web", "s")
+	k.wantInside("web", "cat /dev/shm/note", "kept")
+}

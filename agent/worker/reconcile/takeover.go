@@ -8,6 +8,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // Takeover prepares this host for a container that has failed over to it, and tells another host what it would take
@@ -15,6 +16,7 @@ import (
 type Takeover struct {
 	Inspector worker.Inspector
 	Lifecycle worker.Lifecycle
+	Suspender worker.Suspender
 	// Promote makes the standby copy the container's data. It is idempotent.
 	Promote func(*cluster.Container) error
 	// Unsynced returns the time whose writes the standby of a container of this host lacks.
@@ -34,6 +36,11 @@ func (t Takeover) prepare(ctx context.Context, c *cluster.Container, rootLocked 
 	leftover := status.Left && !rootLocked
 	frozen := status.Frozen || status.Paused
 	frozenCopy := status.Running && frozen
+	if err == nil && frozenCopy { // unless this host has restored it from saved memory, as a switch does
+		var memory runtime.Suspension
+		memory, err = t.Suspender.Suspension(c.ID)
+		frozenCopy = memory != runtime.Resuming
+	}
 	mustKill := leftover || frozenCopy
 	if err == nil && mustKill {
 		err = t.Lifecycle.Kill(ctx, c.ID)

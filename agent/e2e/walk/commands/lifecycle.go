@@ -372,7 +372,8 @@ func drawEmptyTrash(d *draw) bool {
 
 func emptyTrash(c *change) {
 	for _, ct := range trashed(c.world) {
-		if len(c.Args) == 0 || slices.Contains(c.Args, ct) {
+		wasReached := c.Outcome == Done || c.seen.Get(model.Container, ct) == nil // it deletes one after the other
+		if len(c.Args) == 0 && wasReached || slices.Contains(c.Args, ct) {
 			c.purge(ct)
 		}
 	}

@@ -19,28 +19,23 @@ func (d Difference) String() string { return d.Object.String() + " " + d.Text }
 // maxWorlds bounds the work of a step. Beyond it, only what the worlds have in common is kept.
 const maxWorlds = 8
 
-// Match returns the worlds that agree with an observation, completed by it. If none does, it returns the closest one
-// with its differences, and corrects it so that the walk can go on. It changes the given worlds.
+// Match returns the worlds that agree with an observation, completed by it. If none does, it returns the closest ones
+// with the differences of the first, and corrects them so that the walk can go on. It changes the given worlds.
 func Match(worlds []World, seen World) (kept []World, differences []Difference) {
-	var closest World
 	for _, w := range worlds {
 		found := w.adopt(seen)
 		switch {
-		case len(found) == 0:
-			kept = append(kept, w)
-		case closest == nil || len(found) < len(differences):
-			closest = w
+		case kept == nil || len(found) < len(differences):
+			kept = []World{w}
 			differences = found
+		case len(found) == len(differences):
+			kept = append(kept, w)
 		}
 	}
-	kept = distinct(kept)
-	switch {
-	case len(kept) == 0:
-		return []World{closest}, differences
-	case len(kept) > maxWorlds:
-		return []World{Common(kept)}, nil
+	if kept = distinct(kept); len(kept) > maxWorlds {
+		kept = []World{Common(kept)}
 	}
-	return kept, nil
+	return kept, differences
 }
 
 // adopt makes the world agree with an observation, and returns what it had to correct.

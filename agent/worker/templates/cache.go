@@ -54,7 +54,7 @@ type Cache struct {
 	uploads  sync.Map           // of *projectUploads, by project
 	turns    wait.Locks[string] // by project; an upload may use all of the free disk quota
 	building sync.Map           // the latest message of each running build, by recipe
-	removed  sync.Map           // the digests that have left the state and that Sweep has yet to delete
+	removed  sync.Map           // for each digest that has left the state, when Sweep may delete it
 }
 
 // Handlers returns the handlers of the routes that tc serves.

@@ -115,25 +115,32 @@ func (tc *Cache) removeCopy(ctx context.Context, digest string) error {
 // because this host's replica may lag.
 func (tc *Cache) Sweep(old, now *state.State) {
 	for _, digest := range now.DigestsRemovedSince(old) {
-		tc.removed.Store(digest, true)
+		tc.removed.Store(digest, time.Time{})
 	}
-	for key := range tc.removed.Range {
+	for key, due := range tc.removed.Range {
+		if time.Now().Before(due.(time.Time)) {
+			continue
+		}
 		if !tc.mu.TryLock() {
 			return // a transfer is in progress; the next call tries again
 		}
-		if digest := key.(string); tc.removed.CompareAndDelete(key, true) && now.TemplateByDigest(digest) == nil {
+		if digest := key.(string); tc.removed.CompareAndDelete(key, due) && now.TemplateByDigest(digest) == nil {
 			tc.deleteRemoved(digest)
 		}
 		tc.mu.Unlock()
 	}
 }
 
+// recheck is how long a removed template stays before Sweep looks again for its last user, such as an orphan.
+const recheck = 10 * time.Second
+
 func (tc *Cache) deleteRemoved(digest string) {
 	if !tc.Local.Has(digest) {
 		return
 	}
 	if user, err := templateUser(tc.Owners); err != nil || user(digest) != "" {
-		tc.Log.Info("keeping a removed template that a local layer may need", "digest", digest, "error", err)
+		tc.removed.Store(digest, time.Now().Add(recheck))
+		tc.Log.Debug("keeping a removed template that a local layer may need", "digest", digest, "error", err)
 	} else if err := tc.Local.Remove(digest); err != nil {
 		tc.Log.Warn("failed to delete a removed template", "digest", digest, "error", err)
 	}

@@ -100,7 +100,6 @@ func disableCopyOnWrite(dir string) {
 type guardedLog struct {
 	raft.LogStore
 	refuses func() bool
-	ballast ballast
 }
 
 // StoreLog implements raft.LogStore.
@@ -111,7 +110,7 @@ func (l guardedLog) StoreLogs(entries []*raft.Log) error {
 	if l.refuses() {
 		return ErrFull
 	}
-	return l.ballast.spend(func() error { return l.LogStore.StoreLogs(entries) })
+	return l.LogStore.StoreLogs(entries)
 }
 
 // guardedTransport requests no votes while the disk is full. The replica must still detect a lost leader, or it would
@@ -141,7 +140,6 @@ func (s *Store) soleVoter() bool { return len(s.otherVoters()) == 0 }
 // watchSpace keeps space reserved for the log, and transfers leadership when the disk is full.
 func (s *Store) watchSpace() {
 	for was := false; ; {
-		ballastIn(s.cfg.Dir).keep()
 		full := s.Full()
 		if full && !was {
 			s.cfg.Log.Error("the disk that holds the cluster state is full; "+

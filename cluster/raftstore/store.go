@@ -189,8 +189,7 @@ func Open(cfg Config) (_ *Store, err error) {
 		cfg.Log.Warn("failed to read the last known state", "error", err)
 	}
 	notify := make(chan bool)
-	mustHandOver := func() bool { return s.leads.Load() && s.Full() && !s.soleVoter() }
-	log := guardedLog{pacedLog{cache, s.pacer}, mustHandOver, ballastIn(cfg.Dir)}
+	log := guardedLog{pacedLog{cache, s.pacer}, func() bool { return s.leads.Load() && s.Full() && !s.soleVoter() }}
 	if s.guard, err = newGuard(s, db); err != nil {
 		return nil, fmt.Errorf("failed to restore the term in %s: %w", path, err)
 	}

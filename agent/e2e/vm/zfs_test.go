@@ -159,8 +159,8 @@ func (k *kit) fillDatasets() {
 		}
 		return nil
 	})
-	k.waitFor("the stop", func() error { _, err := k.try(nil, "stop", "db"); return err })
 	k.on("host2", "zfs set quota=none tank/data")
+	k.waitFor("the stop", func() error { _, err := k.try(nil, "stop", "db"); return err })
 	k.vz("start", "db", "--timeout", "4m") // it replays the journal, whose blocks the full dataset has refused
 	k.vz("snapshot", "create", "db", "after")
 	k.inside("db", "md5sum -c /sums")

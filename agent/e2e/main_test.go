@@ -66,6 +66,10 @@ func (w *suite) prepare() error {
 	if err := os.Chmod(w.dir, 0o755); err != nil {
 		return err
 	}
+	if *walkBinary != "" { // the machine may lack Go
+		w.vzcluster = *walkBinary
+		return nil
+	}
 	w.vzcluster, w.traffic = filepath.Join(w.dir, "vzcluster"), filepath.Join(w.dir, "traffic")
 	w.load, w.objects = filepath.Join(w.dir, "load"), filepath.Join(w.dir, "objects")
 	for program, source := range map[string]string{

@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"cmp"
 	"flag"
 	"fmt"
 	"os"
@@ -17,7 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-var walkBinary = flag.String("walk.binary", "", "absolute path of the vzcluster that walks test (default: this one)")
+var walkBinary = flag.String("walk.binary", "", "absolute path of the vzcluster to test; only the walks can then run")
 
 // TestShortWalk always takes the same steps. Its commands are quick, and depend on nothing that happens by itself.
 func TestShortWalk(t *testing.T) {
@@ -30,6 +29,13 @@ func TestRandomWalk(t *testing.T) {
 	testenv.NeedLong(t)
 	duration := testenv.Duration(t, 20*time.Minute)
 	runWalk(t, walk.Options{Seed: testenv.Seed(t), Duration: duration, Only: testenv.Only(t), Faults: 0.5})
+}
+
+// TestWalkOf200Steps is the walk of make test-kernels. It counts steps, because an emulated machine takes few in an
+// hour.
+func TestWalkOf200Steps(t *testing.T) {
+	testenv.NeedLong(t)
+	runWalk(t, walk.Options{Seed: testenv.Seed(t), Steps: 200})
 }
 
 // TestWalkWithDocker leaves out the commands whose sizes and templates are made for BusyBox.
@@ -50,11 +56,8 @@ func TestWalkWithDocker(t *testing.T) {
 func runWalk(t *testing.T, o walk.Options) {
 	t.Helper()
 	testenv.NeedPrograms(t, "/bin/busybox", "mkfs.xfs")
-	o.Binary = cmp.Or(*walkBinary, shared.vzcluster)
-	o.Lab = ownLab(t, "walk", 3, func(options *lab.Options) {
-		options.SharedStorage = true
-		options.Binary = o.Binary
-	}).lab
+	o.Binary = shared.vzcluster
+	o.Lab = ownLab(t, "walk", 3, func(options *lab.Options) { options.SharedStorage = true }).lab
 	o.Work = filepath.Join(shared.dir, o.Lab.Name())
 	o.Logf = t.Logf
 	if err := os.Mkdir(o.Work, 0o755); err != nil {

@@ -32,6 +32,9 @@ var notInMachines = []testID{
 	{"runtime/network/nameserver", "TestSameAnswersAsNSD"},
 }
 
+// walkInMachines is the only test that runs a whole cluster in a machine.
+var walkInMachines = testID{endToEndDir, "TestWalkOf200Steps"}
+
 // kernelTests returns the tests that depend on the kernel and match the pattern: those of the packages that need root
 // or are below runtime. If there are dirs, only those packages count, in that order. A dir may end in "/...".
 func kernelTests(tests []test, dirs []string, pattern *regexp.Regexp) []test {
@@ -39,7 +42,8 @@ func kernelTests(tests []test, dirs []string, pattern *regexp.Regexp) []test {
 		facesKernel := t.root || strings.HasPrefix(t.dir, "runtime/")
 		runsCluster := t.agents || within(t.dir, endToEndDir+"/...") // too much for one emulated CPU
 		listed := slices.ContainsFunc(notInMachines, func(id testID) bool { return id.covers(t) })
-		return !facesKernel || runsCluster || listed || !pattern.MatchString(t.name)
+		wanted := facesKernel && !runsCluster && !listed || t.testID == walkInMachines
+		return !wanted || !pattern.MatchString(t.name)
 	})
 	if len(dirs) == 0 {
 		dirs = []string{"runtime/...", "migrate/...", "..."} // the closest to the kernel first
@@ -167,42 +171,51 @@ func testPackages() ([]string, error) {
 	return append(packages, "gcc", "libc6-dev", "python3"), nil
 }
 
-// startTests runs a test binary in the directory of a package, with a pattern. The output passes through a file,
-// because ssh would wait for any process that a failed test leaves behind. Debian 13's /tmp is a tmpfs, on which the
-// tests of disks would skip.
+// startTests runs a test binary in the directory of a package, with variables and flags. The output passes through a
+// file, because ssh would wait for any process that a failed test leaves behind. Debian 13's /tmp is a tmpfs, on which
+// the tests of disks would skip.
 const startTests = `cd /src/%s && rm -f /var/tmp/log && : >/var/tmp/log || exit
 tail -n +1 -s 0.3 -f --pid=$$ /var/tmp/log &
-export VZCLUSTER_TEST_STRICT=1 RAPID_SEED=1 TMPDIR=/var/tmp
-exec /var/tmp/package.test -test.v=test2json -test.paniconexit0 -test.timeout=2h -test.run=%s >>/var/tmp/log 2>&1`
+export VZCLUSTER_TEST_STRICT=1 RAPID_SEED=1 TMPDIR=/var/tmp %s
+exec /var/tmp/package.test -test.v=test2json -test.paniconexit0 -test.timeout=2h %s >>/var/tmp/log 2>&1`
 
-// install compiles the tests of a package on this machine, and copies them to the other one.
-func (r *kernelRun) install(ctx context.Context, dir string) error {
-	path := filepath.Join(r.work, "package.test")
-	compile := exec.CommandContext(ctx, "go", "test", "-c", "-vet=off", "-ldflags=-s -w", "-o", path, "./"+dir)
+// install compiles the package in dir with a go command on this machine, and copies the program to /var/tmp/NAME on
+// the other one.
+func (r *kernelRun) install(ctx context.Context, name, dir string, command ...string) error {
+	path := filepath.Join(r.work, name)
+	compile := exec.CommandContext(ctx, "go", append(command, "-ldflags=-s -w", "-o", path, "./"+dir)...)
 	compile.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := compile.CombinedOutput(); err != nil {
-		return fmt.Errorf("failed to compile the tests: %w: %s", err, out)
+		return fmt.Errorf("failed to compile %s: %w: %s", dir, err, out)
 	}
 	binary, err := os.Open(path)
 	if err != nil {
 		return err
 	}
 	defer binary.Close()
-	_, err = r.machine.Run(ctx, "install /dev/stdin /var/tmp/package.test", binary)
+	_, err = r.machine.Run(ctx, "install /dev/stdin /var/tmp/"+name, binary)
 	return err
 }
 
 func (r *kernelRun) runPackage(ctx context.Context, dir string) error {
-	if err := r.install(ctx, dir); err != nil {
+	if err := r.install(ctx, "package.test", dir, "test", "-c", "-vet=off"); err != nil {
 		return err
 	}
 	pattern := "^(" + strings.Join(r.names(dir), "|") + ")$"
 	if r.subtests != "" {
 		pattern += "/" + r.subtests
 	}
-	quoted := "'" + strings.ReplaceAll(pattern, "'", `'\''`) + "'"
+	flags := "-test.run='" + strings.ReplaceAll(pattern, "'", `'\''`) + "'"
+	variables := ""
+	if dir == walkInMachines.dir {
+		if err := r.install(ctx, "vzcluster", "cmd/vzcluster", "build"); err != nil {
+			return err
+		}
+		variables = "VZCLUSTER_TEST_LONG=1"
+		flags += " -walk.binary=/var/tmp/vzcluster"
+	}
 	convert := exec.CommandContext(ctx, "go", "tool", "test2json", "-t", "-p", module+dir)
-	convert.Args = append(convert.Args, r.machine.Command(fmt.Sprintf(startTests, dir, quoted))...)
+	convert.Args = append(convert.Args, r.machine.Command(fmt.Sprintf(startTests, dir, variables, flags))...)
 	convert.Stderr = os.Stderr
 	events, err := convert.StdoutPipe()
 	if err != nil {

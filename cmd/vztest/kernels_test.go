@@ -12,6 +12,7 @@ import (
 func TestKernelTestsAreSelected(t *testing.T) {
 	tests := []test{
 		{testID: testID{"agent/e2e", "TestJoin"}, root: true},
+		{testID: walkInMachines, root: true},
 		{testID: testID{"agent/e2e/vm", "TestReboot"}, root: true},
 		{testID: testID{"agent/lab", "TestUp"}, root: true},
 		{testID: testID{"agent/ownership", "TestOrphans"}, root: true, agents: true},
@@ -23,10 +24,10 @@ func TestKernelTestsAreSelected(t *testing.T) {
 		{testID: testID{"runtime/network/nameserver", "TestAnswers"}},
 	}
 	for _, c := range []struct{ dirs, pattern, want string }{
-		{"", "", "TestBridge TestAnswers TestPages TestUp"},
+		{"", "", "TestBridge TestAnswers TestPages TestWalkOf200Steps TestUp"},
 		{"", "Up|Parse", "TestUp"},
 		{"./runtime/network/", "", "TestBridge"},
-		{"./agent/... ./runtime/network/... ./...", "", "TestUp TestBridge TestAnswers TestPages"},
+		{"./agent/... ./runtime/network/... ./...", "Up|Br|An|Pag", "TestUp TestBridge TestAnswers TestPages"},
 		{"./runtime/net/...", "", ""},
 	} {
 		var names []string

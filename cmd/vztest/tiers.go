@@ -170,7 +170,7 @@ func plan(tests []test, tier string, race bool) ([]stage, error) {
 
 // checkTables returns an error if a table names a test that does not exist, as after a rename.
 func checkTables(tests []test) error {
-	listed := slices.Concat(deferred, extra, notInMachines)
+	listed := slices.Concat(deferred, extra, notInMachines, []testID{walkInMachines})
 	for _, name := range slices.Concat(mainEndToEnd, extraEndToEnd) {
 		listed = append(listed, testID{endToEndDir, name})
 	}

@@ -149,6 +149,7 @@ func (fw *forwarder) forward(host string, w http.ResponseWriter, r *http.Request
 				rpc.Respond(w, nil, left)
 				return
 			}
+			fw.Log.Warn("a forwarded request got no answer", "leader", host, "error", err)
 			rpc.Respond(w, nil, fw.Store.ErrLeaderLost(host))
 		},
 	}

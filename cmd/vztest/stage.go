@@ -30,7 +30,8 @@ func runStage(s stage, results *report) error {
 	cmd := exec.Command("go", "test", "-json", "-count=1", "-vet=off", "-timeout=40m", "-parallel=4",
 		fmt.Sprint("-p=", s.packagesAtOnce), fmt.Sprintf("-exec='%s' -patterns '%s'", self, patterns))
 	if s.race {
-		cmd.Args = append(cmd.Args, "-race")
+		// The compiler must not starve the clusters that already run, or their leaders lose their leases.
+		cmd.Args = append(cmd.Args, "-race", "-toolexec=nice")
 		// Without the option, each test binary sleeps for a second before it exits.
 		cmd.Env = append(os.Environ(), "CGO_ENABLED=1", "GORACE=atexit_sleep_ms=0")
 	}

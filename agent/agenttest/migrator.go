@@ -2,6 +2,7 @@ package agenttest
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net"
 	"sync"
@@ -89,15 +90,18 @@ func (f *fakeMigrator) migrate(ctx context.Context, op *cluster.Operation) {
 	if _, err := f.a.Store.Commit(ctx, state.CommitMigration{Operation: op.ID}); err != nil {
 		return
 	}
+	result := cluster.MoveResult{From: op.From, To: op.To, Mode: op.Mode, DowntimeMS: 42}
 	if running {
 		_ = from.Destroy(ctx, op.Container)
-		_ = to.Start(ctx, spec)
+		if err := to.Start(ctx, spec); errors.Is(err, ErrNoInit) {
+			result.StartFailure = err.Error()
+		}
 	}
-	_, _ = f.a.Store.Commit(ctx, state.FinishMigration{
-		Operation: op.ID, At: time.Now(),
-		Result: cluster.MoveResult{From: op.From, To: op.To, Mode: op.Mode, DowntimeMS: 42},
-	})
+	_, _ = f.a.Store.Commit(ctx, state.FinishMigration{Operation: op.ID, At: time.Now(), Result: result})
 }
+
+// ErrNoInit is an Engine.StartErr that a migration reports in its result.
+var ErrNoInit = errors.New("it has no init")
 
 // Agent returns the migrator's view of the agent that uses this engine, or nil while that agent is down.
 func (e *Engine) Agent() *migrator.Host { return e.agent.Load() }

@@ -62,6 +62,7 @@ var activities = []activity{
 	{title: "`host drain`", sample: sample(cluster.OpDrain, cluster.Task{}), run: drain},
 	{title: "`set`", holds: operation.Change(sampleCTID), run: setLimit},
 	{title: "`stop`", holds: operation.Change(sampleCTID), run: stop},
+	{title: "`suspend`", holds: operation.Change(sampleCTID), run: action("suspend").run},
 	{title: "`destroy --now`", holds: operation.Removal(sampleCTID), run: destroy},
 	{title: "`snapshot rm` of the cloned snapshot", holds: dropOfBase(), run: dropBase},
 	{title: "an expiry", holds: operation.Change(sampleCTID), queues: true, run: expire},

@@ -1,6 +1,7 @@
 package crossing_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -92,6 +93,58 @@ func meet(s *subject, first activity, step string, second activity) {
 	}
 	agenttest.Must(t, <-firstResult)
 	s.settle()
+}
+
+// TestEveryActivityDuringASuspend covers the work that saves memory without a record. An activity may be refused, but
+// it must not hang, and only one that gives up the processes may lose their memory.
+func TestEveryActivityDuringASuspend(t *testing.T) {
+	endsProcesses := []string{"`snapshot switch`", "`reinstall`", "`stop`", "`destroy --now`", "an expiry"}
+	for _, verb := range []string{"suspend", "sleep"} {
+		t.Run(verb, func(t *testing.T) {
+			t.Parallel()
+			st := newStage(t, 2)
+			for _, second := range activities {
+				if second.run == nil || second.prepare != nil {
+					continue
+				}
+				t.Run(strings.ReplaceAll(second.title, "`", ""), func(t *testing.T) {
+					s := st.newSubject(t)
+					if ran := meetSuspend(s, verb, second); !ran || !slices.Contains(endsProcesses, second.title) {
+						s.wantResumed()
+					}
+					s.settle()
+				})
+			}
+		})
+	}
+}
+
+// meetSuspend reports whether the second activity has run.
+func meetSuspend(s *subject, verb string, second activity) bool {
+	release, firstResult := s.hold(action(verb), "suspend")
+	defer time.AfterFunc(patience, release).Stop()
+	secondErr := <-s.start(second)
+	release()
+	refusals := []api.Code{api.CodeLocked, api.CodeConflict, api.CodeRefused, api.CodeNotFound}
+	for _, err := range []error{<-firstResult, secondErr} {
+		if err != nil && !slices.Contains(refusals, api.CodeOf(err)) {
+			s.t.Errorf("want a refusal or success, got %s: %v", api.CodeOf(err), err)
+		}
+	}
+	return secondErr == nil
+}
+
+// wantResumed starts the container, and checks that it has not booted. The fake kernel migrates no saved memory.
+func (s *subject) wantResumed() {
+	agenttest.Must(s.t, <-s.start(action("start")))
+	if s.record().Host != s.owner.Config.Name {
+		return
+	}
+	s.owner.Engine.With(func(e *agenttest.Engine) {
+		if isLast := e.Order[len(e.Order)-1] == s.name; isLast && !e.Resumed {
+			s.t.Error("it has lost its memory")
+		}
+	})
 }
 
 // disturbances are the events after which an operation must still end, with an outcome that can be read.

@@ -93,6 +93,7 @@ var deferred = []testID{
 
 	// They run hundreds of operations on whole agents.
 	{"agent/crossing", "TestEveryPair"},
+	{"agent/crossing", "TestEveryActivityDuringASuspend"},
 	{"agent/crossing", "TestEveryOperationOutlastsEveryDisturbance"},
 
 	// They copy and compare large images.

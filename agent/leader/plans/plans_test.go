@@ -83,6 +83,18 @@ func TestFailedMigrationStopsThePlan(t *testing.T) {
 	}
 }
 
+func TestFailedStartStopsThePlan(t *testing.T) {
+	t.Parallel()
+	_, hosts := agenttest.NewCluster(t, 2)
+	hosts[0].RunWithData("web")
+	hosts[1].Engine.With(func(e *agenttest.Engine) { e.StartErr = agenttest.ErrNoInit })
+	op, err := hosts[0].Drain(t.Context(), hosts[0].Config.Name, api.PlanRequest{})
+	agenttest.Must(t, err)
+	if op = hosts[0].Finished(op.ID); op.Status != cluster.OpFailed || !strings.Contains(op.Error, "no init") {
+		t.Errorf("the drain is %s: %q", op.Status, op.Error)
+	}
+}
+
 // holdableMigrations creates three voters. While hold is true, a migration signals on held and waits.
 func holdableMigrations(t *testing.T) (l *agenttest.Cluster, hold *atomic.Bool, held chan struct{}) {
 	l = &agenttest.Cluster{T: t}

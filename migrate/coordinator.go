@@ -9,6 +9,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // Cluster gives a ClusterCoordinator access to the replicated state. Any error other than a refusal of package cluster
@@ -141,10 +142,14 @@ func (l *ClusterCoordinator) Restarted(ctx context.Context, operation string, ru
 
 // Finish implements Coordinator.
 func (l *ClusterCoordinator) Finish(ctx context.Context, operation string, result cluster.MoveResult) error {
+	if l.Cluster.State().Level() < state.PausesLevel { // a report cannot raise the level
+		result.WriteWaitMS = 0
+		result.StartFailure = ""
+	}
 	for {
 		err := l.finish(ctx, operation, result)
 		refused := errors.Is(err, cluster.ErrStale) || errors.Is(err, cluster.ErrNotFound)
-		if err == nil || refused || ctx.Err() != nil {
+		if err == nil || refused || wait.Sleep(ctx, 20*time.Millisecond) != nil {
 			return err
 		}
 	}

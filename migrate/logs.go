@@ -48,22 +48,32 @@ func readLog(d FileSystem, path string) ([]byte, error) {
 	return text, err
 }
 
+// logDirs returns the directories that may have checkpoints and their logs.
+func (src *Source) logDirs() []string {
+	if src.MemoryDir == "" {
+		return []string{src.Dir}
+	}
+	return []string{src.Dir, src.MemoryDir}
+}
+
 // Logs returns this host's CRIU logs of a failed operation, by name. It also reads the checkpoint directory, because a
 // client may ask before the log is saved.
 func (mgr *Manager) Logs(operation string) (map[string][]byte, error) {
 	out := map[string][]byte{}
-	for _, name := range []string{dumpLog, restoreLog} {
-		text, err := readLog(mgr.source.Disk, filepath.Join(mgr.source.Dir, operation, name))
-		if errors.Is(err, fs.ErrNotExist) {
-			text, err = readFile(mgr.source.Disk, filepath.Join(mgr.source.Dir, operation+"."+name))
+	for _, dir := range mgr.source.logDirs() {
+		for _, name := range []string{dumpLog, restoreLog} {
+			text, err := readLog(mgr.source.Disk, filepath.Join(dir, operation, name))
+			if errors.Is(err, fs.ErrNotExist) {
+				text, err = readFile(mgr.source.Disk, filepath.Join(dir, operation+"."+name))
+			}
+			if errors.Is(err, fs.ErrNotExist) {
+				continue
+			}
+			if err != nil {
+				return nil, fmt.Errorf("failed to read the CRIU log: %w", err)
+			}
+			out[name] = text
 		}
-		if errors.Is(err, fs.ErrNotExist) {
-			continue
-		}
-		if err != nil {
-			return nil, fmt.Errorf("failed to read the CRIU log: %w", err)
-		}
-		out[name] = text
 	}
 	return out, nil
 }
@@ -73,7 +83,13 @@ const minLogAge = time.Hour
 
 // pruneLogs removes the logs of operations that have left the state.
 func (mgr *Manager) pruneLogs(s *state.State) {
-	dir, err := mgr.source.Disk.Open(mgr.source.Dir, os.O_RDONLY, 0)
+	for _, path := range mgr.source.logDirs() {
+		mgr.pruneLogsIn(path, s)
+	}
+}
+
+func (mgr *Manager) pruneLogsIn(path string, s *state.State) {
+	dir, err := mgr.source.Disk.Open(path, os.O_RDONLY, 0)
 	if err != nil {
 		return // there are none
 	}
@@ -88,7 +104,7 @@ func (mgr *Manager) pruneLogs(s *state.State) {
 		if info, err := f.Info(); err != nil || time.Since(info.ModTime()) < minLogAge {
 			continue
 		}
-		if err := mgr.source.Disk.RemoveAll(filepath.Join(mgr.source.Dir, f.Name())); err != nil {
+		if err := mgr.source.Disk.RemoveAll(filepath.Join(path, f.Name())); err != nil {
 			mgr.log.Warn("failed to remove an old CRIU log", "file", f.Name(), "error", err)
 		}
 	}

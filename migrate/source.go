@@ -165,7 +165,7 @@ func (src *Source) Run(ctx context.Context, op *cluster.Operation, spec runtime.
 		m.closeDisks()
 		err = src.Resolve(ctx, op, spec, m.oom.explain(m.stopDeadline(err)))
 		// After Resolve, so that it does not delay the thaw.
-		if kept := saveLog(src.Disk, src.Dir, op.ID, dumpLog); kept != nil {
+		if kept := saveLog(src.Disk, filepath.Dir(src.imagesOf(op.ID)), op.ID, dumpLog); kept != nil {
 			src.Log.Warn("failed to save the log of a failed checkpoint", "operation", op.ID, "error", kept)
 		}
 		return err

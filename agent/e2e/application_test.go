@@ -216,17 +216,7 @@ func TestMigrationEndsIfTheContainerDoesNotStart(t *testing.T) {
 	k.vz("set", "broken", "--", "/missing")
 	k.inside("broken", "echo kept >/file")
 	for _, to := range []string{k.otherHost(c.Host), c.Host} { // it runs, and then it has failed
-		var r result
-		for range 20 { // the host repeats the start, and a request that meets a change of the state is refused
-			r = k.try("migrate", "broken", to, "--offline")
-			if !strings.Contains(r.stderr, "try again") {
-				break
-			}
-		}
-		explained := strings.Contains(r.stderr, "is now on "+to) && strings.Contains(r.stderr, "/missing")
-		if r.code != 1 || !explained {
-			t.Errorf("the migration to %s: %+v", to, r)
-		}
+		k.mustFail(1, []string{"is now on " + to, "/missing"}, "migrate", "broken", to, "--offline")
 	}
 	k.vz("set", "broken", "--", "sleep", "1000")
 	k.vz("restart", "broken")

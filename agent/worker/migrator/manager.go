@@ -282,10 +282,6 @@ type metered struct {
 
 // Finish implements migrate.Coordinator.
 func (m metered) Finish(ctx context.Context, operation string, result cluster.MoveResult) error {
-	_ = m.host.ReportUsage(ctx)                           // the meter tries again by itself
-	if m.host.Store.State().Level() < state.PausesLevel { // a report cannot raise the level
-		result.WriteWaitMS = 0
-		result.StartFailure = ""
-	}
+	_ = m.host.ReportUsage(ctx) // the meter tries again by itself
 	return m.ClusterCoordinator.Finish(ctx, operation, result)
 }

@@ -241,10 +241,19 @@ func keepRunning(c *cluster.Container, l observedState) action {
 // rollbackTime is how long the leader gets to undo a change that this host has refused.
 const rollbackTime = 3 * time.Second
 
-// showPending reports the refused settings that nobody has undone, as after a change of the leader.
+// resizeInterval is the time between two tries to resize a volume. Its storage pool may have been full.
+const resizeInterval = time.Minute
+
+// showPending reports the refused settings that nobody has undone, as after a change of the leader. It then repeats a
+// failed resize.
 func showPending(c *cluster.Container, l observedState) action {
 	due := l.Applied.Updated + rollbackTime
 	switch pending := l.Applied.Pending(); {
+	case pending == c.Pending && l.Applied.VolumesError != "":
+		if retry := l.Applied.Updated + resizeInterval; l.Uptime < retry {
+			return action{Do: doNothing, Wake: retry}
+		}
+		return action{Do: doResize}
 	case pending == c.Pending:
 		return action{Do: doNothing}
 	case pending != "" && l.Uptime < due:

@@ -304,3 +304,15 @@ func TestOnlyFaultsOfTheHostMayPass(t *testing.T) {
 		}
 	}
 }
+
+func TestFailedResizeIsRepeated(t *testing.T) {
+	var l observedState
+	l.Applied.VolumesError = "no space"
+	c := &cluster.Container{}
+	c.Pending = l.Applied.Pending()
+	first := showPending(c, l)
+	l.Uptime = first.Wake
+	if second := showPending(c, l); first.Do != doNothing || second.Do != doResize {
+		t.Errorf("it decides on %s, and after %s on %s", first.Do, first.Wake, second.Do)
+	}
+}

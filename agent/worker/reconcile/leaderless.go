@@ -263,7 +263,7 @@ func reportStart(ctx context.Context, rc *Reconciler, c *cluster.Container, l ob
 	now, err := rc.commitReport(ctx, state.ReportContainer{
 		ID: c.ID, Host: rc.Host, Generation: c.Generation, State: cluster.Starting,
 		Detail: a.Unreported.Fault, Restarted: a.Unreported.Fault != "", Earlier: a.Unreported.Earlier,
-		Booted: a.Unreported.OnBoot, StaysAwake: lostWake && rc.Store.State().MayUse(state.LiveChangesLevel),
+		Booted: a.Unreported.OnBoot, StaysAwake: lostWake && rc.Store.State().Level() >= state.LiveChangesLevel,
 	})
 	if err != nil {
 		return err

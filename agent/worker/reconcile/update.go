@@ -85,7 +85,7 @@ func (rc *Reconciler) recordUpdate(id int, a applied.State) error {
 
 // reportPending does not wait long for a leader, because the container may need a restart meanwhile.
 func reportPending(ctx context.Context, rc *Reconciler, c *cluster.Container, a applied.State) error {
-	if !rc.Store.State().MayUse(state.LiveChangesLevel) {
+	if rc.Store.State().Level() < state.LiveChangesLevel { // a report cannot raise the level
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)

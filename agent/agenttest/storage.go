@@ -351,8 +351,8 @@ func (e fakeMounter) Attach(ctx context.Context, spec runtime.Spec, _ []string) 
 	return 0, e.at(ctx, "attach")
 }
 
-func (e fakeMounter) Detach(ctx context.Context, _ runtime.Spec, _ []string) error {
-	return e.at(ctx, "detach")
+func (e fakeMounter) Detach(ctx context.Context, _ runtime.Spec, _ []string) (time.Duration, error) {
+	return 0, e.at(ctx, "detach")
 }
 
-func (fakeMounter) Attached(context.Context, runtime.Spec, []string) bool { return false }
+func (fakeMounter) Attached(context.Context, runtime.Spec, []string) int { return 0 }

@@ -70,6 +70,7 @@ func TestRefusedMountChangesNothing(t *testing.T) {
 	for _, c := range []struct{ hold, release, word string }{
 		{"cd /srv;" + holder, endHolder, "sleep"},
 		{"mount --bind /srv/sub /mnt", "umount /mnt", "/mnt"},
+		{"mount --bind /srv /sys/class", "umount /sys/class", "/sys/class"},
 		{"mount -t tmpfs none /srv/sub", "umount /srv/sub", "mounted on it"},
 		{"unshare -m sh -c 'mount --bind /srv /mnt;" + holder + "'", endHolder, "sleep"},
 		{"mount --bind /srv /mnt; cd /mnt; umount -l /mnt;" + holder, endHolder, "sleep"},
@@ -82,6 +83,18 @@ func TestRefusedMountChangesNothing(t *testing.T) {
 	k.mustFail(7, []string{"not a directory"}, "set", "holder", "--ram", "77M", "--unbind", "/srv",
 		"--volume", "spare:/new", "--volume", "held:/plain")
 	wantUnchanged()
+
+	k.mustFail(7, []string{"cannot replace"}, "set", "holder", "--unbind", "/srv", "--volume", "spare:/srv")
+	k.inside("holder", "mount --bind /etc /mnt")
+	k.mustFail(7, []string{"/etc/app"}, "set", "holder", "--volume", "spare:/mnt/app")
+	k.inside("holder", "umount /mnt")
+	wantUnchanged()
+
+	k.vz("set", "holder", "--bind", "/usr/share:/a/b:ro:shared")
+	k.inside("holder", "mount -t tmpfs none /a; mkdir /a/b; mount -t tmpfs none /a/b; touch /a/b/own")
+	k.mustFail(7, []string{"hides it"}, "set", "holder", "--unbind", "/a/b")
+	k.inside("holder", "rm /a/b/own && umount /a/b && umount /a")
+	k.vz("set", "holder", "--unbind", "/a/b")
 
 	k.inside("holder", "echo old >/mnt/file; mkdir /large; yes | head -c 40000000 >/large/file")
 	k.mustFail(7, []string{"too small"}, "set", "holder", "--volume", "spare:/mnt", "--volume", "small:/large")

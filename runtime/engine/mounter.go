@@ -10,6 +10,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/rootfs/hotplug"
+	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
 // Mounter changes the mounts of running containers. The spec has all mounts, also those that the paths name. Its
@@ -65,10 +66,13 @@ func (c mountChange) mountOnHost(ctx context.Context, mounts ...runtime.DirMount
 	return c.rootFS.mount(ctx, s)
 }
 
-// Attached reports whether the processes of a container have all of some mounts.
-func (m *Mounter) Attached(ctx context.Context, s runtime.Spec, paths []string) bool {
+// Attached returns how many of some mounts the processes of a container have.
+func (m *Mounter) Attached(ctx context.Context, s runtime.Spec, paths []string) int {
 	c, err := m.begin(ctx, s, paths)
-	return err == nil && len(c.missing()) == 0
+	if err != nil {
+		return 0
+	}
+	return len(c.changed) - len(c.missing())
 }
 
 // missing returns the changed mounts that the processes do not have.
@@ -128,32 +132,27 @@ func (c mountChange) attach(ctx context.Context) error {
 		}
 		paths = append(paths, f.Path)
 	}
-	if err := c.volumes.SeedTogether(ctx, c.spec, c.guest.Root, paths); err != nil {
-		return err
-	}
-	return c.guest.Attach(missing...)
+	// A failure after the copy would leave a volume with old files, so as little as possible comes after it.
+	return c.guest.Attach(missing, func() error { return c.volumes.SeedTogether(ctx, c.spec, c.guest.Root, paths) })
 }
 
-// Detach takes mounts from the processes of a container. It returns a runtime.UnsupportedError that names the users of
-// one that is busy.
-func (m *Mounter) Detach(ctx context.Context, s runtime.Spec, paths []string) error {
+// Detach takes mounts from the processes of a container, and returns how long they were frozen. It returns a
+// runtime.UnsupportedError that names the users of one that is busy.
+func (m *Mounter) Detach(ctx context.Context, s runtime.Spec, paths []string) (time.Duration, error) {
 	c, err := m.begin(ctx, s, paths)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	for _, f := range c.changed {
 		_, _ = c.mountOnHost(ctx, f) // for a repeated call; a host directory that is gone must not prevent this one
+		if f.IsLocalVolume() {
+			_ = atomicfile.SyncFS(runtime.MountPoint(c.guest.Root, f)) // it only shortens the freeze
+		}
 	}
-	awaitRelease := c.guest.WatchVolumes(c.changed)
 	// The processes must not write to a bare mount point, which the undoing of a failure would hide.
+	frozen := time.Now()
 	err = m.checkpointer.WhileFrozen(ctx, s.ID, func() error { return c.detachUnused(ctx) })
-	if err != nil {
-		return err
-	}
-	if err = m.roots.KeepMounts(s.ID, c.kept); err == nil {
-		err = awaitRelease(ctx)
-	}
-	return c.undoAfter(ctx, err)
+	return time.Since(frozen), err
 }
 
 // undoAfter gives the processes their mounts back, unless failure is nil.
@@ -164,7 +163,7 @@ func (c mountChange) undoAfter(ctx context.Context, failure error) error {
 	if _, err := c.mountOnHost(context.WithoutCancel(ctx), c.changed...); err != nil {
 		return errors.Join(failure, err)
 	}
-	return errors.Join(failure, c.guest.Attach(c.missing()...))
+	return errors.Join(failure, c.guest.Attach(c.missing(), func() error { return nil }))
 }
 
 func (c mountChange) detachUnused(ctx context.Context) error {
@@ -177,7 +176,19 @@ func (c mountChange) detachUnused(ctx context.Context) error {
 			return err
 		}
 	}
-	return c.undoAfter(ctx, c.detach())
+	return c.undoAfter(ctx, c.release(ctx))
+}
+
+// release removes the mounts of the processes and of the host, and waits until nothing holds their volumes.
+func (c mountChange) release(ctx context.Context) error {
+	awaitRelease := c.guest.WatchVolumes(c.changed)
+	if err := c.detach(); err != nil {
+		return err
+	}
+	if err := c.roots.KeepMounts(c.spec.ID, c.kept); err != nil {
+		return err
+	}
+	return awaitRelease(ctx)
 }
 
 func (c mountChange) detach() error {

@@ -120,6 +120,9 @@ func (m *mountChange) checkRest(ctx context.Context) error {
 	if len(m.set.MountDel) == 0 {
 		return nil
 	}
+	if err := m.checkNoWritableIsReplaced(); err != nil {
+		return err
+	}
 	rest := m.set
 	rest.MountDel = nil
 	var unmounted *state.State
@@ -139,6 +142,22 @@ func (m *mountChange) checkRest(ctx context.Context) error {
 		return err
 	}
 	return CheckNextStart(ctx, m.Peers, unmounted, rest, m.old)
+}
+
+// checkNoWritableIsReplaced refuses a new mount that would hide what the processes write between the two tasks.
+func (m *mountChange) checkNoWritableIsReplaced() error {
+	for _, old := range m.old.Mounts {
+		overlaps := func(added cluster.Mount) bool {
+			return strings.HasPrefix(old.Path+"/", added.Path+"/") || strings.HasPrefix(added.Path, old.Path+"/")
+		}
+		isReplaced := slices.Contains(m.set.MountDel, old.Path) && slices.ContainsFunc(m.set.MountAdd, overlaps)
+		if isReplaced && !old.ReadOnly {
+			return api.Errorf(api.CodeRefused, "stop the container first; or stop the services that write there, and "+
+				"run 'vzcluster set "+m.old.Key()+" --unbind "+old.Path+"' alone",
+				"cannot replace the writable mount on %s while %s runs", old.Path, m.old.Ref())
+		}
+	}
+	return nil
 }
 
 // unmount runs the task that removes mounts.

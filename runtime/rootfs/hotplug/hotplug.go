@@ -40,10 +40,23 @@ func (g Guest) Has(f runtime.DirMount) bool {
 }
 
 // Attach mounts in the order given, and creates missing mount points. It follows no symbolic link. Other mount
-// namespaces of the container get the mounts by propagation, as on any machine.
-func (g Guest) Attach(mounts ...runtime.DirMount) error {
+// namespaces of the container get the mounts by propagation, as on any machine. It calls ready once all mounts are
+// prepared, and adds none if that fails.
+func (g Guest) Attach(mounts []runtime.DirMount, ready func() error) error {
+	var trees []int
 	for _, f := range mounts {
-		if err := g.attach(f); err != nil {
+		tree, err := lockedClone(runtime.MountPoint(g.Root, f))
+		if err != nil {
+			return fmt.Errorf("failed to prepare the mount on %s: %w", f.Path, err)
+		}
+		defer unix.Close(tree)
+		trees = append(trees, tree)
+	}
+	if err := ready(); err != nil {
+		return err
+	}
+	for i, f := range mounts {
+		if err := g.attach(trees[i], f.Path); err != nil {
 			return fmt.Errorf("failed to mount on %s in the container: %w", f.Path, err)
 		}
 	}
@@ -61,14 +74,9 @@ func (g Guest) MakeMountPoint(path string) error {
 	})
 }
 
-func (g Guest) attach(f runtime.DirMount) error {
-	tree, err := lockedClone(runtime.MountPoint(g.Root, f))
-	if err != nil {
-		return err
-	}
-	defer unix.Close(tree)
+func (g Guest) attach(tree int, path string) error {
 	return g.enter(g.Init, func() error {
-		point, err := makeMountPoint(f.Path)
+		point, err := makeMountPoint(path)
 		if err != nil {
 			return err
 		}
@@ -208,23 +216,44 @@ func (g Guest) unmountIn(pid int, path string, source subtree) error {
 		return err
 	}
 	stack := slices.DeleteFunc(slices.Clone(all), func(m proc.Mount) bool { return m.Mountpoint != path })
-	if !slices.ContainsFunc(stack, source.has) {
+	own := slices.DeleteFunc(stack, func(m proc.Mount) bool { return !source.has(m) })
+	if len(own) == 0 {
 		return nil
 	}
 	if proc.ServedAmong(all).Covers(filepath.Dir(path)) { // its server may be frozen
 		return errors.New("it lies in a FUSE file system")
 	}
-	for _, m := range slices.Backward(stack) {
+	for _, m := range slices.Backward(own) {
 		isForeignChild := func(o proc.Mount) bool { return o.Parent == m.ID && !source.has(o) }
-		switch {
-		case !source.has(m):
-			continue
-		case slices.ContainsFunc(all, isForeignChild):
+		if slices.ContainsFunc(all, isForeignChild) {
 			return errors.New("something else is mounted on it")
 		}
-		if err := g.enter(pid, func() error { return unix.Unmount(path, unix.UMOUNT_NOFOLLOW) }); err != nil {
+		if err := g.enter(pid, func() error { return unmount(path, own) }); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// unmount removes the mount that a path leads to without symbolic links, provided that it is one of the expected ones.
+// It changes the working directory of the calling thread.
+func unmount(path string, expected []proc.Mount) error {
+	errHidden := errors.New("a mount above it hides it")
+	parent, err := proc.OpenAt(unix.AT_FDCWD, filepath.Dir(path), unix.O_PATH|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return errHidden
+	}
+	defer unix.Close(parent)
+	var st unix.Statx_t
+	name := filepath.Base(path)
+	err = unix.Statx(parent, name, unix.AT_STATX_DONT_SYNC|unix.AT_SYMLINK_NOFOLLOW, unix.STATX_MNT_ID, &st)
+	isExpected := slices.ContainsFunc(expected, func(m proc.Mount) bool { return uint64(m.ID) == st.Mnt_id })
+	if err == nil && !isExpected { // a stale directory of NFS has no status, and can still be unmounted
+		return errHidden
+	}
+	if err := unix.Fchdir(parent); err != nil {
+		return err
+	}
+	defer unix.Chdir("/") //nolint:errcheck // the thread must not keep the parent busy until it has exited
+	return unix.Unmount(name, unix.UMOUNT_NOFOLLOW)
 }

@@ -176,6 +176,12 @@ func (g Guest) CheckCoverable(dir string) error {
 		return refuse("%s lies in a FUSE file system; %s", dir, remedy)
 	}
 	covered := all[0].subtreeAt(dir)
+	top := all[0].subtreeAt("/")
+	isOnRoot := covered != subtree{} && covered.major == top.major && covered.minor == top.minor
+	if isOnRoot && covered.root != path.Join(top.root, dir) { // a new volume would take other files
+		return refuse("%s lies in a bind mount of the container, which would hide the new mount after a restart; "+
+			"use the path %q", dir, covered.root)
+	}
 	for _, ns := range all {
 		for _, m := range ns.mounts {
 			if ns == all[0] && within(m.Mountpoint, dir) {
@@ -209,7 +215,8 @@ func (g Guest) checkNoOtherCopy(all []*namespace, f runtime.DirMount, source sub
 		for _, m := range ns.mounts {
 			isAtPath := m.Mountpoint == f.Path && !ns.nested
 			isOfOther := slices.ContainsFunc(others, func(s subtree) bool { return s.has(m) })
-			isCover := within(m.Mountpoint, "/proc") || within(m.Mountpoint, "/sys") // from the agent's directory
+			isOverKernel := within(m.Mountpoint, "/proc") || within(m.Mountpoint, "/sys")
+			isCover := isOverKernel && strings.HasPrefix(m.Options, "ro") && m.Root != source.root // one of the agent
 			if source.has(m) && !isAtPath && !isOfOther && !isCover {
 				return errBound(f.Path, ns, m)
 			}

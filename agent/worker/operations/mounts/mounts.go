@@ -19,11 +19,13 @@ type Changer struct{ Mounter worker.Mounter }
 // Mount is the operations.Func of cluster.OpMount.
 func (c Changer) Mount(ctx context.Context, t *operations.Task) error {
 	return ifRunning(ctx, t, func(spec runtime.Spec) (err error) {
-		if c.Mounter.Attached(ctx, spec, t.Params.Paths) { // by an earlier agent, so the task must not fail any more
+		switch c.Mounter.Attached(ctx, spec, t.Params.Paths) { // by an earlier try; only Attach can undo that
+		case len(t.Params.Paths):
 			return nil
-		}
-		if err := t.Guard.Prepare(ctx, t.Container, ownership.Everything); err != nil {
-			return err
+		case 0:
+			if err := t.Guard.Prepare(ctx, t.Container, ownership.Everything); err != nil {
+				return err
+			}
 		}
 		spec.Mounted = func(ctx context.Context, _ string) error { return t.Guard.Confirm(ctx, t.Container) }
 		t.Outcome.Pause, err = c.Mounter.Attach(ctx, spec, t.Params.Paths)
@@ -36,11 +38,12 @@ func (c Changer) Mount(ctx context.Context, t *operations.Task) error {
 
 // Unmount is the operations.Func of cluster.OpUnmount.
 func (c Changer) Unmount(ctx context.Context, t *operations.Task) error {
-	return ifRunning(ctx, t, func(spec runtime.Spec) error {
+	return ifRunning(ctx, t, func(spec runtime.Spec) (err error) {
 		if err := t.Guard.Prepare(ctx, t.Container, ownership.Everything); err != nil {
 			return err
 		}
-		return c.Mounter.Detach(ctx, spec, t.Params.Paths)
+		t.Outcome.Pause, err = c.Mounter.Detach(ctx, spec, t.Params.Paths)
+		return err
 	})
 }
 

@@ -140,6 +140,7 @@ func (s *Store) soleVoter() bool { return len(s.otherVoters()) == 0 }
 // watchSpace keeps space reserved for the log, and transfers leadership when the disk is full.
 func (s *Store) watchSpace() {
 	for was := false; ; {
+		ballastIn(s.cfg.Dir).keep()
 		full := s.Full()
 		if full && !was {
 			s.cfg.Log.Error("the disk that holds the cluster state is full; "+

@@ -130,7 +130,7 @@ func TestFullDiskWhenTheLeaderIsLost(t *testing.T) {
 func TestQuotaInTheTextOfBoltIsAFullDisk(t *testing.T) {
 	d := diskWatch{pending: map[*int]struct{}{}}
 	failure := errors.New("file resize error: truncate raft.db: disk quota exceeded")
-	_ = d.write(&d.logErr, func() error { return failure })
+	d.record(&d.logErr, failure)
 	if _, err := d.status(); !errors.Is(err, unix.ENOSPC) {
 		t.Errorf("got %v", err)
 	}

@@ -13,14 +13,16 @@ import (
 // reply, as if the host were already down.
 type stableStore struct {
 	*raftboltdb.BoltStore
-	stop   <-chan struct{} // closed before Close
-	mu     sync.RWMutex
-	closed bool
+	ballast ballast
+	stop    <-chan struct{} // closed before Close
+	mu      sync.RWMutex
+	closed  bool
 }
 
 // SetUint64 writes a term. It waits while the disk is full, and never returns after Close.
 func (s *stableStore) SetUint64(key []byte, value uint64) error {
-	return retryWhileFull(s.stop, func() error { return s.write(key, value) })
+	write := func() error { return s.write(key, value) }
+	return retryWhileFull(s.stop, func() error { return s.ballast.spend(write) })
 }
 
 // retryWhileFull retries write while the disk is full. It exits the goroutine once stop is closed.

@@ -53,8 +53,8 @@ type diskWatch struct {
 	logErr, probeErr error             // of the last write of each kind
 }
 
-// write runs a write, and stores its error in result, which is a field of d.
-func (d *diskWatch) write(result *error, write func() error) error {
+// write runs a write, and tracks its age.
+func (d *diskWatch) write(write func() error) error {
 	age := new(int)
 	d.mu.Lock()
 	d.pending[age] = struct{}{}
@@ -69,11 +69,17 @@ func (d *diskWatch) write(result *error, write func() error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	delete(d.pending, age)
+	return err
+}
+
+// record stores the error of a write in result, which is a field of d.
+func (d *diskWatch) record(result *error, err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	*result = err
 	if isDiskFull(err) {
 		*result = fmt.Errorf("%w: %w", unix.ENOSPC, err)
 	}
-	return err
 }
 
 func (d *diskWatch) tick() {
@@ -99,7 +105,8 @@ func (d *diskWatch) status() (stalled bool, err error) {
 // watchedLog is a log store whose writes a diskWatch tracks.
 type watchedLog struct {
 	raft.LogStore
-	disk *diskWatch
+	disk    *diskWatch
+	ballast ballast
 }
 
 // StoreLog implements raft.LogStore.
@@ -107,12 +114,15 @@ func (l watchedLog) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft
 
 // StoreLogs implements raft.LogStore.
 func (l watchedLog) StoreLogs(entries []*raft.Log) error {
-	return l.disk.write(&l.disk.logErr, func() error { return l.LogStore.StoreLogs(entries) })
+	store := func() error { return l.LogStore.StoreLogs(entries) }
+	err := l.ballast.spend(func() error { return l.disk.write(store) })
+	l.disk.record(&l.disk.logErr, err)
+	return err
 }
 
 // probeDisk overwrites one byte next to the log, so that a stall is also noticed while the log is idle.
 func (s *Store) probeDisk() {
-	_ = s.disk.write(&s.disk.probeErr, func() error {
+	err := s.disk.write(func() error {
 		f, err := os.OpenFile(filepath.Join(s.cfg.Dir, "probe"), os.O_WRONLY|os.O_CREATE|unix.O_DSYNC, 0o600)
 		if err == nil {
 			_, err = f.Write([]byte{0})
@@ -123,6 +133,7 @@ func (s *Store) probeDisk() {
 		}
 		return err
 	})
+	s.disk.record(&s.disk.probeErr, err)
 }
 
 // checkStall decides whether this replica withholds its messages as a leader. Raft sends heartbeats from goroutines

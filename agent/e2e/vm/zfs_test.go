@@ -150,6 +150,8 @@ func (k *kit) fillDatasets() {
 	}
 	k.on("host2", "zfs set quota=none tank/pool")
 
+	k.run("large", "busybox", "--host", "host2", "--disk", "128M")
+	k.inside("large", "dd if=/dev/urandom of=/large bs=1M count=60 conv=fsync")
 	fill("tank/data")
 	k.vz("project", "create", "noted") // the second machine must store that entry of the log
 	k.waitFor("the fault of the host", func() error {
@@ -159,8 +161,17 @@ func (k *kit) fillDatasets() {
 		}
 		return nil
 	})
-	k.on("host2", "zfs set quota=none tank/data")
+	// ZFS writes so slowly near a quota that a command may end before it takes effect.
 	k.waitFor("the stop", func() error { _, err := k.try(nil, "stop", "db"); return err })
+	_, _ = k.try(nil, "destroy", "large", "-y", "-f", "--now")
+	k.waitFor("the free space", func() error {
+		if status, _ := k.try(nil, "status"); strings.Contains(status, "its disk is full") {
+			time.Sleep(pollInterval)
+			return errors.New(status)
+		}
+		return nil
+	})
+	k.on("host2", "zfs set quota=none tank/data")
 	k.vz("start", "db", "--timeout", "4m") // it replays the journal, whose blocks the full dataset has refused
 	k.vz("snapshot", "create", "db", "after")
 	k.inside("db", "md5sum -c /sums")

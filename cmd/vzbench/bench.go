@@ -143,6 +143,7 @@ var debianPackages = map[string][]string{
 	"nginx":    {"redis-server", "nginx"},
 	"postgres": {"cron", "nginx", "postgresql", "python3", "redis-server"},
 	"servers":  {"apache2", "libapache2-mod-php", "php-curl", "php-mysql", "postgresql"},
+	"java":     {"default-jdk-headless"},
 	"native":   {"fio", "postgresql", "iperf3", "nginx", "wrk", "sqlite3", "redis-server", "git"},
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 )
 
@@ -43,6 +44,15 @@ const (
 		printf '%s\n' "max_connections = 200" "listen_addresses = '*'" "ssl = off" >>postgresql.conf
 		printf '%s all all %s trust\n' local '' host all >pg_hba.conf; systemctl restart 'postgresql@*'
 		pgbench -q -i -s $((($0 + 9) / 10)) -U postgres postgres`
+	setUpJava = `echo 'class Pool { public static void main(String[] args) {
+			var pool = new java.util.concurrent.ScheduledThreadPoolExecutor(Integer.parseInt(args[0]));
+			pool.prestartAllCoreThreads();
+			pool.scheduleAtFixedRate(() -> "x".repeat(10000), 0, 10, java.util.concurrent.TimeUnit.MILLISECONDS);
+		} }' >/Pool.java
+		systemd-run -q -u pool -p TasksMax=infinity java -Xmx256m /Pool.java $0
+		until [ $(cat /proc/$(pidof java)/task/*/comm | grep -c pool-) -ge $0 ]; do
+			systemctl -q is-active pool; sleep 0.1
+		done`
 	// Every process of .NET 8 has such a memfd for its compiled code.
 	setUpSparse = setUpIdle + `; systemd-run -q -p Type=notify python3 -c "
 import mmap, os, signal, socket
@@ -71,8 +81,9 @@ func workloadCases() (cases []benchmark) {
 	for _, w := range []workload{
 		{name: "apache", count: 150, setup: setUpApache, client: `exec "$0" get "http://$1:80/index.php"`},
 		{name: "postgres-sessions", count: 100, setup: setUpSessions, client: `exec "$0" sessions "$1:5432" "$2"`},
+		{name: "java", template: "java", count: 2000, setup: setUpJava},
 	} {
-		w.template = "servers"
+		w.template = cmp.Or(w.template, "servers")
 		w.ram = 1024
 		cases = append(cases, benchmark{name: w.name, set: "servers", runs: 5, run: w.compare})
 	}

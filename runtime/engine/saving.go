@@ -7,6 +7,7 @@ import (
 	"io"
 	"math"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
@@ -271,7 +272,16 @@ func (sv *saving) Complete(ctx context.Context, disks runtime.DiskCopies, tempor
 	if temporary {
 		limit = pages.None
 	}
-	if err := sv.compress(ctx, limit); err != nil {
+	// The disk works while the CPU reads the pages. The work is wasted on those that are then compressed, so a limit
+	// bounds it.
+	const headStart = 4 * time.Second
+	early, cancel := context.WithTimeout(ctx, headStart)
+	var writing sync.WaitGroup
+	writing.Go(func() { pages.WriteBack(early, sv.images) })
+	err = sv.compress(ctx, limit)
+	cancel()
+	writing.Wait()
+	if err != nil {
 		return err
 	}
 	pages.WriteBack(ctx, sv.images)

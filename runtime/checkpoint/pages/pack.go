@@ -201,6 +201,9 @@ func (p *packer) dropZeros(ctx context.Context, m Map, file *os.File) (s survey,
 			}
 			add(page)
 			s.listed++
+			if p.limit == None {
+				return nil
+			}
 			if _, isKnown := p.known[p.key(page, content)]; isKnown {
 				return nil
 			}

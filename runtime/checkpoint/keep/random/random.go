@@ -86,11 +86,7 @@ func (s *search) inChunk(chunk []byte, start int64) error {
 	if _, err := s.memory.ReadAt(chunk, start); err != nil {
 		return err
 	}
-	for at := 0; at+wordSize <= len(chunk); at += wordSize {
-		word := binary.NativeEndian.Uint64(chunk[at:])
-		if word != openSSLAnchor && word != gnuTLSAnchor {
-			continue
-		}
+	for at := nextAnchor(chunk, 0); at >= 0; at = nextAnchor(chunk, at+wordSize) {
 		anchor := start + int64(at)
 		window, err := s.windowAt(chunk, at, anchor)
 		if err != nil {
@@ -103,6 +99,28 @@ func (s *search) inChunk(chunk []byte, start int64) error {
 		}
 	}
 	return nil
+}
+
+// nextAnchor returns the offset of the first anchor from an offset on, or -1. All memory passes through it, so its
+// first loop checks the bounds only once for four words.
+func nextAnchor(chunk []byte, at int) int {
+	isAnchor := func(b []byte) bool {
+		word := binary.NativeEndian.Uint64(b)
+		return word == openSSLAnchor || word == gnuTLSAnchor
+	}
+	const block = 4 * wordSize
+	for ; at+block <= len(chunk); at += block {
+		b := (*[block]byte)(chunk[at : at+block])
+		if isAnchor(b[:]) || isAnchor(b[wordSize:]) || isAnchor(b[2*wordSize:]) || isAnchor(b[3*wordSize:]) {
+			break
+		}
+	}
+	for ; at+wordSize <= len(chunk); at += wordSize {
+		if isAnchor(chunk[at:]) {
+			return at
+		}
+	}
+	return -1
 }
 
 // windowAt returns the bytes around an anchor.

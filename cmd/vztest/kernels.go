@@ -27,6 +27,9 @@ var notInMachines = []testID{
 	// They run the go command or make, or programs that only make machines unpacks.
 	{"cmd/vzcluster/packaging", ""},
 	{"cmd/vztest", ""},
+	{"runtime/checkpoint/criu", "TestPatchesAreIndependent"},
+	{"runtime/checkpoint/criu", "TestStyleOfPatches"},
+	{"runtime/disk/standby", "TestPlantedBugs"},
 	{"runtime/engine", "TestProgramMatchesItsSource"},
 	{"runtime/files/restic", "TestS3"},
 	{"runtime/network/nameserver", "TestSameAnswersAsNSD"},

@@ -99,6 +99,8 @@ func newSite(t *testing.T, host string, deferAccept int) *site {
 	s.client.sh(`ip link add br0 index 10 address 02:00:00:00:00:02 up type bridge mcast_snooping 0
 		ip address add 10.0.0.2/24 dev br0
 		ip address add fd00::2/64 dev br0 nodad; ip address add fe80::2/64 dev br0 nodad`)
+	// A move takes more than three seconds on an emulated machine. ARP would then fail the client's new connections.
+	s.client.sh("ip neighbor add 10.0.0.1 lladdr 02:00:00:00:00:01 dev br0")
 	s.plug()
 	s.open()
 	return s

@@ -67,7 +67,8 @@ func TestClonesOfBusyImagesAreOfOneInstant(t *testing.T) {
 				keepWriting(t, 0, f)
 			}
 			keepWriting(t, counter, images...)
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			// On one emulated CPU, the writers leave so little time that an attempt takes many seconds.
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 			defer cancel()
 			for range 3 {
 				confirmed := numberIn(t, images[len(images)-1].Name(), counter)

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-containerregistry/pkg/name"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -216,7 +217,18 @@ func TestMigrationEndsIfTheContainerDoesNotStart(t *testing.T) {
 	k.vz("set", "broken", "--", "/missing")
 	k.inside("broken", "echo kept >/file")
 	for _, to := range []string{k.otherHost(c.Host), c.Host} { // it runs, and then it has failed
-		k.mustFail(1, []string{"is now on " + to, "/missing"}, "migrate", "broken", to, "--offline")
+		var r result
+		// The host repeats the start, and a container that is starting is refused.
+		for end := time.Now().Add(time.Minute); time.Now().Before(end); {
+			r = k.try("migrate", "broken", to, "--offline")
+			if !strings.Contains(r.stderr, "try again") {
+				break
+			}
+		}
+		explained := strings.Contains(r.stderr, "is now on "+to) && strings.Contains(r.stderr, "/missing")
+		if r.code != 1 || !explained {
+			t.Errorf("the migration to %s: %+v", to, r)
+		}
 	}
 	k.vz("set", "broken", "--", "sleep", "1000")
 	k.vz("restart", "broken")

@@ -302,8 +302,7 @@ func (mc *Controller) Begin(
 	op.Generation = ct.Generation
 	op.From = ct.Host
 	hasNoProcesses := ct.IsInactive() || ct.State == cluster.Suspended
-	isRetried := ct.State == cluster.Failed && ct.SavedMemory == 0 // each new try of its start would refuse the request
-	op.IfInactive = hasNoProcesses && !isRetried && mc.Store.State().Level() >= state.LiveChangesLevel
+	op.IfInactive = hasNoProcesses && mc.Store.State().Level() >= state.LiveChangesLevel
 	if op.To == ct.Host && op.Storage != "" { // the host runs it alone
 		op.Kind = cluster.OpMoveStorage
 		op.Task = &cluster.Task{}

@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 type noStandIns struct{ runtime.StandIns }
@@ -14,6 +15,7 @@ type noStandIns struct{ runtime.StandIns }
 func (noStandIns) Begin(int, []runtime.NIC, *runtime.OpenPorts) error { return nil }
 func (noStandIns) Listen(int, runtime.OpenPorts) bool                 { return false }
 func (noStandIns) Exists(int) bool                                    { return false }
+func (noStandIns) End(int, []runtime.NIC) error                       { return nil }
 
 func TestAnyPortWakesAContainerThatWasStillBooting(t *testing.T) {
 	h, s := newHost(t)
@@ -34,5 +36,17 @@ func TestAnyPortWakesAContainerThatWasStillBooting(t *testing.T) {
 	h.run("echo 'systemd[1]: Startup finished' >>/dev/kmsg")
 	if closedPortWakes() {
 		t.Error("a closed port wakes it after its boot")
+	}
+}
+
+// With so little CPU time, runc would need long to hand over to the init. CRIU cannot save the files that runc has open.
+func TestInitRunsWhenAStartReturns(t *testing.T) {
+	h, s := newHost(t)
+	s.Limits.MilliCPU = 10
+	must(t, h.Lifecycle.Start(t.Context(), s))
+	st, err := h.Inspector.Status(s.ID)
+	must(t, err)
+	if output := proc.Link(st.PID, "fd/1"); output != "/dev/kmsg" {
+		t.Errorf("process 1 writes to %s", output)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
@@ -24,6 +25,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/sys/spare"
 	"github.com/vzcluster/vzcluster/runtime/sys/stall"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // Config holds the paths that runc uses.
@@ -207,8 +209,35 @@ func createCgroupAs(dir string, owner int) error {
 
 // Start implements runtime.OCI.
 func (r *Runc) Start(ctx context.Context, id int) error {
+	created, _ := r.record(id) // without it, runc fails and says why
+	runcInit := commandLine(created.PID)
 	spare.Keep(r.recordFile(id))
-	return r.run(ctx, id, "start", strconv.Itoa(id))
+	if err := r.run(ctx, id, "start", strconv.Itoa(id)); err != nil {
+		return err
+	}
+	awaitInit(ctx, created.PID, runcInit)
+	return nil
+}
+
+// awaitInit waits until the init of a container has replaced runc, whose command line is given, and the shell of
+// initArgs. Both have files of the host open, so a checkpoint would fail. The wait has a limit, because the shell is the
+// guest's.
+func awaitInit(ctx context.Context, pid int, runcInit string) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	for !proc.HasExited(pid) {
+		line := commandLine(pid) // empty during an execve
+		isInit := line != "" && line != runcInit && !strings.Contains(line, initScript)
+		if isInit || wait.Sleep(ctx, 2*time.Millisecond) != nil {
+			return
+		}
+	}
+}
+
+// commandLine returns the beginning of the arguments of a process, or "" if it has exited.
+func commandLine(pid int) string {
+	line, _ := proc.ReadHead(proc.Path(pid, "cmdline"), 256)
+	return string(line)
 }
 
 // RepairRecords restores the damaged records and specifications of running containers. A container without its record

@@ -127,12 +127,14 @@ func allow(d runtime.DeviceNode) specs.LinuxDeviceCgroup {
 	return specs.LinuxDeviceCgroup{Allow: true, Type: kind, Major: &major, Minor: &minor, Access: "rw"}
 }
 
+const initScript = `exec "$0" "$@" </dev/null >>/dev/kmsg 2>&1`
+
 // initArgs returns the command line of PID 1. A shell opens its standard streams inside the container, because a
 // checkpoint cannot include files of the host. The boot log /dev/kmsg is a regular file in the private layer, so it
 // needs no logging process. On cgroup v1 hosts systemd must use its v1 hierarchy: on v2 it watches cgroup.events, and
 // that watch cannot be restored there.
 func initArgs(s runtime.Spec, unified bool) []string {
-	args := append([]string{"/bin/sh", "-c", `exec "$0" "$@" </dev/null >>/dev/kmsg 2>&1`}, s.Init...)
+	args := append([]string{"/bin/sh", "-c", initScript}, s.Init...)
 	if !s.Systemd {
 		return args
 	}

@@ -503,9 +503,13 @@ func TestLittleCPUTimeDoesNotDelayTheStart(t *testing.T) {
 			stat = string(b)
 		}
 	}
-	_, purge, found := strings.Cut(stat, "nr_throttled ")
-	n, err := strconv.Atoi(strings.Fields(purge + " ?")[0])
-	if !found || err != nil || n > 30 { // what runc does takes 60 periods of a tenth of a second at least
-		t.Errorf("it had to wait %d times: %v, %s", n, err, stat)
+	_, rest, _ := strings.Cut(stat, "nr_throttled ")
+	periods, err := strconv.Atoi(strings.Fields(rest + " ?")[0])
+	must(t, err)
+	usage, err := h.cfg.Cgroups.Usage(s.ID)
+	must(t, err)
+	// Each period grants a millisecond. Only the step from runc to the init is limited.
+	if used := int(usage.CPUUsec / 1000); periods > max(30, used/2) {
+		t.Errorf("it had to wait %d times for %d ms of CPU time", periods, used)
 	}
 }

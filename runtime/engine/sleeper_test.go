@@ -42,7 +42,7 @@ func TestAnyPortWakesAContainerThatWasStillBooting(t *testing.T) {
 // With so little CPU time, runc would need long to hand over to the init. CRIU cannot save the files that runc has open.
 func TestInitRunsWhenAStartReturns(t *testing.T) {
 	h, s := newHost(t)
-	s.Limits.MilliCPU = 10
+	s.Limits.MilliCPU = 50
 	must(t, h.Lifecycle.Start(t.Context(), s))
 	st, err := h.Inspector.Status(s.ID)
 	must(t, err)

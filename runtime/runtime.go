@@ -36,7 +36,7 @@ var (
 	ErrNoSession    = errors.New("the command has exited and its exit code was already read")
 	ErrBroken       = errors.New("an interrupted checkpoint has killed or damaged a process of the container")
 	ErrCutOff       = errors.New("criu was killed; a connection that was active at that moment may be lost")
-	ErrStillMounted = errors.New("the container keeps a part of its new mounts")
+	ErrStillMounted = errors.New("the container may keep a part of its new mounts")
 	// A backup repository lacks data, or has wrong data.
 	ErrRepositoryDamaged = errors.New("the repository is damaged")
 )
@@ -119,6 +119,8 @@ type Spec struct {
 	// Mounted, if not nil, is called during a boot after the root is mounted and before anything runs. An error aborts
 	// the boot.
 	Mounted func(ctx context.Context, root string) error `json:"-"`
+	// MountOperation is the ID of the operation that adds mounts to the running container, or "".
+	MountOperation string `json:"-"`
 	// NotResized, if not nil, is called during a boot for each disk that does not get its size or its reservation. The
 	// boot goes on.
 	NotResized func(DiskError) `json:"-"`

@@ -46,6 +46,7 @@ type Engine struct {
 
 	// Faults.
 	ResumeErr   error             // from Start with saved memory
+	MountsErr   error             // from the next Attached
 	StartErr    error             // from Start
 	Kills       int               // the number of future starts whose runc is killed
 	IgnoreStop  bool              // containers ignore a graceful stop
@@ -102,7 +103,7 @@ func (e *Engine) Runtime() worker.Runtime {
 		Mounter: fakeMounter{e},
 		Layers:  e, Disks: e, Snapshots: e, Volumes: e, Network: e, Flows: &noFlows{e}, Fencer: &e.fence,
 		Floating: fakeFloating{}, Stats: e, DiskStats: e, DiskHealth: fakeHealth{e}, Data: e, Sleeper: &e.sleeper,
-		Memory: fakeMemory{e}, Pressure: fakeMemory{e}, DiskStalls: fakeStalls{e}, Images: fakeImages{},
+		Memory: fakeMemory{e}, Pressure: fakeMemory{e}, DiskStalls: fakeStalls{e}, Images: fakeImages{engine: e},
 	}
 }
 

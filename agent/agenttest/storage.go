@@ -145,8 +145,11 @@ func (c fakeCopy) Pass(context.Context, bool) (err error) {
 func (fakeCopy) Finish() error { return nil }
 func (fakeCopy) Close() error  { return nil }
 
-// fakeImages is the part of a runtime.Storage that a move between storage pools uses for snapshots.
-type fakeImages struct{ runtime.Storage }
+// fakeImages is the part of a runtime.Storage that a move between storage pools and a backup use.
+type fakeImages struct {
+	runtime.Storage
+	engine *Engine
+}
 
 func (fakeImages) Rename(from, to string) error { return replaceDir(from, to) }
 func (fakeImages) Remove(image string) error    { return os.RemoveAll(image) }
@@ -355,4 +358,18 @@ func (e fakeMounter) Detach(ctx context.Context, _ runtime.Spec, _ []string) (ti
 	return 0, e.at(ctx, "detach")
 }
 
-func (fakeMounter) Attached(context.Context, runtime.Spec, []string) int { return 0 }
+func (e fakeMounter) Attached(runtime.Spec, []string) (int, error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	err := e.MountsErr
+	e.MountsErr = nil
+	return 0, err
+}
+
+// ErrNoCapture is the failure of every backup, because the fake engine has no file systems to mount.
+var ErrNoCapture = errors.New("the fake engine cannot capture disks")
+
+// Unmount is the first call of a backup.
+func (f fakeImages) Unmount(string) error {
+	return errors.Join(f.engine.at(context.Background(), "capture"), ErrNoCapture)
+}

@@ -4,10 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/operation"
@@ -55,8 +58,8 @@ var activities = []activity{
 	{title: "`clone --count`", sample: sample(cluster.OpClones, cluster.Task{Snapshot: "base"}), run: cloneBase},
 	{title: "`set --volume` or `--bind`", sample: sample(cluster.OpMount, cluster.Task{}), run: bind},
 	{title: "`set --unbind`", sample: sample(cluster.OpUnmount, cluster.Task{}), run: unbind},
-	// These two need restic and mounted file systems. The random walk crosses them with the others.
-	{title: "`backup create`", sample: sample(cluster.OpBackup, cluster.Task{})},
+	{title: "`backup create`", sample: sample(cluster.OpBackup, cluster.Task{}), run: backUp},
+	// It needs restic and mounted file systems. The random walk crosses it with the others.
 	{title: "`backup restore`", sample: sample(cluster.OpRestore, cluster.Task{})},
 
 	{title: "`host drain`", sample: sample(cluster.OpDrain, cluster.Task{}), run: drain},
@@ -167,6 +170,15 @@ func cloneBase(ctx context.Context, s *subject) error {
 		request.Host = migration.To
 	}
 	_, err := s.client().Clones(ctx, s.name, request)
+	return err
+}
+
+// backUp gets as far as the capture of the disks, during which a backup has all its holds.
+func backUp(ctx context.Context, s *subject) error {
+	err := s.client().Backups().Export(ctx, s.name, io.Discard)
+	if err != nil && strings.Contains(err.Error(), agenttest.ErrNoCapture.Error()) {
+		return nil
+	}
 	return err
 }
 

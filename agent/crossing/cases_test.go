@@ -33,6 +33,7 @@ func TestCases(t *testing.T) {
 		"stopped clones leave nothing":                      stoppedClonesLeaveNothing,
 		"a forced deletion of the original ends its clones": forcedDeletionEndsClones,
 		"a refused limit is shown as pending":               refusedLimitIsPending,
+		"a mount waits until the mounts can be read":        mountWaitsForTheList,
 		"a mount meets a sleep":                             mountMeetsASleep,
 		"a start waits for an interrupted suspend":          startWaitsForASuspend,
 		"a suspend overtakes a restart":                     suspendOvertakesARestart,
@@ -200,6 +201,12 @@ func refusedLimitIsPending(s *subject) {
 	s.owner.Engine.With(func(e *agenttest.Engine) { e.UpdateErr = nil })
 	agenttest.Must(s.t, <-s.start(activity{run: setLimit}))
 	agenttest.WaitUntil(s.t, "nothing is pending", func() bool { return s.record().Pending == "" })
+}
+
+// mountWaitsForTheList must not fail, because an earlier try may have given the volume to the processes.
+func mountWaitsForTheList(s *subject) {
+	s.owner.Engine.With(func(e *agenttest.Engine) { e.MountsErr = errors.New("too many mounts") })
+	agenttest.Must(s.t, <-s.start(activity{run: bind}))
 }
 
 func mountMeetsASleep(s *subject) {

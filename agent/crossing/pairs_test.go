@@ -74,6 +74,9 @@ func meet(s *subject, first activity, step string, second activity) {
 	secondResult := s.start(second)
 	switch meeting(first, second) {
 	case runs:
+		if wasAsleep && step == "capture" { // a wake interrupts the task, and this step of the fake has no context
+			release()
+		}
 		agenttest.Must(t, <-secondResult)
 		release()
 	case refused:
@@ -203,6 +206,10 @@ func outlast(s *subject, first activity, step string, disturb func(*subject, fun
 	release()
 	answer := <-result
 	op := s.target.Finished(id)
+	if op.Kind == cluster.OpBackup { // it fails at the capture, or with the connection that waits for its file
+		s.settle()
+		return
+	}
 
 	// A move between storage pools is the only task that an agent undoes instead of repeating it.
 	isUndone := op.Kind == cluster.OpMoveStorage && strings.Contains(op.Error, "restarted")

@@ -70,7 +70,7 @@ func TestRefusedMountChangesNothing(t *testing.T) {
 	for _, c := range []struct{ hold, release, word string }{
 		{"cd /srv;" + holder, endHolder, "sleep"},
 		{"mount --bind /srv/sub /mnt", "umount /mnt", "/mnt"},
-		{"mount --bind /srv /sys/class", "umount /sys/class", "/sys/class"},
+		{"mount --bind /srv/sub /sys/class; mount -o remount,bind,ro /sys/class", "umount /sys/class", "/sys/class"},
 		{"mount -t tmpfs none /srv/sub", "umount /srv/sub", "mounted on it"},
 		{"unshare -m sh -c 'mount --bind /srv /mnt;" + holder + "'", endHolder, "sleep"},
 		{"mount --bind /srv /mnt; cd /mnt; umount -l /mnt;" + holder, endHolder, "sleep"},

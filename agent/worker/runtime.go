@@ -103,8 +103,8 @@ type Inspector interface {
 // Mounter changes the mounts of running containers. The spec has all mounts, also those that the paths name. Attach
 // and Detach change all of those or none, and can be repeated after a crash.
 type Mounter interface {
-	// Attached returns how many of the mounts the processes have.
-	Attached(ctx context.Context, spec runtime.Spec, paths []string) int
+	// Attached returns how many of the mounts the processes have. After an error, they may have any.
+	Attached(spec runtime.Spec, paths []string) (int, error)
 	// Attach calls spec.Mounted before the processes get the mounts. It returns how long they were frozen.
 	Attach(ctx context.Context, spec runtime.Spec, paths []string) (time.Duration, error)
 	// Detach returns that time too, and a runtime.UnsupportedError that names the users of a busy mount.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -31,6 +32,8 @@ type mountChange struct {
 	guest   hotplug.Guest
 	changed []runtime.DirMount // each after those that enclose it
 	kept    []runtime.DirMount
+
+	mayHaveAny bool // Attach may have given the processes one of changed, in this call or an earlier one
 }
 
 func (m *Mounter) begin(ctx context.Context, s runtime.Spec, paths []string) (c mountChange, err error) {
@@ -66,18 +69,16 @@ func (c mountChange) mountOnHost(ctx context.Context, mounts ...runtime.DirMount
 	return c.rootFS.mount(ctx, s)
 }
 
-// Attached returns how many of some mounts the processes of a container have.
-func (m *Mounter) Attached(ctx context.Context, s runtime.Spec, paths []string) int {
-	c, err := m.begin(ctx, s, paths)
-	if err != nil {
-		return 0
+// Attached returns how many of some mounts the processes of a container have. After an error, they may have any.
+func (m *Mounter) Attached(s runtime.Spec, paths []string) (int, error) {
+	st, err := m.oci.Status(s.ID)
+	if err != nil || !st.Running {
+		return 0, err
 	}
-	return len(c.changed) - len(c.missing())
-}
-
-// missing returns the changed mounts that the processes do not have.
-func (c mountChange) missing() []runtime.DirMount {
-	return slices.DeleteFunc(slices.Clone(c.changed), c.guest.Has)
+	guest := hotplug.Guest{Init: st.PID, Root: filepath.Join(m.checkpointer.dir.container(s.ID), "root")}
+	isOther := func(f runtime.DirMount) bool { return !slices.Contains(paths, f.Path) }
+	attached, _, err := guest.Partition(slices.DeleteFunc(slices.Clone(s.Mounts), isOther))
+	return len(attached), err
 }
 
 // Attach gives mounts to the processes of a container, and returns how long they were frozen. It calls s.Mounted once
@@ -87,6 +88,11 @@ func (m *Mounter) Attach(ctx context.Context, s runtime.Spec, paths []string) (p
 	if err != nil {
 		return 0, err
 	}
+	earlier, _, err := c.guest.Partition(c.changed)
+	if err != nil {
+		return 0, errors.Join(runtime.ErrStillMounted, err)
+	}
+	c.mayHaveAny = len(earlier) > 0
 	if err = c.prepare(ctx); err == nil {
 		// A write between the copy to a new volume and its mount would be hidden.
 		frozen := time.Now()
@@ -96,11 +102,20 @@ func (m *Mounter) Attach(ctx context.Context, s runtime.Spec, paths []string) (p
 	if err == nil {
 		return pause, nil
 	}
-	c.changed = slices.DeleteFunc(c.changed, func(f runtime.DirMount) bool { return !c.guest.Has(f) })
-	if left := c.detach(); left != nil {
+	if left := c.undoAttach(); left != nil {
 		return pause, errors.Join(runtime.ErrStillMounted, err, left)
 	}
 	return pause, errors.Join(err, m.roots.KeepMounts(s.ID, c.kept))
+}
+
+func (c mountChange) undoAttach() (err error) {
+	if !c.mayHaveAny {
+		return nil
+	}
+	if c.changed, _, err = c.guest.Partition(c.changed); err != nil {
+		return err
+	}
+	return c.detach()
 }
 
 // prepare does the part of Attach that the processes do not notice.
@@ -118,8 +133,11 @@ func (c mountChange) prepare(ctx context.Context) error {
 	return c.cgroups.Update(c.spec.ID, c.spec.Limits) // the I/O limits name each device
 }
 
-func (c mountChange) attach(ctx context.Context) error {
-	missing := c.missing()
+func (c *mountChange) attach(ctx context.Context) error {
+	_, missing, err := c.guest.Partition(c.changed)
+	if err != nil {
+		return err
+	}
 	var paths []string
 	for _, f := range missing {
 		isInside := func(outer string) bool { return strings.HasPrefix(f.Path, outer+"/") }
@@ -132,6 +150,7 @@ func (c mountChange) attach(ctx context.Context) error {
 		}
 		paths = append(paths, f.Path)
 	}
+	c.mayHaveAny = true
 	// A failure after the copy would leave a volume with old files, so as little as possible comes after it.
 	return c.guest.Attach(missing, func() error { return c.volumes.SeedTogether(ctx, c.spec, c.guest.Root, paths) })
 }
@@ -163,7 +182,11 @@ func (c mountChange) undoAfter(ctx context.Context, failure error) error {
 	if _, err := c.mountOnHost(context.WithoutCancel(ctx), c.changed...); err != nil {
 		return errors.Join(failure, err)
 	}
-	return errors.Join(failure, c.guest.Attach(c.missing(), func() error { return nil }))
+	_, missing, err := c.guest.Partition(c.changed)
+	if err != nil {
+		return errors.Join(failure, err)
+	}
+	return errors.Join(failure, c.guest.Attach(missing, func() error { return nil }))
 }
 
 func (c mountChange) detachUnused(ctx context.Context) error {

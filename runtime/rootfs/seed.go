@@ -18,11 +18,15 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
 )
 
-// These empty files are next to volumeData. They are part of the image, so migrations and standbys copy them.
+// These files are next to volumeData. They are part of the image, so migrations and standbys copy them. They hold the
+// runtime.Spec.MountOperation that has made the copy, or nothing.
 const (
 	seedingMark = "seeding" // volumeData holds an incomplete copy, which no container can have changed
 	usedMark    = "used"    // the volume is never seeded again
 )
+
+var errOutdatedCopy = errors.New("the agent was interrupted between the copy and the mount, so the volume lacks " +
+	"what the container has written since; repeat the command with another new volume")
 
 // Seed gives each new volume of a container the owner, mode and contents of the directory that it covers. A volume is
 // new until it has files or a container has started with write access to it. Root must be mounted, and the container
@@ -32,7 +36,7 @@ func (v *Volumes) Seed(ctx context.Context, spec runtime.Spec, root string) erro
 		if !spec.Mounts[i].IsLocalVolume() {
 			continue
 		}
-		if err := v.seedInOrder(ctx, spec.Mounts, []int{i}, root); err != nil {
+		if err := v.seedInOrder(ctx, spec, []int{i}, root); err != nil {
 			return err
 		}
 	}
@@ -40,7 +44,8 @@ func (v *Volumes) Seed(ctx context.Context, spec runtime.Spec, root string) erro
 }
 
 // SeedTogether is Seed for some mounts of a frozen container. After an error, all of their volumes are still new,
-// because the container goes on changing the files that they would cover.
+// because the container goes on changing the files that they would cover. For the same reason, it refuses a volume that
+// an earlier try of spec.MountOperation has filled.
 func (v *Volumes) SeedTogether(ctx context.Context, spec runtime.Spec, root string, paths []string) error {
 	var order []int
 	taken := map[string]bool{}
@@ -54,23 +59,23 @@ func (v *Volumes) SeedTogether(ctx context.Context, spec runtime.Spec, root stri
 		v.seeding.Lock()
 		defer v.seeding.Unlock()
 	}
-	return v.seedInOrder(ctx, spec.Mounts, order, root)
+	return v.seedInOrder(ctx, spec, order, root)
 }
 
 // seedInOrder seeds the mounts with some indexes. It marks none of them as used before all have their files.
-func (v *Volumes) seedInOrder(ctx context.Context, mounts []runtime.DirMount, order []int, root string) error {
+func (v *Volumes) seedInOrder(ctx context.Context, spec runtime.Spec, order []int, root string) error {
 	if len(order) == 0 {
 		return nil
 	}
 	var ofOthers error
-	err := v.seed(ctx, mounts, order[0], root, func() error {
-		ofOthers = v.seedInOrder(ctx, mounts, order[1:], root)
+	err := v.seed(ctx, spec, order[0], root, func() error {
+		ofOthers = v.seedInOrder(ctx, spec, order[1:], root)
 		return ofOthers
 	})
 	if err == nil || ofOthers != nil {
 		return err
 	}
-	f := mounts[order[0]]
+	f := spec.Mounts[order[0]]
 	name := strings.TrimSuffix(f.Source, filepath.Ext(f.Source))
 	if errors.Is(err, unix.ENOSPC) {
 		return runtime.UnsupportedError(fmt.Sprintf("the volume %s is too small for the files in %s, which a new "+
@@ -90,7 +95,8 @@ func outerFirst(mounts []runtime.DirMount) (order []int) {
 }
 
 // seed calls then once the volume has its files, and undoes the copy if that fails.
-func (v *Volumes) seed(ctx context.Context, mounts []runtime.DirMount, i int, root string, then func() error) error {
+func (v *Volumes) seed(ctx context.Context, spec runtime.Spec, i int, root string, then func() error) error {
+	mounts := spec.Mounts
 	image, err := v.storage.Open(v.image(mounts[i].Source))
 	if err != nil {
 		return err
@@ -106,9 +112,12 @@ func (v *Volumes) seed(ctx context.Context, mounts []runtime.DirMount, i int, ro
 	}
 	used := below(top, usedMark)
 	seeding := below(top, seedingMark)
-	if _, err := os.Lstat(used); err == nil {
+	switch _, err := os.Lstat(used); {
+	case spec.MountOperation != "" && isMarkOf(used, spec.MountOperation):
+		return errOutdatedCopy
+	case err == nil:
 		return then()
-	} else if !errors.Is(err, fs.ErrNotExist) {
+	case !errors.Is(err, fs.ErrNotExist):
 		return err
 	}
 	data, err := openWritable(runtime.MountPoint(root, mounts[i]))
@@ -120,7 +129,7 @@ func (v *Volumes) seed(ctx context.Context, mounts []runtime.DirMount, i int, ro
 		_ = os.WriteFile(used, nil, 0o600) // a full volume must not prevent the start
 		return then()
 	}
-	if err := os.WriteFile(seeding, nil, 0o600); err != nil {
+	if err := os.WriteFile(seeding, []byte(spec.MountOperation), 0o600); err != nil {
 		return err
 	}
 	if err := top.Sync(); err != nil {
@@ -145,6 +154,17 @@ func (v *Volumes) seed(ctx context.Context, mounts []runtime.DirMount, i int, ro
 		return err
 	}
 	return top.Sync()
+}
+
+// isMarkOf reports whether a mark holds the ID of an operation. A restored volume may have any kind of file there.
+func isMarkOf(mark, operation string) bool {
+	info, err := os.Lstat(mark)
+	fits := err == nil && info.Mode().IsRegular() && info.Size() == int64(len(operation))
+	if !fits {
+		return false
+	}
+	content, _ := os.ReadFile(mark)
+	return string(content) == operation
 }
 
 // fill durably replaces the contents of a volume with those of the directory that mount i covers.

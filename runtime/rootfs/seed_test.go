@@ -153,3 +153,19 @@ func TestSeedReadOnlyAndNested(t *testing.T) {
 	must(t, s.boot(t.Context()))
 	s.want(2, "ls", "written")
 }
+
+// The container has run between the two tries, so a mount would hide what it has written.
+func TestRepeatedMountRefusesItsEarlierCopy(t *testing.T) {
+	s := newSeeding(t, "mkdir data; echo old >data/file", volume("data", "/data"))
+	root, err := s.roots.MountForBoot(t.Context(), s.spec, s.template)
+	must(t, err)
+	seed := func(operation string) error {
+		s.spec.MountOperation = operation
+		return s.roots.volumes.SeedTogether(t.Context(), s.spec, root, []string{"/data"})
+	}
+	must(t, seed("first"))
+	if err := seed("first"); !errors.Is(err, errOutdatedCopy) {
+		t.Errorf("got %v", err)
+	}
+	must(t, seed("second"))
+}

@@ -31,12 +31,24 @@ type Guest struct {
 	Processes func() ([]int, error)
 }
 
-// Has reports whether the init of the container has a mount.
-func (g Guest) Has(f runtime.DirMount) bool {
-	source, mounted := g.source(f)
-	all, _ := proc.Mounts(g.Init) // one that has exited has nothing
-	isCopy := func(m proc.Mount) bool { return m.Mountpoint == f.Path && source.has(m) }
-	return mounted && slices.ContainsFunc(all, isCopy)
+// Partition divides mounts into those that the init of the container has, and the others. It fails if the host has one
+// of them, and the mounts of the container cannot be read.
+func (g Guest) Partition(mounts []runtime.DirMount) (attached, missing []runtime.DirMount, _ error) {
+	all, err := proc.Mounts(g.Init)
+	isUnknown := err != nil && !proc.HasExited(g.Init)
+	for _, f := range mounts {
+		source, mounted := g.source(f)
+		isCopy := func(m proc.Mount) bool { return m.Mountpoint == f.Path && source.has(m) }
+		switch {
+		case mounted && isUnknown:
+			return nil, nil, fmt.Errorf("failed to read the mounts of the container: %w", err)
+		case mounted && slices.ContainsFunc(all, isCopy):
+			attached = append(attached, f)
+		default:
+			missing = append(missing, f)
+		}
+	}
+	return attached, missing, nil
 }
 
 // Attach mounts in the order given, and creates missing mount points. It follows no symbolic link. Other mount

@@ -215,14 +215,20 @@ func (g Guest) checkNoOtherCopy(all []*namespace, f runtime.DirMount, source sub
 		for _, m := range ns.mounts {
 			isAtPath := m.Mountpoint == f.Path && !ns.nested
 			isOfOther := slices.ContainsFunc(others, func(s subtree) bool { return s.has(m) })
-			isOverKernel := within(m.Mountpoint, "/proc") || within(m.Mountpoint, "/sys")
-			isCover := isOverKernel && strings.HasPrefix(m.Options, "ro") && m.Root != source.root // one of the agent
+			isCover := mayBeCover(m) && m.Root != source.root
 			if source.has(m) && !isAtPath && !isOfOther && !isCover {
 				return errBound(f.Path, ns, m)
 			}
 		}
 	}
 	return nil
+}
+
+// mayBeCover reports whether a mount is like those with which the agent covers parts of /proc and /sys.
+func mayBeCover(m proc.Mount) bool {
+	isOverKernel := within(m.Mountpoint, "/proc") || within(m.Mountpoint, "/sys")
+	isInMemory := slices.Contains([]string{"tmpfs", "cgroup", "cgroup2"}, m.FSType)
+	return isOverKernel && isInMemory && strings.HasPrefix(m.Options, "ro")
 }
 
 // CheckUnused returns a runtime.UnsupportedError that names the users of a mount.

@@ -18,22 +18,29 @@ type Changer struct{ Mounter worker.Mounter }
 
 // Mount is the operations.Func of cluster.OpMount.
 func (c Changer) Mount(ctx context.Context, t *operations.Task) error {
-	return ifRunning(ctx, t, func(spec runtime.Spec) (err error) {
-		switch c.Mounter.Attached(ctx, spec, t.Params.Paths) { // by an earlier try; only Attach can undo that
-		case len(t.Params.Paths):
-			return nil
-		case 0:
-			if err := t.Guard.Prepare(ctx, t.Container, ownership.Everything); err != nil {
-				return err
-			}
+	err := ifRunning(ctx, t, func(spec runtime.Spec) error { return c.attach(ctx, t, spec) })
+	if errors.Is(err, runtime.ErrStillMounted) { // a failure would free the volumes for other writers
+		return errors.Join(operations.ErrUnfinished, err)
+	}
+	return err
+}
+
+func (c Changer) attach(ctx context.Context, t *operations.Task, spec runtime.Spec) error {
+	attached, err := c.Mounter.Attached(spec, t.Params.Paths) // by an earlier try; only Attach can undo that
+	switch {
+	case err != nil:
+		return errors.Join(runtime.ErrStillMounted, err)
+	case attached == len(t.Params.Paths):
+		return nil
+	case attached == 0:
+		if err := t.Guard.Prepare(ctx, t.Container, ownership.Everything); err != nil {
+			return err
 		}
-		spec.Mounted = func(ctx context.Context, _ string) error { return t.Guard.Confirm(ctx, t.Container) }
-		t.Outcome.Pause, err = c.Mounter.Attach(ctx, spec, t.Params.Paths)
-		if errors.Is(err, runtime.ErrStillMounted) { // a failure would free the volumes for other writers
-			return errors.Join(operations.ErrUnfinished, err)
-		}
-		return err
-	})
+	}
+	spec.MountOperation = t.Op.ID
+	spec.Mounted = func(ctx context.Context, _ string) error { return t.Guard.Confirm(ctx, t.Container) }
+	t.Outcome.Pause, err = c.Mounter.Attach(ctx, spec, t.Params.Paths)
+	return err
 }
 
 // Unmount is the operations.Func of cluster.OpUnmount.

@@ -494,6 +494,8 @@ func TestCreatedIsNotRunning(t *testing.T) {
 // A limit of a hundredth of a core does not slow down the container's start.
 func TestLittleCPUTimeDoesNotDelayTheStart(t *testing.T) {
 	h, s := newHost(t)
+	h.cfg.OCI = interrupted{h.cfg.OCI} // the limit does apply to the init, from its execution on
+	h.rewire()
 	s.Limits.MilliCPU = 10
 	must(t, h.Lifecycle.Start(t.Context(), s))
 	stat := ""
@@ -503,13 +505,9 @@ func TestLittleCPUTimeDoesNotDelayTheStart(t *testing.T) {
 			stat = string(b)
 		}
 	}
-	_, rest, _ := strings.Cut(stat, "nr_throttled ")
-	periods, err := strconv.Atoi(strings.Fields(rest + " ?")[0])
-	must(t, err)
-	usage, err := h.cfg.Cgroups.Usage(s.ID)
-	must(t, err)
-	// Each period grants a millisecond. Only the step from runc to the init is limited.
-	if used := int(usage.CPUUsec / 1000); periods > max(30, used/2) {
-		t.Errorf("it had to wait %d times for %d ms of CPU time", periods, used)
+	_, purge, found := strings.Cut(stat, "nr_throttled ")
+	n, err := strconv.Atoi(strings.Fields(purge + " ?")[0])
+	if !found || err != nil || n > 30 { // what runc does takes 60 periods of a tenth of a second at least
+		t.Errorf("it had to wait %d times: %v, %s", n, err, stat)
 	}
 }

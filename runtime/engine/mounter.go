@@ -93,6 +93,9 @@ func (m *Mounter) Attach(ctx context.Context, s runtime.Spec, paths []string) (p
 		return 0, errors.Join(runtime.ErrStillMounted, err)
 	}
 	c.mayHaveAny = len(earlier) > 0
+	if c.mayHaveAny { // a refusal of the others would take away a volume that has new writes
+		c.spec.MountOperation = ""
+	}
 	if err = c.prepare(ctx); err == nil {
 		// A write between the copy to a new volume and its mount would be hidden.
 		frozen := time.Now()

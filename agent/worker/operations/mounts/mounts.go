@@ -19,10 +19,23 @@ type Changer struct{ Mounter worker.Mounter }
 // Mount is the operations.Func of cluster.OpMount.
 func (c Changer) Mount(ctx context.Context, t *operations.Task) error {
 	err := ifRunning(ctx, t, func(spec runtime.Spec) error { return c.attach(ctx, t, spec) })
-	if errors.Is(err, runtime.ErrStillMounted) { // a failure would free the volumes for other writers
+	if err == nil {
+		return nil
+	}
+	if errors.Is(err, runtime.ErrStillMounted) || c.mayHaveAny(t) { // a failure would free the volumes for other writers
 		return errors.Join(operations.ErrUnfinished, err)
 	}
 	return err
+}
+
+// mayHaveAny reports whether an earlier try may have given the processes one of the task's mounts.
+func (c Changer) mayHaveAny(t *operations.Task) bool {
+	spec, err := t.SpecOf(t.Container)
+	if err != nil { // it would fail for ever
+		return false
+	}
+	attached, err := c.Mounter.Attached(spec, t.Params.Paths)
+	return attached > 0 || err != nil
 }
 
 func (c Changer) attach(ctx context.Context, t *operations.Task, spec runtime.Spec) error {

@@ -231,6 +231,10 @@ func TestTwoLogsWentBack(t *testing.T) {
 			if !hosts[2].Engine.Runs(c.ID) {
 				t.Error("the newer container was stopped")
 			}
+			agenttest.Must(t, os.RemoveAll(hosts[0].DataPath("raft-replaced")))
+			hosts[0].Stop()
+			hosts[0].Start()
+			knowsRunning(hosts[0], "new")
 		})
 	}
 }
@@ -317,4 +321,46 @@ func TestSingleHostWentBack(t *testing.T) {
 			agenttest.WantError(t, err, api.CodeRefused)
 		})
 	}
+}
+
+// TestRemedyForAContainerNewerThanTheLog follows docs/recovery.md after the log has lost a migration.
+func TestRemedyForAContainerNewerThanTheLog(t *testing.T) {
+	t.Parallel()
+	_, hosts := agenttest.NewCluster(t, 2)
+	ctx, h, to := t.Context(), hosts[0], hosts[1]
+	c := h.RunWithData("db")
+	each(hosts, (*agenttest.Host).Stop)
+	restore, restoreTarget := backUp(h, "raft"), backUp(to, "raft")
+	each(hosts, (*agenttest.Host).Start)
+	waitUntilHealed(t, hosts)
+	h.Act("db", "stop", api.ActionRequest{})
+	op, err := h.Migrate(ctx, "db", api.MigrateRequest{To: "host2"})
+	agenttest.Must(t, err)
+	h.Finished(op.ID)
+	h.Act("db", "start", api.ActionRequest{})
+	for _, dir := range to.DataDirs(&c) { // the fake migration copies no files
+		agenttest.Must(t, os.WriteFile(filepath.Join(dir, "mark"), []byte("moved"), 0o600))
+	}
+
+	each(hosts, (*agenttest.Host).Stop)
+	restore()
+	restoreTarget()
+	each(hosts, (*agenttest.Host).Start)
+	hasProblem(h, "is not the newest one")
+	if p := h.RunRecovery(); !strings.Contains(fmt.Sprint(p.Containers), "newer than the log") {
+		t.Errorf("the plan is %+v", p)
+	}
+	to.WaitForRestart()
+	waitUntilHealed(t, hosts)
+
+	orphan := h.WantOrphans("db", "db-data")[0]
+	h.Act("db", "destroy", api.ActionRequest{Now: true})
+	agenttest.Must(t, h.DeleteVolume(ctx, "db-data"))
+	adoption, err := h.AdoptOrphan(ctx, orphan.Host, orphan.ID, cluster.AdoptOptions{})
+	agenttest.Must(t, err)
+	h.Act("db", "start", api.ActionRequest{})
+	to.WantData(adoption.Container, "moved")
+	_, err = h.Set(ctx, "db", api.SetRequest{"ha": true})
+	agenttest.Must(t, err)
+	h.WaitForHA("db", "it has a standby", func(ha api.HA) bool { return ha.Standby == "host1" })
 }

@@ -1,8 +1,10 @@
 package e2e
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -29,14 +31,14 @@ func TestRemediesForALostVoter(t *testing.T) {
 	k.vz("volume", "create", "data", "--size", "16M")
 	k.vz("volume", "create", "site", "/tmp", "--shared")
 	k.ensureTemplate("busybox")
-	k.vz("run", "web", "--template", "busybox", "--host", "host1", "--volume", "data:/data", "--volume", "site:/site")
+	k.vz("run", "web", "--template", "busybox", "--pin", "host1", "--volume", "data:/data", "--volume", "site:/site")
 	k.vz("run", "other", "--template", "busybox", "--host", "host2")
 	k.must(k.lab.PowerOff(t.Context(), "host1"))
 	k.entry = "host2"
 
 	k.eventually("recover", "--yes")
 	k.eventually("set", "other", "--description", "it has a leader")
-	settings := k.vz("export", "web")
+	settings := strings.ReplaceAll(k.vz("export", "web"), "pin: host1", "pin: host2")
 	k.eventually("host", "leave", "host1", "--force", "--yes")
 	k.vz("volume", "rm", "-y", "data")
 	k.vz("volume", "create", "data", "--size", "16M")
@@ -85,6 +87,19 @@ func TestRemediesForLostData(t *testing.T) {
 	k.eventually("orphan", "adopt", "web", "--unbind", "/data")
 	k.vz("start", "web")
 	k.wantInside("web", "cat /note", "last")
+
+	archive, file := busyboxTar(t), filepath.Join(t.TempDir(), "own.vzbackup")
+	load := func() {
+		if r := k.at("host1", bytes.NewReader(archive), "template", "import", "own", "-"); r.code != 0 {
+			t.Fatal(r)
+		}
+	}
+	load()
+	k.run("own", "own")
+	k.mustOn("host1", "truncate -s 9 /var/lib/vzcluster/templates/*/archive.tar.zst")
+	k.mustFail(1, []string{"import the same archive again"}, "backup", "export", "own", file)
+	load()
+	k.vz("backup", "export", "own", file)
 }
 
 func TestRemedyForALostDataDirectory(t *testing.T) {
@@ -115,9 +130,12 @@ func TestRemediesForAFullDisk(t *testing.T) {
 	}
 	k.vz("sleep", "asleep")
 	k.vz("snapshot", "create", "junk", "old")
+	if r := k.at("host2", nil, "template", "import", "spare", unpackBusybox(t, "spare")); r.code != 0 {
+		t.Fatal(r)
+	}
 	for _, command := range []string{
 		"exec live -- true", "migrate live host1", "stop idle", "migrate idle host1", "migrate asleep host1",
-		"snapshot rm -y junk old", "destroy -y junk", "trash empty -y",
+		"snapshot rm -y junk old", "destroy -y junk", "trash empty -y", "template rm spare",
 	} {
 		k.fillOwnDisk("host2")
 		if r := k.try(strings.Fields(command)...); r.code != 0 {

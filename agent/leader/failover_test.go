@@ -127,3 +127,17 @@ func TestFailedDisk(t *testing.T) {
 	broken.Engine.With(func(e *agenttest.Engine) { e.DiskFault = runtime.DiskFault{} })
 	r.Owner.Act("plain", "start", api.ActionRequest{})
 }
+
+func TestRemedyForAStoppedContainerWithoutItsData(t *testing.T) {
+	t.Parallel()
+	r := agenttest.NewPair(t)
+	r.Owner.Act("web", "stop", api.ActionRequest{})
+	dir, images := filepath.Dir(r.Images(r.Owner)[0]), r.Images(r.Standby)
+	r.Owner.PowerOff()
+	agenttest.Must(t, os.RemoveAll(dir))
+	r.Owner.Start()
+	r.Owner.RunHere("other", api.SetRequest{}) // the leader sees the owner again
+	_, err := r.Standby.Failover(t.Context(), "web", api.FailoverRequest{})
+	agenttest.Must(t, err)
+	r.WantText(images, "old")
+}

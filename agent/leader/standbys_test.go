@@ -181,6 +181,8 @@ func TestStandbyOfADeadOwnerIsKept(t *testing.T) {
 		func(e api.Event) bool { return e.Type == cluster.TypeFailoverDone }) {
 		t.Errorf("the events are %+v", events)
 	}
+	h.Cluster.RemoveDeadHost(h, hosts[2])
+	h.Act("web", "start", api.ActionRequest{})
 }
 
 func TestStandbyMovesToAnotherZone(t *testing.T) {

@@ -42,6 +42,13 @@ func TestJoinKeepsContainersOfAnotherCluster(t *testing.T) {
 
 	_, err = stays.AdoptOrphan(ctx, orphan.Host, orphan.ID, cluster.AdoptOptions{})
 	agenttest.WantError(t, err, api.CodeConflict, `the name "web" is taken`, "--name")
+	_, err = stays.CreateVolume(ctx, api.VolumeRequest{Name: "web-data"})
+	agenttest.Must(t, err)
+	_, err = stays.AdoptOrphan(ctx, orphan.Host, orphan.ID, cluster.AdoptOptions{Name: "web2"})
+	agenttest.WantError(t, err, api.CodeConflict, "adopt this one first")
+	volume := stays.WantOrphans("web", "web-data")[1]
+	_, err = stays.AdoptOrphan(ctx, volume.Host, volume.ID, cluster.AdoptOptions{Name: "old-data"})
+	agenttest.Must(t, err)
 	adoption, err := stays.AdoptOrphan(ctx, orphan.Host, orphan.ID, cluster.AdoptOptions{Name: "web2"})
 	agenttest.Must(t, err)
 	c := adoption.Container
@@ -150,4 +157,52 @@ func TestDirectoryWithoutRecord(t *testing.T) {
 	h.Act("ct101", "start", api.ActionRequest{})
 	_, err = os.Stat(filepath.Join(h.Engine.Dir, fmt.Sprint(adoption.Container.ID), "layer", "old"))
 	agenttest.Must(t, err)
+}
+
+func TestRemedyForAnOrphanWithoutItsNetwork(t *testing.T) {
+	t.Parallel()
+	_, hosts := agenttest.NewCluster(t, 1)
+	ctx, h := t.Context(), hosts[0]
+	inner := api.Network{
+		Name: "inner", Kind: cluster.NetworkOverlay, Pools: []cluster.AddressPool{{Prefix: "10.9.0.0/24"}},
+	}
+	_, err := h.CreateNetwork(ctx, inner)
+	agenttest.Must(t, err)
+	request := agenttest.Request("app", 0, 64<<20)
+	request.Network = "inner"
+	request.Start = true
+	_, err = h.Create(ctx, request)
+	agenttest.Must(t, err)
+	h.ResetCluster()
+	_, err = h.Init(ctx, api.InitRequest{})
+	agenttest.Must(t, err)
+
+	orphan := h.WantOrphans("app")[0]
+	_, err = h.AdoptOrphan(ctx, orphan.Host, orphan.ID, cluster.AdoptOptions{})
+	agenttest.WantError(t, err, api.CodeNotFound, "inner")
+	_, err = h.CreateNetwork(ctx, inner)
+	agenttest.Must(t, err)
+	_, err = h.AdoptOrphan(ctx, orphan.Host, orphan.ID, cluster.AdoptOptions{})
+	agenttest.Must(t, err)
+	h.Act("app", "start", api.ActionRequest{})
+}
+
+func TestRemedyForATemplateOfALostHost(t *testing.T) {
+	t.Parallel()
+	tc, hosts := agenttest.NewCluster(t, 2)
+	stays, lost := hosts[0], hosts[1]
+	importOn := func(h *agenttest.Host) {
+		_, err := h.PutTemplate(t.Context(), "rare", nil, strings.NewReader("a rare root"))
+		agenttest.Must(t, err)
+	}
+	importOn(lost)
+	lost.PowerOff()
+	tc.RemoveDeadHost(stays, lost)
+	importOn(stays)
+	request := agenttest.Request("again", 0, 64<<20)
+	request.Template = "rare"
+	request.Start = true
+	_, err := stays.Create(t.Context(), request)
+	agenttest.Must(t, err)
+	stays.WaitForState("again", cluster.Running, 0)
 }

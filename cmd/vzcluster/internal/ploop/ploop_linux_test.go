@@ -22,13 +22,13 @@ func prepare(t *testing.T, script string) {
 	functions, err := filepath.Abs("testdata/images.sh")
 	testenv.Must(t, err)
 	t.Chdir(t.TempDir())
-	t.Setenv("BASH_ENV", functions)
+	t.Setenv("BASH_ENV", functions) // under sshd, bash reads it only with --norc
 	shell(t, "mkdir -p tree/sbin; echo init >tree/sbin/init; "+script)
 }
 
 func shell(t *testing.T, script string) string {
 	t.Helper()
-	out, err := exec.Command("bash", "-ec", script).CombinedOutput()
+	out, err := exec.Command("bash", "--norc", "-ec", script).CombinedOutput()
 	if err != nil {
 		t.Fatalf("%s: %v: %s", script, err, out)
 	}

@@ -39,7 +39,7 @@ func TestAnyPortWakesAContainerThatWasStillBooting(t *testing.T) {
 	}
 }
 
-// With so little CPU time, runc would need long to hand over to the init. CRIU cannot save the files that runc has open.
+// With so little CPU time, runc would need long to hand over to the init. CRIU cannot save the open files of runc.
 func TestInitRunsWhenAStartReturns(t *testing.T) {
 	h, s := newHost(t)
 	s.Limits.MilliCPU = 50

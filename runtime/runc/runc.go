@@ -220,8 +220,8 @@ func (r *Runc) Start(ctx context.Context, id int) error {
 }
 
 // awaitInit waits until the init of a container has replaced runc, whose command line is given, and the shell of
-// initArgs. Both have files of the host open, so a checkpoint would fail. The wait has a limit, because the shell is the
-// guest's.
+// initArgs. Both have files of the host open, so a checkpoint would fail. The wait has a limit, because the shell is
+// the guest's.
 func awaitInit(ctx context.Context, pid int, runcInit string) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()

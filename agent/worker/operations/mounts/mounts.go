@@ -22,7 +22,7 @@ func (c Changer) Mount(ctx context.Context, t *operations.Task) error {
 	if err == nil {
 		return nil
 	}
-	if errors.Is(err, runtime.ErrStillMounted) || c.mayHaveAny(t) { // a failure would free the volumes for other writers
+	if errors.Is(err, runtime.ErrStillMounted) || c.mayHaveAny(t) { // a failure would free the volumes for others
 		return errors.Join(operations.ErrUnfinished, err)
 	}
 	return err

@@ -87,7 +87,7 @@ func (c *Container) CheckMounts() error {
 			return err
 		}
 		if slices.ContainsFunc(c.Mounts[:i], func(o Mount) bool { return o.Path == m.Path }) {
-			return Refuse(ErrInvalid, "cannot mount two directories on %s; to replace one, add --unbind %[1]s", m.Path)
+			return Refuse(ErrInvalid, "cannot mount two directories on %s; first use --unbind %[1]s", m.Path)
 		}
 	}
 	m := c.LocalMount()

@@ -119,8 +119,6 @@ type Spec struct {
 	// Mounted, if not nil, is called during a boot after the root is mounted and before anything runs. An error aborts
 	// the boot.
 	Mounted func(ctx context.Context, root string) error `json:"-"`
-	// MountOperation is the ID of the operation that adds mounts to the running container, or "".
-	MountOperation string `json:"-"`
 	// NotResized, if not nil, is called during a boot for each disk that does not get its size or its reservation. The
 	// boot goes on.
 	NotResized func(DiskError) `json:"-"`

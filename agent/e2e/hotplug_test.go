@@ -101,6 +101,10 @@ func TestRefusedMountChangesNothing(t *testing.T) {
 	k.inside("holder", "echo new >/mnt/file")
 	k.vz("set", "holder", "--volume", "spare:/mnt")
 	k.wantInside("holder", "cat /mnt/file", "new")
+	k.vz("set", "holder", "--unbind", "/mnt")
+	k.inside("holder", "rm /mnt/file") // the volume now has the only copy
+	k.vz("set", "holder", "--volume", "spare:/mnt")
+	k.wantInside("holder", "cat /mnt/file", "new")
 
 	k.vz("set", "holder", "--bind", "/usr/share:/host:ro:shared")
 	k.inside("holder", "mount --bind /host /large; cd /large; umount -l /large;"+holder)

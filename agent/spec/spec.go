@@ -27,6 +27,7 @@ type Builder struct {
 }
 
 // Build returns what the runtime needs to run c. An unknown template or network is cluster.ErrNotFound.
+// After an error, the spec lacks only its interfaces.
 func (b Builder) Build(s *state.State, c *cluster.Container) (runtime.Spec, error) {
 	t := s.TemplateOf(c, c.Digest)
 	if t == nil {

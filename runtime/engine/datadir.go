@@ -13,6 +13,7 @@ import (
 type dataDir string
 
 func (d dataDir) container(id int) string { return filepath.Join(string(d), strconv.Itoa(id)) }
+func (d dataDir) root(id int) string      { return filepath.Join(d.container(id), "root") }
 func (d dataDir) saved(id int) string     { return filepath.Join(d.container(id), savedDir) }
 
 // list returns the CTIDs that have a directory.

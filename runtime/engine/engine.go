@@ -84,6 +84,8 @@ type Volumes interface {
 	Seed(ctx context.Context, spec runtime.Spec, root string) error
 	// SeedTogether is Seed for some mounts of a frozen container. After an error, all of their volumes are still new.
 	SeedTogether(ctx context.Context, spec runtime.Spec, root string, paths []string) error
+	// KeepCopies records that the processes have some mounts. Until then, a copy of SeedTogether may be made again.
+	KeepCopies(mounts []runtime.DirMount) error
 	// Resize applies the limit of a volume. With onlyInUse, it skips one that is not in use.
 	Resize(m runtime.DirMount, onlyInUse bool) error
 	// VolumeSize returns the bytes that the files of a volume take, or 0 if the host does not have it.

@@ -3,7 +3,6 @@ package engine
 import (
 	"context"
 	"io"
-	"path/filepath"
 
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -70,7 +69,7 @@ func (m *Migration) PrepareRestore(ctx context.Context, s runtime.Spec, images s
 	if err := m.roots.Prepare(s); err != nil {
 		return err
 	}
-	if err := m.resources.prepareRestore(ctx, s, filepath.Join(m.dir.container(s.ID), "root")); err != nil {
+	if err := m.resources.prepareRestore(ctx, s, m.dir.root(s.ID)); err != nil {
 		return err
 	}
 	return m.criu.Ready(images, 0)
@@ -90,14 +89,14 @@ func (m *Migration) Stage(s runtime.Spec, images string) (runtime.Stage, error) 
 	if soft > 0 && softIsLower { // above it, the kernel reclaims at once
 		limit = soft
 	}
-	return m.criu.Stage(m.resources.describe(s, filepath.Join(m.dir.container(s.ID), "root")), images, limit)
+	return m.criu.Stage(m.resources.describe(s, m.dir.root(s.ID)), images, limit)
 }
 
 // SendTmpfs writes a round of runtime.TmpfsCopier.
 func (m *Migration) SendTmpfs(
 	ctx context.Context, s runtime.Spec, images string, w io.Writer,
 ) (runtime.TmpfsRound, error) {
-	ct, pid, err := m.checkpointer.describeRunning(s, filepath.Join(m.dir.container(s.ID), "root"), nil, false)
+	ct, pid, err := m.checkpointer.describeRunning(s, m.dir.root(s.ID), nil, false)
 	if err != nil {
 		return runtime.TmpfsRound{}, err
 	}
@@ -106,7 +105,7 @@ func (m *Migration) SendTmpfs(
 
 // ReceiveTmpfs takes a round for the restore that PrepareRestore has prepared.
 func (m *Migration) ReceiveTmpfs(s runtime.Spec, images string, r io.Reader) error {
-	return m.criu.ReceiveTmpfs(m.resources.describe(s, filepath.Join(m.dir.container(s.ID), "root")), images, r)
+	return m.criu.ReceiveTmpfs(m.resources.describe(s, m.dir.root(s.ID)), images, r)
 }
 
 // ReleaseTmpfs calls runtime.TmpfsCopier.ReleaseTmpfs.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -75,7 +74,7 @@ func (m *Mounter) Attached(s runtime.Spec, paths []string) (int, error) {
 	if err != nil || !st.Running {
 		return 0, err
 	}
-	guest := hotplug.Guest{Init: st.PID, Root: filepath.Join(m.checkpointer.dir.container(s.ID), "root")}
+	guest := hotplug.Guest{Init: st.PID, Root: m.checkpointer.dir.root(s.ID)}
 	isOther := func(f runtime.DirMount) bool { return !slices.Contains(paths, f.Path) }
 	attached, _, err := guest.Partition(slices.DeleteFunc(slices.Clone(s.Mounts), isOther))
 	return len(attached), err
@@ -88,14 +87,15 @@ func (m *Mounter) Attach(ctx context.Context, s runtime.Spec, paths []string) (p
 	if err != nil {
 		return 0, err
 	}
-	earlier, _, err := c.guest.Partition(c.changed)
+	earlier, missing, err := c.guest.Partition(c.changed)
 	if err != nil {
 		return 0, errors.Join(runtime.ErrStillMounted, err)
 	}
-	c.mayHaveAny = len(earlier) > 0
-	if c.mayHaveAny { // a refusal of the others would take away a volume that has new writes
-		c.spec.MountOperation = ""
+	c.keepCopies(earlier)
+	if len(missing) == 0 {
+		return 0, nil
 	}
+	c.mayHaveAny = len(earlier) > 0
 	if err = c.prepare(ctx); err == nil {
 		// A write between the copy to a new volume and its mount would be hidden.
 		frozen := time.Now()
@@ -154,9 +154,16 @@ func (c *mountChange) attach(ctx context.Context) error {
 		paths = append(paths, f.Path)
 	}
 	c.mayHaveAny = true
-	// A failure after the copy would leave a volume with old files, so as little as possible comes after it.
-	return c.guest.Attach(missing, func() error { return c.volumes.SeedTogether(ctx, c.spec, c.guest.Root, paths) })
+	seed := func() error { return c.volumes.SeedTogether(ctx, c.spec, c.guest.Root, paths) }
+	if err := c.guest.Attach(missing, seed); err != nil {
+		return err
+	}
+	c.keepCopies(missing)
+	return nil
 }
+
+// keepCopies ignores a volume that cannot be written, because the processes have it anyway. Detach tries again.
+func (c mountChange) keepCopies(attached []runtime.DirMount) { _ = c.volumes.KeepCopies(attached) }
 
 // Detach takes mounts from the processes of a container, and returns how long they were frozen. It returns a
 // runtime.UnsupportedError that names the users of one that is busy.
@@ -171,6 +178,7 @@ func (m *Mounter) Detach(ctx context.Context, s runtime.Spec, paths []string) (t
 			_ = atomicfile.SyncFS(runtime.MountPoint(c.guest.Root, f)) // it only shortens the freeze
 		}
 	}
+	c.keepCopies(c.changed)
 	// The processes must not write to a bare mount point, which the undoing of a failure would hide.
 	frozen := time.Now()
 	err = m.checkpointer.WhileFrozen(ctx, s.ID, func() error { return c.detachUnused(ctx) })

@@ -18,25 +18,16 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
 )
 
-// These files are next to volumeData. They are part of the image, so migrations and standbys copy them. They hold the
-// runtime.Spec.MountOperation that has made the copy, or nothing.
-const (
-	seedingMark = "seeding" // volumeData holds an incomplete copy, which no container can have changed
-	usedMark    = "used"    // the volume is never seeded again
-)
-
-var errOutdatedCopy = errors.New("the agent was interrupted between the copy and the mount, so the volume lacks " +
-	"what the container has written since; repeat the command with another new volume")
-
 // Seed gives each new volume of a container the owner, mode and contents of the directory that it covers. A volume is
 // new until it has files or a container has started with write access to it. Root must be mounted, and the container
 // must not run yet. A call that fails or is interrupted is repeated from the beginning by the next one.
 func (v *Volumes) Seed(ctx context.Context, spec runtime.Spec, root string) error {
+	run := seedRun{volumes: v, spec: spec, root: root}
 	for _, i := range outerFirst(spec.Mounts) {
 		if !spec.Mounts[i].IsLocalVolume() {
 			continue
 		}
-		if err := v.seedInOrder(ctx, spec, []int{i}, root); err != nil {
+		if err := run.seedInOrder(ctx, []int{i}); err != nil {
 			return err
 		}
 	}
@@ -44,8 +35,8 @@ func (v *Volumes) Seed(ctx context.Context, spec runtime.Spec, root string) erro
 }
 
 // SeedTogether is Seed for some mounts of a frozen container. After an error, all of their volumes are still new,
-// because the container goes on changing the files that they would cover. For the same reason, it refuses a volume that
-// an earlier try of spec.MountOperation has filled.
+// because the container goes on changing the files that they would cover. For the same reason, the next call or boot
+// replaces a copy that has not changed, until KeepCopies is called.
 func (v *Volumes) SeedTogether(ctx context.Context, spec runtime.Spec, root string, paths []string) error {
 	var order []int
 	taken := map[string]bool{}
@@ -59,23 +50,42 @@ func (v *Volumes) SeedTogether(ctx context.Context, spec runtime.Spec, root stri
 		v.seeding.Lock()
 		defer v.seeding.Unlock()
 	}
-	return v.seedInOrder(ctx, spec, order, root)
+	return seedRun{volumes: v, spec: spec, root: root, isRunning: true}.seedInOrder(ctx, order)
+}
+
+// KeepCopies makes the copies of SeedTogether final. Call it once the processes have the mounts. It is idempotent.
+func (v *Volumes) KeepCopies(mounts []runtime.DirMount) (err error) {
+	for _, f := range mounts {
+		if f.IsLocalVolume() {
+			err = errors.Join(err, v.withMarks(f, seedMarks.keepCopy))
+		}
+	}
+	return err
+}
+
+// seedRun is one call of Seed or SeedTogether.
+type seedRun struct {
+	volumes   *Volumes
+	spec      runtime.Spec
+	root      string
+	isRunning bool
 }
 
 // seedInOrder seeds the mounts with some indexes. It marks none of them as used before all have their files.
-func (v *Volumes) seedInOrder(ctx context.Context, spec runtime.Spec, order []int, root string) error {
+func (r seedRun) seedInOrder(ctx context.Context, order []int) error {
 	if len(order) == 0 {
 		return nil
 	}
 	var ofOthers error
-	err := v.seed(ctx, spec, order[0], root, func() error {
-		ofOthers = v.seedInOrder(ctx, spec, order[1:], root)
+	seedOthers := func() error {
+		ofOthers = r.seedInOrder(ctx, order[1:])
 		return ofOthers
-	})
+	}
+	f := r.spec.Mounts[order[0]]
+	err := r.volumes.withMarks(f, func(marks seedMarks) error { return r.seed(ctx, marks, order[0], seedOthers) })
 	if err == nil || ofOthers != nil {
 		return err
 	}
-	f := spec.Mounts[order[0]]
 	name := strings.TrimSuffix(f.Source, filepath.Ext(f.Source))
 	if errors.Is(err, unix.ENOSPC) {
 		return runtime.UnsupportedError(fmt.Sprintf("the volume %s is too small for the files in %s, which a new "+
@@ -95,76 +105,40 @@ func outerFirst(mounts []runtime.DirMount) (order []int) {
 }
 
 // seed calls then once the volume has its files, and undoes the copy if that fails.
-func (v *Volumes) seed(ctx context.Context, spec runtime.Spec, i int, root string, then func() error) error {
-	mounts := spec.Mounts
-	image, err := v.storage.Open(v.image(mounts[i].Source))
-	if err != nil {
+func (r seedRun) seed(ctx context.Context, marks seedMarks, i int, then func() error) error {
+	mounts := r.spec.Mounts
+	if used, err := marks.has(usedMark); err != nil {
 		return err
-	}
-	defer image.Close()
-	top, err := os.Open(below(image, "."))
-	if err != nil {
-		return err
-	}
-	defer top.Close()
-	if err := unix.Flock(int(top.Fd()), unix.LOCK_EX); err != nil { // several containers may start at once
-		return os.NewSyscallError("flock", err)
-	}
-	used := below(top, usedMark)
-	seeding := below(top, seedingMark)
-	switch _, err := os.Lstat(used); {
-	case spec.MountOperation != "" && isMarkOf(used, spec.MountOperation):
-		return errOutdatedCopy
-	case err == nil:
+	} else if used {
 		return then()
-	case !errors.Is(err, fs.ErrNotExist):
-		return err
 	}
-	data, err := openWritable(runtime.MountPoint(root, mounts[i]))
+	data, err := openWritable(runtime.MountPoint(r.root, mounts[i]))
 	if err != nil {
 		return err
 	}
 	defer data.Close()
-	if _, err := os.Lstat(seeding); errors.Is(err, fs.ErrNotExist) && !isEmpty(data) {
-		_ = os.WriteFile(used, nil, 0o600) // a full volume must not prevent the start
+	markOfCopy := func() string { return copiedMark(data, r.spec.ID, mounts[i].Path) }
+	if isNew, err := marks.begin(isEmpty(data), mounts[i].ReadOnly, markOfCopy); err != nil {
+		return err
+	} else if !isNew {
 		return then()
 	}
-	if err := os.WriteFile(seeding, []byte(spec.MountOperation), 0o600); err != nil {
-		return err
-	}
-	if err := top.Sync(); err != nil {
-		return err
-	}
-	if err = fill(ctx, data, mounts, i, root); err == nil {
+
+	if err = fill(ctx, data, mounts, i, r.root); err == nil {
 		err = then()
 	}
-	if err != nil {
+	switch {
+	case err != nil:
 		if failed := errors.Join(wipe(data), unix.Syncfs(int(data.Fd()))); failed != nil {
 			return errors.Join(err, failed)
 		}
-		return errors.Join(err, os.Remove(seeding), top.Sync()) // the mark would allow deleting files that come later
+		return errors.Join(err, marks.abandon()) // the mark would allow deleting files that come later
+	case mounts[i].ReadOnly && isEmpty(data): // the writer may start after its readers
+		return marks.abandon()
+	case r.isRunning:
+		return marks.rename(seedingMark, markOfCopy())
 	}
-	if mounts[i].ReadOnly && isEmpty(data) { // the writer may start after its readers
-		if err := os.Remove(seeding); err != nil {
-			return err
-		}
-		return top.Sync()
-	}
-	if err := os.Rename(seeding, used); err != nil {
-		return err
-	}
-	return top.Sync()
-}
-
-// isMarkOf reports whether a mark holds the ID of an operation. A restored volume may have any kind of file there.
-func isMarkOf(mark, operation string) bool {
-	info, err := os.Lstat(mark)
-	fits := err == nil && info.Mode().IsRegular() && info.Size() == int64(len(operation))
-	if !fits {
-		return false
-	}
-	content, _ := os.ReadFile(mark)
-	return string(content) == operation
+	return marks.rename(seedingMark, usedMark)
 }
 
 // fill durably replaces the contents of a volume with those of the directory that mount i covers.

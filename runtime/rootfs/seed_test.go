@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -154,18 +155,50 @@ func TestSeedReadOnlyAndNested(t *testing.T) {
 	s.want(2, "ls", "written")
 }
 
-// The container has run between the two tries, so a mount would hide what it has written.
-func TestRepeatedMountRefusesItsEarlierCopy(t *testing.T) {
-	s := newSeeding(t, "mkdir data; echo old >data/file", volume("data", "/data"))
-	root, err := s.roots.MountForBoot(t.Context(), s.spec, s.template)
-	must(t, err)
-	seed := func(operation string) error {
-		s.spec.MountOperation = operation
-		return s.roots.volumes.SeedTogether(t.Context(), s.spec, root, []string{"/data"})
+// The agent has died after the copy. The container has run on, with or without the volume.
+func TestInterruptedMountHidesNoWrite(t *testing.T) {
+	inVolume := func(script string) func(*seeding) { return func(s *seeding) { s.want(0, script, "") } }
+	keep := func(s *seeding) { must(s.t, s.roots.volumes.KeepCopies(s.spec.Mounts)) }
+	bootReader := func(s *seeding) {
+		s.spec.Mounts[0].Path = "/other"
+		s.spec.Mounts[0].ReadOnly = true
+		must(s.t, s.boot(s.t.Context()))
+		s.spec.Mounts[0] = volume("data", "/data")
 	}
-	must(t, seed("first"))
-	if err := seed("first"); !errors.Is(err, errOutdatedCopy) {
-		t.Errorf("got %v", err)
+	for name, c := range map[string]struct {
+		meanwhile func(*seeding)
+		want      string
+	}{
+		"only read":     {inVolume("grep -qr old ."), "new"},
+		"overwritten":   {inVolume("printf own 1<>sub/file"), "own"},
+		"emptied":       {inVolume("rm -r sub"), ""},
+		"other reader":  {bootReader, "new"},
+		"final":         {keep, "old"},
+		"at other path": {func(s *seeding) { s.spec.Mounts[0].Path = "/other" }, "old"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newSeeding(t, "mkdir -p data/sub; echo old >data/sub/file", volume("data", "/data"))
+			var err error
+			s.root, err = s.roots.MountForBoot(t.Context(), s.spec, s.template)
+			must(t, err)
+			for _, text := range []string{"first", "old"} {
+				sh(t, s.root, "echo "+text+" >data/sub/file")
+				must(t, s.roots.volumes.SeedTogether(t.Context(), s.spec, s.root, []string{"/data"}))
+				s.want(0, "cat sub/file", text)
+			}
+			awaitNextFileTime()
+			c.meanwhile(s)
+			sh(t, s.root, "echo new >data/sub/file")
+			must(t, s.boot(t.Context()))
+			s.want(0, "find . -type f -exec cat {} +", c.want)
+		})
 	}
-	must(t, seed("second"))
+}
+
+// awaitNextFileTime stands for the restart of the agent. Before Linux 6.13, file times advance only with the tick.
+func awaitNextFileTime() {
+	now := time.Now().UnixNano()
+	for coarse := new(unix.Timespec); coarse.Nano() <= now; {
+		_ = unix.ClockGettime(unix.CLOCK_REALTIME_COARSE, coarse)
+	}
 }

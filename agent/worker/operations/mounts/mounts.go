@@ -22,20 +22,17 @@ func (c Changer) Mount(ctx context.Context, t *operations.Task) error {
 	if err == nil {
 		return nil
 	}
-	if errors.Is(err, runtime.ErrStillMounted) || c.mayHaveAny(t) { // a failure would free the volumes for others
+	spec, _ := t.SpecOf(t.Container) // an error leaves out only the interfaces
+	attached, unknown := c.Mounter.Attached(spec, t.Params.Paths)
+	wasComplete := attached == len(t.Params.Paths) && !errors.Is(err, runtime.ErrStillMounted)
+	if wasComplete {
+		return nil
+	}
+	mayHaveAny := attached > 0 || unknown != nil || errors.Is(err, runtime.ErrStillMounted)
+	if mayHaveAny { // a failure would free the volumes for others
 		return errors.Join(operations.ErrUnfinished, err)
 	}
 	return err
-}
-
-// mayHaveAny reports whether an earlier try may have given the processes one of the task's mounts.
-func (c Changer) mayHaveAny(t *operations.Task) bool {
-	spec, err := t.SpecOf(t.Container)
-	if err != nil { // it would fail for ever
-		return false
-	}
-	attached, err := c.Mounter.Attached(spec, t.Params.Paths)
-	return attached > 0 || err != nil
 }
 
 func (c Changer) attach(ctx context.Context, t *operations.Task, spec runtime.Spec) error {
@@ -43,14 +40,11 @@ func (c Changer) attach(ctx context.Context, t *operations.Task, spec runtime.Sp
 	switch {
 	case err != nil:
 		return errors.Join(runtime.ErrStillMounted, err)
-	case attached == len(t.Params.Paths):
-		return nil
 	case attached == 0:
 		if err := t.Guard.Prepare(ctx, t.Container, ownership.Everything); err != nil {
 			return err
 		}
 	}
-	spec.MountOperation = t.Op.ID
 	spec.Mounted = func(ctx context.Context, _ string) error { return t.Guard.Confirm(ctx, t.Container) }
 	t.Outcome.Pause, err = c.Mounter.Attach(ctx, spec, t.Params.Paths)
 	return err

@@ -35,7 +35,8 @@ var notInMachines = []testID{
 	{"runtime/network/nameserver", "TestSameAnswersAsNSD"},
 }
 
-// walkInMachines is the only test that runs a whole cluster in a machine.
+// walkInMachines is the only test that runs a whole cluster in a machine. It gets a machine of its own, whose clock
+// counts instructions. In real time, three agents on one emulated CPU miss each other's heartbeats.
 var walkInMachines = testID{endToEndDir, "TestWalkOf200Steps"}
 
 // kernelTests returns the tests that depend on the kernel and match the pattern: those of the packages that need root
@@ -88,13 +89,21 @@ func runOnKernels(ctx context.Context, tests []test, suites, dirs []string, run 
 
 	var failures []error
 	for _, suite := range suites {
-		r := kernelRun{stage: stage{title: suite, tests: tests}, subtests: subtests, work: work}
-		r.results = newReport(os.Stdout)
-		r.results.everyTest = true
-		if err := r.run(ctx); err != nil {
-			failures = append(failures, fmt.Errorf("%s failed: %w", suite, err))
+		results := newReport(os.Stdout)
+		results.everyTest = true
+		for _, isWalk := range []bool{false, true} {
+			isOther := func(t test) bool { return (t.testID == walkInMachines) != isWalk }
+			own := slices.DeleteFunc(slices.Clone(tests), isOther)
+			if len(own) == 0 {
+				continue
+			}
+			r := kernelRun{stage: stage{title: suite, tests: own}, subtests: subtests, work: work, results: results}
+			r.cpu.CountsInstructions = isWalk
+			if err := r.run(ctx); err != nil {
+				failures = append(failures, fmt.Errorf("%s failed: %w", suite, err))
+			}
 		}
-		r.results.summarize()
+		results.summarize()
 	}
 	return errors.Join(failures...)
 }
@@ -105,6 +114,7 @@ type kernelRun struct {
 	subtests string // the part of the -run pattern after the first slash
 	work     string // a temporary directory
 	results  *report
+	cpu      vm.CPU
 	machine  *vm.Machine
 }
 
@@ -154,7 +164,7 @@ func (r *kernelRun) boot(ctx context.Context) (*vm.Lab, error) {
 		files["bin/"+name] = config.FindProgram(name)
 	}
 	return vm.UpFresh(ctx, vm.FreshOptions{
-		Suites: []string{r.title}, Packages: packages, Files: files, Memory: 3 << 30,
+		Suites: []string{r.title}, Packages: packages, Files: files, Memory: 3 << 30, CPUs: []vm.CPU{r.cpu},
 		Progress: func(step string) { fmt.Printf("== %s: %s\n", r.title, step) },
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -27,7 +28,7 @@ type Options struct {
 	Cache      string            // of the image; empty: DefaultCache
 	Ahead      []time.Duration   // how far each host's wall clock is ahead of this machine's
 	HeadStart  time.Duration     // the least time between the boots of the first host and the others
-	CPUs       []CPU             // of each host; may be shorter than Hosts; with any, the lab is emulated
+	CPUs       []CPU             // of each host; may be shorter than Hosts; with a model, the lab is emulated
 	Suites     map[int]string    // by the index of a host, its Debian release if that is not "trixie"
 	Packages   []string          // Debian packages to install besides the agent's dependencies
 	Encrypt    bool              // the default network is an encrypted overlay, instead of the LAN
@@ -83,6 +84,7 @@ type FreshOptions struct {
 	Packages []string
 	Files    map[string]string // a name below /opt/lab on the machines, and the file of this machine to put there
 	Memory   int64             // bytes per machine
+	CPUs     []CPU             // as in Options
 	Progress func(step string) // called before each step
 }
 
@@ -91,7 +93,7 @@ func UpFresh(ctx context.Context, o FreshOptions) (*Lab, error) {
 	if err := CheckHost(); err != nil {
 		return nil, err
 	}
-	return up(ctx, Options{Hosts: len(o.Suites), Memory: o.Memory, Progress: o.Progress}, o.Files, nil,
+	return up(ctx, Options{Hosts: len(o.Suites), Memory: o.Memory, CPUs: o.CPUs, Progress: o.Progress}, o.Files, nil,
 		func(i int) (Image, error) { return Ensure(ctx, DefaultCache, o.Suites[i], o.Packages...) })
 }
 
@@ -132,7 +134,7 @@ func up(
 		l.machines = append(l.machines, m)
 	}
 	accelerator := Emulation // KVM cannot add instructions to the real CPU, nor remove them
-	if len(o.CPUs) == 0 {
+	if !slices.ContainsFunc(o.CPUs, func(c CPU) bool { return c.Model != "" }) {
 		kvmWorks := func(ctx context.Context) bool { return KVM.boots(ctx, l.images[0]) }
 		accelerator = chooseAccelerator(ctx, cmp.Or(o.Cache, DefaultCache), kvmWorks)
 	}

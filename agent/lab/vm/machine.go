@@ -37,6 +37,9 @@ const kernelArgs = "console=ttyS0 quiet no_timer_check norandmaps systemd.show_s
 type CPU struct {
 	Model      string // as in QEMU's -cpu option
 	KernelArgs string // added to the kernel's command line
+	// CountsInstructions makes each instruction of an emulated CPU take one nanosecond on the machine's clock. That
+	// clock then falls behind while the machine is busy, so the time limits of its programs hold as on a real CPU.
+	CountsInstructions bool
 }
 
 // boot starts QEMU. It does not wait until the machine is reachable.
@@ -62,6 +65,9 @@ func (m *Machine) boot(image Image, payload string, memory int64, l *lan) error 
 		"-netdev", "tap,id=lan,script=no,downscript=no,ifname=" + tap, "-device",
 		"virtio-net-pci,netdev=lan,mac=" + mac,
 		"-device", "virtio-rng-pci",
+	}
+	if m.cpu.CountsInstructions && m.accelerator == Emulation {
+		args = append(args, "-icount", "shift=0")
 	}
 	log, err := os.Create(filepath.Join(m.dir, "qemu.log"))
 	if err != nil {

@@ -29,6 +29,7 @@ type Engine struct {
 	// What has happened.
 	Starts     int             // the number of starts, including the arrivals of running containers
 	Order      []string        // the names of the started containers
+	Boots      []string        // those of Order that neither arrived running nor restored saved memory
 	Resumed    bool            // the last start restored saved memory
 	Frozen     bool            // the last Freeze had no Thaw
 	Edits      []runtime.Edits // of files in containers
@@ -104,6 +105,7 @@ func (e *Engine) Runtime() worker.Runtime {
 		Layers:  e, Disks: e, Snapshots: e, Volumes: e, Network: e, Flows: &noFlows{e}, Fencer: &e.fence,
 		Floating: fakeFloating{}, Stats: e, DiskStats: e, DiskHealth: fakeHealth{e}, Data: e, Sleeper: &e.sleeper,
 		Memory: fakeMemory{e}, Pressure: fakeMemory{e}, DiskStalls: fakeStalls{e}, Images: fakeImages{engine: e},
+		TemplateRoot: func(string) (string, error) { return e.Dir, nil },
 	}
 }
 
@@ -174,6 +176,9 @@ func (e *Engine) Start(ctx context.Context, spec runtime.Spec) error {
 	e.Starts++
 	e.Order = append(e.Order, spec.Name)
 	e.Resumed = os.Remove(filepath.Join(e.MemoryDir(spec.ID), "pages.img")) == nil
+	if isArrival := spec.Mounted == nil; !isArrival && !e.Resumed {
+		e.Boots = append(e.Boots, spec.Name)
+	}
 	if err := os.RemoveAll(e.MemoryDir(spec.ID)); err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"syscall"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/ownership"
@@ -145,7 +146,7 @@ func (c fakeCopy) Pass(context.Context, bool) (err error) {
 func (fakeCopy) Finish() error { return nil }
 func (fakeCopy) Close() error  { return nil }
 
-// fakeImages is the part of a runtime.Storage that a move between storage pools and a backup use.
+// fakeImages is the part of a runtime.Storage that a move between storage pools, a backup and a restore use.
 type fakeImages struct {
 	runtime.Storage
 	engine *Engine
@@ -153,6 +154,15 @@ type fakeImages struct {
 
 func (fakeImages) Rename(from, to string) error { return replaceDir(from, to) }
 func (fakeImages) Remove(image string) error    { return os.RemoveAll(image) }
+
+func (f fakeImages) In(string) runtime.Storage                { return f }
+func (fakeImages) Available(string) (int64, error)            { return 1 << 40, nil }
+func (fakeImages) Create(image string, _ runtime.Space) error { return os.Mkdir(image, 0o755) }
+
+// Mount needs root, as the rest of a restore does.
+func (fakeImages) Mount(image, at string, _ uint32, _ runtime.Space) error {
+	return syscall.Mount(image, at, "", syscall.MS_BIND, "")
+}
 
 // VolumeFiles returns the directory that stands for the image of a volume.
 func (e *Engine) VolumeFiles(source string) string {
@@ -293,11 +303,18 @@ func (e *Engine) receive(s *state.State, op *cluster.Operation, from *Engine) (e
 		err = errors.Join(err, ownership.Store{Dir: e.Dir}.Write(r))
 	}
 	err = errors.Join(err, e.CreateData(runtime.Spec{ID: c.ID, Mounts: spec.Mounts(c)}))
+	if layer, absent := from.Layer(c.ID); absent == nil {
+		to, _ := e.Layer(c.ID)
+		err = errors.Join(err, e.CopyImage(context.Background(), layer, to, ""))
+	}
 	for _, snap := range c.Snapshots {
 		saved := worker.SnapshotDir(from, c.ID, snap.Name)
 		if missing, _ := absent(saved); missing == "" {
 			err = errors.Join(err, e.CopyImage(context.Background(), saved, worker.SnapshotDir(e, c.ID, snap.Name), ""))
 		}
+	}
+	if missing, _ := absent(from.MemoryDir(c.ID)); missing == "" {
+		err = errors.Join(err, e.CopyImage(context.Background(), from.MemoryDir(c.ID), e.MemoryDir(c.ID), ""))
 	}
 	for i, image := range from.ImagePaths(c.ID, op.Volumes) {
 		if version, absent := os.ReadFile(filepath.Join(filepath.Dir(image), "version")); absent == nil {

@@ -23,7 +23,7 @@ type activity struct {
 	sample *cluster.Operation
 	holds  []operation.Hold
 	queues bool
-	// run returns when the activity has ended. It is nil if the fake kernel cannot do it; the comment says why.
+	// run returns when the activity has ended. It is nil if TestEveryPair cannot do it; the comment says why.
 	run func(context.Context, *subject) error
 	// prepare brings a new container into the state that the activity needs. It may be nil.
 	prepare func(*subject)
@@ -59,7 +59,7 @@ var activities = []activity{
 	{title: "`set --volume` or `--bind`", sample: sample(cluster.OpMount, cluster.Task{}), run: bind},
 	{title: "`set --unbind`", sample: sample(cluster.OpUnmount, cluster.Task{}), run: unbind},
 	{title: "`backup create`", sample: sample(cluster.OpBackup, cluster.Task{}), run: backUp},
-	// It needs restic and mounted file systems. The random walk crosses it with the others.
+	// It holds a new container, so restore_test.go crosses it with the others.
 	{title: "`backup restore`", sample: sample(cluster.OpRestore, cluster.Task{})},
 
 	{title: "`host drain`", sample: sample(cluster.OpDrain, cluster.Task{}), run: drain},

@@ -101,6 +101,7 @@ func meet(s *subject, first activity, step string, second activity) {
 // TestEveryActivityDuringASuspend covers the work that saves memory without a record. An activity may be refused, but
 // it must not hang, and only one that gives up the processes may lose their memory.
 func TestEveryActivityDuringASuspend(t *testing.T) {
+	t.Parallel()
 	endsProcesses := []string{"`snapshot switch`", "`reinstall`", "`stop`", "`destroy --now`", "an expiry"}
 	for _, verb := range []string{"suspend", "sleep"} {
 		t.Run(verb, func(t *testing.T) {
@@ -137,17 +138,16 @@ func meetSuspend(s *subject, verb string, second activity) bool {
 	return secondErr == nil
 }
 
-// wantResumed starts the container, and checks that it has not booted. The fake kernel migrates no saved memory.
+// wantResumed starts the container, and checks that it has not booted again on any host.
 func (s *subject) wantResumed() {
 	agenttest.Must(s.t, <-s.start(action("start")))
-	if s.record().Host != s.owner.Config.Name {
-		return
+	var boots []string
+	for _, h := range s.cluster.Hosts {
+		h.Engine.With(func(e *agenttest.Engine) { boots = append(boots, e.Boots...) })
 	}
-	s.owner.Engine.With(func(e *agenttest.Engine) {
-		if isLast := e.Order[len(e.Order)-1] == s.name; isLast && !e.Resumed {
-			s.t.Error("it has lost its memory")
-		}
-	})
+	if boots = slices.DeleteFunc(boots, func(name string) bool { return name != s.name }); len(boots) != 1 {
+		s.t.Errorf("it has booted %d times", len(boots))
+	}
 }
 
 // disturbances are the events after which an operation must still end, with an outcome that can be read.

@@ -47,7 +47,10 @@ var extraEndToEnd = []string{
 }
 
 // extra lists the other tests of the third tier.
-var extra = []testID{{"agent/e2e/vm", "TestSQLiteMigrates"}}
+var extra = []testID{
+	{"agent/crossing", "TestRestoreInPlaceDuringEveryOperation"},
+	{"agent/e2e/vm", "TestSQLiteMigrates"},
+}
 
 // deferred lists tests that run in the second tier, and without the race detector.
 var deferred = []testID{
@@ -94,6 +97,8 @@ var deferred = []testID{
 	// They run hundreds of operations on whole agents.
 	{"agent/crossing", "TestEveryPair"},
 	{"agent/crossing", "TestEveryActivityDuringASuspend"},
+	{"agent/crossing", "TestEveryActivityDuringARestoreInPlace"},
+	{"agent/crossing", "TestRestoreInPlaceMeetsEveryDisturbance"},
 	{"agent/crossing", "TestEveryOperationOutlastsEveryDisturbance"},
 
 	// They copy and compare large images.

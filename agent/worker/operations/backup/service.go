@@ -222,28 +222,34 @@ func (s *Service) restore(ctx context.Context, op *cluster.Operation, c *cluster
 		return err
 	}
 	s.Templates.Use(c.Digest) // keeps a copy that is here already
-	if t == nil {
-		err = j.withTransfer(ctx, func(tr *transfer) error {
-			f, err := openFile(tr, s.Repositories)
-			if err != nil {
-				return err
-			}
-			defer f.plain.Close()
-			f.admit = func(ctx context.Context) (template.ImportOptions, func(), error) {
-				return s.Templates.AdmitRestore(ctx, c)
-			}
-			return s.Repositories.restore(ctx, f, spec, volumes, &j.progress)
-		})
-	} else if err = s.awaitTurn(ctx, op, j); err == nil {
-		err = s.Repositories.restore(ctx, stored{s.Repositories, t, op.Backup.ID}, spec, volumes, &j.progress)
+	restoreFrom := func(from source) error {
+		if err := s.Repositories.restore(ctx, from, spec, volumes, &j.progress); err != nil {
+			return err
+		}
+		_, err := s.Store.Commit(ctx, state.AddTemplateCopy{Digest: c.Digest, Host: s.Repositories.Host})
+		if err != nil {
+			return err
+		}
+		return s.Guard.Confirm(ctx, c)
 	}
-	if err == nil {
-		_, err = s.Store.Commit(ctx, state.AddTemplateCopy{Digest: c.Digest, Host: s.Repositories.Host})
+	if t != nil {
+		if err := s.awaitTurn(ctx, op, j); err != nil {
+			return err
+		}
+		return restoreFrom(stored{s.Repositories, t, op.Backup.ID})
 	}
-	if err != nil {
-		return err
-	}
-	return s.Guard.Confirm(ctx, c)
+	// The transfer ends only when the data is recorded. The next agent would otherwise wait for the file again.
+	return j.withTransfer(ctx, func(tr *transfer) error {
+		f, err := openFile(tr, s.Repositories)
+		if err != nil {
+			return err
+		}
+		defer f.plain.Close()
+		f.admit = func(ctx context.Context) (template.ImportOptions, func(), error) {
+			return s.Templates.AdmitRestore(ctx, c)
+		}
+		return restoreFrom(f)
+	})
 }
 
 // Run cleans up after an earlier agent, and fails the backups that it had captured but not stored. It returns when ctx

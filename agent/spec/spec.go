@@ -27,11 +27,12 @@ type Builder struct {
 }
 
 // Build returns what the runtime needs to run c. An unknown template or network is cluster.ErrNotFound.
-// After an error, the spec lacks only its interfaces.
+// After an error, the spec still has the CTID and the mounts.
 func (b Builder) Build(s *state.State, c *cluster.Container) (runtime.Spec, error) {
 	t := s.TemplateOf(c, c.Digest)
 	if t == nil {
-		return runtime.Spec{}, fmt.Errorf("template %s of container %d: %w", c.Template, c.ID, cluster.ErrNotFound)
+		partial := runtime.Spec{ID: c.ID, Mounts: Mounts(c)}
+		return partial, fmt.Errorf("template %s of container %d: %w", c.Template, c.ID, cluster.ErrNotFound)
 	}
 	spec := runtime.Spec{
 		ID: c.ID, Generation: c.Generation, Name: c.Name, Hostname: c.Hostname, Template: c.Digest, Init: t.Init,

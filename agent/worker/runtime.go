@@ -68,7 +68,8 @@ type Runtime struct {
 	Volatile []runtime.Dir
 }
 
-// SpecFunc returns the specification of a container, built from the local replica.
+// SpecFunc returns the specification of a container, built from the local replica. After an error, it still has the
+// CTID and the mounts.
 type SpecFunc func(*cluster.Container) (runtime.Spec, error)
 
 // Lifecycle starts and stops containers.

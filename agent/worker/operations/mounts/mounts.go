@@ -22,7 +22,7 @@ func (c Changer) Mount(ctx context.Context, t *operations.Task) error {
 	if err == nil {
 		return nil
 	}
-	spec, _ := t.SpecOf(t.Container) // an error leaves out only the interfaces
+	spec, _ := t.SpecOf(t.Container) // it has the mounts even after an error
 	attached, unknown := c.Mounter.Attached(spec, t.Params.Paths)
 	wasComplete := attached == len(t.Params.Paths) && !errors.Is(err, runtime.ErrStillMounted)
 	if wasComplete {

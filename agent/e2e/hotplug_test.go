@@ -80,7 +80,7 @@ func TestRefusedMountChangesNothing(t *testing.T) {
 		k.inside("holder", c.release)
 		wantUnchanged()
 	}
-	k.mustFail(7, []string{"not a directory"}, "set", "holder", "--ram", "77M", "--unbind", "/srv",
+	k.mustFail(7, []string{"not a directory", "without /srv"}, "set", "holder", "--ram", "77M", "--unbind", "/srv",
 		"--volume", "spare:/new", "--volume", "held:/plain")
 	wantUnchanged()
 

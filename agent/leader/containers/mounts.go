@@ -48,13 +48,14 @@ func (m *mountChange) run(request context.Context) (*cluster.Container, []string
 	}
 	ctx, cancel := m.Store.Outlast(request)
 	defer cancel()
+	unbound := m.set.MountDel
 	if err := m.unmount(ctx); err != nil {
 		return nil, nil, err
 	}
 	now, err := m.addTo(ctx, m.Store.State().Container(m.old.ID))
 	if err == nil {
 		now, err = m.applySet(ctx, m.old, now)
-		return now, m.notes, err
+		return now, m.notes, m.warnOfCoveredFiles(err, unbound)
 	}
 	if now != nil && api.CodeOf(err) != api.CodeTimeout {
 		if left := m.rollback(ctx, m.old, now); left != nil {
@@ -62,7 +63,28 @@ func (m *mountChange) run(request context.Context) (*cluster.Container, []string
 				"%s, and a part of the change could not be undone: %v", rpc.ToAPI(err).Message, left)
 		}
 	}
-	return nil, nil, err
+	return nil, nil, m.warnOfCoveredFiles(err, unbound)
+}
+
+// warnOfCoveredFiles names the writable mounts that a rollback has put back. The processes ran without them meanwhile.
+func (m *mountChange) warnOfCoveredFiles(err error, unbound []string) error {
+	c := m.Store.State().Container(m.old.ID)
+	if err == nil || c == nil {
+		return err
+	}
+	var paths []string
+	for _, mount := range c.Mounts {
+		if slices.Contains(unbound, mount.Path) && !mount.ReadOnly {
+			paths = append(paths, mount.Path)
+		}
+	}
+	if len(paths) == 0 {
+		return err
+	}
+	warned := *rpc.ToAPI(err)
+	warned.Message += fmt.Sprintf("; the container ran without %s for a moment, and any files that it wrote there "+
+		"appear with the next --unbind", strings.Join(paths, ", "))
+	return &warned
 }
 
 // addTo does all that follows the removal of mounts. It also returns the container after an error, with only the

@@ -74,8 +74,8 @@ func loadJournal(disk FileSystem, dir, operation string) (j journal, ok bool, er
 	if err != nil {
 		return j, false, fmt.Errorf("failed to read the journal: %w", err)
 	}
-	if err := json.Unmarshal(b, &j); err != nil {
-		return j, false, fmt.Errorf("failed to read the journal: %w", err)
+	if json.Unmarshal(b, &j) != nil { // nothing proves that the copy has not run
+		return journal{Operation: operation, Stage: stageResuming}, true, nil
 	}
 	return j, true, nil
 }

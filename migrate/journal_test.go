@@ -23,8 +23,8 @@ func TestJournal(t *testing.T) {
 	if err := os.WriteFile(journalFile(dir, "op"), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := loadJournal(LocalDisk{}, dir, "op"); err == nil {
-		t.Fatal("a truncated journal was accepted")
+	if got, _, err := loadJournal(LocalDisk{}, dir, "op"); err != nil || got.Stage != stageResuming {
+		t.Fatalf("a truncated journal must count as one whose copy may have run; got %+v, %v", got, err)
 	}
 	if !(&Target{Disk: LocalDisk{}, Dir: dir}).HasJournal("op") {
 		t.Error("a corrupt journal was reported as absent")

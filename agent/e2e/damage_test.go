@@ -37,7 +37,11 @@ const damagedHost = "host2"
 // TestEveryFileOfAnAgent damages each file that a host has after it has used many features.
 func TestEveryFileOfAnAgent(t *testing.T) {
 	testenv.NeedLong(t)
-	k := ownLab(t, "damage", 2)
+	backups := sharedDir(t)
+	k := ownLab(t, "damage", 3)
+	k.vz("host", "cordon", "host3") // it only votes
+	k.holdFloatingAddress()
+	k.vz("backup", "target", "add", "nas", backups)
 	k.useManyFeatures()
 	list := k.mustOn(damagedHost, "find /var/lib/vzcluster /etc/vzcluster /run/vzcluster -xdev -type f | sort")
 	only := testenv.Only(t)
@@ -57,6 +61,17 @@ func TestEveryFileOfAnAgent(t *testing.T) {
 	}
 }
 
+// holdFloatingAddress makes the victim the holder of an address. Its restarts may move that on.
+func (k *kit) holdFloatingAddress() {
+	k.vz("host", "cordon", "host1")
+	defer k.vz("host", "uncordon", "host1")
+	k.vz("network", "create", "inner", "--overlay", "--nat", "--pool", "10.9.0.0/24", "--floating", floatingAddress)
+	k.waitFor("the victim holds the address", recoveryTimeout, func() error {
+		_, err := os.Stat(k.hostPath(damagedHost, "/run/vzcluster/floating.json"))
+		return err
+	})
+}
+
 // useManyFeatures gives the victim a running container with a volume and a snapshot, a stopped one in a storage pool, a
 // standby, and the cached disk of a container that has left.
 func (k *kit) useManyFeatures() {
@@ -71,6 +86,7 @@ func (k *kit) useManyFeatures() {
 		k.inside(name, "mkdir -p /data; echo kept | tee /note /data/note /dev/shm/note; sync -f /note /data/note")
 	}
 	k.vz("snapshot", "create", "web", "old")
+	k.backUp("cold")
 	k.waitForText("standby.ready", "events", "mirror")
 	k.must((&accident{kit: k}).useEverything())
 }
@@ -127,14 +143,18 @@ func (a *accident) readLog() string {
 func (a *accident) useEverything() error {
 	defer os.Remove(a.exported())
 	const files = " -- grep -c kept /note /data/note"
-	for _, command := range []string{
+	commands := []string{
 		"exec web" + files + " /dev/shm/note", "sleep web", "exec web -- cat /dev/shm/note",
 		"start cold", "exec cold" + files, "stop --force cold",
 		"migrate away " + damagedHost, "migrate away host1", "exec away" + files,
 		"migrate mirror " + damagedHost, "migrate mirror host1", "exec mirror" + files,
 		"snapshot mount web old", "snapshot umount web old",
 		"backup export cold " + a.exported(), "backup import " + a.exported() + " --name copy", "destroy -y --now copy",
-	} {
+	}
+	if strings.Contains(a.path, "/backups/") {
+		commands = append(commands, "backup create cold", "backup verify")
+	}
+	for _, command := range commands {
 		if err := a.insist(strings.Fields(command)); err != nil {
 			return fmt.Errorf("%s: %w", command, err)
 		}

@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/spare"
 )
 
 // records is a file with one value for each network. Its methods may be called concurrently.
@@ -26,11 +27,14 @@ type recordFile[V any] struct {
 	Networks map[string]V `json:"networks"`
 }
 
-// open reads the file, and ignores it if it was written in another scope.
+// open repairs and reads the file, and ignores it if it was written in another scope.
 func (r *records[V]) open(path, scope string) error {
 	r.path = path
 	r.scope = scope
 	r.all = map[string]V{}
+	if err := spare.Repair(path, json.Valid); err != nil {
+		return err
+	}
 	var file recordFile[V]
 	text, err := os.ReadFile(path)
 	if err == nil {
@@ -67,6 +71,7 @@ func (r *records[V]) put(network string, v *V) error {
 	if err != nil {
 		return fmt.Errorf("failed to write the records of floating addresses: %w", err)
 	}
+	spare.Keep(r.path)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.all = all

@@ -3,9 +3,11 @@ package floating
 import (
 	"errors"
 	"net/netip"
+	"os"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion/formattest"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 func TestFixtureRecords(t *testing.T) {
@@ -27,4 +29,16 @@ func TestFixtureRecords(t *testing.T) {
 		claims, takeovers := open(t, dir)
 		return []any{claims.all, takeovers.all}
 	})
+}
+
+func TestDamagedRecordsAreRepaired(t *testing.T) {
+	path := t.TempDir() + "/floating-takeovers.json"
+	var takeovers records[uint64]
+	testenv.Must(t, takeovers.open(path, "epoch"), takeovers.put("inner", new(uint64(3))))
+	for _, damage := range []func(string) error{os.Remove, func(path string) error { return os.Truncate(path, 5) }} {
+		testenv.Must(t, damage(path), takeovers.open(path, "epoch"))
+		if term := takeovers.get("inner"); term != 3 {
+			t.Errorf("got term %d", term)
+		}
+	}
 }

@@ -89,3 +89,17 @@ func TestScheduleRecoversFromAClockThatWasAhead(t *testing.T) {
 	h.ClockError.Store(0)
 	agenttest.WaitUntil(t, "the schedule is back", func() bool { return !isFarAway() })
 }
+
+func TestCredentialThatWouldExpireAtOnceIsRefused(t *testing.T) {
+	t.Parallel()
+	c, _ := agenttest.NewCluster(t, 3)
+	leader := c.Leader()
+	for _, h := range c.Followers() {
+		h.ClockError.Store(int64(time.Hour))
+	}
+	agenttest.WaitUntil(t, "a short token is refused", func() bool {
+		_, err := leader.CreateToken(t.Context(), 10*time.Minute)
+		return err != nil && strings.Contains(err.Error(), "clocks of the hosts disagree")
+	})
+	leader.JoinToken(2 * time.Hour)
+}

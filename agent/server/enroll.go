@@ -126,6 +126,9 @@ func (ha *hostAPI) handleTokenCreate(r *http.Request, req api.TokenRequest) (any
 	if err != nil {
 		return nil, err
 	}
+	if err := ha.Store.CheckUsable(rec.Expires); err != nil {
+		return nil, err
+	}
 	if _, err := store.CommitAs[*cluster.Token](r.Context(), ha.Store, state.AddToken{Token: rec}); err != nil {
 		return nil, err
 	}

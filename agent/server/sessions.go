@@ -66,6 +66,9 @@ func (sa *sessionAPI) handleLink(r *http.Request, req api.LoginLinkRequest) (any
 	if err != nil {
 		return nil, err
 	}
+	if err := sa.store.CheckUsable(add.Link.Expires); err != nil {
+		return nil, err
+	}
 	link, err := store.CommitAs[*cluster.APIToken](r.Context(), sa.store, add)
 	if err != nil {
 		return nil, err

@@ -62,6 +62,9 @@ func (ua *userAPI) handleTokens(r *http.Request) (any, error) {
 func (ua *userAPI) handleTokenCreate(r *http.Request, req api.APITokenRequest) (any, error) {
 	text, record := auth.NewToken(r.PathValue("name"), time.Now().UTC(),
 		cmp.Or(time.Duration(req.TTL), api.DefaultAPITokenTTL))
+	if err := ua.store.CheckUsable(record.Expires); err != nil {
+		return nil, err
+	}
 	if _, err := ua.store.Commit(r.Context(), state.AddAPIToken{Token: record}); err != nil {
 		return nil, err
 	}

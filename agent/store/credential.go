@@ -32,3 +32,13 @@ func (s *Store) handleCredential(r *http.Request) (any, error) {
 
 // CredentialTime returns the time by which credentials expire. No wrong clock of this host makes it earlier.
 func (s *Store) CredentialTime() time.Time { return s.Clock.Read().Latest }
+
+// CheckUsable refuses a new credential that has already expired by the clocks of other hosts.
+func (s *Store) CheckUsable(expires time.Time) error {
+	now := s.Clock.Read()
+	if now.Trusted || now.Latest.Before(expires) {
+		return nil
+	}
+	return api.Errorf(api.CodeConflict, "correct the clock that 'vzcluster status' names",
+		"the clocks of the hosts disagree, so the credential would expire at once")
+}

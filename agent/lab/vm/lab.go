@@ -249,7 +249,7 @@ func (l *Lab) join(ctx context.Context, first *client.Client, m *Machine) error 
 	}
 	defer c.Close()
 	for {
-		token, err := first.CreateToken(ctx, 10*time.Minute)
+		token, err := first.CreateToken(ctx, 24*time.Hour) // it expires by the clock that is furthest ahead
 		if err == nil {
 			_, err = c.Join(ctx, api.JoinRequest{Address: l.machines[0].Address + ":7443", Token: token.Token})
 		}

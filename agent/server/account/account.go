@@ -21,6 +21,7 @@ import (
 
 // Store is the part of the store that this package needs.
 type Store interface {
+	CheckUsable(expires time.Time) error
 	State() *state.State
 	Commit(ctx context.Context, c state.Command) (any, error)
 }
@@ -118,6 +119,9 @@ func (o ownTokens) handleCreate(r *http.Request, req api.APITokenRequest) (any, 
 	now := time.Now().UTC()
 	text, record := auth.NewToken(c.User.Name, now,
 		cmp.Or(time.Duration(req.TTL), min(api.DefaultAPITokenTTL, c.TokenLimit(now).Sub(now))))
+	if err := o.store.CheckUsable(record.Expires); err != nil {
+		return nil, err
+	}
 	if _, err := o.store.Commit(r.Context(), state.AddOwnToken{Token: record, Creator: c.Token.ID}); err != nil {
 		return nil, err
 	}

@@ -1,11 +1,13 @@
 package raftstore
 
 import (
+	"errors"
 	"runtime"
 	"sync"
 	"time"
 
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+	"golang.org/x/sys/unix"
 )
 
 // stableStore keeps terms and votes in the log's file. Raft answers heartbeats on connection goroutines that Shutdown
@@ -19,17 +21,18 @@ type stableStore struct {
 	closed  bool
 }
 
-// SetUint64 writes a term. It waits while the disk is full, and never returns after Close.
+// SetUint64 writes a term. It waits while the disk is full or fails, and never returns after Close.
 func (s *stableStore) SetUint64(key []byte, value uint64) error {
 	write := func() error { return s.write(key, value) }
-	return retryWhileFull(s.stop, func() error { return s.ballast.spend(write) })
+	return retryWhileUnwritable(s.stop, func() error { return s.ballast.spend(write) })
 }
 
-// retryWhileFull retries write while the disk is full. It exits the goroutine once stop is closed.
-func retryWhileFull(stop <-chan struct{}, write func() error) error {
+// retryWhileUnwritable retries write while the disk is full or fails. It exits the goroutine once stop is closed.
+func retryWhileUnwritable(stop <-chan struct{}, write func() error) error {
 	for {
 		err := write()
-		if !isDiskFull(err) {
+		diskFails := errors.Is(err, unix.EIO) || errors.Is(err, unix.EROFS)
+		if !diskFails && !isDiskFull(err) {
 			return err
 		}
 		select {

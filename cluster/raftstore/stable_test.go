@@ -33,13 +33,14 @@ func TestTermsAfterClose(t *testing.T) {
 	}
 }
 
-// On a full disk, writing a term waits for space, because an error would make raft panic.
-func TestTermsWaitForDiskSpace(t *testing.T) {
+// On a full or failing disk, writing a term waits, because an error would make raft panic.
+func TestTermsWaitForTheDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		faults := []error{unix.ENOSPC, unix.EIO, unix.EROFS}
 		tries, returned := 0, false
-		if err := retryWhileFull(nil, func() error {
+		if err := retryWhileUnwritable(nil, func() error {
 			if tries++; tries < 4 {
-				return unix.ENOSPC
+				return faults[tries-1]
 			}
 			return nil
 		}); err != nil || tries != 4 {
@@ -47,7 +48,7 @@ func TestTermsWaitForDiskSpace(t *testing.T) {
 		}
 		stop := make(chan struct{})
 		go func() {
-			_ = retryWhileFull(stop, func() error { return unix.ENOSPC })
+			_ = retryWhileUnwritable(stop, func() error { return unix.ENOSPC })
 			returned = true
 		}()
 		synctest.Wait()

@@ -2,6 +2,8 @@ package agent_test
 
 import (
 	"fmt"
+	"net/netip"
+	"sync/atomic"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/agenttest"
@@ -104,6 +106,69 @@ func TestAddressesChange(t *testing.T) {
 					t.Errorf("a new container on %s is %s, %v", h.Config.Name, ct.State, err)
 				}
 			}
+		})
+	}
+}
+
+// runAt runs the container "web" with the IP address of a host's endpoint.
+func runAt(h *agenttest.Host, endpoint string) {
+	h.T.Helper()
+	loopback := cluster.AddressPool{Prefix: "127.0.0.0/8", First: "127.0.0.2", Last: "127.255.255.254"}
+	lan := api.Network{Name: "lan", Kind: cluster.NetworkBridge, Bridge: "br1", Pools: []cluster.AddressPool{loopback}}
+	_, err := h.CreateNetwork(h.T.Context(), lan)
+	agenttest.Must(h.T, err)
+	request := requestOn("web", h.Config.Name)
+	request.Network = "lan"
+	_, err = h.Create(h.T.Context(), request)
+	agenttest.Must(h.T, err)
+	setIP(h, netip.MustParseAddrPort(endpoint).Addr().String())
+}
+
+func setIP(h *agenttest.Host, ip string) {
+	h.T.Helper()
+	_, err := h.Set(h.T.Context(), "web", api.SetRequest{"ip": []string{ip}})
+	agenttest.Must(h.T, err)
+}
+
+func TestHostTakesTheAddressOfAContainer(t *testing.T) {
+	t.Parallel()
+	restartAt := func(h *agenttest.Host, address string) {
+		h.Stop()
+		moveTo(h, address, agenttest.UniqueAddress())
+		h.Start()
+	}
+	for name, remedy := range map[string]func(leader, h *agenttest.Host){
+		"change the host":      func(_, h *agenttest.Host) { restartAt(h, agenttest.UniqueAddress()) },
+		"change the container": func(leader, _ *agenttest.Host) { setIP(leader, "127.255.0.1") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var attempts atomic.Int32
+			l := &agenttest.Cluster{T: t, Failpoint: func(host, point string) {
+				if host == "host1" && point == "raft.applied.UpdateHost" {
+					attempts.Add(1)
+				}
+			}}
+			l.Grow(2)
+			leader := l.Hosts[0]
+			h := l.Hosts[1]
+			old := h.Config.Advertise
+			taken := agenttest.UniqueAddress()
+			runAt(leader, taken)
+			db := h.RunWithData("db")
+
+			attempts.Store(0)
+			restartAt(h, taken)
+			agenttest.WaitUntil(t, "host2 repeats its report", func() bool { return attempts.Load() >= 2 })
+			if got := leader.Node().Store.State().Host("host2").Address; got != old {
+				t.Fatalf("the record of host2 has the address %s, want %s", got, old)
+			}
+
+			remedy(leader, h)
+			waitUntilHealed(t, l.Hosts)
+			leader.WaitForState("web", cluster.Running, 0)
+			leader.Act("db", "restart", api.ActionRequest{})
+			h.WantData(&db, "db")
 		})
 	}
 }

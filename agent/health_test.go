@@ -133,6 +133,44 @@ func TestLeaderWithStalledDisk(t *testing.T) {
 	runHere(sick, "after")
 }
 
+func TestHostIsHealthyOnceTheCauseIsRemoved(t *testing.T) {
+	t.Parallel()
+	const decade = 10 * 365 * 24 * time.Hour
+	failDisk := func(h *agenttest.Host) { h.DiskFails.Store(true) }
+	repairDisk := func(h *agenttest.Host) { h.DiskFails.Store(false) }
+	shiftClock := func(by time.Duration) func(*agenttest.Host) {
+		return func(h *agenttest.Host) { h.ClockError.Store(int64(by)) }
+	}
+	for name, c := range map[string]struct {
+		reason        string
+		cause, remedy func(*agenttest.Host)
+	}{
+		"failing disk": {"its disk fails", failDisk, repairDisk},
+		"wrong clock":  {"its clock is wrong", shiftClock(-decade), shiftClock(0)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l := impatientCluster(t, 3, nil)
+			sick := l.Leader()
+			web := sick.RunWithData("web")
+			waitForHealth(l, sick, "", "web")
+
+			c.cause(sick)
+			waitForHealth(l, sick, c.reason, "web")
+			runHere(otherHost(l, sick), "during")
+
+			c.remedy(sick)
+			waitForHealth(l, sick, "", "web")
+			knowsRunning(sick, "during")
+			sick.WantData(&web, "web")
+			if starts := sick.Engine.StartCount(); starts != 1 {
+				t.Errorf("web was started %d times", starts)
+			}
+			runHere(sick, "after")
+		})
+	}
+}
+
 // A leader whose state machine hangs still writes its log and sends heartbeats.
 func TestLeaderThatDoesNotApply(t *testing.T) {
 	t.Parallel()

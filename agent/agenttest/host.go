@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -42,8 +43,9 @@ type Host struct {
 	Connector Connector
 	WireGuard WireGuard
 
-	ClockError atomic.Int64 // the time.Duration by which package clock sees the wall clock ahead
+	ClockError atomic.Int64 // the time.Duration by which Timing.WallClock is ahead
 	DiskFull   atomic.Bool  // whether the disk of the replicated state is full
+	DiskFails  atomic.Bool  // whether writes of the replicated state fail with an I/O error
 	StateDisk  sync.RWMutex // writes of the replicated state block while it is locked
 
 	network fakeReconciler
@@ -110,6 +112,9 @@ func (h *Host) deps() agent.Deps {
 	deps.Raft.BeforeWrite = func() error {
 		h.StateDisk.RLock()
 		defer h.StateDisk.RUnlock()
+		if h.DiskFails.Load() {
+			return syscall.EIO
+		}
 		return nil
 	}
 	if failpoint := l.Failpoint; failpoint != nil {

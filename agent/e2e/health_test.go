@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -11,7 +12,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/sys/fault"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -49,15 +53,15 @@ func (k *kit) freezeDisk(host string) (thaw func()) {
 	return thaw
 }
 
-// blockPort makes a host drop TCP packets to its agent's port.
-func (k *kit) blockPort(host string) (open func()) {
+// blockPort makes a host drop TCP packets to the port of the agents. The hook is "input" or "output".
+func (k *kit) blockPort(host, hook string) (open func()) {
 	nft := func(script string) {
 		if out, code := k.on(host, "nft '"+script+"'"); code != 0 {
 			k.t.Fatal(out)
 		}
 	}
-	nft("add table inet blocked; add chain inet blocked in { type filter hook input priority 0; }; " +
-		"add rule inet blocked in iifname != lo tcp dport 7443 drop")
+	nft("add table inet blocked; add chain inet blocked port { type filter hook " + hook + " priority 0; }; " +
+		"add rule inet blocked port iifname != lo oifname != lo tcp dport 7443 drop")
 	return func() { nft("delete table inet blocked") }
 }
 
@@ -124,10 +128,80 @@ func TestRepairUnhealthyHosts(t *testing.T) {
 		if !leads {
 			sick = k.otherHost(sick)
 		}
-		open := k.blockPort(sick)
+		open := k.blockPort(sick, "input")
 		k.waitForHealth(sick, "TCP port")
 		k.waitForCommit(sick)
 		open()
 		k.waitForHealth(sick, "")
 	}
+}
+
+// TestRepairUnhealthyFollower blocks the outgoing connections of a host, then the incoming ones of both hosts, and
+// then makes its state machine hang.
+func TestRepairUnhealthyFollower(t *testing.T) {
+	testenv.NeedLong(t)
+	k := ownLab(t, "follower", 2, func(o *lab.Options) { o.Faults = true })
+	k.run("web", "busybox", "--host", "host2")
+	k.inside("web", "echo kept >/dev/shm/note")
+	wantRepaired := func(snapshot string) {
+		t.Helper()
+		k.waitForHealth("host2", "")
+		k.vz("snapshot", "create", "web", snapshot)
+		k.wantInside("web", "cat /dev/shm/note", "kept")
+	}
+
+	open := k.blockPort("host2", "output")
+	k.waitForHealth("host2", "it cannot connect to the leader")
+	open()
+	wantRepaired("outgoing")
+
+	open = k.blockPort("host2", "input")
+	openLeader := k.blockPort("host1", "input")
+	k.waitForHealth("host2", "it has no connection to the leader")
+	open()
+	k.waitForHealth("host2", "it cannot connect to the leader")
+	openLeader()
+	wantRepaired("both")
+
+	failpoint := filepath.Join(k.lab.FaultDir("host2"), "raft.committed.SetContainer")
+	k.must(os.WriteFile(failpoint, []byte(fault.Hold), 0o600))
+	k.try("set", "web", "--description", "changed")
+	k.waitForHealth("host2", "it does not apply the changes")
+	k.restartAgent("host2")
+	wantRepaired("restarted")
+}
+
+// TestRepairFailedDiskOfTheLeader makes the leader's file system read-only, so that it cannot store the next term.
+func TestRepairFailedDiskOfTheLeader(t *testing.T) {
+	testenv.NeedLong(t)
+	k := ownLab(t, "failed-disk", 3)
+	images := map[string]string{}
+	for _, host := range k.lab.Hosts() {
+		images[host] = k.moveDataDirectory(host)
+	}
+	k.waitForMembers(k.lab.Hosts())
+	sick := k.leader()
+	k.run("web", "busybox", "--host", sick, "--disk", "32M", "--wait-for-capacity")
+	k.awaitState("web", cluster.Running)
+	k.inside("web", "echo kept >/note; sync -f /")
+
+	k.breakFileSystem(sick, ownDisk)
+	k.waitForCommit(sick)
+	k.waitForHealth(sick, "its disk fails")
+
+	k.must(k.lab.PowerOff(t.Context(), sick))
+	started := wait.Async(func() error { return k.lab.Start(t.Context(), sick) })
+	k.waitFor("the agent waits for its disk", recoveryTimeout, func() error {
+		if r := k.at(sick, nil, "status"); !strings.Contains(r.String(), "nothing is mounted") {
+			return fmt.Errorf("%v", r)
+		}
+		return nil
+	})
+	k.mustOn(sick, "e2fsck -y "+images[sick]+" || test $? = 1") // 1: it has corrected errors
+	k.mustOn(sick, "mount --mkdir -o loop "+images[sick]+" "+ownDisk)
+	k.must(started())
+	k.waitForHealth(sick, "")
+	k.eventually("start", "web")
+	k.eventually("exec", "web", "--", "touch", "/new")
+	k.wantInside("web", "cat /note", "kept")
 }

@@ -2,15 +2,23 @@ package e2e
 
 import (
 	"bytes"
+	"encoding/base64"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
+	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // The tests of this file run remedies of docs/recovery.md.
@@ -145,5 +153,96 @@ func TestRemediesForAFullDisk(t *testing.T) {
 	k.vz("start", "idle")
 	for name, file := range map[string]string{"live": "/dev/shm/note", "asleep": "/dev/shm/note", "idle": "/note"} {
 		k.wantInside(name, "cat "+file, "kept")
+	}
+}
+
+func TestRemedyForFullDisksOfAllVoters(t *testing.T) {
+	testenv.NeedLong(t)
+	k := ownLab(t, "all-full", 3)
+	for _, host := range k.lab.Hosts() {
+		k.moveDataDirectory(host)
+	}
+	k.waitForMembers(k.lab.Hosts())
+	k.run("web", "busybox", "--disk", "32M", "--wait-for-capacity")
+	k.awaitState("web", cluster.Running)
+	k.inside("web", "echo kept | tee /note /dev/shm/note")
+
+	for _, host := range k.lab.Hosts() {
+		k.fillOwnDisk(host)
+		// The log grows into its reserve, as it would after many changes.
+		k.mustOn(host, "cd "+ownDisk+"/raft; truncate -s '>'$(du -k raft.db | cut -f1)K raft.db")
+	}
+	k.waitFor("the refusal of a change", recoveryTimeout, func() error {
+		r := k.try("set", "web", "--description", time.Now().String())
+		if !strings.Contains(r.stderr, "the disk of host1 and of host2 and of host3 is full") {
+			return errors.New(r.String())
+		}
+		return nil
+	})
+	k.wantInside("web", "cat /note", "kept")
+
+	for _, host := range k.lab.Hosts() {
+		k.mustOn(host, "rm "+ownDisk+"/junk*")
+	}
+	k.eventually("set", "web", "--description", "there is space")
+	for _, host := range k.lab.Hosts() {
+		k.waitForSpace(host)
+	}
+	k.vz("snapshot", "create", "web", "after")
+	k.wantInside("web", "cat /note /dev/shm/note", "kept\nkept")
+}
+
+// postdate gives a backup the date that a host would have recorded if its clock was a year ahead. Its ID changes.
+func (k *kit) postdate(target api.BackupTarget, id string) {
+	k.t.Helper()
+	restic := func(args ...string) string {
+		cmd := exec.CommandContext(k.t.Context(), config.FindProgram("restic"), append(args, "--no-cache")...)
+		cmd.Env = append(os.Environ(), "RESTIC_REPOSITORY="+target.URL, "RESTIC_PASSWORD="+target.Password)
+		r := k.result(cmd)
+		if r.code != 0 {
+			k.t.Fatal(r)
+		}
+		return r.stdout
+	}
+	const prefix = "backup="
+	tag := regexp.MustCompile(prefix + `[^"]+`).FindString(restic("cat", "snapshot", id))
+	raw, err := base64.RawURLEncoding.DecodeString(strings.TrimPrefix(tag, prefix))
+	k.must(err)
+	var b cluster.Backup
+	k.must(json.Unmarshal(raw, &b))
+
+	b.Time = b.Time.AddDate(1, 0, 0)
+	raw, err = json.Marshal(b)
+	k.must(err)
+	restic("tag", id, "--remove", tag, "--add", prefix+base64.RawURLEncoding.EncodeToString(raw))
+}
+
+// TestRemediesWithBackups deletes a backup with a future date, and restores the other one after the loss of a host.
+func TestRemediesWithBackups(t *testing.T) {
+	testenv.NeedLong(t)
+	k := ownLab(t, "lost-owner", 2)
+	target := k.backupClient("host1").addDirectory()
+	k.vz("volume", "create", "data", "--size", "16M")
+	old := k.run("web", "busybox", "--pin", "host2", "--volume", "data:/data")
+	k.postdate(target, k.backUp("web"))
+	k.inside("web", "echo layer >/note; echo volume >/data/note")
+	id := k.backUp("web")
+
+	for _, b := range vzJSON[[]api.Backup](k, "backup", "ls", "web") {
+		if b.Time.After(time.Now()) {
+			k.vz("backup", "rm", "-y", b.ID)
+		}
+	}
+	if left := vzJSON[[]api.Backup](k, "backup", "ls", "web"); len(left) != 1 || left[0].ID != id {
+		t.Errorf("the backups are %+v, want only %s", left, id)
+	}
+
+	k.must(k.lab.PowerOff(t.Context(), "host2"))
+	k.eventually("host", "leave", "host2", "--force", "--yes")
+	k.vz("backup", "restore", id)
+	restored := k.awaitState("web", cluster.Running)
+	k.wantInside("web", "cat /note /data/note", "layer\nvolume")
+	if restored.ID != old.ID || address(restored) != address(old) {
+		t.Errorf("web was %d with %s, and is %d with %s", old.ID, address(old), restored.ID, address(restored))
 	}
 }

@@ -88,7 +88,8 @@ func (m *Monitor) Stuck() bool {
 }
 
 func (m *Monitor) observe() observation {
-	o := observation{Progress: m.Store.Progress(), now: time.Now(), leader: m.leader(), storageFault: m.StorageFault()}
+	o := observation{Progress: m.Store.Progress(), leader: m.leader(), storageFault: m.StorageFault()}
+	o.now = m.Timing.WallClock()
 	o.validFrom, o.validTo = m.Peers.Credentials.Validity()
 	if o.leader == m.Host {
 		o.leader = ""

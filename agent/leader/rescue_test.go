@@ -73,6 +73,33 @@ func TestNetworkFaultIsShownAndAvoided(t *testing.T) {
 	}
 }
 
+func TestContainersAreMovedByHandAfterANetworkFault(t *testing.T) {
+	t.Parallel()
+	hosts := faultCluster(t, 2, nil)
+	healthy := hosts[0]
+	broken := hosts[1]
+	web := broken.RunWithData("web")
+	db := broken.RunWithData("db")
+	broken.BreakNetwork(web.ID, db.ID)
+	waitForFault(broken, true)
+	wantMoved := func(name string) {
+		t.Helper()
+		if c := healthy.WaitForState(name, cluster.Running, 0); c.Host != "host1" || c.NetworkFault != "" {
+			t.Errorf("%s is on %s with the fault %q", name, c.Host, c.NetworkFault)
+		}
+	}
+
+	op, err := healthy.Migrate(t.Context(), "db", api.MigrateRequest{})
+	agenttest.Must(t, err)
+	healthy.Finished(op.ID)
+	wantMoved("db")
+
+	op, err = healthy.Drain(t.Context(), "host2", api.PlanRequest{})
+	agenttest.Must(t, err)
+	healthy.Finished(op.ID)
+	wantMoved("web")
+}
+
 func TestNetworkFaultMigratesOnlyToAHealthyHost(t *testing.T) {
 	t.Parallel()
 	hosts := faultCluster(t, 2, nil)

@@ -246,3 +246,25 @@ func TestRemediesWithBackups(t *testing.T) {
 		t.Errorf("web was %d with %s, and is %d with %s", old.ID, address(old), restored.ID, address(restored))
 	}
 }
+
+// Without "advertise", the agent follows a change of its host's address by itself.
+func TestRunningHostGetsAnotherAddress(t *testing.T) {
+	testenv.NeedLong(t)
+	const moved = "10.77.0.32"
+	k := ownLab(t, "renumbered", 2)
+	old := k.lab.Address("host2")
+	k.mustOn("host2", "sed -i '/advertise:/d; s/"+old+":/0.0.0.0:/' /etc/vzcluster/agent.yaml")
+	k.restartAgent("host2")
+	k.waitForMembers(k.lab.Hosts())
+	k.run("web", "busybox", "--host", "host2")
+	k.inside("web", "echo kept >/dev/shm/note")
+
+	k.mustOn("host2", `set -- $(ip -o address show to `+old+`); device=$2; prefix=$4
+		ip address del $prefix dev $device
+		ip address add `+moved+`/${prefix#*/} dev $device`)
+	k.waitForOutput(moved, true, "host", "ls", "-o", "wide")
+	k.waitForHealth("host2", "")
+	k.waitForOutput(moved, true, "exec", "web", "--", "cat", "/etc/resolv.conf")
+	k.migrate("web", "host1")
+	k.wantInside("web", "cat /dev/shm/note", "kept")
+}

@@ -19,7 +19,7 @@ type Timing struct {
 	FirstSync time.Duration // how long a plan waits for the standbys that it has replaced
 	Fault     time.Duration // how long a network fault of a host lasts before anything moves away
 
-	WallClock func() time.Time // the clock that packages clock and health check; only tests replace it
+	WallClock func() time.Time // reads the wall clock for the checks of clocks; only tests replace it
 }
 
 // WithDefaults returns t with its zero fields set to the defaults.

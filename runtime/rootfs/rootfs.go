@@ -31,6 +31,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
 	"github.com/vzcluster/vzcluster/runtime/files/fstree"
 	"github.com/vzcluster/vzcluster/runtime/rootfs/idmap"
+	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -87,7 +88,7 @@ func New(c Config) (*Roots, error) {
 	}
 	r := &Roots{dir: dir, storage: c.Storage, devices: c.Devices, log: log, maps: map[int]mapping{}}
 	r.idmapOverlay = !c.IdmapLayers && idmap.SupportsOverlay()
-	r.volumes = &Volumes{dir: dir, storage: c.Storage}
+	r.volumes = &Volumes{dir: dir, storage: c.Storage, bootID: kernel.BootID()}
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, fmt.Errorf("failed to list container roots: %w", err)

@@ -117,7 +117,7 @@ func (r seedRun) seed(ctx context.Context, marks seedMarks, i int, then func() e
 		return err
 	}
 	defer data.Close()
-	markOfCopy := func() string { return copiedMark(data, r.spec.ID, mounts[i].Path) }
+	markOfCopy := func() string { return copiedMark(data, r.volumes.bootID, r.spec.ID, mounts[i].Path) }
 	if isNew, err := marks.begin(isEmpty(data), mounts[i].ReadOnly, markOfCopy); err != nil {
 		return err
 	} else if !isNew {

@@ -173,6 +173,7 @@ func TestInterruptedMountHidesNoWrite(t *testing.T) {
 		"overwritten":   {inVolume("printf own 1<>sub/file"), "own"},
 		"emptied":       {inVolume("rm -r sub"), ""},
 		"other reader":  {bootReader, "new"},
+		"power failure": {func(s *seeding) { s.roots.volumes.bootID = "next" }, "old"},
 		"final":         {keep, "old"},
 		"at other path": {func(s *seeding) { s.spec.Mounts[0].Path = "/other" }, "old"},
 	} {

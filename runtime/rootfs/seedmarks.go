@@ -107,10 +107,11 @@ func (m seedMarks) rename(from, to string) error {
 }
 
 // copiedMark returns a name that depends on the origin of a copy, and on the time of the last change of each of its
-// files. It returns usedMark if the files cannot be listed, because a change could then go unnoticed.
-func copiedMark(data *os.File, container int, covered string) string {
+// files. It returns usedMark if the files cannot be listed, because a change could then go unnoticed. It also
+// depends on the boot of the kernel, because a power failure can keep a write and lose its change time.
+func copiedMark(data *os.File, bootID string, container int, covered string) string {
 	digest := sha256.New()
-	fmt.Fprintln(digest, container, covered)
+	fmt.Fprintln(digest, bootID, container, covered)
 	err := filepath.WalkDir(below(data, "."), func(path string, _ fs.DirEntry, err error) error {
 		var st unix.Stat_t
 		if err == nil {

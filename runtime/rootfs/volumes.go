@@ -24,6 +24,7 @@ const (
 type Volumes struct {
 	dir     string
 	storage runtime.Storage
+	bootID  string     // of the kernel
 	mu      sync.Mutex // several containers may create or resize a volume at once
 	seeding sync.Mutex // held by a seed that locks several volumes
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
@@ -49,6 +50,7 @@ func TestReliefWithCgroupV2(t *testing.T) {
 				t.Fatalf("the process in %s was killed\n%s", name, k.vz("events"))
 			}
 			if !strings.Contains(out, "full\n") {
+				time.Sleep(pollInterval)
 				return fmt.Errorf("not yet: %w", err)
 			}
 			return nil

@@ -41,6 +41,8 @@ const (
 	leastMilliCPU = 10
 	// A throttle ends calmTime after the growth, and at the latest after longestThrottle.
 	calmTime, longestThrottle = 5 * time.Second, 2 * time.Minute
+	// longestWait replaces longestThrottle while a migration is about to free memory.
+	longestWait = 10 * time.Minute
 	// adjustInterval is about the time after which a container has a new rate.
 	adjustInterval = 900 * time.Millisecond
 )
@@ -48,7 +50,7 @@ const (
 // brake is the throttle of one container, and its history. It has no throttle once it has lasted too long.
 type brake struct {
 	runtime.Throttle
-	since, adjusted, grew time.Time
+	since, until, adjusted, grew time.Time
 }
 
 // nextBrakes returns the brakes that follow the given ones, by CTID. The growing containers share the memory below the
@@ -70,9 +72,13 @@ func nextBrakes(h host, brakes map[int]brake, now time.Time) map[int]brake {
 		}
 	}
 	budget := (h.level(ceilingPercent) - h.fill.Used) / int64(scheduler.Lookahead/time.Second)
+	reliefComes := slices.ContainsFunc(h.containers, func(c container) bool { return c.leaving })
 	for _, c := range growing {
 		allowed := max(budget/int64(len(growing)), leastRate)
 		b, braked := brakes[c.id]
+		if braked && reliefComes {
+			b = b.prolong(now)
+		}
 		tooFast := total > budget && c.Rate > allowed
 		if braked && budget <= 0 {
 			b = b.hold(c, now)
@@ -90,7 +96,18 @@ func nextBrakes(h host, brakes map[int]brake, now time.Time) map[int]brake {
 
 func newBrake(c container, allowed int64, now time.Time) brake {
 	throttle := runtime.Throttle{Memory: c.Used + allowed, MilliCPU: max(c.MilliCPU*allowed/c.Rate, leastMilliCPU)}
-	return brake{Throttle: throttle, since: now, adjusted: now, grew: now}
+	return brake{Throttle: throttle, since: now, until: now.Add(longestThrottle), adjusted: now, grew: now}
+}
+
+// prolong returns a brake that lasts for calmTime at least, unless its throttle has ended or would exceed longestWait.
+func (b brake) prolong(now time.Time) brake {
+	until := now.Add(calmTime)
+	ended := b.Throttle == runtime.Throttle{}
+	allowed := !ended && until.Sub(b.since) <= longestWait
+	if allowed && until.After(b.until) {
+		b.until = until
+	}
+	return b
 }
 
 // hold returns the brake for a host at its ceiling. The threshold no longer rises, which stops the growth on cgroup v2.
@@ -107,7 +124,7 @@ func (b brake) adjust(c container, allowed int64, now time.Time) brake {
 	if c.Rate > leastRate/4 {
 		b.grew = now
 	}
-	if now.Sub(b.since) >= longestThrottle {
+	if !now.Before(b.until) {
 		b.Throttle = runtime.Throttle{}
 		return b
 	}

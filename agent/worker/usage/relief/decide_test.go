@@ -93,6 +93,29 @@ func TestThrottleEnds(t *testing.T) {
 	}
 }
 
+func TestThrottleWaitsForAMigration(t *testing.T) {
+	for name, c := range map[string]struct{ begins, ends, want time.Duration }{
+		"a short migration": {0, time.Minute, longestThrottle},
+		"a long one":        {time.Minute, 5 * time.Minute, 5*time.Minute + calmTime},
+		"an endless one":    {0, time.Hour, longestWait},
+		"a late one":        {3 * time.Minute, time.Hour, longestThrottle},
+	} {
+		full := hostWith(using(1, 420, 20), using(2, 540, 0))
+		var brakes map[int]brake
+		var throttled time.Duration
+		for at := time.Duration(0); at < 2*longestWait; at += time.Second {
+			full.containers[1].leaving = c.begins <= at && at <= c.ends
+			brakes = nextBrakes(full, brakes, time.Unix(0, 0).Add(at))
+			if brakes[1].Throttle != (runtime.Throttle{}) {
+				throttled += time.Second
+			}
+		}
+		if throttled != c.want {
+			t.Errorf("%s: the throttle lasted %s, want %s", name, throttled, c.want)
+		}
+	}
+}
+
 func TestThrashing(t *testing.T) {
 	for name, c := range map[string]struct {
 		available, refaults int64 // MiB, and pages per second

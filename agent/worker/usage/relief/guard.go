@@ -86,9 +86,10 @@ func observe(s *state.State, name string, r monitor.Reading) (h host) {
 	h.machineIsFull = r.OnMachine == r.Available && r.OnMachine < thrashBytes
 	for _, c := range s.On(name) {
 		if memory, runs := r.Containers[c.ID]; runs {
+			migration := s.ActiveMigration(c.ID) // one to another storage pool may stay on the host
 			h.containers = append(h.containers, container{
 				ContainerMemory: memory, id: c.ID, priority: c.Rules.Priority, guarantee: c.Rules.Guarantee,
-				leaving: s.ActiveMigration(c.ID) != nil,
+				leaving: migration != nil && migration.To != name,
 			})
 		}
 	}

@@ -1,7 +1,6 @@
 package vm
 
 import (
-	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -9,7 +8,6 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/lab/vm"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // model is the CPU of the shared lab.
@@ -18,22 +16,8 @@ const model = "max,aes=off,pclmulqdq=off,erms=off,fsrm=off"
 // labWithCPUs creates a lab for one test, with one machine for each CPU.
 func labWithCPUs(t *testing.T, cpus ...vm.CPU) *kit {
 	t.Helper()
-	testenv.NeedLong(t)
-	needMachines(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 2*timeout)
-	defer cancel()
-	l, err := vm.Up(ctx, vm.Options{Hosts: len(cpus), Binary: shared.vzcluster, Memory: 768 << 20, CPUs: cpus})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := l.Down(); err != nil {
-			t.Error(err)
-		}
-	})
-	k := &kit{t, l}
-	t.Cleanup(k.logAgentsOnFailure)
-	return k
+	runAlone(t)
+	return ownLab(t, vm.Options{Hosts: len(cpus), Binary: shared.vzcluster, Memory: 768 << 20, CPUs: cpus})
 }
 
 // The second CPU has all features of the first, and more registers. Processes move in neither direction.

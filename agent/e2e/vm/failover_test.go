@@ -12,13 +12,11 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/lab/vm"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // The owner loses its power and its page cache. The hosts have different kernels, uptimes and wall clocks.
 func TestFailoverBetweenMachines(t *testing.T) {
-	testenv.NeedLong(t)
-	needMachines(t)
+	runAlone(t)
 	k := ownLab(t, vm.Options{
 		Hosts: 3, Binary: shared.vzcluster, Memory: 768 << 20,
 		Ahead: []time.Duration{0, 20 * time.Minute, 10 * time.Minute},

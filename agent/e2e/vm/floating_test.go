@@ -11,13 +11,11 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/lab/vm"
-	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // Both machines lose their power in turn, under a kept connection and short ones. No client retries.
 func TestFloatingAddressSurvivesReboots(t *testing.T) {
-	testenv.NeedLong(t)
-	needMachines(t)
+	runAlone(t)
 	const floating = "10.78.0.200"
 	k := ownLab(t, vm.Options{Hosts: 2, Binary: shared.vzcluster, Memory: 768 << 20})
 	k.waitForCluster()

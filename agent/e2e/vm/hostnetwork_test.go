@@ -14,13 +14,11 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/lab/vm"
-	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // TestOtherNetworkPrograms runs containers beside the real firewalls and network managers of Debian 12.
 func TestOtherNetworkPrograms(t *testing.T) {
-	testenv.NeedLong(t)
-	needMachines(t)
+	runAlone(t)
 	k := ownLab(t, vm.Options{
 		Hosts: 1, Binary: shared.vzcluster, Memory: 1536 << 20, Suites: map[int]string{0: "bookworm"},
 		Packages: []string{"ufw", "firewalld", "docker.io", "ifupdown", "bridge-utils"},

@@ -5,14 +5,12 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/lab/vm"
-	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // A container moves between Linux 6.12 and 6.1 until a process calls getrandom of glibc 2.41, whose mapping the older
 // kernel cannot restore.
 func TestMoveToOlderKernelIsRefused(t *testing.T) {
-	testenv.NeedLong(t)
-	needMachines(t)
+	runAlone(t)
 	k := ownLab(t, vm.Options{
 		Hosts: 2, Binary: shared.vzcluster, Memory: 768 << 20, Suites: map[int]string{1: "bookworm"},
 	})

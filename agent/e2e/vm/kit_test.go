@@ -35,6 +35,16 @@ func needMachines(t *testing.T) {
 	}
 }
 
+// runAlone begins a long test that boots its own machines. It waits until the tests of the shared lab have finished,
+// and then removes that lab, because idle emulated machines use CPU time too.
+func runAlone(t *testing.T) {
+	t.Helper()
+	testenv.NeedLong(t)
+	needMachines(t)
+	t.Parallel() // TestMain allows one at a time
+	testenv.Must(t, shared.down())
+}
+
 func sharedLab(t *testing.T) *kit {
 	t.Helper()
 	needMachines(t)

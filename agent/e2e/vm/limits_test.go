@@ -85,7 +85,8 @@ func TestDiskLimitHolds(t *testing.T) {
 		if write("/more", 20) == nil {
 			t.Error("50 MiB went into 40")
 		}
-		if size := k.inside("small", "df -m / | awk 'END { print $2 }'"); size != "40" {
+		// The image, which also holds the structures of ext4, is rounded up to a whole MiB.
+		if size := k.inside("small", "df -m / | awk 'END { print $2 }'"); size != "40" && size != "41" {
 			t.Errorf("df shows a disk of %s MiB", size)
 		}
 	}

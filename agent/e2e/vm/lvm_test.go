@@ -26,8 +26,7 @@ const (
 
 // TestLVM uses the kernels, the LVM and the udev of Debian 13 and 12.
 func TestLVM(t *testing.T) {
-	testenv.NeedLong(t)
-	needMachines(t)
+	runAlone(t)
 	keepNames := vm.CPU{KernelArgs: "net.ifnames=0"}
 	k := ownLab(t, vm.Options{
 		Hosts: 2, Binary: shared.vzcluster, Memory: 900 << 20, NoProfiles: true, Suites: map[int]string{1: "bookworm"},

@@ -34,6 +34,7 @@ var shared suite
 func TestMain(m *testing.M) {
 	testenv.Reset()
 	flag.Parse()
+	_ = flag.Set("test.parallel", "1") // see runAlone; the flag always exists
 	code := 1
 	if err := shared.prepare(); err != nil {
 		fmt.Fprintln(os.Stderr, "vm:", err)
@@ -78,14 +79,18 @@ func (w *suite) prepare() (err error) {
 }
 
 func (w *suite) remove() error {
-	var errs []error
-	if w.lab != nil {
-		errs = append(errs, w.lab.Down())
+	return errors.Join(w.down(), os.RemoveAll(w.dir))
+}
+
+// down removes the lab, if it exists. The next test that needs it creates it again.
+func (w *suite) down() error {
+	lab := w.lab
+	if lab == nil {
+		return nil
 	}
-	if w.dir != "" {
-		errs = append(errs, os.RemoveAll(w.dir))
-	}
-	return errors.Join(errs...)
+	w.lab = nil
+	w.once = sync.Once{}
+	return lab.Down()
 }
 
 // up creates the lab. The second host's wall clock is ahead of the first's.

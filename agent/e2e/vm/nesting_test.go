@@ -76,7 +76,9 @@ func TestApplicationMigrates(t *testing.T) {
 	k.run("app", "busybox", "--user=1000", "--command=sh", "--command=-c",
 		"--command=until [ -e /tmp/go ]; do sleep 1; done; echo moved >/dev/stdout; exit 3", "--restart=no")
 	k.migrate("app")
-	_, _ = k.try(nil, "exec", "app", "touch", "/tmp/go") // it may end with the container
+	if _, err := k.try(nil, "exec", "app", "touch", "/tmp/go"); err != nil {
+		t.Log(err) // the command may end with the container
+	}
 	if log := k.vz("logs", "-f", "app"); log != "moved\n" {
 		t.Errorf("the log is %q", log)
 	}

@@ -40,8 +40,7 @@ func storageLab(t *testing.T) *kit {
 // TestSharedStorage uses the kernel's NFS and RBD clients. The first machine is the NFS server, and Ceph runs outside.
 // That machine also leads, so all faults hit the second one.
 func TestSharedStorage(t *testing.T) {
-	testenv.NeedLong(t)
-	needMachines(t)
+	runAlone(t)
 	pools := map[string]func(*kit) storageServer{"nfs": (*kit).createNFSPool, "ceph": (*kit).createCephPool}
 	for name, createPool := range pools {
 		t.Run(name, func(t *testing.T) {

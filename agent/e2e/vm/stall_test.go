@@ -9,14 +9,12 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // TestStalledDisk stops the NFS server below two containers of the second machine. That blocks every sync of its
 // kernel, so it cannot be tested in a lab of namespaces.
 func TestStalledDisk(t *testing.T) {
-	testenv.NeedLong(t)
-	needMachines(t)
+	runAlone(t)
 	k := storageLab(t)
 	server := k.createNFSPool()
 	k.run("writer", "busybox", "--host", "host2", "--disk", "64M", "--storage", "common")

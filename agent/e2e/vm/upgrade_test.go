@@ -15,7 +15,6 @@ import (
 	"github.com/vzcluster/vzcluster/agent/e2e/upgradetest"
 	"github.com/vzcluster/vzcluster/agent/lab/vm"
 	"github.com/vzcluster/vzcluster/migrate"
-	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // packageLab has host1 with Debian 12 and host2 with Debian 13. Both have the packages of two versions in /opt/lab.
@@ -111,8 +110,7 @@ func (p *packageLab) protect(value bool) (string, error) {
 // kernel, and migrates to the other one and back. No container has --ha, because an emulated agent needs longer to
 // start than a lease lasts. Nothing else should run on this machine meanwhile.
 func TestPackageUpgrade(t *testing.T) {
-	testenv.NeedLong(t)
-	needMachines(t)
+	runAlone(t)
 	p := newPackageLab(t)
 	p.waitForCluster()
 	p.randomizeAddresses()

@@ -17,7 +17,6 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/lab/vm"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // secret is in everything that the containers of the test send to each other.
@@ -101,8 +100,7 @@ func (w *wiretap) check(t *testing.T, part string) {
 }
 
 func TestEncryptedOverlay(t *testing.T) {
-	testenv.NeedLong(t)
-	needMachines(t)
+	runAlone(t)
 	const floating = "10.78.0.200"
 	k := ownLab(t, vm.Options{Hosts: 2, Binary: shared.vzcluster, Memory: 768 << 20, Encrypt: true})
 	k.waitForCluster()

@@ -23,8 +23,7 @@ import (
 // settings. On the first machine, both are on ext4. The container has its private layer in one, and a volume in
 // the other.
 func TestZFS(t *testing.T) {
-	testenv.NeedLong(t)
-	needMachines(t)
+	runAlone(t)
 	k := storageLab(t)
 	k.installZFS()
 	k.on("host1", "mkdir -p /tank/pool")

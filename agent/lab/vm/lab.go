@@ -27,7 +27,7 @@ type Options struct {
 
 	Cache      string            // of the image; empty: DefaultCache
 	Ahead      []time.Duration   // how far each host's wall clock is ahead of this machine's
-	HeadStart  time.Duration     // the least time between the boots of the first host and the others
+	HeadStart  time.Duration     // the time between the boots of the first host and the others
 	CPUs       []CPU             // of each host; may be shorter than Hosts; with a model, the lab is emulated
 	Suites     map[int]string    // by the index of a host, its Debian release if that is not "trixie"
 	Packages   []string          // Debian packages to install besides the agent's dependencies
@@ -169,25 +169,20 @@ func newDir() (string, *os.File, error) {
 	return dir, lock, err
 }
 
-// bootAll boots the first machine, and the others once it is reachable. This puts its clocks ahead of theirs, and
-// reduces the load on a host with few cores.
+// bootAll boots the first machine, and the others after headStart. It returns when all are reachable.
 func (l *Lab) bootAll(ctx context.Context, memory int64, headStart time.Duration) error {
-	began := time.Now()
 	for n, m := range l.machines {
 		if err := m.boot(l.images[n], l.payload(), memory, l.lan); err != nil {
 			return err
 		}
 		if n == 0 {
-			if err := m.connect(ctx, l.dir, l.lan); err != nil {
-				return err
-			}
-			if err := m.sleep(ctx, headStart-time.Since(began)); err != nil {
+			if err := m.sleep(ctx, headStart); err != nil {
 				return err
 			}
 		}
 	}
 	var g errgroup.Group
-	for _, m := range l.machines[1:] {
+	for _, m := range l.machines {
 		g.Go(func() error { return m.connect(ctx, l.dir, l.lan) })
 	}
 	return g.Wait()

@@ -11,6 +11,7 @@ package migrate
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -44,6 +45,11 @@ type Coordinator interface {
 
 // ErrRefused marks a migration that was refused before anything was frozen.
 var ErrRefused = errors.New("the migration was refused")
+
+// RefusedBy reports whether the recorded reason of an aborted migration is an ErrRefused of its target.
+func RefusedBy(target, reason string) bool {
+	return strings.HasPrefix(reason, target+": "+ErrRefused.Error())
+}
 
 // ErrRecoveryNeeded marks a migration whose outcome has not been applied on this host yet. Call Recover until it
 // returns something else.

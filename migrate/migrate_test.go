@@ -725,6 +725,9 @@ func TestUnsuitableTargetRefuses(t *testing.T) {
 	if op := r.op(); op.Status != cluster.OpAborted || !strings.Contains(op.Error, "(it lacks avx2)") {
 		t.Errorf("it is %s: %s", op.Status, op.Error)
 	}
+	if reason := r.op().Error; !RefusedBy("b", reason) || RefusedBy("a", reason) {
+		t.Errorf("a plan cannot tell who has refused: %s", reason)
+	}
 }
 
 func TestAbortAfterTheStopReportsTheRestart(t *testing.T) {

@@ -69,7 +69,8 @@ func (s *Subject) ask(commands string) string {
 	s.asked++
 	end := fmt.Sprint("end-", s.asked)
 	out := s.exec(strings.NewReader(commands+"\n.print "+end+"\n"),
-		": > /run/answers; cat > /run/sql; until grep -qx "+end+" /run/answers; do sleep 0.05; done; cat /run/answers")
+		`[ -p /run/sql ] || { echo 'the container was restarted' >&2; exit 1; }
+		: > /run/answers; cat > /run/sql; until grep -qx `+end+` /run/answers; do sleep 0.05; done; cat /run/answers`)
 	return strings.TrimSpace(strings.TrimSuffix(out, end))
 }
 

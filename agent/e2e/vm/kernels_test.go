@@ -1,6 +1,7 @@
 package vm
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -26,12 +27,15 @@ func TestMoveToOlderKernelIsRefused(t *testing.T) {
 	k.on("host1", `tar -ch /usr/bin/bash $(ldd /usr/bin/bash | grep -o '/[^ ]*') | vzcluster exec web -- tar -xC /`)
 	k.inside("web", `setsid /usr/bin/bash -c 'echo $SRANDOM >/drawn; sleep 9999; true' </dev/null >/dev/null 2>&1 &
 		until [ -s /drawn ]; do sleep 1; done`)
-	for _, refusal := range [][2]string{{"migrate web host2", "MAP_DROPPABLE"}, {"host drain host1", "older kernel"}} {
-		command, why := refusal[0], refusal[1]
-		_, err := k.try(nil, strings.Fields(command)...)
-		if err == nil || !strings.Contains(err.Error(), why) {
-			t.Errorf("%s: want a refusal with %q, got %v", command, why, err)
-		}
+	if _, err := k.try(nil, "migrate", "web", "host2"); err == nil || !strings.Contains(err.Error(), "MAP_DROPPABLE") {
+		t.Errorf("the migration must be refused with the name of the feature: %v", err)
 	}
+	k.waitFor("plans know the feature", func() error { // its host reports it after the next scan
+		out, err := k.try(nil, "host", "drain", "--dry-run", "host1")
+		if said := fmt.Sprint(out, err); !strings.Contains(said, "older kernel") {
+			return fmt.Errorf("the plan is %s", said)
+		}
+		return nil
+	})
 	k.inside("web", "pidof bash")
 }

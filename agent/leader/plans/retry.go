@@ -13,18 +13,19 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
-// maxTries limits the attempts of a plan to migrate one container.
+// maxTries limits the attempts of a plan to migrate one container to one host.
 const maxTries = 3
 
-// retriableSteps returns new steps for migrations that failed, for example because an agent restarted. Refused
-// migrations are not retried. If the plan allows restarts, a failed dump or restore is retried with a restart.
+// retriableSteps returns new steps for migrations that failed, for example because an agent restarted. A
+// migration that its source has refused is not retried. If the plan allows restarts, it uses one after a failed dump or
+// restore, and after the last possible target has refused twice.
 func (ex *Executor) retriableSteps(plan *cluster.Operation) (moves []cluster.Move) {
 	s := ex.Store.State()
-	tries := map[int]int{}
+	tries := map[route]int{}
 	blocked := map[int]string{}
 	for _, step := range plan.Steps {
 		if step.Status == cluster.StepFailed {
-			tries[step.Container]++
+			tries[routeOf(step)]++
 		}
 	}
 	for _, step := range latestSteps(plan.Steps) {
@@ -32,8 +33,17 @@ func (ex *Executor) retriableSteps(plan *cluster.Operation) (moves []cluster.Mov
 		op := s.Operation(step.Operation)
 		failed := step.Status == cluster.StepFailed && op != nil && !op.Refused
 		onSource := c != nil && c.Host == step.From
-		if !failed || !onSource || tries[step.Container] >= maxTries {
+		if !failed || !onSource {
 			continue
+		}
+		step = retarget(ex.Placement, s, plan, step)
+		tried := tries[routeOf(step)]
+		if tried >= maxTries {
+			continue
+		}
+		refusedByAll := wasRefused(step) && tried == maxTries-1 && mustLeave(s, plan, step)
+		if plan.Offline && refusedByAll && cluster.IsLiveMode(op.Mode) {
+			blocked[c.ID] = step.Reason
 		}
 		step.Operation = ""
 		step.Status = ""

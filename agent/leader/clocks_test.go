@@ -94,12 +94,19 @@ func TestCredentialThatWouldExpireAtOnceIsRefused(t *testing.T) {
 	t.Parallel()
 	c, _ := agenttest.NewCluster(t, 3)
 	leader := c.Leader()
+	login := api.PasswordLogin{User: "ann", Password: "a long enough password"}
+	user := api.UserRequest{Name: login.User, Password: login.Password, Role: cluster.RoleOperator}
+	_, err := leader.CreateUser(t.Context(), user)
+	agenttest.Must(t, err)
 	for _, h := range c.Followers() {
-		h.ClockError.Store(int64(time.Hour))
+		h.ClockError.Store(int64(13 * time.Hour))
 	}
 	agenttest.WaitUntil(t, "a short token is refused", func() bool {
 		_, err := leader.CreateToken(t.Context(), 10*time.Minute)
 		return err != nil && strings.Contains(err.Error(), "clocks of the hosts disagree")
 	})
-	leader.JoinToken(2 * time.Hour)
+	if _, err := leader.LogIn(t.Context(), login); err == nil || !strings.Contains(err.Error(), "clocks") {
+		t.Errorf("a login: %v", err)
+	}
+	leader.JoinToken(14 * time.Hour)
 }

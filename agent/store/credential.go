@@ -40,5 +40,5 @@ func (s *Store) CheckUsable(expires time.Time) error {
 		return nil
 	}
 	return api.Errorf(api.CodeConflict, "correct the clock that 'vzcluster status' names",
-		"the clocks of the hosts disagree, so the token or login link would expire at once")
+		"the clocks of the hosts disagree, so the token, session or login link would expire at once")
 }

@@ -71,6 +71,9 @@ func ownCredential(r *http.Request, s *state.State) (cluster.Credential, error) 
 
 // openSession commits a login, and returns its session.
 func openSession(ctx context.Context, store Store, token string, login state.Command) (api.Session, error) {
+	if err := store.CheckUsable(time.Now().Add(auth.SessionLifetime)); err != nil {
+		return api.Session{}, err
+	}
 	result, err := store.Commit(ctx, login)
 	if err != nil {
 		return api.Session{}, err

@@ -132,6 +132,9 @@ type SetDesired struct {
 	// UnlessSuspending makes the command fail with ErrConflict during a suspend. A host that has not saved the memory
 	// would take the new epoch for a restart.
 	UnlessSuspending bool `json:"unless_suspending,omitempty" since:"3"`
+	// IfFailed ignores Restart unless the container has failed. Its host may have begun another attempt since the
+	// caller looked, and would take the new epoch for a restart of the processes that it has just resumed.
+	IfFailed bool `json:"if_failed,omitempty" since:"3"`
 }
 
 func (c SetDesired) apply(s *State) (any, error) {
@@ -146,6 +149,9 @@ func (c SetDesired) set(s *State) (*cluster.Container, error) {
 	old, err := s.mustContainer(c.ID)
 	if err != nil {
 		return nil, err
+	}
+	if c.IfFailed && old.State != cluster.Failed {
+		c.Restart = false
 	}
 	switch {
 	case !slices.Contains([]cluster.Desired{

@@ -308,6 +308,12 @@ func TestSetDesired(t *testing.T) {
 	if ct.Epoch != 3 {
 		t.Errorf("restart gave epoch %d", ct.Epoch)
 	}
+	retry := SetDesired{ID: 101, Desired: cluster.WantRunning, Restart: true, IfFailed: true}
+	unchanged(t, must(t, s, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Starting}), retry)
+	retried := must(t, s, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Failed}, retry)
+	if epoch := retried.Container(101).Epoch; epoch != 4 {
+		t.Errorf("a start after a failure gave epoch %d", epoch)
+	}
 	locked := must(t, s, begin("m", 101, "h1", "h2", 1))
 	unchanged(t, locked, SetDesired{ID: 101, Desired: cluster.WantRunning})
 	s = must(t, s, SetDesired{ID: 101, Desired: cluster.WantDestroyed})

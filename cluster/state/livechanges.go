@@ -7,7 +7,7 @@ import (
 )
 
 // LiveChangesLevel is the feature level of the commands in this file, of ReportContainer.StaysAwake, of
-// SetDesired.UnlessSuspending and of cluster.Migration.IfInactive.
+// SetDesired.UnlessSuspending and SetDesired.IfFailed, and of cluster.Migration.IfInactive.
 const LiveChangesLevel cluster.Level = 3
 
 // ReportPending replaces cluster.Status.Pending. It fails with ErrStale if Host or Generation is not the owner's.

@@ -128,7 +128,10 @@ func (cc *Controller) setDesired(
 	set.Volumes = req.Volumes
 	set.IfTrashed = req.IfTrashed && cc.Store.State().Level() >= state.IfTrashedLevel
 	keepsMemory := want == cluster.WantRunning || want == cluster.WantStopped && !req.Force
-	set.UnlessSuspending = keepsMemory && cc.Store.State().Level() >= state.LiveChangesLevel
+	if cc.Store.State().Level() >= state.LiveChangesLevel {
+		set.UnlessSuspending = keepsMemory
+		set.IfFailed = startsFailed && action != "restart"
+	}
 	endsLife := action == "stop" && c.Remove && !req.Keep && c.Desired != cluster.WantStopped
 	if endsLife {
 		set.TrashAt = time.Now().UTC()

@@ -161,6 +161,9 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 		if err := rc.Sleeper.KeepSuspended(id); err != nil {
 			return true, err
 		}
+		if c.Desired == cluster.WantRunning { // the resume records the epoch, for which the request waits
+			return true, nil
+		}
 		return true, rc.Applied.Record(id, applied.State{Generation: c.Generation, Epoch: c.Epoch})
 	case doDestroy:
 		return false, rc.destroy(ctx, c)

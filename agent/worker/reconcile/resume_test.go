@@ -1,0 +1,73 @@
+package reconcile_test
+
+import (
+	"errors"
+	"os"
+	"sync"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/agent/agenttest"
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+func wantOneBoot(h *agenttest.Host) {
+	h.T.Helper()
+	h.Engine.With(func(e *agenttest.Engine) {
+		if len(e.Boots) != 1 {
+			h.T.Errorf("the container has lost its memory: it has booted %d times", len(e.Boots))
+		}
+	})
+}
+
+// Each request finds the container failed, but its host may have begun the next attempt before the request commits.
+func TestResumeDuringAnotherAttemptKeepsTheMemory(t *testing.T) {
+	t.Parallel()
+	h, _ := agenttest.OneHost(t)
+	for range 10 {
+		h.Act("web", "suspend", api.ActionRequest{})
+		h.Engine.With(func(e *agenttest.Engine) { e.ResumeErr = errors.New("the volume group is absent") })
+		h.WantRejected("web", "resume", api.ActionRequest{}, api.CodeFailed, "absent")
+
+		var users sync.WaitGroup
+		var refused sync.WaitGroup
+		for range 4 {
+			refused.Add(1)
+			users.Go(func() {
+				_, err := h.Action(t.Context(), "web", "resume", api.ActionRequest{})
+				refused.Done()
+				for tries := 0; err != nil && tries < 1000; tries++ {
+					_, err = h.Action(t.Context(), "web", "resume", api.ActionRequest{})
+				}
+			})
+		}
+		refused.Wait()
+		h.Engine.With(func(e *agenttest.Engine) { e.ResumeErr = nil })
+		users.Wait()
+		h.WaitForState("web", cluster.Running, 0)
+	}
+	wantOneBoot(h)
+}
+
+func TestStartOfASleeperWithoutItsDiskKeepsTheMemory(t *testing.T) {
+	t.Parallel()
+	for name, tooEarly := range map[string]bool{"before the disk is back": true, "afterwards": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			h, web := agenttest.OneHost(t)
+			h.Act("web", "sleep", api.ActionRequest{})
+			layer, err := h.Engine.Layer(web.ID)
+			agenttest.Must(t, err)
+			agenttest.Must(t, os.Rename(layer, layer+".away"))
+			h.Engine.SendPacket(web.ID, "udp/7 from 192.0.2.7")
+			h.WaitForState("web", cluster.Failed, 0)
+
+			if tooEarly {
+				h.WantRejected("web", "start", api.ActionRequest{}, api.CodeFailed, "missing")
+			}
+			agenttest.Must(t, os.Rename(layer+".away", layer))
+			h.Act("web", "start", api.ActionRequest{})
+			wantOneBoot(h)
+		})
+	}
+}

@@ -198,7 +198,11 @@ func (ex *Executor) returnSteps(plan *cluster.Operation, maint cluster.Maintenan
 	host := maint.Hosts[maint.CurrentHost]
 	last := map[int]cluster.Move{}
 	var order []int
+	refused := map[int]bool{} // the obstacle to a live migration was on another host
 	for _, step := range plan.Steps[maint.First:] {
+		if wasRefused(step) && step.Mode == "" {
+			refused[step.Container] = true
+		}
 		if step.Status == cluster.StepDone && step.From == host {
 			last[step.Container] = step
 			order = append(order, step.Container)
@@ -211,7 +215,8 @@ func (ex *Executor) returnSteps(plan *cluster.Operation, maint cluster.Maintenan
 			move := cluster.Move{
 				Container: id, Name: c.Name, From: c.Host, To: host, Why: host + " is back from its maintenance",
 			}
-			if sameClass(s, move) { // otherwise the step is withdrawn: the way back is not worth a restart
+			// Between CPU classes the step is withdrawn: the way back is not worth a restart.
+			if sameClass(s, move) && !refused[id] {
 				move.Mode = last[id].Mode
 			}
 			moves = append(moves, move)

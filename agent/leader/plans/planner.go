@@ -202,12 +202,15 @@ func (pl *Planner) planDrain(
 	return plan, back
 }
 
+// requiresRestart precedes the cause of a restart in the explanation of a step.
+const requiresRestart = "; requires a restart: "
+
 // markOffline switches the steps of blocked containers to near-live mode, which restarts them.
 func markOffline(moves []cluster.Move, blocked map[int]string) {
 	for i := range moves {
 		if why := blocked[moves[i].Container]; why != "" {
 			moves[i].Mode = cluster.ModeNearLive
-			moves[i].Why += "; requires a restart: " + why
+			moves[i].Why += requiresRestart + why
 		}
 	}
 }

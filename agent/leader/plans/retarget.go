@@ -3,6 +3,7 @@ package plans
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/leader/placement"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -26,7 +27,7 @@ func retarget(ps *placement.Service, s *state.State, plan *cluster.Operation, st
 	snap := ps.Snapshot(c.Digest)
 	for i, h := range snap.Hosts {
 		hasRefused := slices.ContainsFunc(plan.Steps, func(earlier cluster.Move) bool {
-			return routeOf(earlier) == route{c.ID, step.From, h.Name} && wasRefused(earlier)
+			return routeOf(earlier) == route{c.ID, step.From, h.Name, step.Mode} && wasRefused(earlier)
 		})
 		wrongClass := keepsProcesses && !sameClass(s, cluster.Move{From: step.To, To: h.Name})
 		if hasRefused || wrongClass {
@@ -39,7 +40,11 @@ func retarget(ps *placement.Service, s *state.State, plan *cluster.Operation, st
 	if chosen.Host == "" {
 		return step
 	}
+	_, restartCause, restarts := strings.Cut(step.Why, requiresRestart)
 	step.Why = "to drain " + step.From + ", after " + step.To + " has refused the container"
+	if restarts {
+		step.Why += requiresRestart + restartCause
+	}
 	step.To = chosen.Host
 	step.Cost = snap.Cost(c, chosen.Host)
 	return step
@@ -56,8 +61,8 @@ func mustLeave(s *state.State, plan *cluster.Operation, step cluster.Move) bool 
 
 // route identifies the attempts of one migration.
 type route struct {
-	container int
-	from, to  string
+	container      int
+	from, to, mode string
 }
 
-func routeOf(step cluster.Move) route { return route{step.Container, step.From, step.To} }
+func routeOf(step cluster.Move) route { return route{step.Container, step.From, step.To, step.Mode} }

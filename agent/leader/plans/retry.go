@@ -13,7 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
-// maxTries limits the attempts of a plan to migrate one container to one host.
+// maxTries limits the attempts of a plan to migrate one container to one host in one mode.
 const maxTries = 3
 
 // retriableSteps returns new steps for migrations that failed, for example because an agent restarted. A

@@ -99,8 +99,14 @@ func (s *Status) IsSuspending() bool {
 	return s.Desired == WantSuspended && !hasEnded
 }
 
-// ShouldRun reports whether the container must have processes.
-func (s *Status) ShouldRun() bool { return s.Desired == WantRunning && s.State != Sleeping }
+// FailedWithMemory reports whether the container has failed, and its host still has its saved memory.
+func (c *Container) FailedWithMemory() bool { return c.State == Failed && c.SavedCPUClass != "" }
+
+// ShouldRun reports whether a migration must leave the container with processes. After a failed resume, only the
+// reconciler tries again, because it first reports the attempt.
+func (c *Container) ShouldRun() bool {
+	return c.Desired == WantRunning && c.State != Sleeping && !c.FailedWithMemory()
+}
 
 // Awake returns a copy of the container that reserves as much as if it did not sleep.
 func (c *Container) Awake() *Container {

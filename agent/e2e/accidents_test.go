@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
@@ -72,6 +73,42 @@ func TestFullDataDirectoryCostsASleeperNoMemory(t *testing.T) {
 	k.on(lab.Outside, "curl --noproxy '*' -sm3 http://"+address(c))
 	k.mustOn("host2", "rm "+ownDisk+"/junk*; sync -f "+ownDisk)
 	k.awaitState("web", cluster.Running)
+	k.inside("web", "cat /dev/shm/mark")
+}
+
+func TestCommandsAfterAFailedWakeCostNoMemory(t *testing.T) {
+	k := ownLab(t, "failed-wake", 2)
+	c := k.run("web", "busybox", "--host", "host2", "--disk", "64M")
+	k.inside("web", "echo kept >/dev/shm/mark; httpd </dev/null >/dev/null 2>&1")
+	wantFailure := func(command, why string) {
+		t.Helper()
+		if r := k.try(command, "web"); r.code == 0 || !strings.Contains(r.String(), why) {
+			t.Fatalf("%s must fail with %q: %v", command, why, r)
+		}
+	}
+
+	k.vz("sleep", "web")
+	layer := fmt.Sprintf("/var/lib/vzcluster/containers/%d/layer.img", c.ID)
+	k.mustOn("host2", "mv "+layer+" /var/lib/vzcluster/away")
+	k.on(lab.Outside, "curl --noproxy '*' -sm1 http://"+address(c))
+	k.awaitState("web", cluster.Failed)
+	wantFailure("restart", "saved memory")
+	wantFailure("start", "missing")
+	wantFailure("stop", "saved memory")
+	k.mustOn("host2", "mv /var/lib/vzcluster/away "+layer)
+	k.vz("start", "web")
+	k.inside("web", "cat /dev/shm/mark")
+
+	k.vz("suspend", "web")
+	k.mustOn("host2", "mount --bind /bin/false "+config.FindProgram("criu"))
+	wantFailure("resume", "failed")
+	k.waitFor("a migration between two attempts", recoveryTimeout, func() error {
+		if r := k.try("migrate", "web", "host1"); r.code != 0 {
+			return errors.New(r.String())
+		}
+		return nil
+	})
+	k.vz("start", "web")
 	k.inside("web", "cat /dev/shm/mark")
 }
 

@@ -198,6 +198,10 @@ func (cc *Controller) checkAction(
 		return api.Errorf(api.CodeRefused,
 			fmt.Sprintf("resume it with 'vzcluster start %s', or discard its memory with 'vzcluster stop --force %s'",
 				c.Key(), c.Key()), "%s is suspended", c.Ref())
+	case c.FailedWithMemory() && discardsMemory:
+		return api.Errorf(api.CodeRefused,
+			fmt.Sprintf("try again with 'vzcluster start %s', or discard its memory with 'vzcluster stop --force %s'",
+				c.Key(), c.Key()), "%s could not be resumed, and still has its saved memory", c.Ref())
 	case c.State == cluster.Suspended && resumes:
 		_, err := cc.checkRestore(ctx, c, "")
 		return err

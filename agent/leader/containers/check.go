@@ -96,6 +96,6 @@ func needsHost(old, now *cluster.Container, change runtime.Change) bool {
 		is.IOWeight != was.IOWeight && is.IOWeight != 0:
 		return true
 	}
-	hasSavedMemory := old.State == cluster.Suspended || old.State == cluster.Sleeping
+	hasSavedMemory := old.State == cluster.Suspended || old.State == cluster.Sleeping || old.FailedWithMemory()
 	return is.RAM < was.RAM && hasSavedMemory
 }

@@ -142,6 +142,9 @@ func decide(host string, c *cluster.Container, l observedState) action {
 	case l.Memory == runtime.Suspended && c.State == cluster.Stopped:
 		// The cluster does not know this memory, so nobody has asked to delete it. The state may have gone back.
 		return action{Do: doHalt, State: cluster.Suspended, Detail: "its host has its suspended memory"}
+	case l.Memory == runtime.Suspended && c.Held == cluster.WantRunning:
+		// Its project was suspended after a failed resume. The case above then keeps the memory.
+		return report(c, cluster.Stopped, "")
 	case l.Memory != "":
 		return action{Do: doDropMemory}
 	}

@@ -9,6 +9,8 @@ import (
 	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 )
 
 func wantOneBoot(h *agenttest.Host) {
@@ -70,4 +72,30 @@ func TestStartOfASleeperWithoutItsDiskKeepsTheMemory(t *testing.T) {
 			wantOneBoot(h)
 		})
 	}
+}
+
+func TestFailedResumeKeepsTheMemory(t *testing.T) {
+	t.Parallel()
+	_, hosts := agenttest.NewCluster(t, 1)
+	h := hosts[0]
+	_, err := h.CreateProject(t.Context(), api.ProjectRequest{Name: "acme"})
+	agenttest.Must(t, err)
+	h.SelectProject("acme")
+	web := h.Run("web", 64<<20)
+	h.Act("web", "suspend", api.ActionRequest{})
+	agenttest.Must(t, checkpoint.CPUClass.Write(h.Engine.MemoryDir(web.ID), runtime.CPUClass{Kind: "amd64"}))
+	h.Engine.With(func(e *agenttest.Engine) { e.ResumeErr = errors.New("the volume group is absent") })
+	h.WantRejected("web", "resume", api.ActionRequest{}, api.CodeFailed, "absent")
+
+	for _, action := range []string{"stop", "restart"} {
+		h.WantRejected("web", action, api.ActionRequest{}, api.CodeRefused, "saved memory")
+	}
+	_, err = h.SuspendProject(t.Context(), "acme", "unpaid")
+	agenttest.Must(t, err)
+	h.WaitForState("web", cluster.Suspended, 0)
+	h.Engine.With(func(e *agenttest.Engine) { e.ResumeErr = nil })
+	_, err = h.ResumeProject(t.Context(), "acme")
+	agenttest.Must(t, err)
+	h.WaitForState("web", cluster.Running, 0)
+	wantOneBoot(h)
 }

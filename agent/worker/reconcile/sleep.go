@@ -25,8 +25,10 @@ import (
 
 // whileAsleep decides for a container whose saved memory this host may wake. Package sleep reports its state.
 func whileAsleep(c *cluster.Container, l observedState) action {
-	// A start of a failed container begins a new epoch, but asks only for another attempt.
-	isRetried := c.Desired == cluster.WantRunning && c.State == cluster.Failed && l.Sleep.Epoch != c.Epoch
+	// After a failed wake, a new epoch asks only for another attempt: at once, or when its project is resumed.
+	wakeFailed := c.State == cluster.Failed || c.State == cluster.Starting && c.DiskFault != nil
+	mustRunAgain := c.Desired == cluster.WantRunning || c.Held == cluster.WantRunning
+	isRetried := wakeFailed && mustRunAgain && l.Sleep.Epoch != c.Epoch
 	switch {
 	case c.Desired == cluster.WantSuspended, isRetried:
 		return action{Do: doKeepSuspended}

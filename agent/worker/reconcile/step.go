@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -285,7 +286,8 @@ func (rc *Reconciler) commitReport(ctx context.Context, report state.ReportConta
 			report.Detail = fmt.Sprintf("dropped %d of the datagrams that it had received but not read", n)
 		}
 	}
-	if report.State == cluster.Suspended || report.State == cluster.Failed {
+	mayHaveMemory := []cluster.ContainerState{cluster.Suspended, cluster.Starting, cluster.Failed}
+	if slices.Contains(mayHaveMemory, report.State) {
 		class, _ := checkpoint.CPUClass.Read(rc.Checkpointer.MemoryDir(report.ID)) // the scheduler can do without it
 		report.SavedCPUClass = class.Name()
 	}

@@ -82,7 +82,7 @@ func TestCommandsAfterAFailedWakeCostNoMemory(t *testing.T) {
 	k.inside("web", "echo kept >/dev/shm/mark; httpd </dev/null >/dev/null 2>&1")
 	wantFailure := func(command, why string) {
 		t.Helper()
-		if r := k.try(command, "web"); r.code == 0 || !strings.Contains(r.String(), why) {
+		if r := k.try(append(strings.Fields(command), "web")...); r.code == 0 || !strings.Contains(r.String(), why) {
 			t.Fatalf("%s must fail with %q: %v", command, why, r)
 		}
 	}
@@ -95,6 +95,7 @@ func TestCommandsAfterAFailedWakeCostNoMemory(t *testing.T) {
 	wantFailure("restart", "saved memory")
 	wantFailure("start", "missing")
 	wantFailure("stop", "saved memory")
+	wantFailure("set --feature nesting", "saved memory")
 	k.mustOn("host2", "mv /var/lib/vzcluster/away "+layer)
 	k.vz("start", "web")
 	k.inside("web", "cat /dev/shm/mark")

@@ -184,6 +184,13 @@ func stops(want cluster.Desired) bool {
 	return want == cluster.WantStopped || want == cluster.WantDestroyed
 }
 
+// errNotResumed refuses a request that would cost a failed container its saved memory.
+func errNotResumed(c *cluster.Container) error {
+	return api.Errorf(api.CodeRefused,
+		fmt.Sprintf("resume it with 'vzcluster start %s', or discard its memory with 'vzcluster stop --force %s'",
+			c.Key(), c.Key()), "%s has failed to resume, and still has its saved memory", c.Ref())
+}
+
 // checkAction rejects an action that cannot succeed or would discard a suspended container's memory without --force.
 func (cc *Controller) checkAction(
 	ctx context.Context, c *cluster.Container, action string, req api.ActionRequest,
@@ -199,9 +206,7 @@ func (cc *Controller) checkAction(
 			fmt.Sprintf("resume it with 'vzcluster start %s', or discard its memory with 'vzcluster stop --force %s'",
 				c.Key(), c.Key()), "%s is suspended", c.Ref())
 	case c.FailedWithMemory() && discardsMemory:
-		return api.Errorf(api.CodeRefused,
-			fmt.Sprintf("try again with 'vzcluster start %s', or discard its memory with 'vzcluster stop --force %s'",
-				c.Key(), c.Key()), "%s could not be resumed, and still has its saved memory", c.Ref())
+		return errNotResumed(c)
 	case c.State == cluster.Suspended && resumes:
 		_, err := cc.checkRestore(ctx, c, "")
 		return err

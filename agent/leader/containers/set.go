@@ -91,6 +91,11 @@ func (cc *Controller) prepareSet(ctx context.Context, old *cluster.Container, se
 	if err != nil {
 		return err
 	}
+	hadNesting := slices.Contains(old.Features, cluster.FeatureNesting)
+	hasNesting := slices.Contains(old.Features.With(set.Features), cluster.FeatureNesting)
+	if hadNesting != hasNesting && old.FailedWithMemory() { // the commit refuses it for a suspended container
+		return errNotResumed(old)
+	}
 	if err := cc.checkLimits(ctx, old, next.Limits); err != nil {
 		return err
 	}

@@ -59,7 +59,11 @@ func (mc *Controller) resolve(
 	}
 	to = cmp.Or(req.To, c.Host)
 	s := mc.Store.State()
-	if err := s.CheckStorageMove(c, to, req.Storage); err != nil {
+	checked := *c
+	if c.FailedWithMemory() { // its memory has the same requirements
+		checked.State = cluster.Suspended
+	}
+	if err := s.CheckStorageMove(&checked, to, req.Storage); err != nil {
 		return nil, "", err
 	}
 	if to != c.Host {

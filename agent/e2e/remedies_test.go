@@ -16,7 +16,9 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
@@ -267,4 +269,62 @@ func TestRunningHostGetsAnotherAddress(t *testing.T) {
 	k.waitForOutput(moved, true, "exec", "web", "--", "cat", "/etc/resolv.conf")
 	k.migrate("web", "host1")
 	k.wantInside("web", "cat /dev/shm/note", "kept")
+}
+
+func TestRemedyForALostRestoreFromTheTrash(t *testing.T) {
+	testenv.NeedLong(t)
+	k := ownLab(t, "lost-undo", 2)
+	k.ensureTemplate("busybox")
+	k.vz("run", "web", "--template", "busybox", "--host", "host2")
+	k.inside("web", "echo kept >/note; sync")
+	k.vz("destroy", "-y", "web")
+	k.must(k.lab.Kill(t.Context(), "host2", true))
+	k.try("trash", "restore", "web") // it may report that host2 is down
+	k.waitForOutput("web", false, "trash", "ls")
+	k.must(k.lab.PowerOff(t.Context(), "host1"))
+	k.must(k.lab.Start(t.Context(), "host2"))
+	k.entry = "host2"
+
+	k.eventually("recover", "--yes")
+	k.waitForOutput("web", true, "trash", "ls")
+	k.eventually("trash", "restore", "web")
+	k.vz("start", "web")
+	k.wantInside("web", "cat /note", "kept")
+}
+
+func TestStartOverDuringAMigration(t *testing.T) {
+	testenv.NeedLong(t)
+	k := ownLab(t, "start-over", 2, func(o *lab.Options) { o.Faults = true })
+	k.run("web", "busybox", "--host", "host1")
+	point := filepath.Join(k.lab.FaultDir("host1"), string(migrate.FailpointSourceRound))
+	k.must(os.WriteFile(point, []byte("hold"), 0o600))
+	k.inside("web", "echo kept >/note; sync")
+	migration := k.command(t.Context(), "host1", "migrate", "web", "host2")
+	k.must(migration.Start())
+	k.waitFor("the copy of the disk", recoveryTimeout, func() error {
+		_, err := os.Stat(point + ".reached")
+		return err
+	})
+	for _, host := range []string{"host2", "host1"} { // the target first, so that it cannot clean up
+		k.must(k.lab.Kill(t.Context(), host, true))
+		k.mustOn(host, "cd /var/lib/vzcluster; rm -r identity raft")
+	}
+	_ = migration.Process.Kill() // it may have ended with its agent
+	_ = migration.Wait()
+
+	for _, host := range k.lab.Hosts() {
+		k.must(k.lab.Start(t.Context(), host))
+	}
+	k.vz("init")
+	k.join("host2")
+	k.waitForOutput("may be incomplete", true, "orphan", "ls")
+	k.waitForOutput("host1", true, "orphan", "ls")
+	for _, orphan := range vzJSON[[]api.Orphan](k, "orphan", "ls") {
+		if !orphan.Record.Incoming {
+			k.vz("orphan", "adopt", orphan.ID)
+		}
+	}
+	k.vz("start", "web")
+	k.migrate("web", "host2")
+	k.wantInside("web", "cat /note", "kept")
 }

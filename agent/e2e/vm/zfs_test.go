@@ -153,26 +153,37 @@ func (k *kit) fillDatasets() {
 	k.inside("large", "dd if=/dev/urandom of=/large bs=1M count=60 conv=fsync")
 	fill("tank/data")
 	k.vz("project", "create", "noted") // the second machine must store that entry of the log
-	k.waitFor("the fault of the host", func() error {
-		if status, _ := k.try(nil, "status"); !strings.Contains(status, "its disk is full") {
-			time.Sleep(pollInterval)
-			return errors.New(status)
-		}
-		return nil
-	})
+	k.waitForFullDisk(true)
 	// ZFS writes so slowly near a quota that a command may end before it takes effect.
 	k.waitFor("the stop", func() error { _, err := k.try(nil, "stop", "db"); return err })
 	_, _ = k.try(nil, "destroy", "large", "-y", "-f", "--now")
-	k.waitFor("the free space", func() error {
-		if status, _ := k.try(nil, "status"); strings.Contains(status, "its disk is full") {
-			time.Sleep(pollInterval)
-			return errors.New(status)
-		}
-		return nil
-	})
+	k.waitForFullDisk(false)
 	k.on("host2", "zfs set quota=none tank/data")
 	k.vz("start", "db", "--timeout", "4m") // it replays the journal, whose blocks the full dataset has refused
 	k.vz("snapshot", "create", "db", "after")
 	k.inside("db", "md5sum -c /sums")
 	k.checkDisks("db")
+
+	k.t.Log("a snapshot of the dataset holds the reserve, so only a larger quota helps")
+	k.on("host2", "rm /var/lib/vzcluster/filler; zfs snapshot tank/data@held")
+	fill("tank/data")
+	k.vz("project", "create", "noted-again")
+	k.waitForFullDisk(true)
+	k.on("host2", "zfs set quota=2G tank/data")
+	k.waitForFullDisk(false)
+	k.vz("start", "db", "--timeout", "4m")
+	k.inside("db", "md5sum -c /sums")
+}
+
+// waitForFullDisk waits until the status names a full disk, or until it names none.
+func (k *kit) waitForFullDisk(full bool) {
+	k.t.Helper()
+	k.waitFor(fmt.Sprint("a disk is full: ", full), func() error {
+		status, _ := k.try(nil, "status")
+		if status == "" || strings.Contains(status, "its disk is full") != full {
+			time.Sleep(pollInterval)
+			return errors.New(status)
+		}
+		return nil
+	})
 }

@@ -40,7 +40,7 @@ func everyCommand() []Command {
 		AddTemplateCopy{digest("a"), "h1"},
 		DropTemplate{Name: "deb"},
 		create(101, "h1"),
-		SetDesired{101, cluster.WantRunning, true, 7, at(1), true, true, true},
+		SetDesired{101, cluster.WantRunning, true, 7, at(1), true, true, true, true},
 		SetContainer{ID: 101, Values: merged(cluster.ValuesOf(limits), cluster.Values{"name": name})},
 		ReportContainer{
 			101, "h1", math.MaxUint64, cluster.Running, "fine", true, true, true, true, "m", 2, "failed", gib, gib,

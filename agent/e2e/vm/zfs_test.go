@@ -149,7 +149,7 @@ func (k *kit) fillDatasets() {
 	}
 	k.on("host2", "zfs set quota=none tank/pool")
 
-	k.run("large", "busybox", "--host", "host2", "--disk", "128M")
+	k.vz("run", "large", "--template", "busybox", "--ram", "128M", "--cpus", "0", "--host", "host2", "--disk", "128M")
 	k.inside("large", "dd if=/dev/urandom of=/large bs=1M count=60 conv=fsync")
 	fill("tank/data")
 	k.vz("project", "create", "noted") // the second machine must store that entry of the log

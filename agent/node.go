@@ -310,6 +310,7 @@ func (a *Agent) runNode(n *node, key string) {
 	a.spawn("meter", n.meter.Run)
 	a.spawn("samples", n.sampler.Run)
 	a.spawn("migrations", n.migrator.Runner.Run)
+	a.spawn("forgotten migrations", afterReplay(n.migrator.Host.RemoveForgotten))
 	a.spawn("preflight", n.checker.Run)
 	a.spawn("migration listener", func(ctx context.Context) error {
 		return n.migrator.Serve(ctx, n.listener.For(peer.ProtoMigrate))

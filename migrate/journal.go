@@ -98,3 +98,11 @@ func Unfinished(disk FileSystem, dir string) (operations []string, err error) {
 	}
 	return operations, err
 }
+
+// RemoveFiles removes the checkpoint, the journal and the marker of an operation from dir, in that order.
+func RemoveFiles(disk FileSystem, dir, operation string) (err error) {
+	for _, suffix := range []string{"", ".json", ".json.new", ".source"} {
+		err = errors.Join(err, disk.RemoveAll(filepath.Join(dir, operation+suffix)))
+	}
+	return err
+}

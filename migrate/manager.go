@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"maps"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -235,9 +236,7 @@ func (mgr *Manager) removeFiles(ctx context.Context, op *cluster.Operation) {
 	}
 	images := mgr.source.imagesOf(op.ID)
 	err := mgr.source.Host.WaitForCRIU(ctx, images)
-	for _, left := range []string{images, images + ".json", images + ".json.new", images + ".source"} {
-		err = errors.Join(err, mgr.source.Disk.RemoveAll(left))
-	}
+	err = errors.Join(err, RemoveFiles(mgr.source.Disk, filepath.Dir(images), op.ID))
 	if err != nil {
 		mgr.log.Warn("failed to remove the files of a migration", "operation", op.ID, "error", err)
 	}

@@ -274,6 +274,23 @@ func Unfinished(cfg config.Config) ([]string, error) {
 	return migrate.Unfinished(migrate.LocalDisk{}, journalDir(cfg))
 }
 
+// RemoveForgotten removes the files of the unfinished migrations that the cluster does not know, as after the loss of
+// its log. They would keep every container of this host from starting without a leader. The replica must have replayed
+// its log. A failure is only logged, and the next agent tries again.
+func (mh *Host) RemoveForgotten(context.Context) error {
+	begun, err := Unfinished(mh.Config)
+	s := mh.Store.State() // after the list, so that it has a migration that has just begun
+	for _, id := range begun {
+		if id != "" && s.Operation(id) == nil {
+			err = errors.Join(err, migrate.RemoveFiles(migrate.LocalDisk{}, journalDir(mh.Config), id))
+		}
+	}
+	if err != nil {
+		mh.Log.Warn("failed to remove the files of a migration that the cluster does not know", "error", err)
+	}
+	return nil
+}
+
 // metered reports the source's usage before it finishes a migration, because a plan may remove the host right after.
 type metered struct {
 	*migrate.ClusterCoordinator

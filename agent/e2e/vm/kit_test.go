@@ -74,7 +74,7 @@ func (k *kit) randomizeAddresses() {
 	}
 }
 
-// logAgentsOnFailure prints the end of each agent's log if the test has failed.
+// logAgentsOnFailure prints the end of the logs of each agent and kernel if the test has failed.
 func (k *kit) logAgentsOnFailure() {
 	if !k.t.Failed() {
 		return
@@ -82,8 +82,8 @@ func (k *kit) logAgentsOnFailure() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	for _, m := range k.lab.Machines() {
-		out, err := m.Run(ctx, "journalctl -q -o cat -u vzcluster | grep -v -e part=raft -e part=gossip | tail -n 40",
-			nil)
+		out, err := m.Run(ctx, `journalctl -q -o cat -u vzcluster | grep -v -e part=raft -e part=gossip | tail -n 40
+			dmesg | tail -n 20`, nil)
 		k.t.Logf("log of %s (%v):\n%s", m.Name, err, out)
 	}
 }

@@ -90,8 +90,8 @@ func (c client) setChain(ctx context.Context, image string, inherited, now chain
 
 // clone clones a disk and maps the clone. It inserts a base if the clone would have the depth long.
 //
-// A failover and a migration wait for it, and each program takes at least 0.1 s. So only the snapshot, the clone and
-// the mapping follow each other, and the other programs run beside them.
+// A failover and a migration wait for it, and each program takes at least 0.1 s. So only the snapshot, the clone, its
+// metadata and the mapping follow each other, and the other programs run beside them.
 func (p *Pool) clone(ctx context.Context, from, to string, long int) error {
 	var stored, now chain
 	chainRead := wait.Async(func() (err error) {
@@ -114,8 +114,11 @@ func (p *Pool) clone(ctx context.Context, from, to string, long int) error {
 	}
 	if err == nil {
 		// This must not wait until after the boot. A crash would leave a depth that is too low in all later clones.
-		rest.Go(func() error { return p.setChain(ctx, p.image(to), stored, now) })
-		rest.Go(func() error { return p.mappings.add(ctx, to) })
+		// Nor may it overlap with the mapping; see hasLostParent.
+		err = p.setChain(ctx, p.image(to), stored, now)
+	}
+	if err == nil {
+		err = p.mappings.add(ctx, to)
 	}
 	return errors.Join(err, rest.Wait())
 }

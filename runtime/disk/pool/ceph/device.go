@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -117,13 +116,9 @@ func (m *mappings) add(ctx context.Context, id string) error {
 
 // register gives a locked disk the link to its device, and returns that device. For "" it maps the disk first.
 func (m *mappings) register(ctx context.Context, id, device string) (string, error) {
-	if device == "" {
-		// With noshare, an entry in the blocklist stops one disk, and not all of this host.
-		out, err := m.run(ctx, "rbd", "device", "map", "--options", "noshare", m.pool+"/"+m.prefix+id)
-		if err != nil {
-			return "", err
-		}
-		device = strings.TrimSpace(string(out))
+	device, err := m.mapWhole(ctx, m.pool+"/"+m.prefix+id, device)
+	if err != nil {
+		return "", err
 	}
 	sequence := sequenceOf(device)
 	if sequence == "" {

@@ -22,8 +22,8 @@ status*) beside "lock ls"; echo "{\"watchers\": $WATCHERS}" ;;
 "lock rm"*) exit "$LOCK_RM" ;;
 "snap create"*) beside "image-meta list" ;;
 "image-meta list"*) beside "snap create"; echo '{"vzcluster.depth": "3"}' ;;
-"image-meta set"*) beside "device map" ;;
-"device map"*) beside "image-meta set"; echo none ;;
+"image-meta set"*) touch "$CALLS.set" ;;
+"device map"*) [ -e "$CALLS.set" ] && echo none ;;
 ls*) echo "$IMAGES" ;;
 esac
 `
@@ -80,7 +80,7 @@ func wantMapping(t *testing.T, err error) {
 	}
 }
 
-func TestTakeoverRunsEightProgramsInFiveSteps(t *testing.T) {
+func TestTakeoverRunsEightProgramsInSixSteps(t *testing.T) {
 	p, calls := recordedPool(t, lockOfA, watchA)
 	testenv.Must(t, p.Fence(t.Context(), "old"))
 	wantMapping(t, p.Clone(t.Context(), "old", "new"))
@@ -89,19 +89,20 @@ func TestTakeoverRunsEightProgramsInFiveSteps(t *testing.T) {
 		[]string{"lock rm --rbd-blocklist-on-break-lock true --rbd-blocklist-expire-seconds " + blockSeconds},
 		[]string{"snap create --no-progress --rbd-blocklist-expire-seconds " + blockSeconds, "image-meta list"},
 		[]string{"clone"},
-		[]string{"device map", "image-meta set " + p.image("new") + " " + depthKey + " 4"})
+		[]string{"image-meta set " + p.image("new") + " " + depthKey + " 4"},
+		[]string{"device map"})
 
 	testenv.Must(t, p.Shorten(t.Context()), p.Shorten(t.Context()))
 	wantSteps(t, calls(), []string{"snap rm"}, []string{"ls", "ls"})
 }
 
-func TestHandOverRunsSixProgramsInThreeSteps(t *testing.T) {
+func TestHandOverRunsSixProgramsInFourSteps(t *testing.T) {
 	p, calls := recordedPool(t, lockOfA, watchA)
 	wantMapping(t, p.HandOver(t.Context(), "old", "new"))
 	wantSteps(t, calls(),
 		[]string{"snap create", "image-meta list"},
 		[]string{"clone"},
-		[]string{"device map", "image-meta set", "snap rm"})
+		[]string{"image-meta set", "device map", "snap rm"}) // the removal runs beside the last two steps
 }
 
 func TestFenceBlocksEveryClient(t *testing.T) {

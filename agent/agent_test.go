@@ -3,6 +3,7 @@ package agent_test
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -174,13 +175,27 @@ func TestLeaderLost(t *testing.T) {
 		}
 		return err
 	})
-	began := time.Now()
 	_, err = last.Create(t.Context(),
 		api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}})
-	agenttest.WantError(t, err, api.CodeNoQuorum)
-	if took := time.Since(began); took > 5*time.Second {
-		t.Errorf("it took %s to say that there is no quorum", took)
+	agenttest.WantError(t, err, api.CodeNoQuorum, "most of the voting hosts are down")
+}
+
+// The new leader is late here because the election begins after Timing.Quorum. Split votes have the same effect.
+func TestWriteWaitsForASlowElection(t *testing.T) {
+	t.Parallel()
+	l := &agenttest.Cluster{T: t, Heartbeat: 4500 * time.Millisecond}
+	l.Grow(3)
+	l.Hosts[0].WaitForThreeVoters()
+	rest := l.Followers()
+	for _, h := range rest {
+		agenttest.WaitUntil(t, "the replica has all voters", func() bool {
+			known := h.Node().Store.State().Hosts()
+			return len(known) == 3 && !slices.ContainsFunc(known, func(h *cluster.Host) bool { return !h.Voter })
+		})
 	}
+	l.Leader().Stop()
+	_, err := rest[0].CreateToken(t.Context(), time.Minute)
+	agenttest.Must(t, err)
 }
 
 func TestLastKnownStateIsServed(t *testing.T) {

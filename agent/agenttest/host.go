@@ -93,7 +93,7 @@ func (h *Host) deps() agent.Deps {
 			h.T.Name())
 	}
 	if !l.RealTiming {
-		deps.Raft.HeartbeatTimeout = 900 * time.Millisecond
+		deps.Raft.HeartbeatTimeout = cmp.Or(l.Heartbeat, 900*time.Millisecond)
 		deps.Timing = config.Timing{
 			Quorum: 4 * time.Second, Stale: time.Second, DeadHost: cmp.Or(l.DeadHost, time.Second),
 			Retry:   20 * time.Millisecond,

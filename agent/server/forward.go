@@ -33,30 +33,55 @@ type forwarder struct {
 // fails writes with api.CodeNoQuorum.
 func (fw *forwarder) onLeader(h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		read := r.Method == http.MethodGet
-		timeout := fw.Timing.Quorum
-		if read {
-			timeout = fw.Timing.Stale
-		}
-		ctx, cancel := context.WithTimeout(r.Context(), timeout)
-		defer cancel()
-		for stale := read && rpc.Flag(r, "stale"); !stale; stale = fw.Store.WaitForChange(ctx) != nil {
-			leader, isLeader := fw.Store.Leader()
-			if isLeader {
-				h(w, r)
-				return
+		if r.Method != http.MethodGet {
+			if err := fw.write(h, w, r); err != nil {
+				rpc.Respond(w, nil, err)
 			}
-			if leader != "" && leader != fw.Host && fw.forward(leader, w, r) {
-				return
-			}
+			return
 		}
-		if !read {
-			rpc.Respond(w, nil, fw.Store.ErrNoLeader())
+		if !rpc.Flag(r, "stale") && fw.tryLeader(fw.Timing.Stale, h, w, r) {
 			return
 		}
 		w.Header().Set(api.HeaderStale, "1")
 		h(w, r.WithContext(context.WithValue(r.Context(), staleKey{}, true)))
 	}
+}
+
+// electionWaits is how often a write waits for Timing.Quorum while most voters respond. Busy hosts can split the vote,
+// and two such elections take longer than one wait.
+const electionWaits = 3
+
+// write runs h on the leader. It returns an error, with nothing written, if there is none.
+func (fw *forwarder) write(h http.HandlerFunc, w http.ResponseWriter, r *http.Request) error {
+	for range electionWaits {
+		if fw.tryLeader(fw.Timing.Quorum, h, w, r) {
+			return nil
+		}
+		if err := fw.Store.CheckElectable(r.Context()); err != nil {
+			return err
+		}
+	}
+	return api.Errorf(api.CodeNoQuorum, "check their load, disks and network with 'vzcluster status', and try again",
+		"no leader was found, although most of the voting hosts respond")
+}
+
+// tryLeader runs h on the leader. It returns false, with nothing written, if it finds none in time.
+func (fw *forwarder) tryLeader(limit time.Duration, h http.HandlerFunc, w http.ResponseWriter, r *http.Request) bool {
+	ctx, cancel := context.WithTimeout(r.Context(), limit)
+	defer cancel()
+	for ctx.Err() == nil {
+		leader, isLeader := fw.Store.Leader()
+		if isLeader {
+			h(w, r)
+			return true
+		}
+		anotherLeads := leader != "" && leader != fw.Host
+		if anotherLeads && fw.forward(leader, w, r) {
+			return true
+		}
+		_ = fw.Store.WaitForChange(ctx) // it fails only with ctx
+	}
+	return false
 }
 
 // staleKey marks a request that is served from the local replica instead of the leader's.

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/peer"
@@ -70,6 +72,31 @@ func (s *Store) ErrNoLeader() error {
 		return errDiskFull(full...)
 	}
 	return rpc.ErrNoQuorum()
+}
+
+// CheckElectable returns nil if an election can succeed: most voters respond now, and no voter's disk is full.
+// Otherwise it returns the obstacle, with api.CodeNoQuorum.
+func (s *Store) CheckElectable(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, peer.DialTimeout)
+	defer cancel()
+	voters := s.voters()
+	var responses atomic.Int64
+	var calls sync.WaitGroup
+	for _, h := range voters {
+		calls.Go(func() {
+			if s.peers.Alive(h.Name) && s.peers.Reachable(ctx, h.Name) {
+				responses.Add(1)
+			}
+		})
+	}
+	calls.Wait()
+	if int(responses.Load()) <= len(voters)/2 {
+		return rpc.ErrNoQuorum()
+	}
+	if full := s.FullVoters(); len(full) > 0 {
+		return errDiskFull(full...)
+	}
+	return nil
 }
 
 // ErrLeaderLost returns the error for a request that the leader did not answer but may have executed.

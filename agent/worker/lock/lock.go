@@ -85,7 +85,8 @@ func (t *Table) Acquire(ctx context.Context, id int, mode Mode, why string) (unl
 }
 
 // Share takes the lock in the mode Root or Disks, once no step runs. It refuses a container that is not on this host or
-// has an operation. A revocation cancels the returned context. Call unlock exactly once.
+// has an operation, and one whose template is no longer that of c. A revocation cancels the returned context. Call
+// unlock exactly once.
 func (t *Table) Share(ctx context.Context, c *cluster.Container, mode Mode, why string) (
 	_ context.Context, unlock func(), _ error,
 ) {
@@ -104,6 +105,10 @@ func (t *Table) Share(ctx context.Context, c *cluster.Container, mode Mode, why 
 	if !available || delaysShutdown {
 		return nil, nil, api.Errorf(api.CodeConflict, "try again in a moment",
 			"%s is being migrated or is busy with another operation", c.Ref())
+	}
+	if now.Digest != c.Digest { // the caller would mount the new layer over the old template
+		return nil, nil, api.Errorf(api.CodeConflict, "try again", "%s got another template during the request",
+			c.Ref())
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	return ctx, t.add(c.ID, &holder{mode: mode, why: why, revoke: cancel}), nil

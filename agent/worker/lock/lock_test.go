@@ -124,6 +124,9 @@ func TestShareRefuses(t *testing.T) {
 	}
 	want("on its host", c, Root|Disks)
 	want("an unknown container", &cluster.Container{}, 0)
+	outdated := *c
+	outdated.Digest = "sha256:" + strings.Repeat("b", 64)
+	want("with the record from before a reinstallation", &outdated, 0)
 	table.Host = "host2"
 	want("on another host", c, 0)
 	table.Host = "host1"

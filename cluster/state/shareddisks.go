@@ -316,7 +316,7 @@ func (s *State) RemovedHostsFor(pool, host string) []string {
 
 // LostInTakeover returns what a container on shared storage has only on its owner, as a list for a sentence.
 func (s *State) LostInTakeover(c *cluster.Container) (lost []string) {
-	hasMemory := c.State == cluster.Suspended || c.State == cluster.Sleeping
+	hasMemory := c.State == cluster.Suspended || c.State == cluster.Sleeping || c.FailedWithMemory()
 	if hasMemory && !s.CanResumeElsewhere(c) {
 		lost = append(lost, "its saved memory")
 	}

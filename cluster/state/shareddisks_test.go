@@ -91,6 +91,14 @@ func TestDisksStayUntilTheNewOwnerHasClones(t *testing.T) {
 	}
 }
 
+func TestTakeoverNamesTheMemoryOfAFailedResume(t *testing.T) {
+	s := must(t, onSharedStorage(t), SetDesired{ID: 101, Desired: cluster.WantRunning},
+		ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Failed, SavedCPUClass: "a"})
+	if lost := s.LostInTakeover(s.Container(101)); !slices.Equal(lost, []string{"its saved memory"}) {
+		t.Errorf("a takeover loses %q", lost)
+	}
+}
+
 func TestOnlyAStoppedContainerIsReassigned(t *testing.T) {
 	s := onSharedStorage(t)
 	running := must(t, s, SetDesired{ID: 101, Desired: cluster.WantRunning},

@@ -56,6 +56,7 @@ type Engine struct {
 	EditErr     error             // from an edit of files
 	UnmountErr  error             // from UnmountOnHost
 	RootErr     error             // from Root
+	UsageErr    error             // from DiskUsage
 	DiskFullErr error             // from DiskFull
 	ImageErr    error             // from WriteImage
 	Integrity   sync.Map          // path -> the result of VerifyImage until MarkImage; it needs no lock
@@ -259,8 +260,9 @@ func (e *Engine) UnmountOnHost(int, string) (err error) {
 	return err
 }
 
-func (e *Engine) DiskUsage(int) (runtime.DiskUsage, error) {
-	return runtime.DiskUsage{Space: runtime.Space{Bytes: 4096, Files: 3}, Own: 4096}, nil
+func (e *Engine) DiskUsage(int) (_ runtime.DiskUsage, err error) {
+	e.With(func(e *Engine) { err = e.UsageErr })
+	return runtime.DiskUsage{Space: runtime.Space{Bytes: 4096, Files: 3}, Own: 4096}, err
 }
 
 func (e *Engine) LayerSpace(int) (runtime.LayerSpace, error) {

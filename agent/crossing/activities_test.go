@@ -154,7 +154,7 @@ func switchToBase(ctx context.Context, s *subject) error {
 }
 
 func reinstall(ctx context.Context, s *subject) error {
-	_, err := s.client().Reinstall(ctx, s.name, api.ReinstallRequest{})
+	_, err := s.client().Reinstall(ctx, s.name, api.ReinstallRequest{Template: "tiny"})
 	return err
 }
 

@@ -125,16 +125,8 @@ func TestEveryActivityDuringASuspend(t *testing.T) {
 
 // meetSuspend reports whether the second activity has run.
 func meetSuspend(s *subject, verb string, second activity) bool {
-	release, firstResult := s.hold(action(verb), "suspend")
-	defer time.AfterFunc(patience, release).Stop()
-	secondErr := <-s.start(second)
-	release()
-	refusals := []api.Code{api.CodeLocked, api.CodeConflict, api.CodeRefused, api.CodeNotFound}
-	for _, err := range []error{<-firstResult, secondErr} {
-		if err != nil && !slices.Contains(refusals, api.CodeOf(err)) {
-			s.t.Errorf("want a refusal or success, got %s: %v", api.CodeOf(err), err)
-		}
-	}
+	firstErr, secondErr := s.overlap(action(verb), "suspend", second)
+	s.wantSuccessOrRefusal(firstErr, secondErr)
 	return secondErr == nil
 }
 

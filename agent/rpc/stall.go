@@ -9,11 +9,23 @@ import (
 // StallTimeout is how long a transfer that others wait for may be without progress.
 const StallTimeout = 10 * time.Minute
 
+// Interruptible returns the controller for a handler that sets read deadlines, and makes its response the last one on
+// the connection. Call it before the response begins.
+//
+// If a read deadline passes after the end of the body, the HTTP/1 server of Go 1.26 cancels the context of the
+// connection, but keeps the connection open. Every later request on it would begin with a canceled context.
+func Interruptible(w http.ResponseWriter, r *http.Request) *http.ResponseController {
+	if r.ProtoMajor == 1 {
+		w.Header().Set("Connection", "close")
+	}
+	return http.NewResponseController(w)
+}
+
 // LimitStalls returns a handler in which a read of the request's body fails after a timeout.
 func LimitStalls(timeout time.Duration, next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		limited := *r
-		limited.Body = timedBody{r.Body, r, http.NewResponseController(w), timeout}
+		limited.Body = timedBody{r.Body, r, Interruptible(w, r), timeout}
 		next(w, &limited)
 	}
 }

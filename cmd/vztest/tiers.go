@@ -49,6 +49,7 @@ var extraEndToEnd = []string{
 // extra lists the other tests of the third tier.
 var extra = []testID{
 	{"agent/crossing", "TestRestoreInPlaceDuringEveryOperation"},
+	{"agent/crossing", "TestTemplateCreationDuringEveryOperation"},
 	{"agent/e2e/vm", "TestSQLiteMigrates"},
 }
 
@@ -96,6 +97,8 @@ var deferred = []testID{
 
 	// They run hundreds of operations on whole agents.
 	{"agent/crossing", "TestEveryPair"},
+	{"agent/crossing", "TestEveryActivityDuringAnImport"},
+	{"agent/crossing", "TestEveryActivityDuringATemplateCreation"},
 	{"agent/crossing", "TestEveryActivityDuringASuspend"},
 	{"agent/crossing", "TestEveryActivityDuringARestoreInPlace"},
 	{"agent/crossing", "TestRestoreInPlaceMeetsEveryDisturbance"},

@@ -144,15 +144,12 @@ func (ca *ContainerAPI) withPath(
 	if err != nil {
 		return err
 	}
-	out := http.NewResponseController(w)
+	setDeadline := http.NewResponseController(w).SetWriteDeadline
+	if write { // the client must still get the answer
+		setDeadline = rpc.Interruptible(w, r).SetReadDeadline
+	}
 	err = ca.withRoot(r.Context(), c, write, func(ctx context.Context, root runtime.Inside) error {
-		interrupt := func() {
-			setDeadline := out.SetWriteDeadline
-			if write { // the client must still get the answer
-				setDeadline = out.SetReadDeadline
-			}
-			_ = setDeadline(time.Now().Add(copyGrace))
-		}
+		interrupt := func() { _ = setDeadline(time.Now().Add(copyGrace)) }
 		defer context.AfterFunc(ctx, interrupt)()
 		err := do(root, name, func(path string) error { return ca.checkMounts(c, root, path) })
 		if err != nil && ctx.Err() != nil {

@@ -47,16 +47,18 @@ func (ca *ContainerAPI) putRoot(w http.ResponseWriter, r *http.Request) (reply a
 	if err := ca.Guard.Prepare(ctx, c, ownership.Everything); err != nil {
 		return reply, rpc.Explain(ca.Host, err)
 	}
-	defer context.AfterFunc(ctx, func() { _ = http.NewResponseController(w).SetReadDeadline(time.Unix(1, 0)) })()
+	control := rpc.Interruptible(w, r)
+	defer context.AfterFunc(ctx, func() { _ = control.SetReadDeadline(time.Unix(1, 0)) })()
 	reply.Prepared, err = ca.unpackLayer(ctx, c, r.Body)
-	if ctx.Err() != nil && r.Context().Err() == nil {
+	if err == nil {
+		err = ca.Guard.Confirm(ctx, c)
+	}
+	wasInterrupted := err != nil && ctx.Err() != nil
+	if wasInterrupted || errors.Is(err, cluster.ErrStale) {
 		return reply, api.Errorf(api.CodeConflict, "import it again",
-			"the import was interrupted because %s was started, destroyed or migrated", c.Ref())
+			"the import was interrupted because %s was destroyed or migrated, or its agent has stopped", c.Ref())
 	}
-	if err != nil {
-		return reply, err
-	}
-	return reply, ca.Guard.Confirm(ctx, c)
+	return reply, err
 }
 
 // checkImported is Container.CheckImported, and also right if the replica does not know yet that the import has ended.

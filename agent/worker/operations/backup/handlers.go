@@ -43,15 +43,15 @@ type transfer struct {
 	ctx     context.Context // of the job
 	w       http.ResponseWriter
 	r       *http.Request
+	control *http.ResponseController
 	started bool // the response has begun
 	done    chan error
 }
 
 func (t *transfer) setDeadline(at time.Time) {
-	control := http.NewResponseController(t.w)
 	// Without deadlines, only the client can end a stall.
-	_ = control.SetReadDeadline(at)
-	_ = control.SetWriteDeadline(at)
+	_ = t.control.SetReadDeadline(at)
+	_ = t.control.SetWriteDeadline(at)
 }
 
 func (t *transfer) Read(p []byte) (int, error) {
@@ -107,7 +107,7 @@ func (j *job) withTransfer(ctx context.Context, do func(*transfer) error) error 
 
 // handleTransfer hands a request to the job of its operation. An error after the headers is sent in a trailer.
 func (s *Service) handleTransfer(w http.ResponseWriter, r *http.Request, kind cluster.OperationKind) {
-	t := &transfer{w: w, r: r, done: make(chan error, 1)}
+	t := &transfer{w: w, r: r, control: rpc.Interruptible(w, r), done: make(chan error, 1)}
 	err := s.offer(r.Context(), r.PathValue("id"), kind, t)
 	if err == nil {
 		err = rpc.Explain(s.Repositories.Host, <-t.done)

@@ -69,7 +69,7 @@ func TestPairsAreCountedForEachContainer(t *testing.T) {
 	for _, s := range exampleHistory() {
 		pairs.count(s)
 	}
-	const want = "6 of 10 commands succeeded, 4 pairs in a row on one container, 1 pairs at once"
+	const want = "6 of 10 commands succeeded with 2 flags, 4 pairs in a row on one container, 1 pairs at once"
 	if got := pairs.String(); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

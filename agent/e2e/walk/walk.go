@@ -65,6 +65,9 @@ func (r Report) String() string {
 		r.Outcomes[commands.Done], r.Outcomes[commands.Refused], r.Outcomes[commands.Unknown], r.Pairs, len(r.Findings))
 }
 
+// themeSteps is the number of random steps with one theme.
+const themeSteps = 20
+
 // walk is a walk in progress.
 type walk struct {
 	Options
@@ -75,6 +78,7 @@ type walk struct {
 	worlds  []model.World // each agrees with all observations so far
 	seen    model.World   // the last observation
 	focus   string        // the container of the last step
+	theme   commands.Theme
 	history []*step
 	report  Report
 }
@@ -106,6 +110,9 @@ func (w *walk) run(ctx context.Context) (err error) {
 		left := w.Duration - time.Since(began)
 		if w.Duration > 0 && left <= 0 {
 			break
+		}
+		if !w.Calm && n%themeSteps == 0 {
+			w.theme = commands.NewTheme(w.random)
 		}
 		withFaults := w.Duration > 0 && left.Seconds() < w.Faults*w.Duration.Seconds()
 		if err := w.takeWithRemedies(ctx, w.drawStep(withFaults)); err != nil {
@@ -166,11 +173,14 @@ func (w *walk) drawStep(withFaults bool) *step {
 		if i > 0 && w.chance(0.2) {
 			ct = w.pick(containers)
 		}
-		c, ok := commands.Draw(w.random, commands.Situation{
+		situation := commands.Situation{
 			World: world, Container: ct, Alone: count == 1, Patient: w.Calm, Work: w.Work, Docker: w.Docker != "",
-			Favor: func(name string) float64 { return w.favor(s, ct, name) },
-		})
-		if ok {
+			Theme: w.theme, Favor: func(name string) float64 { return w.favor(s, ct, name) },
+		}
+		if !w.Calm {
+			situation.Succeeded = w.report.Pairs.hasSucceeded
+		}
+		if c, ok := commands.Draw(w.random, situation); ok {
 			s.calls = append(s.calls, w.drawCall(c, i))
 		}
 	}

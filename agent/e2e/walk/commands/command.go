@@ -37,6 +37,15 @@ func (c Command) Words() []string {
 // String returns the words, without quotes.
 func (c Command) String() string { return strings.Join(c.Words(), " ") }
 
+// FlagNames returns the flags without their values.
+func (c Command) FlagNames() (names []string) {
+	for _, flag := range c.Flags {
+		name, _ := splitFlag(flag)
+		names = append(names, name)
+	}
+	return names
+}
+
 // Has reports whether the command has a flag.
 func (c Command) Has(flag string) bool { return len(c.values(flag)) > 0 }
 

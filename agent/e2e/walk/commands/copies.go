@@ -21,7 +21,7 @@ func copyRows() []row {
 }
 
 func hasFewSnapshots(d *draw) bool { return len(d.World.Snapshots(d.Container)) < 2 }
-func canGrow(d *draw) bool         { return !isCrowded(d) }
+func canGrow(d *draw) bool         { return d.fits(d.ct["project"], 1, 1) }
 
 func drawSnapshot(d *draw) bool {
 	names := []string{"s1", "s2.new", "layer.img"} // they become directories beside the files of the agent
@@ -149,9 +149,8 @@ func drawClone(d *draw) bool {
 	} else {
 		d.flag("name", name)
 	}
-	count := 1
-	if d.maybe(0.3, "count", "2") {
-		count = 2
+	count := d.drawCount(0.5, project)
+	if count > 1 {
 		d.mayFail(d.Has("volume"))
 	} else {
 		d.maybe(0.1, "hostname", "one", "two")

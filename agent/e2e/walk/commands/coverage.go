@@ -79,8 +79,8 @@ func Generated() map[string][]string {
 				continue
 			}
 			names := flags[r.name]
-			for _, flag := range c.Flags {
-				if name, _ := splitFlag(flag); !slices.Contains(names, name) {
+			for _, name := range c.FlagNames() {
+				if !slices.Contains(names, name) {
 					names = append(names, name)
 				}
 			}

@@ -41,8 +41,11 @@ type Situation struct {
 	Patient   bool   // no command gets a time limit that it is likely to exceed
 	Docker    bool   // each guest runs Docker
 	Work      string // the directory of the set-up
+	Theme     Theme
 	// Favor multiplies the weight of a command; nil: by 1.
 	Favor func(name string) float64
+	// Succeeded reports whether a command has already succeeded with a flag; nil: always.
+	Succeeded func(name, flag string) bool
 }
 
 // draw is a command that is being drawn.
@@ -70,7 +73,7 @@ func Draw(random *rand.Rand, s Situation) (Command, bool) {
 			continue // without a draw, so that a change of this row leaves a fixed walk as it is
 		}
 		if c, weight := r.drawIn(random, s); weight > 0 {
-			total += weight * favor
+			total += weight * favor * s.novelty(c)
 			drawn = append(drawn, c)
 			sums = append(sums, total)
 		}
@@ -80,6 +83,16 @@ func Draw(random *rand.Rand, s Situation) (Command, bool) {
 	}
 	i, _ := slices.BinarySearch(sums, random.Float64()*total)
 	return drawn[i], true
+}
+
+// novelty prefers a command that is sure to succeed with a flag that it has not yet succeeded with.
+func (s Situation) novelty(c Command) float64 {
+	const newFlag = 5
+	isNew := func(flag string) bool { return s.Succeeded != nil && !s.Succeeded(c.Name, flag) }
+	if c.MustSucceed && slices.ContainsFunc(c.FlagNames(), isNew) {
+		return newFlag
+	}
+	return 1
 }
 
 // drawIn returns a command of the row and its weight, which is 0 if there is none.
@@ -96,7 +109,7 @@ func (r row) drawIn(random *rand.Rand, s Situation) (Command, float64) {
 		}
 	}
 
-	weight := r.weight
+	weight := s.Theme.weight(r)
 	misplaced := r.traits&ofContainer != 0 && (d.ct[model.Trashed] == model.Yes) != (r.traits&inTrash != 0)
 	if misplaced || r.suits != nil && !r.suits(d) {
 		weight *= unsuited
@@ -112,8 +125,8 @@ func (r row) drawIn(random *rand.Rand, s Situation) (Command, float64) {
 	if r.traits&selects != 0 && s.Alone && d.chance(0.1) {
 		d.selectMany()
 	}
-	if r.traits&waits != 0 && !s.Patient && d.chance(0.3) {
-		d.flag("timeout", d.pick("50ms", "200ms", "1s"))
+	if r.traits&waits != 0 && !s.Patient {
+		d.maybe(0.3, "timeout", "50ms", "200ms", "1s")
 	}
 	return d.Command, weight
 }
@@ -200,9 +213,9 @@ func (d *draw) flag(name, value string) {
 	d.Flags = append(d.Flags, name)
 }
 
-// maybe adds a flag with the probability p, and reports whether it did.
+// maybe adds a flag with the probability p, which the theme changes, and reports whether it did.
 func (d *draw) maybe(p float64, name string, values ...string) bool {
-	if !d.chance(p) {
+	if !d.chance(d.Theme.chance(name, p)) {
 		return false
 	}
 	d.flag(name, d.pick(values...))
@@ -292,5 +305,16 @@ func isDown(d *draw) bool    { return !isUp(d) }
 
 func notSuspended(d *draw) bool { return d.ct[model.State] != model.Suspended }
 
-// isCrowded reports whether the project of the container is nearly full.
-func isCrowded(d *draw) bool { return !d.fits(d.ct["project"], 1, 1) }
+// isCrowded reports whether the project of the container lacks the space for two more.
+func isCrowded(d *draw) bool { return !d.fits(d.ct["project"], 2, 2) }
+
+// drawCount sometimes asks for two containers, mostly if they fit into the project. It returns their number.
+func (d *draw) drawCount(p float64, project string) int {
+	if !d.fits(project, 2, 2) {
+		p *= unsuited
+	}
+	if d.maybe(p, "count", "2") {
+		return 2
+	}
+	return 1
+}

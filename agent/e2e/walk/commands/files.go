@@ -2,7 +2,6 @@ package commands
 
 import (
 	"path"
-	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/e2e/walk/model"
 )
@@ -13,9 +12,9 @@ func fileRows() []row {
 		{"runscript", 0.5, ofContainer | overtaken, isUp, drawRunScript, always(writeNote)},
 		{"cp", 1.5, ofContainer | byDraw, notSuspended, drawCopy, always(copyNote)},
 		{"mount", 1, ofContainer, isStopped, nil, always(func(c *change) { c.ct[hostMount] = "/" })},
-		{"umount", 10, ofContainer, nil, drawUnmount, always(unmount)},
+		{"umount", 10, ofContainer | upkeep, nil, drawUnmount, always(unmount)},
 		{"snapshot mount", 0.5, ofContainer, nil, drawMountSnapshot, always(mountSnapshot)},
-		{"snapshot umount", 10, ofContainer, nil, drawUnmountSnapshot, always(unmount)},
+		{"snapshot umount", 10, ofContainer | upkeep, nil, drawUnmountSnapshot, always(unmount)},
 	}
 }
 
@@ -57,7 +56,7 @@ func mountSnapshot(c *change) { c.ct[hostMount] = c.arg(1) }
 
 func drawUnmountSnapshot(d *draw) bool {
 	d.add(d.ct[hostMount])
-	return strings.HasPrefix(d.ct[hostMount], "s")
+	return d.ct[hostMount] != "" && d.ct[hostMount] != "/"
 }
 
 func unmount(c *change) { c.ct[hostMount] = "" }

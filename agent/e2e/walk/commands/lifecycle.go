@@ -13,19 +13,19 @@ import (
 func lifecycleRows() []row {
 	const action = ofContainer | selects | waits | overtaken
 	return []row{
-		{"run", 7, waits | overtaken, hasSpace, drawCreate, create},
+		{"run", 7, waits | overtaken | upkeep, hasSpace, drawCreate, create},
 		{"create", 1, 0, hasSpace, drawCreate, create},
 		{"import", 0.7, 0, hasSpace, drawImport, importRoot},
-		{"start", 18, action, isDown, drawStart, always(start)},
+		{"start", 18, action | upkeep, isDown, drawStart, always(start)},
 		{"resume", 8, action, isSuspended, nil, always(start)},
 		{"stop", 7, action, isUp, drawStop, always(stop)},
 		{"restart", 2, action, isUp, drawRestart, always(restart)},
 		{"suspend", 3, action, isUp, drawForce, suspend},
 		{"sleep", 5, action, isUp, nil, sleep},
-		{"destroy", 8, action | confirms, isCrowded, drawDestroy, always(destroy)},
+		{"destroy", 8, action | confirms | upkeep, isCrowded, drawDestroy, always(destroy)},
 		{"undelete", 2, ofContainer | inTrash, nil, drawUndelete, undelete},
 		{"trash restore", 2, ofContainer | inTrash, nil, drawUndelete, undelete},
-		{"trash empty", 4, byDraw | waits | confirms, nil, drawEmptyTrash, always(emptyTrash)},
+		{"trash empty", 4, byDraw | waits | confirms | upkeep, nil, drawEmptyTrash, always(emptyTrash)},
 		{"migrate", 10, ofContainer | selects, nil, drawMigrate, always(migrate)},
 		{"failover", 5, ofContainer | waits | confirms | overtaken, hasStandby, drawForce, always(failOver)},
 		{"operation stop", 2, ofContainer, overlaps, drawStopOperation, nil},
@@ -66,10 +66,7 @@ func drawCreate(d *draw) bool {
 		d.drawSettings(0.1, nil, func(s setting) bool { return !s.onlySet })
 	}
 
-	count := 1
-	if d.maybe(0.07, "count", "2") {
-		count = 2
-	}
+	count := d.drawCount(0.07, project)
 	for _, path := range model.Paths() {
 		if count == 1 && d.chance(0.35) {
 			d.drawVolume(project, path)

@@ -34,6 +34,7 @@ const (
 	confirms                      // it needs --yes
 	overtaken                     // it fails if a later command asks for another state before it has finished
 	stepwise                      // it keeps the steps that it has made if it fails, and its effect allows for that
+	upkeep                        // it keeps the cluster usable, so every theme has it
 )
 
 var table = sync.OnceValue(func() []row {

@@ -90,3 +90,16 @@ func TestRetentionFollowsARename(t *testing.T) {
 		t.Errorf("%q have expired", got)
 	}
 }
+
+func TestRetentionSparesTheSeriesOfARemovedSchedule(t *testing.T) {
+	all := []Backup{
+		{ID: "db 1", Time: at(1), Name: "db", Container: 101, Schedule: "s"},
+		{ID: "db 2", Time: at(2), Name: "db", Container: 101, Schedule: "s"},
+		{ID: "web 1", Time: at(1), Name: "web", Container: 102, Schedule: "s"},
+		{ID: "web 2", Time: at(4), Name: "web", Container: 102, Schedule: "s"},
+	}
+	p := BackupSchedule{Schedule: Schedule{Name: "s", Created: at(3), Keep: Retention{Last: 1}}}
+	if got := p.Expired("", all); !slices.Equal(got, []string{"web 1"}) {
+		t.Errorf("%q have expired", got)
+	}
+}

@@ -163,7 +163,8 @@ type BackupSchedule struct {
 
 // Expired returns the IDs of the backups that the schedule made in a cluster and no longer keeps. Backups of the same
 // project, name and origin form one series. So a restore in place continues it, and a new container does not. A
-// renamed container counts with the name in its newest backup.
+// renamed container counts with the name in its newest backup. A series that ended before the schedule was created is
+// that of a removed schedule with the same name, and stays.
 func (p *BackupSchedule) Expired(cluster string, all []Backup) (ids []string) {
 	type key struct {
 		name    string
@@ -183,6 +184,9 @@ func (p *BackupSchedule) Expired(cluster string, all []Backup) (ids []string) {
 		}
 	}
 	for _, backups := range series {
+		if newest := backups[0]; newest.Time.Before(p.Created) {
+			continue
+		}
 		for _, b := range expired(p.Keep, backups, func(b Backup) time.Time { return b.Time }) {
 			ids = append(ids, b.ID)
 		}

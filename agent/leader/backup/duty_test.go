@@ -139,6 +139,24 @@ func TestRestoreTakesTheNameOfAnOriginalThatIsBeingDeleted(t *testing.T) {
 	}
 }
 
+func TestRestoreInPlaceOfARenamedContainerContinuesIt(t *testing.T) {
+	for name, continues := range map[string]bool{"renamed": true, "b": false} {
+		f := newFixture(t)
+		m := f.s.Backups().Manifest(&cluster.Operation{Container: 101, Backup: &cluster.BackupJob{}}, minute(0))
+		f.apply(state.SetContainer{ID: 101, Values: cluster.Values{"name": "renamed"}})
+		op := newOperation(cluster.OpRestore, cluster.BackupJob{Target: "nas", ID: "abc"})
+		begin := state.BeginRestore{
+			Operation: op, Manifest: *m, Options: cluster.RestoreOptions{Host: "host1", Name: name, Replace: true},
+		}
+		followRename(f.s, &begin)
+		f.apply(begin)
+		restored := f.s.Container(f.s.Operation(op.ID).Container)
+		if m.Backup.IsOf(restored) != continues || (restored.Hostname == "a") != continues {
+			t.Errorf("in place of %s, it has the origin %v and the hostname %s", name, restored.Origin, restored.Hostname)
+		}
+	}
+}
+
 // begin starts an operation on the target, for a container unless id is 0.
 func (f *fixture) begin(kind cluster.OperationKind, id int, job cluster.BackupJob) *cluster.Operation {
 	job.Target = "nas"

@@ -80,6 +80,7 @@ func (c *Controller) restore(ctx context.Context, begin state.BeginRestore) (op 
 		o.Name = name
 	}
 	begin.Admin = caller.Unrestricted()
+	followRename(c.Store.State(), &begin)
 	if begin.IsCopy() && begin.Original(c.Store.State()) == nil {
 		prepareCopy(c.Store.State(), &begin)
 	}
@@ -115,6 +116,20 @@ func (c *Controller) restore(ctx context.Context, begin state.BeginRestore) (op 
 		return err
 	})
 	return op, err
+}
+
+// followRename gives the manifest the present name of its container, if the restore replaces that container. The
+// restore would otherwise be a copy, which does not continue the series of backups.
+func followRename(s *state.State, begin *state.BeginRestore) {
+	original := begin.Original(s)
+	m := &begin.Manifest
+	if original == nil || original.Project != m.Container.Project || !m.Backup.IsOf(original) {
+		return
+	}
+	renamed := *m.Container
+	renamed.Name = original.Name
+	m.Container = &renamed
+	m.Backup.Name = original.Name
 }
 
 // prepareCopy takes from the manifest of a restore the settings that belong only to the backup's container. It

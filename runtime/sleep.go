@@ -160,6 +160,16 @@ type StandInEvents interface {
 // ErrWanted reports that a container did not fall asleep, because a packet for it arrived meanwhile.
 var ErrWanted = errors.New("a packet arrived for it")
 
+// NotReadyError reports that a restore has failed for something that its host lacks, such as a directory or a device.
+// The saved memory may be intact.
+type NotReadyError struct{ Err error }
+
+// Error implements error.
+func (e NotReadyError) Error() string { return e.Err.Error() }
+
+// Unwrap returns the cause.
+func (e NotReadyError) Unwrap() error { return e.Err }
+
 // ResumeError reports that saved memory could not be restored. The memory is kept.
 type ResumeError struct {
 	Err    error

@@ -9,13 +9,17 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/pages"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
+	"github.com/vzcluster/vzcluster/runtime/sys/hostpath"
 )
 
 // Suspender suspends containers to disk and resumes them.
@@ -113,7 +117,7 @@ func (su *Suspender) resume(ctx context.Context, s runtime.Spec) error {
 		return errors.Join(err, renameSynced(images, old))
 	}
 	if err != nil {
-		failed := runtime.ResumeError{Err: err}
+		failed := runtime.ResumeError{Err: blameEmptyDir(s, err)}
 		unusable := errors.As(err, new(runtime.WrongHostError)) || errors.Is(err, formatversion.ErrOlder)
 		if unusable || errors.As(err, new(runtime.ChangedFilesError)) {
 			failed.Remedy = fmt.Sprintf("discard the memory with 'vzcluster stop --force %d'", s.ID)
@@ -125,6 +129,21 @@ func (su *Suspender) resume(ctx context.Context, s runtime.Spec) error {
 		return err
 	}
 	return su.finishResume(ctx, s)
+}
+
+// blameEmptyDir returns a runtime.NotReadyError for a restore that lacks a file while a host directory of the container
+// is empty. That directory is probably a mount point whose file system comes late.
+func blameEmptyDir(s runtime.Spec, err error) error {
+	notFound := strings.Contains(strings.ToLower(err.Error()), unix.ENOENT.Error()) // CRIU reports it only as text
+	if !notFound && !errors.As(err, new(runtime.ChangedFilesError)) {
+		return err
+	}
+	for _, m := range s.Mounts {
+		if !m.IsLocalVolume() && hostpath.IsEmptyDir(m.Source) {
+			return runtime.NotReadyError{Err: fmt.Errorf("the directory %s is empty; is it mounted? %w", m.Source, err)}
+		}
+	}
+	return err
 }
 
 // RestoreHeld restores the processes of a checkpoint on this host's disk, and leaves them frozen with their ports
@@ -199,7 +218,7 @@ func (su *Suspender) restoreFrozen(ctx context.Context, s runtime.Spec, images s
 		root, err = su.rootFS.mount(ctx, s)
 	}
 	if err != nil {
-		return err
+		return runtime.NotReadyError{Err: err}
 	}
 	if err := su.checkpointer.CheckOpenFiles(ctx, s, images); err != nil {
 		return err
@@ -208,7 +227,7 @@ func (su *Suspender) restoreFrozen(ctx context.Context, s runtime.Spec, images s
 	// fails above the limit of memory and swap. Resume sets both.
 	s.Limits.Swap = math.MaxInt64
 	if err := su.resources.prepareRestore(ctx, s, root); err != nil {
-		return err
+		return runtime.NotReadyError{Err: err}
 	}
 	_, err = su.restorer.restore(ctx, s, images, restoreOptions{resumed: true, unpacking: unpacking})
 	if err != nil && errors.Is(unpacking.Wait(), runtime.ErrNoRestoreSpace) { // the cause of CRIU's failure

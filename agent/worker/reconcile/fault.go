@@ -37,7 +37,8 @@ const unexplainedTries = 3
 
 // mayPass reports whether a restore has failed for a shortage or a fault of the host, and not for its memory.
 func mayPass(err error) bool {
-	if errors.Is(err, runtime.ErrNoRestoreSpace) || errors.Is(err, pool.ErrUnavailable) {
+	isNotReady := errors.As(err, new(runtime.NotReadyError)) || errors.Is(err, pool.ErrUnavailable)
+	if isNotReady || errors.Is(err, runtime.ErrNoRestoreSpace) {
 		return true
 	}
 	var file *fs.PathError

@@ -6,6 +6,7 @@ package hostpath
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 
@@ -42,4 +43,15 @@ func FindDir(path string) (fs.FileInfo, error) {
 		return nil, runtime.UnsupportedError(path + " is not a directory")
 	}
 	return st, err
+}
+
+// IsEmptyDir reports whether a path is a readable directory without entries.
+func IsEmptyDir(path string) bool {
+	dir, err := os.OpenFile(path, os.O_RDONLY|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return false
+	}
+	defer dir.Close()
+	_, err = dir.Readdirnames(1)
+	return errors.Is(err, io.EOF)
 }

@@ -166,6 +166,11 @@ func (s Spec) Addresses() (all []netip.Addr) {
 	return all
 }
 
+// HostnameEdits returns the edits that write the container's hostname and addresses to /etc.
+func (s Spec) HostnameEdits() Edits {
+	return Edits{Hostname: s.Hostname, FQDN: s.FQDN, Addresses: s.Addresses()}
+}
+
 // DirMount is a volume or a host directory that is mounted in a container.
 type DirMount struct {
 	Source   string // absolute path on the host, or the name of a local volume
@@ -396,9 +401,9 @@ type Edits struct {
 	Passwords map[string]string // crypt(5) hashes by user
 	Keys      map[string]string // lines to add to authorized_keys, by user
 	TimeZone  string            // such as "Europe/Berlin"; empty: unchanged
-	// Hostname, unless it is empty, is written to /etc and resolves to Addresses.
-	Hostname  string
-	Addresses []netip.Addr
+	// Hostname, unless it is empty, is written to /etc. It and FQDN, which may be empty, resolve to Addresses.
+	Hostname, FQDN string
+	Addresses      []netip.Addr
 	// ResolvConf, unless it is empty, and DNSSetting are those of the Spec.
 	ResolvConf, DNSSetting string
 	Check                  bool // only check that the edits are possible

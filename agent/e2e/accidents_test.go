@@ -184,10 +184,47 @@ func TestAddressesChangeWhileTheMemoryIsSaved(t *testing.T) {
 	k.run("twofold", "busybox")
 	for _, save := range []string{"suspend", "sleep"} {
 		k.vz("set", "twofold", "--ip-add", "auto")
-		k.inside("twofold", "touch /dev/shm/"+save)
+		k.inside("twofold", "[ $(grep -c twofold /etc/hosts) = 2 ] && touch /dev/shm/"+save)
 		k.vz(save, "twofold")
 		k.vz("set", "twofold", "--ip-del", address(k.show("twofold")))
 		k.vz("start", "twofold")
 		k.inside("twofold", "rm /dev/shm/"+save+" && ip route | grep 'src "+address(k.show("twofold"))+"'")
+		k.waitFor("the hostname to lose the old address", recoveryTimeout, func() error {
+			if hosts := k.inside("twofold", "grep twofold /etc/hosts"); strings.Contains(hosts, "\n") {
+				return errors.New(hosts)
+			}
+			return nil
+		})
+	}
+}
+
+func TestSleeperLosesAnInterfaceButNotItsMemory(t *testing.T) {
+	k := ownLab(t, "nic-del", 1)
+	k.vz("network", "create", "inner", "--overlay", "--pool", "10.90.0.0/24")
+	k.run("web", "busybox", "--nic-add", "eth1,network=inner")
+	k.inside("web", `printf 'interface eth1\nstart 10.90.0.200\nend 10.90.0.210\nlease_file /leases\n' >/dhcp.conf
+touch /leases /dev/shm/mark; udhcpd /dhcp.conf </dev/null >/dev/null 2>&1; until netstat -uln | grep :67; do :; done`)
+	k.vz("sleep", "web")
+	k.vz("set", "web", "--nic-del", "eth1")
+	k.inside("web", "cat /dev/shm/mark")
+}
+
+func TestLateHostDirectoryCostsASleeperNoMemory(t *testing.T) {
+	k := ownLab(t, "late-dir", 1)
+	dir := filepath.Join(shared.dir, k.lab.Name()+"-site")
+	k.mustOn("host1", "mkdir "+dir)
+	c := k.run("web", "busybox", "--host", "host1", "--bind", dir+":/site")
+	k.inside("web", `touch /dev/shm/mark /site/page /site/log; httpd </dev/null >/dev/null 2>&1`)
+	for _, absence := range []struct{ open, script string }{
+		{"</dev/null", ""},
+		{">>/site/log", "mkdir " + dir},
+		{"</site/page", "mkdir " + dir},
+	} {
+		k.inside("web", "setsid sleep 1000 </dev/null >/dev/null 2>&1 3"+absence.open+" &")
+		k.vz("sleep", "web")
+		k.mustOn("host1", "mv "+dir+" "+dir+".away; "+absence.script)
+		k.on(lab.Outside, "curl --noproxy '*' -sm3 http://"+address(c))
+		k.mustOn("host1", "mv -T "+dir+".away "+dir)
+		k.inside("web", "cat /dev/shm/mark")
 	}
 }

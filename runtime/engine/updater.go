@@ -101,9 +101,7 @@ func (u *Updater) SetHostname(ctx context.Context, s runtime.Spec) error {
 	if err := osthread.Run(func() error { return setHostname(st.PID, s.Hostname) }); err != nil {
 		return fmt.Errorf("failed to set the hostname of container %d: %w", s.ID, err)
 	}
-	return u.rootFS.WithRootFS(ctx, s, func(root runtime.Inside) error {
-		return root.Edit(runtime.Edits{Hostname: s.Hostname, Addresses: s.Addresses()})
-	})
+	return u.rootFS.WithRootFS(ctx, s, func(root runtime.Inside) error { return root.Edit(s.HostnameEdits()) })
 }
 
 func setHostname(pid int, name string) error {

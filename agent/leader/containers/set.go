@@ -23,7 +23,7 @@ import (
 )
 
 // needProcesses lists the settings that only a container that is awake can take, or refuse.
-var needProcesses = []string{"hostname", "bind", "volume", "unbind", "feature", "pids"}
+var needProcesses = []string{"hostname", "bind", "volume", "unbind", "feature", "pids", "nic_del"}
 
 // Set changes a container's settings and returns notes for the user. For a running container it waits until the host
 // has applied them, and rolls back if the host rejects them.
@@ -91,6 +91,9 @@ func (cc *Controller) prepareSet(ctx context.Context, old *cluster.Container, se
 	if err != nil {
 		return err
 	}
+	if err := checkSnapshotsAllow(old, old.Features.With(set.Features)); err != nil {
+		return err
+	}
 	hadNesting := slices.Contains(old.Features, cluster.FeatureNesting)
 	hasNesting := slices.Contains(old.Features.With(set.Features), cluster.FeatureNesting)
 	if hadNesting != hasNesting && old.FailedWithMemory() { // the commit refuses it for a suspended container
@@ -113,6 +116,18 @@ func (cc *Controller) prepareSet(ctx context.Context, old *cluster.Container, se
 		return CheckNextStart(ctx, cc.Peers, cc.Store.State(), *set, old)
 	}
 	return nil
+}
+
+// checkSnapshotsAllow refuses features that a switch to a snapshot would undo unnoticed. Only a boot applies them, and
+// the processes of a snapshot continue without one.
+func checkSnapshotsAllow(c *cluster.Container, features cluster.Features) error {
+	i := slices.IndexFunc(c.Snapshots, func(s cluster.Snapshot) bool { return s.Memory })
+	if i < 0 || !features.NeedRestart(c.Features) {
+		return nil
+	}
+	name := c.Snapshots[i].Name
+	return api.Errorf(api.CodeConflict, fmt.Sprintf("delete it with 'vzcluster snapshot delete %s %s'", c.Key(), name),
+		"the features of %s cannot be changed: the memory in its snapshot %q depends on them", c.Ref(), name)
 }
 
 // applySet waits until the host has applied a committed change, and rolls back if the host rejects it. It does so even

@@ -30,6 +30,8 @@ type State struct {
 
 	Hostname      string `json:"hostname,omitempty"`       // the last one that its processes were given; empty: unknown
 	HostnameError string `json:"hostname_error,omitempty"` // why Hostname could not be applied
+	Hosts         string `json:"hosts,omitempty"`          // the value of Network whose addresses are in its /etc/hosts
+	HostsError    string `json:"hosts_error,omitempty"`    // why Hosts could not be applied
 
 	Volumes      string `json:"volumes,omitempty"`       // fingerprint of the sizes of its volumes
 	VolumesError string `json:"volumes_error,omitempty"` // why Volumes could not be applied
@@ -54,7 +56,7 @@ type Asleep struct {
 
 // Pending returns the text for cluster.Status.Pending.
 func (a State) Pending() string {
-	all := []string{a.LimitsError, a.VolumesError, a.NetworkError, a.DNSError, a.HostnameError}
+	all := []string{a.LimitsError, a.VolumesError, a.NetworkError, a.DNSError, a.HostnameError, a.HostsError}
 	all = slices.DeleteFunc(all, func(text string) bool { return text == "" })
 	return cluster.Shorten(strings.Join(all, "; "))
 }

@@ -46,6 +46,7 @@ const (
 	doReportPending verb = "report-pending" // report the settings that are not in effect
 	doConnect       verb = "connect"        // update its network interfaces
 	doRename        verb = "rename"         // update its hostname
+	doUpdateHosts   verb = "update hosts"   // update its addresses in /etc/hosts
 	doResolve       verb = "resolve"        // update its name servers
 	doReport        verb = "report"         // report the observed state
 	doReportStart   verb = "report-start"   // report a start that happened without a leader
@@ -203,12 +204,15 @@ func adopted(c *cluster.Container, before applied.State) applied.State {
 }
 
 // savedHostname returns the hostname of processes that continue. If the host does not know it, that is the current one,
-// so that a hostname which the guest has set itself stays.
+// so that a hostname which the guest has set itself stays. After a failed change, it differs from every valid one.
 func savedHostname(c *cluster.Container, before applied.State) string {
-	if before.Generation == c.Generation && before.Hostname != "" {
-		return before.Hostname
+	switch {
+	case before.Generation != c.Generation, before.Hostname == "":
+		return c.Hostname
+	case before.HostnameError != "":
+		return "?"
 	}
-	return c.Hostname
+	return before.Hostname
 }
 
 func keepRunning(c *cluster.Container, l observedState) action {
@@ -233,6 +237,8 @@ func keepRunning(c *cluster.Container, l observedState) action {
 		return action{Do: doResolve}
 	case l.Applied.Hostname != c.Hostname:
 		return action{Do: doRename}
+	case l.Applied.Hosts != l.Applied.Network:
+		return action{Do: doUpdateHosts}
 	case c.State == cluster.Running: // keep the detail, which may describe an earlier fault
 		return showPending(c, l)
 	case c.State == cluster.Sleeping && l.Applied.Woke != nil: // package sleep reports it

@@ -18,8 +18,10 @@ func TestSetResolver(t *testing.T) {
 	h, c := agenttest.OneHost(t)
 	said := func() (last string) { // of the files that were written while it ran
 		h.Engine.With(func(e *agenttest.Engine) {
-			if len(e.Edits) > 0 {
-				last = e.Edits[len(e.Edits)-1].ResolvConf
+			for _, edits := range e.Edits {
+				if edits.Hostname == "" {
+					last = edits.ResolvConf
+				}
 			}
 		})
 		return last
@@ -70,5 +72,27 @@ func TestSetResolver(t *testing.T) {
 			return fmt.Errorf("it says %q, not %q", got, usual)
 		}
 		return nil
+	})
+}
+
+func TestWakeRepeatsAFailedChangeOfTheResolver(t *testing.T) {
+	t.Parallel()
+	h, c := agenttest.OneHost(t)
+	h.Act("web", "sleep", api.ActionRequest{})
+	_, err := h.Set(t.Context(), "web", api.SetRequest{"nameserver": []string{"10.0.0.53"}})
+	agenttest.Must(t, err)
+	h.Engine.With(func(e *agenttest.Engine) { e.EditErr = errors.New("the disk is full") })
+	h.Act("web", "start", api.ActionRequest{})
+	agenttest.WaitUntil(t, "the change is pending", func() bool {
+		return h.Node().Store.State().Container(c.ID).Pending != ""
+	})
+
+	h.Act("web", "sleep", api.ActionRequest{})
+	h.Engine.With(func(e *agenttest.Engine) { e.EditErr = nil })
+	h.Act("web", "start", api.ActionRequest{})
+	agenttest.WaitUntil(t, "the file is written", func() (written bool) {
+		hasServer := func(edits runtime.Edits) bool { return strings.Contains(edits.ResolvConf, "10.0.0.53") }
+		h.Engine.With(func(e *agenttest.Engine) { written = slices.ContainsFunc(e.Edits, hasServer) })
+		return written
 	})
 }

@@ -300,8 +300,10 @@ func (ss *SleepSteps) wake(
 		Generation: c.Generation, Epoch: l.Sleep.Epoch, Limits: c.Limits, Guarantee: c.Rules.Guarantee, DNS: unknownDNS,
 		Backoff: applied.Backoff{Started: uptime()}, Hostname: savedHostname(c, l.Applied),
 	}
-	if l.Applied.Current(c) {
+	filesAreCurrent := l.Applied.Current(c) && l.Applied.DNSError == "" && l.Applied.HostsError == ""
+	if filesAreCurrent {
 		done.DNS = l.Applied.DNS
+		done.Hosts = l.Applied.Hosts
 	}
 	ss.restores <- struct{}{}
 	turn := rc.Turns.Urgent()

@@ -134,6 +134,8 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 		return true, rc.updateResolver(ctx, c, l.Applied)
 	case doRename:
 		return true, rc.updateHostname(ctx, c, l.Applied)
+	case doUpdateHosts:
+		return true, rc.updateHosts(ctx, c, l.Applied)
 	case doReport:
 		_, err := rc.report(ctx, c, a.State, a.Detail)
 		return false, err
@@ -184,7 +186,7 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 // keepsRoot reports whether a transition lets others go on using the container's root.
 func keepsRoot(do verb) bool {
 	switch do {
-	case doNothing, doReport, doReportStart, doAdopt, doUpdate, doConnect, doResolve, doRename,
+	case doNothing, doReport, doReportStart, doAdopt, doUpdate, doConnect, doResolve, doRename, doUpdateHosts,
 		doResize, doReportPending, doStandIn, doEndStandIn:
 		return true
 	}
@@ -376,6 +378,9 @@ func (rc *Reconciler) start(
 		rc.Log.Error("failed to start a container", "container", c.ID, "error", err)
 		done.Failed = runtime.Explain(err, rc.Host)
 		done.Fault = faultOf(now, err)
+	}
+	if l.Memory == "" {
+		done.Hosts = done.Network
 	}
 	if l.Running { // it has not booted
 		done.Disks = applied.Disks{}

@@ -49,7 +49,8 @@ func TestUpToDate(t *testing.T) {
 		rc := &Reconciler{Host: c.Host, Locks: &lock.Table{}}
 		rc.Applied = recordsWith(t, c.ID,
 			applied.State{
-				Generation: c.Generation, Epoch: c.Epoch, Limits: c.Limits, Network: network, Hostname: c.Hostname,
+				Generation: c.Generation, Epoch: c.Epoch, Limits: c.Limits, Network: network, Hosts: network,
+				Hostname: c.Hostname,
 			})
 		if tc.watched {
 			rc.exits.Store(c.ID, &exit{})

@@ -54,6 +54,17 @@ func newSwitchCase(t *testing.T) switchCase {
 	return switchCase{h, c.ID, h.Engine.StartCount(), volume}
 }
 
+func TestFeaturesStayWhileASnapshotHasMemory(t *testing.T) {
+	t.Parallel()
+	h, _ := agenttest.OneHost(t)
+	_, err := h.Snapshot(t.Context(), "web", api.SnapshotRequest{Name: "old", Memory: true})
+	agenttest.Must(t, err)
+	_, err = h.Set(t.Context(), "web", api.SetRequest{"feature": []string{cluster.FeatureTUN}})
+	agenttest.WantError(t, err, api.CodeConflict, `its snapshot "old"`)
+	_, err = h.Set(t.Context(), "web", api.SetRequest{"feature": []string{cluster.FeatureDHCPServer}})
+	agenttest.Must(t, err)
+}
+
 func (c switchCase) failAt(step string, err error) {
 	c.Engine.With(func(e *agenttest.Engine) {
 		e.Fault = func(_ context.Context, at string) error { return map[string]error{step: err}[at] }

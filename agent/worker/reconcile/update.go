@@ -39,7 +39,7 @@ func (rc *Reconciler) handleSync(r *http.Request, req peer.SyncRequest) (any, er
 		committed := rc.Store.Changed()
 		a := rc.Applied.Get(id).State
 		hasLimits := req.Limits == nil || a.Limits == *req.Limits
-		hasNetwork := req.Network == "" || a.Network == req.Network
+		hasNetwork := req.Network == "" || a.Network == req.Network && a.Hosts == req.Network
 		hasDNS := req.DNS == nil || a.DNS == *req.DNS
 		hasHostname := req.Hostname == "" || a.Hostname == req.Hostname
 		hasVolumes := req.Volumes == "" || a.Volumes == req.Volumes
@@ -179,18 +179,35 @@ func (rc *Reconciler) updateResolver(ctx context.Context, c *cluster.Container, 
 	}
 	edits := runtime.Edits{ResolvConf: want.ResolvConf(), DNSSetting: want.DNSSetting}
 	a.DNS = spec.ResolverFingerprint(c)
-	a.DNSError = ""
-	_, err = stall.Run(&rc.stalls, c.ID, stall.Timeout, func() (any, error) {
-		return nil, rc.RootFS.WithRootFS(ctx, want, func(root runtime.Inside) error { return root.Edit(edits) })
-	})
-	if ctx.Err() != nil {
-		return ctx.Err()
-	}
-	if err != nil {
-		a.DNSError = "failed to write /etc/resolv.conf in the container: " + err.Error()
-		rc.Log.Warn("failed to update the resolver of a container", "container", c.ID, "error", err)
+	if a.DNSError, err = rc.editFile(ctx, want, "/etc/resolv.conf", edits); err != nil {
+		return err
 	}
 	return rc.recordUpdate(c.ID, a)
+}
+
+// updateHosts lets the hostname of a running container resolve to its present addresses.
+func (rc *Reconciler) updateHosts(ctx context.Context, c *cluster.Container, a applied.State) error {
+	want, err := rc.Spec(c)
+	if err != nil {
+		return err
+	}
+	a.Hosts = a.Network
+	if a.HostsError, err = rc.editFile(ctx, want, "/etc/hosts", want.HostnameEdits()); err != nil {
+		return err
+	}
+	return rc.recordUpdate(c.ID, a)
+}
+
+// editFile returns why it could not edit a file of a running container, or "". It fails only with ctx.
+func (rc *Reconciler) editFile(ctx context.Context, s runtime.Spec, name string, edits runtime.Edits) (string, error) {
+	_, err := stall.Run(&rc.stalls, s.ID, stall.Timeout, func() (any, error) {
+		return nil, rc.RootFS.WithRootFS(ctx, s, func(root runtime.Inside) error { return root.Edit(edits) })
+	})
+	if err == nil || ctx.Err() != nil {
+		return "", ctx.Err()
+	}
+	rc.Log.Warn("failed to update a file of a container", "container", s.ID, "file", name, "error", err)
+	return fmt.Sprintf("failed to write %s in the container: %v", name, err), nil
 }
 
 // updateHostname applies a changed hostname. It records a failure for handleSync.

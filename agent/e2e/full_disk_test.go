@@ -245,6 +245,18 @@ func TestFullDiskOfTheOnlyHost(t *testing.T) {
 	k.run("another", "busybox")
 }
 
+func TestDrainOfTheOnlyVoterWithAFullDisk(t *testing.T) {
+	k := ownLab(t, "leave-full", 2)
+	k.moveDataDirectory("host1")
+	k.run("web", "busybox", "--host", "host1", "--disk", "32M")
+	k.inside("web", "touch /dev/shm/mark")
+	k.fillOwnDisk("host1")
+	k.waitForText("host1 is unhealthy: its disk is full", "status")
+	k.fillOwnDisk("host1")
+	k.vz("host", "drain", "-y", "host1")
+	k.inside("web", "cat /dev/shm/mark")
+}
+
 // migrateToFull migrates a container to a host whose disk is full from the start, or becomes full at a failpoint. It
 // tests one failpoint, or all in a long run.
 func (c *crashLab) migrateToFull() {

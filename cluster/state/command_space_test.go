@@ -15,6 +15,10 @@ func TestFreesSpace(t *testing.T) {
 		DropTemplate{},
 		BeginMigration{},
 		BeginTask{Operation: cluster.Operation{Kind: cluster.OpDropSnapshot}},
+		BeginTask{Operation: cluster.Operation{Kind: cluster.OpMoveStorage}},
+		BeginPlan{Operation: cluster.Operation{Kind: cluster.OpDrain}},
+		BeginBackup{Operation: cluster.Operation{Kind: cluster.OpPrune}},
+		ExtendPlan{},
 		EndTask{},
 		UpdateHost{Boot: "1"}, // or nothing is done on a host that was booted
 		AddTemplateCopy{},     // or nothing can migrate to a host that had to fetch it
@@ -29,6 +33,7 @@ func TestFreesSpace(t *testing.T) {
 		CreateContainer{},
 		SetContainer{},
 		PutTemplate{},
+		BeginBackup{Operation: cluster.Operation{Kind: cluster.OpBackup}},
 		BeginTask{Operation: cluster.Operation{Kind: cluster.OpSnapshot}},
 	} {
 		if FreesSpace.In(c) {

@@ -116,9 +116,14 @@ func due(
 			break
 		}
 		for _, id := range p.Pruning {
+			c := s.Container(id)
+			if !exists(c) || !ready(c) {
+				continue
+			}
 			// The newest comes first, so that one which cannot be deleted does not keep the later ones.
-			if c := s.Container(id); exists(c) && ready(c) && len(p.Expired(c)) > 0 {
-				begin(c, cluster.OpDropSnapshot, cluster.Task{Snapshot: p.Expired(c)[0].Name, Schedule: p.Name})
+			isHeld := func(snap cluster.Snapshot) bool { return s.Obstacle(operation.SnapshotChange(id, snap.Name)) != nil }
+			if free := slices.DeleteFunc(p.Expired(c), isHeld); len(free) > 0 {
+				begin(c, cluster.OpDropSnapshot, cluster.Task{Snapshot: free[0].Name, Schedule: p.Name})
 			}
 		}
 	}

@@ -125,3 +125,15 @@ func TestStuckTaskHoldsUpOnlyItsContainer(t *testing.T) {
 		t.Errorf("after the turn of the stuck task, these begin: %+v", tasks)
 	}
 }
+
+func TestClonedSnapshotHoldsUpOnlyItsDeletion(t *testing.T) {
+	f := newFixture(t)
+	f.run(hour(0), "snapshot 101, snapshot 102", "")
+	f.apply(state.BeginCloneJob{Operation: cluster.Operation{
+		ID: "clones", Kind: cluster.OpClones, Container: 101, From: "host1", Generation: 1,
+		Task: &cluster.Task{Snapshot: f.s.Container(101).Snapshots[0].Name},
+	}})
+	f.run(hour(1), "snapshot 101, snapshot 102, drop-snapshot 102", "")
+	f.apply(state.EndCloneJob{Operation: "clones", At: hour(1)})
+	f.run(hour(1), "drop-snapshot 101", "")
+}

@@ -85,6 +85,24 @@ func TestPlanIsSavedApprovedPausedAndStopped(t *testing.T) {
 	agenttest.WantError(t, err, api.CodeNotFound)
 }
 
+func TestSavedPlanIgnoresALaterContainerWithTheSameCTID(t *testing.T) {
+	t.Parallel()
+	_, hosts := agenttest.NewCluster(t, 2)
+	h := hosts[0]
+	old := h.RunHere("old", nil)
+	saved, err := h.Drain(t.Context(), "host1", api.PlanRequest{Save: true})
+	agenttest.Must(t, err)
+	h.Act("old", "destroy", api.ActionRequest{Now: true, Force: true})
+	spec := cluster.Spec{Name: "other", Template: "tiny", Limits: old.Limits}
+	_, err = h.Create(t.Context(), api.CreateRequest{ID: old.ID, Spec: spec, Host: "host1"})
+	agenttest.Must(t, err)
+	_, err = h.ActOnPlan(t.Context(), saved.ID, "approve")
+	agenttest.Must(t, err)
+	if op := h.Finished(saved.ID); op.Steps[0].Status != cluster.StepWithdrawn || op.Status != cluster.OpDone {
+		t.Errorf("the drain is %s, with the steps %+v", op.Status, op.Steps)
+	}
+}
+
 func TestPartialDrain(t *testing.T) {
 	t.Parallel()
 	_, hosts := agenttest.NewCluster(t, 2)

@@ -163,7 +163,7 @@ func (ex *Executor) obsoleteStep(plan *cluster.Operation, move cluster.Move, ct 
 	switch {
 	case plan.Kind == cluster.OpPreempt && ex.obsoletePreemption(plan) != "":
 		return ex.obsoletePreemption(plan)
-	case ct == nil:
+	case ct == nil, hasTakenCTID(ct, plan, move):
 		return "the container no longer exists"
 	case ct.Desired == cluster.WantDestroyed, ct.InTrash() && !evacuates:
 		return "the container is being destroyed"
@@ -190,6 +190,12 @@ func (ex *Executor) obsoleteStep(plan *cluster.Operation, move cluster.Move, ct 
 		return scheduler.NeedsRestart + " on " + move.To
 	}
 	return ""
+}
+
+// hasTakenCTID reports whether a container is another one than that of a step. A plan can wait long for its approval.
+func hasTakenCTID(ct *cluster.Container, plan *cluster.Operation, move cluster.Move) bool {
+	name, _, _ := strings.Cut(move.Name, " ") // a remark may follow
+	return name != ct.Name && ct.Created.After(plan.Started)
 }
 
 // sameClass reports whether both hosts of a move have one CPU class.

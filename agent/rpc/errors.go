@@ -117,6 +117,12 @@ func ErrHostDown(host string) error {
 		"%s is down; the request takes effect when %s is back", host, host)
 }
 
+// ErrNeedsHost returns the error for a request that is refused, and not deferred, because a host is down.
+func ErrNeedsHost(host string) error {
+	return api.Errorf(api.CodeConflict, "start or wake it, and repeat the command; see 'vzcluster host ls'",
+		"%s is down, and the request needs it", host)
+}
+
 // ErrNotPlaced returns the error for a request that needs a host while c is waiting for capacity.
 func ErrNotPlaced(c *cluster.Container) error {
 	return api.Errorf(api.CodeConflict, "see 'vzcluster show "+c.Key()+"'",

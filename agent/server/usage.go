@@ -66,7 +66,7 @@ func (ca *containerAPI) hostsToAsk(r *http.Request, route api.Route) ([]*cluster
 		return nil, route, err
 	}
 	if !c.Waiting() && !ca.Peers.Alive(c.Host) {
-		return nil, route, rpc.ErrHostDown(c.Host)
+		return nil, route, rpc.ErrNeedsHost(c.Host)
 	}
 	return []*cluster.Host{ca.Store.State().Host(c.Host)}, route.Query(url.Values{"ct": {strconv.Itoa(c.ID)}}), nil
 }

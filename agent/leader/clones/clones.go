@@ -183,7 +183,7 @@ func (m *Maker) admit(ctx context.Context, ct string, req api.ClonesRequest) (*j
 		return nil, rpc.ErrNotPlaced(c)
 	}
 	if m.Peers.Down(ctx, c.Host) {
-		return nil, rpc.ErrHostDown(c.Host)
+		return nil, rpc.ErrNeedsHost(c.Host)
 	}
 	req.Count = cmp.Or(req.Count, 1)
 	fixedAddress := !slices.Contains([]string{"", "auto", cluster.DHCP, "none"}, req.Clone.IP)

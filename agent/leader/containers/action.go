@@ -220,7 +220,7 @@ func (cc *Controller) checkAction(
 // processes that were started from outside are killed instead. how completes "cannot be ..." in errors.
 func (cc *Controller) CheckCheckpoint(ctx context.Context, c *cluster.Container, how string, force bool) error {
 	if cc.Peers.Down(ctx, c.Host) {
-		return rpc.ErrHostDown(c.Host)
+		return rpc.ErrNeedsHost(c.Host)
 	}
 	var v api.PreflightResult
 	if err := cc.Peers.Call(ctx, c.Host, api.RoutePeerPreflight.With(c.ID), nil, &v); err != nil {

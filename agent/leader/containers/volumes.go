@@ -40,7 +40,7 @@ func (cc *Controller) BringVolumesFor(ctx context.Context, c state.Command) erro
 func (cc *Controller) moveVolume(ctx context.Context, move state.MoveVolume) error {
 	for _, host := range []string{move.Operation.From, move.Operation.To} {
 		if cc.Peers.Down(ctx, host) {
-			return rpc.ErrHostDown(host)
+			return rpc.ErrNeedsHost(host)
 		}
 	}
 	move.Operation.ID = store.NewID()

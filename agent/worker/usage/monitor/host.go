@@ -36,7 +36,7 @@ func (ut *UsageTracker) handleHostHistory(r *http.Request) (any, error) {
 	case ut.Store.State().Host(host) == nil:
 		return nil, rpc.NotFound("host", host, "vzcluster host ls")
 	case !ut.Peers.Alive(host):
-		return nil, rpc.ErrHostDown(host)
+		return nil, rpc.ErrNeedsHost(host)
 	default:
 		ctx, cancel := context.WithTimeout(r.Context(), peer.QueryTimeout)
 		defer cancel()

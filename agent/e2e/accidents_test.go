@@ -228,3 +228,25 @@ func TestLateHostDirectoryCostsASleeperNoMemory(t *testing.T) {
 		k.inside("web", "cat /dev/shm/mark")
 	}
 }
+
+func TestShutdownEndsAMigrationAndRefusesTheNext(t *testing.T) {
+	k := ownLab(t, "shutdown", 2)
+	k.run("web", "busybox", "--host", "host2")
+	k.run("other", "busybox", "--host", "host1")
+	k.inside("web", "touch /dev/shm/mark; head -c 8000000 /dev/urandom >/large; sync /large")
+	k.vz("settings", "set", "--host-migration-rate", "1mbit")
+	migrated := wait.Async(func() error { k.try("migrate", "web", "host1"); return nil })
+	k.awaitState("web", cluster.Migrating)
+	k.mustOn("host2", "vzcluster shutdown")
+	k.must(migrated())
+	k.awaitState("web", cluster.Suspended)
+	k.vz("settings", "set", "--host-migration-rate", "0")
+	if r := k.try("migrate", "other", "host2"); r.code == 0 || !strings.Contains(r.String(), "shutting down") {
+		t.Errorf("a migration to the host: %v", r)
+	}
+
+	k.must(k.lab.PowerOff(t.Context(), "host2"))
+	k.must(k.lab.Start(t.Context(), "host2"))
+	k.awaitState("web", cluster.Running)
+	k.inside("web", "cat /dev/shm/mark")
+}

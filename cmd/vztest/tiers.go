@@ -43,7 +43,8 @@ var extraEndToEnd = []string{
 	"TestPlansOutliveTheirLeaders", "TestRestoredAgainAfterTheCommit", "TestAgentsAreKilledDuringMigration",
 	"TestAFailedCheckpointIsRemembered", "TestPartition", "TestFullDisk", "TestEveryNetworkObjectIsRepaired",
 	"TestFaultsOfSharedStorage", "TestSavedMemoryOnSharedStorage", "TestSharedStorageWithoutAStandby",
-	"TestRemediesForALostVoter",
+	"TestRemediesForALostVoter", "TestDrainOfTheOnlyVoterWithAFullDisk",
+	"TestShutdownEndsAMigrationAndRefusesTheNext",
 }
 
 // extra lists the other tests of the third tier.
@@ -97,6 +98,7 @@ var deferred = []testID{
 
 	// They run hundreds of operations on whole agents.
 	{"agent/crossing", "TestEveryPair"},
+	{"agent/crossing", "TestShutdownDuringEveryOperation"},
 	{"agent/crossing", "TestEveryActivityDuringAnImport"},
 	{"agent/crossing", "TestEveryActivityDuringATemplateCreation"},
 	{"agent/crossing", "TestEveryActivityDuringASuspend"},

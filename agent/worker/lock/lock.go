@@ -124,8 +124,7 @@ func (t *Table) Revoke(ctx context.Context, id int, modes Mode) error {
 	return await(ctx, id, holders)
 }
 
-// Quiesce waits for the current step and then revokes Root. A caller that holds Migration, or has called ShutDown, may
-// then use the runtime.
+// Quiesce waits for the current step and then revokes Root. A caller that holds Migration may then use the runtime.
 func (t *Table) Quiesce(ctx context.Context, id int) error {
 	if err := t.Await(ctx, id, Step); err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -21,6 +22,9 @@ func (mh *Host) receive(c *cluster.Container) error {
 	if err := mh.Store.WaitFor(ctx,
 		func(s *state.State) bool { op = s.Operation(c.Operation); return op != nil }); err != nil {
 		return fmt.Errorf("the replica of %s does not show the migration of %s yet: %w", mh.Config.Name, c.Ref(), err)
+	}
+	if mh.Locks.ShuttingDown() { // otherwise a later shutdown finds the migration in the replica
+		return fmt.Errorf("%w: the host is shutting down", migrate.ErrRefused)
 	}
 	return mh.Guard.Receive(ctx, c, op.Volumes)
 }

@@ -52,6 +52,17 @@ func (in *Interrupter) Run(ctx context.Context, id int, operation string, do fun
 	return err
 }
 
+// Interrupt ends the step of a container if it works on the operation, and reports whether it has found that step.
+func (in *Interrupter) Interrupt(id int, operation, reason string) bool {
+	known, _ := in.steps.Load(id)
+	step, found := known.(interruptible)
+	found = found && step.operation == operation
+	if found {
+		step.cancel(errors.New(reason))
+	}
+	return found
+}
+
 // giveWayTimeout is how long a forced stop waits for the work on its container to end.
 const giveWayTimeout = 3 * time.Second
 
@@ -61,12 +72,7 @@ func (in *Interrupter) Handle(r *http.Request, req peer.InterruptRequest) (any, 
 	if err != nil {
 		return nil, err
 	}
-	known, _ := in.steps.Load(id)
-	step, found := known.(interruptible)
-	found = found && step.operation == req.Operation
-	if found {
-		step.cancel(errors.New(req.Reason))
-	}
+	found := in.Interrupt(id, req.Operation, req.Reason)
 	if req.Kill {
 		return found, in.killIfBusy(r.Context(), id)
 	}

@@ -14,7 +14,9 @@ import (
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/worker/applied"
+	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // reportTimeout limits a report during shutdown, when the other hosts may be shutting down too.
@@ -23,8 +25,12 @@ const reportTimeout = 5 * time.Second
 // shutdownTurn is how long the other containers wait for one that is being suspended or stopped.
 const shutdownTurn = time.Minute
 
+// migrationLimit is how long a shutdown waits for the outcome of a migration.
+const migrationLimit = time.Minute
+
 // Shutdown suspends or stops this host's containers in reverse boot order, and returns their number. Their desired
-// state is unchanged, so they run again when the host is back. Afterwards this agent starts no more containers.
+// state is unchanged, so they run again when the host is back. It first ends the operations that could still be undone,
+// and waits for the others. Afterwards this agent starts no more containers.
 func (rc *Reconciler) Shutdown(ctx context.Context, how string) (n int, err error) {
 	ctx = context.WithoutCancel(ctx) // the caller may disconnect
 	rc.Locks.ShutDown()
@@ -35,16 +41,9 @@ func (rc *Reconciler) Shutdown(ctx context.Context, how string) (n int, err erro
 		err = api.Errorf(api.CodeNoQuorum, "try again when the cluster has a leader",
 			"the agent of %s has not reached a leader since it started, and may have left containers running", rc.Host)
 	}
-	here := slices.Clone(rc.Store.State().On(rc.Host))
-	for i, c := range here {
-		if rc.Applied.Get(c.ID).Unreported.OnBoot {
-			started := *c
-			started.Desired = cluster.WantRunning
-			here[i] = &started
-		}
-	}
+	here := rc.toShutDown(replayed)
 	var all errgroup.Group
-	for _, group := range shutdownOrder(here, rc.Host) {
+	for _, group := range shutdownOrder(here) {
 		var g errgroup.Group
 		g.SetLimit(maxStarts)
 		for _, c := range group {
@@ -52,7 +51,7 @@ func (rc *Reconciler) Shutdown(ctx context.Context, how string) (n int, err erro
 				turn, endTurn := context.WithTimeout(ctx, shutdownTurn)
 				all.Go(func() error {
 					defer endTurn()
-					return rc.suspendOrStop(ctx, c, how, replayed)
+					return rc.suspendOrStop(ctx, c.ID, how, replayed)
 				})
 				<-turn.Done()
 				return nil
@@ -64,11 +63,34 @@ func (rc *Reconciler) Shutdown(ctx context.Context, how string) (n int, err erro
 	return n, errors.Join(err, all.Wait())
 }
 
-// shutdownOrder groups the containers that should run on a host by boot order, in reverse.
-func shutdownOrder(cs []*cluster.Container, host string) (groups [][]*cluster.Container) {
-	cs = slices.DeleteFunc(slices.Clone(cs), func(c *cluster.Container) bool {
-		return c.Host != host || c.Desired != cluster.WantRunning || c.Operation != ""
-	})
+// toShutDown returns the containers that have processes on this host, or may get some. Unless the replica is current,
+// it omits those with an operation, whose outcome is unknown.
+func (rc *Reconciler) toShutDown(replayed bool) (found []*cluster.Container) {
+	s := rc.Store.State()
+	for _, c := range s.Containers() {
+		migration := s.ActiveMigration(c.ID)
+		arrives := migration != nil && migration.To == rc.Host
+		isHere := c.Host == rc.Host || arrives
+		if !isHere || c.Operation != "" && !replayed {
+			continue
+		}
+		if rc.shouldRun(c) {
+			found = append(found, c)
+		} else if st, err := rc.Inspector.Status(c.ID); err != nil || st.Running { // a suspend or a stop is under way
+			found = append(found, c)
+		}
+	}
+	return found
+}
+
+// shouldRun is also true for a container that this host has started at its boot, unknown to the cluster.
+func (rc *Reconciler) shouldRun(c *cluster.Container) bool {
+	return c.Desired == cluster.WantRunning || rc.Applied.Get(c.ID).Unreported.OnBoot
+}
+
+// shutdownOrder groups containers by boot order, in reverse.
+func shutdownOrder(cs []*cluster.Container) (groups [][]*cluster.Container) {
+	cs = slices.Clone(cs)
 	slices.SortStableFunc(cs, func(a, b *cluster.Container) int { return cmp.Compare(a.BootOrder, b.BootOrder) })
 	for i, c := range cs {
 		if i == 0 || c.BootOrder != cs[i-1].BootOrder {
@@ -80,22 +102,68 @@ func shutdownOrder(cs []*cluster.Container, host string) (groups [][]*cluster.Co
 	return groups
 }
 
-// suspendOrStop suspends or stops a container, as how requests, and stops it if suspending fails. Unless the replica is
-// current, it skips a frozen container, which may belong to a migration.
-func (rc *Reconciler) suspendOrStop(ctx context.Context, c *cluster.Container, how string, replayed bool) error {
-	if err := rc.Locks.Quiesce(ctx, c.ID); err != nil {
+// seize ends the operation of a container, and takes its lock in the mode Step. It waits for work that it cannot end.
+func (rc *Reconciler) seize(ctx context.Context, id int) (unlock func(), _ error) {
+	reason := rc.Host + " is shutting down"
+	for began := time.Now(); ; time.Sleep(rc.Timing.Retry) {
+		s := rc.Store.State()
+		if task := s.ActiveTask(id); task != nil {
+			rc.Tasks.Interrupts.Interrupt(id, task.ID, reason)
+		}
+		migration := s.ActiveMigration(id)
+		takesPart := migration != nil && (migration.From == rc.Host || migration.To == rc.Host)
+		if takesPart && migration.Status == cluster.OpRunning {
+			commit, cancel := context.WithTimeout(ctx, reportTimeout)
+			abort := state.AbortMigration{Operation: migration.ID, Reason: reason, At: time.Now().UTC()}
+			_, _ = rc.Store.Commit(commit, abort) // it fails after the commit of the migration, which then ends by itself
+			cancel()
+		}
+
+		unlock, locked := rc.Locks.Try(id, lock.Step, "a shutdown")
+		migrates := takesPart || rc.Locks.Held(id, lock.Migration) // a later migration waits for the lock
+		if locked && !migrates {
+			return unlock, nil
+		}
+		if locked {
+			unlock()
+		}
+		if migrates && time.Since(began) > migrationLimit {
+			return nil, api.Errorf(api.CodeConflict, "repeat the command when it has ended",
+				"the migration of container %d has not ended, so the container may still run here", id)
+		}
+	}
+}
+
+// suspendOrStop suspends or stops a container, as how or its own desired state requests, and stops it if suspending
+// fails. Unless the replica is current, it skips a frozen container, which may belong to a migration.
+func (rc *Reconciler) suspendOrStop(ctx context.Context, id int, how string, replayed bool) error {
+	unlock, err := rc.seize(ctx, id)
+	if err != nil {
 		return err
 	}
-	st, err := rc.Inspector.Status(c.ID)
+	defer unlock()
+	c := rc.Store.State().Container(id)
+	if c == nil || c.Host != rc.Host {
+		return nil
+	}
+	if err := rc.Locks.Revoke(ctx, id, lock.Root); err != nil {
+		return err
+	}
+	st, err := rc.Inspector.Status(id)
 	if err != nil || !st.Running {
 		return err
 	}
 	if st.Frozen && !replayed {
 		return nil
 	}
+	if st.Frozen && c.Operation != "" { // its disks may be half replaced
+		return api.Errorf(api.CodeConflict, "the next agent continues it",
+			"%s stays frozen, because its operation %s is unfinished", c.Ref(), c.Operation)
+	}
 
 	state := cluster.Stopped
-	if how == config.ShutdownSuspend {
+	shouldRun := rc.shouldRun(c)
+	if c.Desired == cluster.WantSuspended || shouldRun && how == config.ShutdownSuspend {
 		spec, err := rc.Spec(c)
 		if err == nil {
 			err = rc.Guard.Check(c, ownership.Everything)
@@ -118,7 +186,8 @@ func (rc *Reconciler) suspendOrStop(ctx context.Context, c *cluster.Container, h
 			return fmt.Errorf("failed to stop container %d: %w", c.ID, err)
 		}
 	}
-	if state == cluster.Stopped && c.Remove { // without a reboot, the next agent would take the stop for its end
+	// Without a reboot, the next agent would take the stop for the end of a container with --rm.
+	if state == cluster.Stopped && shouldRun && c.Remove {
 		if err := rc.Applied.Record(c.ID, applied.State{Generation: c.Generation, Epoch: c.Epoch - 1}); err != nil {
 			return err
 		}

@@ -8,18 +8,11 @@ import (
 )
 
 func TestShutdownOrder(t *testing.T) {
-	ct := func(id, order int, want cluster.Desired, host string) *cluster.Container {
-		return &cluster.Container{
-			ID: id, Spec: cluster.Spec{BootOrder: order}, Status: cluster.Status{Desired: want, Host: host},
-		}
+	ct := func(id, order int) *cluster.Container {
+		return &cluster.Container{ID: id, Spec: cluster.Spec{BootOrder: order}}
 	}
 	var got [][]int
-	for _, group := range shutdownOrder([]*cluster.Container{
-		ct(101, 5, cluster.WantRunning, "h"), ct(102, 0, cluster.WantRunning, "h"),
-		ct(103, -1, cluster.WantRunning, "h"),
-		ct(104, 0, cluster.WantRunning, "h"), ct(105, 0, cluster.WantStopped, "h"),
-		ct(106, 0, cluster.WantRunning, "other"),
-	}, "h") {
+	for _, group := range shutdownOrder([]*cluster.Container{ct(101, 5), ct(102, 0), ct(103, -1), ct(104, 0)}) {
 		var ids []int
 		for _, c := range group {
 			ids = append(ids, c.ID)

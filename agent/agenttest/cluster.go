@@ -46,7 +46,7 @@ type Cluster struct {
 	NoRuntime   map[string]bool                   // the hosts that cannot run containers
 
 	RealTiming        bool          // use production timing, so that a slow machine causes no elections
-	Heartbeat         time.Duration // the silence of a leader that starts an election; zero means 0.9 s
+	Heartbeat         time.Duration // the heartbeat timeout of raft; zero means 0.9 s
 	RestartDelay      time.Duration // zero means so long that no container is restarted by policy
 	PreflightInterval time.Duration // zero means many times a second
 	Unhealthy         time.Duration // Timing.Unhealthy and the timeout of a stalled disk; zero means the defaults

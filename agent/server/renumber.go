@@ -61,6 +61,9 @@ func changedPool(n *cluster.Network, req api.PoolChange) (cluster.AddressPool, e
 		return pool, api.Errorf(api.CodeUsage, "name it with --gateway, or use --gateway none",
 			"the gateway in %s is unknown", pool.Prefix)
 	}
+	if pool.Gateway == "none" && n.NAT {
+		return pool, api.Errorf(api.CodeUsage, "name an address with --gateway", "a network with NAT needs a gateway")
+	}
 	if pool.Gateway == "none" {
 		pool.Gateway = ""
 	}

@@ -25,6 +25,8 @@ type Renumbering struct {
 	Network   *cluster.Network
 	Was, Is   netip.Prefix        // the subnet
 	Addresses []RenumberedAddress // all of that pool, by CTID
+	// LostGateway is the former gateway if the pool now has none. A guest keeps that route, which it may have set itself.
+	LostGateway string
 }
 
 // Outdated describes the settings of all containers and projects that name a former address. The change leaves them
@@ -41,6 +43,10 @@ func (r Renumbering) Outdated(s *State) (found []string) {
 		check(ct.Ref(), "name server", ct.NameServers)
 		check(ct.Ref(), "allowed source", ct.AllowedSources)
 		check(ct.Ref(), "firewall peer", firewallPeers(ct.Firewall))
+		keepsRoute := func(a RenumberedAddress) bool { return a.Container == ct.ID && a.Was == a.Is }
+		if r.LostGateway != "" && ct.State != cluster.Stopped && slices.ContainsFunc(r.Addresses, keepsRoute) {
+			found = append(found, fmt.Sprintf("%s keeps its route via %s until it restarts", ct.Ref(), r.LostGateway))
+		}
 	}
 	for _, p := range s.Projects() {
 		check("project "+p.Name, "firewall peer", firewallPeers(p.Firewall))
@@ -105,8 +111,12 @@ func (c ChangePool) apply(s *State) (any, error) {
 		return nil, err
 	}
 	r.store()
-	changed := s.putPool(n, c.Pool, is4)
-	return Renumbering{changed, former.prefix, pool.prefix, r.addresses}, r.checkSources(n)
+	done := Renumbering{Was: former.prefix, Is: pool.prefix, Addresses: r.addresses}
+	if c.Pool.Gateway == "" {
+		done.LostGateway = n.Pools[i].Gateway
+	}
+	done.Network = s.putPool(n, c.Pool, is4)
+	return done, r.checkSources(n)
 }
 
 // checkSources refuses a pool whose addresses a container could claim as its allowed sources.

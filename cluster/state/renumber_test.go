@@ -38,3 +38,26 @@ func TestChangePool(t *testing.T) {
 		t.Errorf("during an operation: %v", err)
 	}
 }
+
+func TestChangePoolAfterARevokedGrant(t *testing.T) {
+	s := must(t, must(t, NewState(), threeHosts()...), addProject("acme", cluster.Quota{}), createIn("acme", 101, "web"),
+		withRules(cluster.ProjectRules{Networks: map[string]int64{}}),
+		ChangePool{Pool: cluster.AddressPool{Prefix: "10.9.0.0/24", First: "10.9.0.2", Last: "10.9.0.99"}})
+	if got := s.Container(101).Addresses; !strings.HasPrefix(got[0], "10.9.0.") {
+		t.Errorf("it has %v", got)
+	}
+}
+
+func TestRemovalOfTheGatewayNamesTheContainersThatKeepTheirRoute(t *testing.T) {
+	pool := cluster.AddressPool{Prefix: "10.8.0.0/24", First: "10.8.0.10", Last: "10.8.0.99", Gateway: "10.8.0.1"}
+	s := must(t, must(t, NewState(), threeHosts()...), ChangePool{Pool: pool}, create(101, "h1"),
+		ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Running})
+	pool.Gateway = ""
+	_, result, err := s.Apply(ChangePool{Pool: pool})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if found := result.(Renumbering).Outdated(s); len(found) != 1 || !strings.Contains(found[0], "via 10.8.0.1") {
+		t.Errorf("the warnings are %q", found)
+	}
+}

@@ -168,7 +168,8 @@ func (au *Automation) managePower(ctx context.Context, a cluster.Automation, now
 	awaited := au.awaited(s)
 	for _, host := range s.Workers() {
 		canPark := host.State == cluster.HostActive && host.Power.Method != "" && au.Peers.Follows(host.Name)
-		if !canPark || s.Reserved(host.Name) != (cluster.Resources{}) || slices.Contains(awaited, host.Name) {
+		isEmpty := s.Reserved(host.Name) == cluster.Resources{} && s.CountOn(host.Name) == 0
+		if !canPark || !isEmpty || slices.Contains(awaited, host.Name) {
 			continue
 		}
 		if s.CheckNoUnusedVolumes(host.Name) != nil { // a request for such a volume would not wake the host

@@ -115,6 +115,9 @@ func (pc *Controller) Park(ctx context.Context, host, why string) error {
 	case h.Power.Method == "":
 		return api.Errorf(api.CodeRefused, "see 'vzcluster host set "+host+" --power'",
 			"host %s has no power method", host)
+	case pc.Store.State().CountOn(host) > 0: // one in the trash may reserve nothing
+		return api.Errorf(api.CodeConflict, "drain it first with 'vzcluster host drain "+host+"'",
+			"host %q cannot be parked because it is not empty", host)
 	}
 	return pc.SetHostState(ctx, host, cluster.HostParking, why)
 }

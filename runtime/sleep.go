@@ -160,8 +160,8 @@ type StandInEvents interface {
 // ErrWanted reports that a container did not fall asleep, because a packet for it arrived meanwhile.
 var ErrWanted = errors.New("a packet arrived for it")
 
-// NotReadyError reports that a restore has failed for something that its host lacks, such as a directory or a device.
-// The saved memory may be intact.
+// NotReadyError reports that a start or a restore has failed for something that its host lacks, such as a directory.
+// Saved memory may be intact.
 type NotReadyError struct{ Err error }
 
 // Error implements error.

@@ -229,6 +229,27 @@ func TestLateHostDirectoryCostsASleeperNoMemory(t *testing.T) {
 	}
 }
 
+func TestContainersWaitForTheMountOfTheirHostDirectory(t *testing.T) {
+	k := ownLab(t, "late-bind", 1)
+	disk := filepath.Join(shared.dir, k.lab.Name()+"-disk")
+	dir := filepath.Join(shared.dir, k.lab.Name()+"-site")
+	k.mustOn("host1", fmt.Sprintf("mkdir %s %s; touch %[1]s/page; mount --bind %[1]s %[2]s", disk, dir))
+	for _, name := range []string{"boots", "wakes"} {
+		k.run(name, "busybox", "--host", "host1", "--bind", dir+":/site")
+	}
+	k.inside("wakes", "touch /dev/shm/mark; httpd </dev/null >/dev/null 2>&1")
+	k.vz("sleep", "wakes")
+	k.must(k.lab.PowerOff(t.Context(), "host1"))
+	k.must(k.lab.Start(t.Context(), "host1"))
+	k.waitForText("nothing is mounted on "+dir, "show", "boots")
+	k.on(lab.Outside, "curl --noproxy '*' -sm2 http://"+address(k.show("wakes")))
+
+	k.mustOn("host1", fmt.Sprintf("mount --bind %s %s", disk, dir))
+	k.awaitState("boots", cluster.Running)
+	k.inside("boots", "cat /site/page")
+	k.inside("wakes", "cat /site/page /dev/shm/mark")
+}
+
 func TestShutdownEndsAMigrationAndRefusesTheNext(t *testing.T) {
 	k := ownLab(t, "shutdown", 2)
 	k.run("web", "busybox", "--host", "host2")

@@ -44,7 +44,7 @@ var extraEndToEnd = []string{
 	"TestAFailedCheckpointIsRemembered", "TestPartition", "TestFullDisk", "TestEveryNetworkObjectIsRepaired",
 	"TestFaultsOfSharedStorage", "TestSavedMemoryOnSharedStorage", "TestSharedStorageWithoutAStandby",
 	"TestRemediesForALostVoter", "TestDrainOfTheOnlyVoterWithAFullDisk",
-	"TestShutdownEndsAMigrationAndRefusesTheNext",
+	"TestShutdownEndsAMigrationAndRefusesTheNext", "TestLateHostDirectoryCostsASleeperNoMemory",
 }
 
 // extra lists the other tests of the third tier.

@@ -60,10 +60,17 @@ func (r *Roots) mountDir(spec runtime.Spec, f runtime.DirMount, to string) error
 	}
 	st, err := hostpath.FindDir(f.Source)
 	if err != nil {
-		return err
+		return runtime.NotReadyError{Err: err}
 	}
 	if mounted, err := r.ensureMountPoint(spec.ID, to); err != nil || mounted {
 		return errors.Join(err, checkSameDir(to, f, st))
+	}
+	record := hostpath.MountRecord{Dir: f.Source, In: r.path(spec.ID)}
+	if err := record.Check(); err != nil {
+		return runtime.NotReadyError{Err: err}
+	}
+	if err := record.Update(); err != nil { // a host with a full disk must still mount it
+		r.log.Warn("failed to record the mount point of a host directory", "dir", f.Source, "error", err)
 	}
 	return r.bindDir(spec, f, to)
 }

@@ -127,7 +127,7 @@ func (r *Runner) Recover(ctx context.Context, c *cluster.Container, o Outcome) e
 	if err != nil {
 		return err
 	}
-	if st.Running || o.NeverStops || failed {
+	if st.Running || o.NeverStops || failed || last.BootPending { // the boot of the host decides whether it runs
 		return nil
 	}
 	return r.Applied.Record(c.ID, applied.State{Generation: c.Generation, Epoch: c.Epoch - 1})

@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -133,6 +134,32 @@ func TestHostBoots(t *testing.T) {
 		}
 		return err
 	})
+}
+
+func TestOnBootAppliesAfterAnOperation(t *testing.T) {
+	t.Parallel()
+	for onBoot, want := range map[cluster.OnBoot]cluster.ContainerState{
+		cluster.BootYes: cluster.Running, cluster.BootNo: cluster.Stopped,
+	} {
+		t.Run(string(onBoot), func(t *testing.T) {
+			t.Parallel()
+			h, c := agenttest.OneHost(t)
+			_, err := h.Set(t.Context(), "web", api.SetRequest{"onboot": onBoot})
+			agenttest.Must(t, err)
+			if want == cluster.Running {
+				h.Act("web", "stop", api.ActionRequest{})
+			}
+			h.Node().Reconciler.Locks.ShutDown() // the task must not begin before the boot
+			_, err = h.Node().Store.Commit(t.Context(), state.BeginTask{Operation: cluster.Operation{
+				ID: "task", Kind: cluster.OpSnapshot, Container: c.ID, From: c.Host, Generation: c.Generation,
+				Task: &cluster.Task{Snapshot: "one"},
+			}})
+			agenttest.Must(t, err)
+			reboot(h)
+			h.Finished("task")
+			h.WaitForState("web", want, 0)
+		})
+	}
 }
 
 func TestHostShutsDown(t *testing.T) {

@@ -130,7 +130,7 @@ func decide(host string, c *cluster.Container, l observedState) action {
 	if l.Leftover {
 		return action{Do: doCleanUp}
 	}
-	wantedAtBoot := l.BootPending && c.OnBoot == cluster.BootYes
+	wantedAtBoot := l.BootPending && c.OnBoot == cluster.BootYes && !c.AwaitsImport()
 	if wantedAtBoot && !l.Running && c.Startable() {
 		return action{Do: doStartOnBoot}
 	}

@@ -36,6 +36,12 @@ func TestDecide(t *testing.T) {
 		l    observedState
 		want action
 	}{
+		"an unfinished import does not start at the boot": {
+			ct(func(c *cluster.Container) {
+				c.Template, c.OnBoot = cluster.ImportedOther, cluster.BootYes
+				c.Desired, c.State = cluster.WantStopped, cluster.Stopped
+			}), observedState{BootPending: true}, action{Do: doNothing},
+		},
 		"all is well": {ct(nil), up, action{Do: doNothing}},
 		"what happened on the way here stays told": {
 			ct(func(c *cluster.Container) { c.Detail = "restarted from disk" }), up, action{Do: doNothing},

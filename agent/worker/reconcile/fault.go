@@ -35,10 +35,14 @@ func faultOf(c *cluster.Container, err error) applied.Fault {
 // unexplainedTries is how often a restore must fail for an unknown cause before its memory counts as unusable.
 const unexplainedTries = 3
 
+// isNotReady reports whether the host lacks something that may still come, such as the mount of a storage pool.
+func isNotReady(err error) bool {
+	return errors.As(err, new(runtime.NotReadyError)) || errors.Is(err, pool.ErrUnavailable)
+}
+
 // mayPass reports whether a restore has failed for a shortage or a fault of the host, and not for its memory.
 func mayPass(err error) bool {
-	isNotReady := errors.As(err, new(runtime.NotReadyError)) || errors.Is(err, pool.ErrUnavailable)
-	if isNotReady || errors.Is(err, runtime.ErrNoRestoreSpace) {
+	if isNotReady(err) || errors.Is(err, runtime.ErrNoRestoreSpace) {
 		return true
 	}
 	var file *fs.PathError

@@ -245,6 +245,9 @@ func (lb *LeaderlessBoot) launch(
 		done.Fault = faultOf(c, err)
 	}
 	done.Backoff = backoffAfterStart(rc.Applied.Get(c.ID).State, done, uptime(), rc.Timing.Restart)
+	if isNotReady(err) && done.Fault == "" && done.Backoff.Due == 0 {
+		done.Backoff = done.Backoff.Ended(uptime(), rc.Timing.Restart, false)
+	}
 	if err := rc.Applied.Record(c.ID, done); err != nil || done.Failed != "" {
 		return err
 	}

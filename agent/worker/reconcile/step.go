@@ -84,7 +84,8 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 	}
 
 	handlesBoot := a.Do == doStart || a.Do == doStartOnBoot || a.Do == doHalt
-	if mine && l.BootPending && !handlesBoot {
+	isLocked := mine && (c.Operation != "" || l.Migrating) // its --onboot applies after the operation
+	if mine && l.BootPending && !handlesBoot && !isLocked {
 		rc.Applied.BootHandled(id)
 	}
 	if !keepsRoot(a.Do) {
@@ -387,7 +388,8 @@ func (rc *Reconciler) start(
 	}
 	done.Backoff = backoffAfterStart(l.Applied, done, uptime(), rc.Timing.Restart)
 	resumeFailed := resuming && done.Failed != ""
-	if resumeFailed && done.Fault == "" && done.Backoff.Due == 0 {
+	isRetried := resumeFailed || l.BootPending && isNotReady(err)
+	if isRetried && done.Fault == "" && done.Backoff.Due == 0 {
 		done.Backoff = done.Backoff.Ended(uptime(), rc.Timing.Restart, false)
 	}
 	free()

@@ -9,14 +9,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moby/sys/mountinfo"
-
 	"github.com/vzcluster/vzcluster/agent"
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/runtime/disk/storage"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/hostpath"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -33,12 +32,9 @@ func newDataMount(cfg config.Config, configFile string) dataMount {
 
 // remember records where the data directory is now.
 func (d dataMount) remember() error {
-	dir, err := filepath.EvalSymlinks(storage.NearestExisting(d.cfg.DataDir))
+	dir, err := hostpath.MountPointOf(storage.NearestExisting(d.cfg.DataDir))
 	if err != nil {
 		return err
-	}
-	for !isMounted(dir) && dir != "/" {
-		dir = filepath.Dir(dir)
 	}
 	if dir == "/" {
 		return os.RemoveAll(d.record)
@@ -62,15 +58,10 @@ func (d dataMount) recorded() string {
 	return mountPoint
 }
 
-func isMounted(dir string) bool {
-	mounted, err := mountinfo.Mounted(dir)
-	return mounted && err == nil
-}
-
 // check returns an error while the disk is missing. Data that was moved to another disk is not missing.
 func (d dataMount) check() error {
 	mountPoint := d.recorded()
-	if mountPoint == "" || isMounted(mountPoint) || agent.IsMember(d.cfg) {
+	if mountPoint == "" || hostpath.IsMounted(mountPoint) || agent.IsMember(d.cfg) {
 		return nil
 	}
 	return api.Errorf(api.CodeRefused,

@@ -46,6 +46,9 @@ type BackupJob struct {
 	// NewProject and NewNetworks say what a restore has created. A failure removes them.
 	NewProject  bool     `json:"new_project,omitempty" since:"3"`
 	NewNetworks []string `json:"new_networks,omitempty" since:"3"` // qualified names
+
+	// backup: when the container was created, because a CTID can be used again
+	Created time.Time `json:"created,omitzero" since:"3"`
 }
 
 // BackupResult holds the measurements of a successful operation.
@@ -66,6 +69,19 @@ type BackupItem struct {
 	Status    OperationStatus `json:"status,omitempty"` // empty: not started
 	Error     string          `json:"error,omitempty"`
 	Notes     []string        `json:"notes,omitempty"`
+
+	// until a backup starts: when the container was created, because a CTID can be used again
+	Created time.Time `json:"created,omitzero" since:"3"`
+}
+
+// IsOf reports whether a container with the item's CTID is the one that an operation has selected at a time.
+func (i BackupItem) IsOf(c *Container, selected time.Time) bool {
+	if !i.Created.IsZero() {
+		return c.Created.Equal(i.Created)
+	}
+	// Below level 3, the dates only tell a renamed container from a new one.
+	hasItsName := i.Name != "" && c.Key() == i.Name
+	return hasItsName || !c.Created.After(selected)
 }
 
 // HasItems reports whether the operation only starts other operations on backups.

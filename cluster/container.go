@@ -250,3 +250,12 @@ const TrashTick = time.Minute
 
 // InTrash reports whether the container was destroyed and can still be restored.
 func (s *Status) InTrash() bool { return !s.Trashed.IsZero() }
+
+// TrashedAfter reports whether a container went to the trash after another one. The trash clock comes first, because
+// the dates may be from a wrong clock.
+func (s *Status) TrashedAfter(other *Container) bool {
+	if s.TrashedTick != other.TrashedTick {
+		return s.TrashedTick > other.TrashedTick
+	}
+	return s.Trashed.After(other.Trashed)
+}

@@ -24,3 +24,13 @@ func TestParseMoment(t *testing.T) {
 		}
 	}
 }
+
+func TestOrderOfTheTrashIgnoresAWrongClock(t *testing.T) {
+	var first, second Container
+	first.Trashed = time.Now().AddDate(1, 0, 0)
+	second.Trashed = time.Now()
+	second.TrashedTick = 1
+	if first.TrashedAfter(&second) || !second.TrashedAfter(&first) {
+		t.Error("the container with the future date counts as the later one")
+	}
+}

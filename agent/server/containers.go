@@ -455,7 +455,7 @@ func (ca *containerAPI) findTrashed(r *http.Request, nameOrID string) (*cluster.
 		}
 		named := c.Project == project && c.Name == name
 		matches := named || fmt.Sprint(c.ID) == nameOrID
-		newest := found == nil || c.Trashed.After(found.Trashed)
+		newest := found == nil || c.TrashedAfter(found)
 		if matches && newest {
 			found = c
 		}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/leader/containers"
@@ -148,7 +149,7 @@ func (d *dryRun) putProject(req api.ProjectRequest, update bool) error {
 		}
 		return d.apply(set)
 	}
-	p, err := newProject(d.state, req)
+	p, err := newProject(d.state, req, time.Now().UTC())
 	if err != nil {
 		return err
 	}

@@ -84,7 +84,7 @@ func (pa *projectAPI) find(r *http.Request) (*cluster.Project, error) {
 func (pa *projectAPI) get(r *http.Request) (any, error) { return toWire(pa.detail)(pa.find(r)) }
 
 func (pa *projectAPI) create(r *http.Request, req api.ProjectRequest) (any, error) {
-	p, err := newProject(pa.Store.State(), req)
+	p, err := newProject(pa.Store.State(), req, pa.Store.Date())
 	if err != nil {
 		return nil, err
 	}
@@ -92,11 +92,11 @@ func (pa *projectAPI) create(r *http.Request, req api.ProjectRequest) (any, erro
 }
 
 // newProject returns the record for a request.
-func newProject(s *state.State, req api.ProjectRequest) (p cluster.Project, err error) {
+func newProject(s *state.State, req api.ProjectRequest, now time.Time) (p cluster.Project, err error) {
 	if _, err := req.WithSizes(cluster.Quota{}); err != nil { // a new project has no quota to add to
 		return p, err
 	}
-	p = cluster.Project{Name: req.Name, Quota: req.Change().Over(cluster.Quota{}), Created: time.Now().UTC()}
+	p = cluster.Project{Name: req.Name, Quota: req.Change().Over(cluster.Quota{}), Created: now}
 	if req.Ports != nil {
 		p.Ports = *req.Ports
 	}

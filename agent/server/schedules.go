@@ -43,7 +43,7 @@ func seesSchedule(r *http.Request, s api.Schedule) bool {
 }
 
 func (sa scheduleAPI) handleAddForBackups(r *http.Request, req api.BackupScheduleRequest) (any, error) {
-	p, err := newSchedule(r, req.ScheduleRequest)
+	p, err := sa.newSchedule(r, req.ScheduleRequest)
 	if err != nil {
 		return nil, err
 	}
@@ -52,7 +52,7 @@ func (sa scheduleAPI) handleAddForBackups(r *http.Request, req api.BackupSchedul
 }
 
 func (sa scheduleAPI) handleAddForSnapshots(r *http.Request, req api.ScheduleRequest) (any, error) {
-	p, err := newSchedule(r, req)
+	p, err := sa.newSchedule(r, req)
 	if err != nil {
 		return nil, err
 	}
@@ -60,12 +60,12 @@ func (sa scheduleAPI) handleAddForSnapshots(r *http.Request, req api.ScheduleReq
 		state.AddSnapshotSchedule{Schedule: p}))
 }
 
-func newSchedule(r *http.Request, req api.ScheduleRequest) (cluster.Schedule, error) {
+func (sa *scheduleAPI) newSchedule(r *http.Request, req api.ScheduleRequest) (cluster.Schedule, error) {
 	caller := rpc.CallerOf(r.Context())
 	_, _, err := caller.NewName(req.Project, "")
 	return cluster.Schedule{
 		Name: req.Name, Selector: cluster.Selector{Project: cmp.Or(req.Project, caller.Project), Labels: req.Labels},
 		EveryMS: cmp.Or(req.EveryMS, (24 * time.Hour).Milliseconds()), At: req.At, Keep: req.Keep,
-		Created: time.Now().UTC(),
+		Created: sa.store.Date(),
 	}, err
 }

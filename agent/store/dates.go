@@ -14,6 +14,9 @@ import (
 // come 30 days before it.
 const certificateWarning = 21 * 24 * time.Hour
 
+// Date returns the time for a date that is stored, in UTC. It does not follow a clock that has left the other hosts'.
+func (s *Store) Date() time.Time { return s.Clock.Read().Now.UTC() }
+
 // DateWarnings describes the wrong clocks of hosts, and an installed certificate that expires.
 func (s *Store) DateWarnings() (found []api.Finding) {
 	date := s.Clock.Read()

@@ -190,6 +190,18 @@ func (b Backups) settle(op *cluster.Operation, at time.Time) {
 	b.record(op)
 }
 
+// identityLevel is the feature level of BackupJob.Created and BackupItem.Created.
+const identityLevel cluster.Level = 3
+
+// Identity returns the value of BackupJob.Created and BackupItem.Created for a container. A backup must not raise the
+// level of the cluster, so it is zero below identityLevel.
+func (b Backups) Identity(c *cluster.Container) time.Time {
+	if b.s.Level() < identityLevel {
+		return time.Time{}
+	}
+	return c.Created
+}
+
 // BeginBackup starts an operation of kind OpBackup, OpBackupMany, OpVerify or OpPrune, and returns the *Operation. A
 // backup of a container locks it. That fails with ErrLocked during another operation or backup, and with ErrStale if
 // From or Generation is not the owner's.
@@ -344,7 +356,8 @@ func (b Backups) setDamaged(op *cluster.Operation) {
 // setStatus records the result of a backup in its container.
 func (b Backups) setStatus(op *cluster.Operation) {
 	old := b.s.Container(op.Container)
-	if old == nil || old.Created.After(op.Started) { // a CTID can be used again
+	subject := cluster.BackupItem{Created: op.Backup.Created}
+	if old == nil || !subject.IsOf(old, op.Started) {
 		return
 	}
 	ct := *old
@@ -395,7 +408,8 @@ func (c SkipBackupItem) apply(s *State) (any, error) {
 		item.Status = cluster.OpDone
 		item.Notes = []string{c.Note}
 	} else if ct := s.Container(item.Container); ct != nil && parent.Kind == cluster.OpBackupMany {
-		b.setStatus(&cluster.Operation{Container: ct.ID, Error: c.Error, Started: c.At, Ended: c.At})
+		job := cluster.BackupJob{Created: item.Created}
+		b.setStatus(&cluster.Operation{Container: ct.ID, Backup: &job, Error: c.Error, Started: c.At, Ended: c.At})
 		s.reported = append(s.reported, ct.NewEvent(cluster.TypeBackupFailed, "was not backed up", c.Error))
 	}
 	b.setItem(parent, c.Item, c.At, item)

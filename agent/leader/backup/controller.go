@@ -29,24 +29,28 @@ func newOperation(kind cluster.OperationKind, job cluster.BackupJob) cluster.Ope
 }
 
 // backupOf returns a new backup of a container, or of the cluster's state if ct is nil.
-func backupOf(ct *cluster.Container, job cluster.BackupJob) cluster.Operation {
+func backupOf(s *state.State, ct *cluster.Container, job cluster.BackupJob) cluster.Operation {
 	op := newOperation(cluster.OpBackup, job)
 	if ct != nil {
 		op.Container = ct.ID
 		op.From = ct.Host
 		op.Generation = ct.Generation
+		op.Backup.Created = s.Backups().Identity(ct)
 	}
 	return op
 }
 
 // backupOfMany returns a new operation with an item for each container. The cluster's state comes first, so that a
 // restore of the cluster finds the containers' backups after it.
-func backupOfMany(containers []*cluster.Container, state bool, job cluster.BackupJob) cluster.Operation {
+func backupOfMany(
+	s *state.State, containers []*cluster.Container, state bool, job cluster.BackupJob,
+) cluster.Operation {
 	if state {
 		job.Items = []cluster.BackupItem{{}}
 	}
 	for _, ct := range containers {
-		job.Items = append(job.Items, cluster.BackupItem{Name: ct.Key(), Container: ct.ID})
+		item := cluster.BackupItem{Name: ct.Key(), Container: ct.ID, Created: s.Backups().Identity(ct)}
+		job.Items = append(job.Items, item)
 	}
 	return newOperation(cluster.OpBackupMany, job)
 }
@@ -101,9 +105,9 @@ func (c *Controller) Create(ctx context.Context, req api.BackupRequest) (*cluste
 	case len(req.Containers) == 1 && !state:
 		return c.backUp(ctx, containers[0], job)
 	case len(containers) == 0 && !selects:
-		return c.begin(ctx, backupOf(nil, job))
+		return c.begin(ctx, backupOf(s, nil, job))
 	}
-	return c.begin(ctx, backupOfMany(containers, state, job))
+	return c.begin(ctx, backupOfMany(s, containers, state, job))
 }
 
 func (c *Controller) backUp(
@@ -116,7 +120,7 @@ func (c *Controller) backUp(
 	case c.Peers.Down(ctx, ct.Host):
 		return nil, errors.New(hostDown(ct))
 	}
-	return c.begin(ctx, backupOf(ct, job))
+	return c.begin(ctx, backupOf(c.Store.State(), ct, job))
 }
 
 func hostDown(ct *cluster.Container) string {

@@ -85,7 +85,7 @@ func due(s *state.State, p *cluster.BackupSchedule, now time.Time) (commands []s
 		// Those that the last run did not reach come first.
 		slices.SortStableFunc(containers,
 			func(a, b *cluster.Container) int { return a.Backup.Time.Compare(b.Backup.Time) })
-		op = backupOfMany(containers, true, job)
+		op = backupOfMany(s, containers, true, job)
 	}
 	op.Started = now
 	return append(commands, state.BeginBackup{Operation: op})
@@ -231,7 +231,7 @@ func (q *queue) next(item cluster.BackupItem) (start bool, failure, note string)
 			"); stop that, or choose a longer interval", ""
 	case item.Container == 0:
 		return true, "", ""
-	case destroyed || ct.Created.After(q.parent.Started):
+	case destroyed || !item.IsOf(ct, q.parent.Started):
 		return false, "", "it was destroyed before its turn"
 	case ct.Waiting():
 		return false, "", "it is waiting for capacity, so it has no files"
@@ -319,7 +319,8 @@ func temporary(err error) bool {
 }
 
 func (d *Duty) startBackup(ctx context.Context, parent *cluster.Operation, item int, ct *cluster.Container) error {
-	op := backupOf(ct, cluster.BackupJob{Target: parent.Backup.Target, Schedule: parent.Backup.Schedule, Item: item})
+	job := cluster.BackupJob{Target: parent.Backup.Target, Schedule: parent.Backup.Schedule, Item: item}
+	op := backupOf(d.Store.State(), ct, job)
 	op.Parent = parent.ID
 	_, err := d.begin(ctx, op)
 	return err

@@ -28,7 +28,9 @@ func (f *fixture) apply(commands ...state.Command) {
 	}
 }
 
-func newFixture(t *testing.T) *fixture {
+func newFixture(t *testing.T) *fixture { return newFixtureAt(t, 0) }
+
+func newFixtureAt(t *testing.T, level cluster.Level) *fixture {
 	f := &fixture{t, state.NewState(), liveness{func(string) bool { return true }, func(string) bool { return false }}}
 	digest := "sha256:" + strings.Repeat("a", 64)
 	f.apply(state.InitCluster{
@@ -38,7 +40,7 @@ func newFixture(t *testing.T) *fixture {
 		},
 		Host: cluster.Host{
 			Name: "host1", Address: "192.0.2.1:7443", Gossip: "192.0.2.1:7946", Key: "1", State: cluster.HostActive,
-			Capacity: cluster.Resources{MilliCPU: 1000, RAM: 1 << 30, Disk: 1 << 30},
+			Capacity: cluster.Resources{MilliCPU: 1000, RAM: 1 << 30, Disk: 1 << 30}, Level: level,
 		},
 	},
 		state.PutTemplate{
@@ -47,6 +49,7 @@ func newFixture(t *testing.T) *fixture {
 		state.AddBackupTarget{Target: cluster.BackupTarget{
 			Name: "nas", URL: "/mnt/nas", Repository: "r", Secrets: cluster.BackupSecrets{Password: "p"},
 		}})
+	f.apply(state.RaiseLevel{Level: level})
 	for _, name := range []string{"a", "b", "c"} {
 		f.apply(state.CreateContainer{Container: cluster.Container{
 			Spec:   cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}},
@@ -69,7 +72,7 @@ func (f *fixture) tick(now time.Time, stuck int) {
 					continue
 				}
 				if start, failure, _ := q.next(item); start {
-					child := backupOf(f.s.Container(item.Container),
+					child := backupOf(f.s, f.s.Container(item.Container),
 						cluster.BackupJob{Target: "nas", Schedule: "s", Item: i})
 					child.Parent, child.Started = op.ID, now
 					f.apply(state.BeginBackup{Operation: child})
@@ -89,7 +92,7 @@ func TestOneContainerDoesNotStopASchedule(t *testing.T) {
 			Name: "s", EveryMS: 600_000, Keep: cluster.Retention{Last: 1}, Created: minute(0),
 		}}})
 		if export {
-			f.apply(state.BeginBackup{Operation: backupOf(f.s.Container(101), cluster.BackupJob{})})
+			f.apply(state.BeginBackup{Operation: backupOf(f.s, f.s.Container(101), cluster.BackupJob{})})
 		}
 		for _, n := range []int{0, 10, 20, 30} {
 			f.tick(minute(n), 101)
@@ -160,7 +163,7 @@ func TestRestoreInPlaceOfARenamedContainerContinuesIt(t *testing.T) {
 // begin starts an operation on the target, for a container unless id is 0.
 func (f *fixture) begin(kind cluster.OperationKind, id int, job cluster.BackupJob) *cluster.Operation {
 	job.Target = "nas"
-	op := backupOf(f.s.Container(id), job)
+	op := backupOf(f.s, f.s.Container(id), job)
 	op.Kind, op.Started = kind, minute(0)
 	f.apply(state.BeginBackup{Operation: op})
 	return f.s.Operation(op.ID)
@@ -227,5 +230,47 @@ func TestSlowBackupsDelayOnlyTheirOwnProject(t *testing.T) {
 		if got := q.admits(&cluster.Container{Project: "acme"}); got != tc.want {
 			t.Errorf("%s: got %v", name, got)
 		}
+	}
+}
+
+const year = 365 * 24 * time.Hour
+
+// create200 creates a container with the CTID 200, by a clock that shows a time.
+func (f *fixture) create200(name string, at time.Time) *cluster.Container {
+	f.apply(state.CreateContainer{Container: cluster.Container{
+		ID:     200,
+		Spec:   cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}},
+		Status: cluster.Status{Host: "host1", Digest: f.s.Container(101).Digest, Created: at},
+	}})
+	return f.s.Container(200)
+}
+
+func TestContainerWithAFutureDateIsBackedUp(t *testing.T) {
+	for _, level := range []cluster.Level{cluster.OldestLevel, cluster.CurrentLevel} {
+		f := newFixtureAt(t, level)
+		web := f.create200("web", minute(0).Add(year))
+		f.apply(state.AddBackupSchedule{Schedule: cluster.BackupSchedule{Schedule: cluster.Schedule{
+			Name: "s", EveryMS: 600_000, Created: minute(0),
+		}}})
+		f.tick(minute(0), -1)
+		f.tick(minute(1), -1)
+		if run := f.s.Backups().Schedule("s").Status; run.Succeeded.IsZero() {
+			t.Errorf("level %d: the run has not backed up every container: %+v", level, run)
+		}
+		if got := f.s.Container(web.ID).Backup; level == cluster.CurrentLevel && got.ID == "" {
+			t.Errorf("the container does not show its backup: %+v", got)
+		}
+	}
+}
+
+func TestLaterContainerWithTheSameCTIDIsSkipped(t *testing.T) {
+	f := newFixtureAt(t, cluster.CurrentLevel)
+	web := f.create200("web", minute(0))
+	run := backupOfMany(f.s, []*cluster.Container{web}, false, cluster.BackupJob{Target: "nas"})
+	f.apply(state.SetDesired{ID: web.ID, Desired: cluster.WantDestroyed},
+		state.RemoveContainer{ID: web.ID, Host: web.Host, Generation: web.Generation})
+	f.create200("other", minute(0).Add(-year))
+	if start, _, note := newQueue(f.s, &run, minute(1), f.hosts).next(run.Backup.Items[0]); start || note == "" {
+		t.Errorf("it starts: %v; the note is %q", start, note)
 	}
 }

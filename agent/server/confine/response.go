@@ -260,15 +260,22 @@ func (p *policy) filterStatus(s api.Status) api.Status {
 // ownsOperation reports whether an operation concerns only a container of the project. A plan never does, nor does an
 // operation on an earlier container with the same CTID.
 func (p *policy) ownsOperation(op api.Operation) bool {
+	c := p.state().Container(op.Container)
+	// A wrong clock can date a container or a project after its operations. The generation needs no clock: that of a
+	// container is above all generations of the earlier ones with its CTID.
+	ofThisContainer := c != nil && op.Generation == c.Generation
 	if op.Backup != nil { // its container may be gone
 		project := p.state().Project(p.caller.Project)
-		return op.Backup.Project == p.caller.Project && project != nil && !op.Started.Before(project.Created)
+		if project == nil || op.Backup.Project != p.caller.Project {
+			return false
+		}
+		ofOwnContainer := ofThisContainer && p.caller.Sees(c.Project)
+		return ofOwnContainer || !op.Started.Before(project.Created)
 	}
-	c := p.state().Container(op.Container)
 	if op.IsPlan() || c == nil {
 		return false
 	}
-	ofEarlierContainer := op.Final() && op.Started.Before(c.Created)
+	ofEarlierContainer := op.Final() && !ofThisContainer && op.Started.Before(c.Created)
 	return p.caller.Sees(c.Project) && !ofEarlierContainer
 }
 

@@ -244,7 +244,7 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 	a.wireSleep(n)
 	a.wireRelief(n)
 	n.routes = &reconcile.RouteSyncer{Isolator: isolator, Log: log}
-	n.dhcp = &dhcp.LeaseManager{Host: host, Store: st, Client: rt.DHCP, Log: log}
+	n.dhcp = &dhcp.LeaseManager{Host: host, Store: st, Client: rt.DHCP, Log: log, Date: st.Date}
 	n.translator = &nat.Translator{
 		Host: host, Store: st, Peers: peers, Flows: rt.Flows, Timing: a.deps.Timing, Log: log,
 		Wait: time.Duration(a.cfg.Network.DrainSeconds) * time.Second,

@@ -13,8 +13,7 @@ const DHCP = "dhcp"
 // DHCPWait limits how long a start or a change waits for the answer of a DHCP server.
 const DHCPWait = 20 * time.Second
 
-// DHCPLease is what a DHCP server has granted to an interface. The times are from the wall clock of the host that
-// asked.
+// DHCPLease is what a DHCP server has granted to an interface. The times are from the host that asked.
 type DHCPLease struct {
 	NIC     string    `json:"nic"`               // the name of the interface
 	Network string    `json:"network,omitempty"` // as in the interface
@@ -26,7 +25,12 @@ type DHCPLease struct {
 	Expires time.Time `json:"expires,omitzero"`
 	Epoch   uint64    `json:"epoch,omitempty"` // of the container when its host last finished asking; 0: it has not
 	Error   string    `json:"error,omitempty"` // why the last request failed
+
+	Granted time.Time `json:"granted,omitzero" since:"3"` // when the last successful request was sent
 }
+
+// IsMisdated reports whether the times of the lease are from a clock that was ahead of now.
+func (l DHCPLease) IsMisdated(now time.Time) bool { return IsInFuture(l.Granted, now) }
 
 // Cleared returns the record of the same interface without a lease.
 func (l DHCPLease) Cleared() DHCPLease { return DHCPLease{NIC: l.NIC, Network: l.Network, MAC: l.MAC} }

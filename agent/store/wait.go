@@ -28,7 +28,7 @@ func (s *Store) WaitFor(ctx context.Context, cond func(*state.State) bool) error
 // WaitDHCP waits at most cluster.DHCPWait until the host of c has asked for its DHCP leases. It returns c with
 // the leases and leased addresses that it then has.
 func (s *Store) WaitDHCP(ctx context.Context, c *cluster.Container) *cluster.Container {
-	if !c.AwaitsDHCP(time.Now()) {
+	if !c.AwaitsDHCP(s.Date()) {
 		return c
 	}
 	ctx, cancel := context.WithTimeout(ctx, cluster.DHCPWait)
@@ -43,7 +43,7 @@ func (s *Store) WaitDHCP(ctx context.Context, c *cluster.Container) *cluster.Con
 			return true
 		}
 		leased.DHCPLeases = now.DHCPLeases
-		return !now.AwaitsDHCP(time.Now())
+		return !now.AwaitsDHCP(s.Date())
 	})
 	leased.UpdateDHCP()
 	return &leased

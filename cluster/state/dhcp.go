@@ -47,6 +47,9 @@ func (s *State) checkDHCP(n cluster.NIC) error {
 	return nil
 }
 
+// GrantedLevel is the feature level of cluster.DHCPLease.Granted.
+const GrantedLevel cluster.Level = 3
+
 // ReportDHCP replaces the record of the interface with Lease.MAC, and returns nothing. Any host may extend a lease, and
 // only the container's host may change it otherwise.
 //
@@ -66,7 +69,9 @@ func (c ReportDHCP) apply(s *State) (any, error) {
 	}
 	now := c.Lease
 	was, ok := old.DHCPLease(now.MAC)
-	extends := was.Address != "" && now.Address == was.Address && now.Expires.After(was.Expires)
+	correctsDates := !now.Granted.IsZero() && was.IsMisdated(now.Granted)
+	lastsLonger := now.Expires.After(was.Expires) || correctsDates
+	extends := was.Address != "" && now.Address == was.Address && lastsLonger
 	current := ok && was.Network == now.Network && was.Expires.Equal(c.Was)
 	mayReport := c.Host == old.Host || extends
 	switch {
@@ -74,6 +79,7 @@ func (c ReportDHCP) apply(s *State) (any, error) {
 		return nil, cluster.Refuse(cluster.ErrStale, "the DHCP lease of %s in %s has changed", now.MAC, old.Ref())
 	case c.Host != old.Host:
 		now = was
+		now.Granted = c.Lease.Granted
 		now.Renew = c.Lease.Renew
 		now.Expires = c.Lease.Expires
 		now.Error = ""

@@ -36,6 +36,9 @@ type LeaseManager struct {
 	Store  Store
 	Client runtime.DHCP
 	Log    *slog.Logger
+	// Date returns the time on which the hosts agree. The times of leases are compared with it, and never with
+	// time.Now, which only times the retries.
+	Date func() time.Time
 }
 
 const (
@@ -65,7 +68,7 @@ type progress struct {
 }
 
 // follow takes a newer job. A change that calls for another request ends the back-off.
-func (p *progress) follow(j job) {
+func (p *progress) follow(j job, date time.Time) {
 	newRun := p.container == nil || j.container.Host != p.container.Host || j.container.Epoch != p.container.Epoch
 	newLease := !j.lease.Expires.Equal(p.lease.Expires)
 	leaseReset := j.lease.Epoch == 0 && p.lease.Epoch != 0
@@ -73,17 +76,21 @@ func (p *progress) follow(j job) {
 		p.retry = time.Time{}
 		p.backoff = wait.Backoff{First: firstRetry, Max: lastRetry}
 	}
+	// Two hosts that disagree on the date would otherwise renew the lease in turns, without a pause.
+	if newLease && !newRun && j.lease.IsMisdated(date) {
+		p.retry = time.Now().Add(lastRetry)
+	}
 	p.job = j
 }
 
 // finish schedules the next request, in case the last one has changed nothing.
-func (p *progress) finish(now time.Time) {
+func (p *progress) finish(date time.Time) {
 	delay := p.backoff.Next()
-	if left := p.lease.Expires.Sub(now); left > 0 { // the last request ends when the lease does
+	if left := p.lease.Expires.Sub(date); left > 0 { // the last request ends when the lease does
 		delay = min(delay, max(left-renewTimeout, 100*time.Millisecond))
 	}
 	p.running = false
-	p.retry = now.Add(delay)
+	p.retry = time.Now().Add(delay)
 }
 
 // Run keeps the leases until ctx is done.
@@ -97,6 +104,7 @@ func (k *LeaseManager) Run(ctx context.Context) error {
 		changed := k.Store.Changed()
 		s := k.Store.State()
 		now := time.Now()
+		date := k.Date()
 		jobs := jobsOf(s)
 		next := now.Add(lastRetry) // the wall clock may jump
 		for mac, p := range all {
@@ -114,8 +122,12 @@ func (k *LeaseManager) Run(ctx context.Context) error {
 			if p.running {
 				continue
 			}
-			p.follow(j)
-			at, ever := due(j, k.Host, turn)
+			p.follow(j, date)
+			dueDate, ever := due(j, k.Host, turn)
+			at := now.Add(dueDate.Sub(date))
+			if j.lease.IsMisdated(date) { // nobody knows when it ends
+				at = now
+			}
 			if at.Before(p.retry) {
 				at = p.retry
 			}
@@ -134,7 +146,7 @@ func (k *LeaseManager) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case p := <-done:
-			p.finish(time.Now())
+			p.finish(k.Date())
 			running--
 		case <-changed:
 		case <-time.After(time.Until(next)):
@@ -191,20 +203,24 @@ func (k *LeaseManager) ask(ctx context.Context, j job) {
 		k.report(ctx, j, j.lease.Cleared())
 		return
 	}
-	began := time.Now()
+	began := k.Date()
 	held := granted(j.lease).Address.Addr()
-	deadline := began.Add(obtainTimeout)
+	timeout := obtainTimeout
 	if held.IsValid() {
-		deadline = began.Add(renewTimeout)
-		if !j.lease.Expired(began) && j.lease.Expired(deadline) {
-			deadline = j.lease.Expires
+		timeout = renewTimeout
+		if !j.lease.Expired(began) {
+			timeout = min(timeout, j.lease.Expires.Sub(began))
 		}
 	}
-	request, cancel := context.WithDeadline(ctx, deadline)
+	request, cancel := context.WithTimeout(ctx, timeout)
 	got, err := k.Client.Request(request, j.client, held)
 	cancel()
 	if err == nil {
-		refusal := k.report(ctx, j, withGrant(j, got, began))
+		renewed := withGrant(j, got, began)
+		if k.Store.State().Level() >= state.GrantedLevel {
+			renewed.Granted = began.UTC()
+		}
+		refusal := k.report(ctx, j, renewed)
 		if !errors.Is(refusal, cluster.ErrConflict) && !errors.Is(refusal, cluster.ErrInvalid) {
 			return
 		}
@@ -215,7 +231,7 @@ func (k *LeaseManager) ask(ctx context.Context, j job) {
 			"remove it from the server's range", got.Server, got.Address)
 	}
 	// Another host may be refused only because its bridge leads to another LAN.
-	if now := withFailure(j, err, time.Now()); ctx.Err() == nil && j.container.Host == k.Host && now != j.lease {
+	if now := withFailure(j, err, k.Date()); ctx.Err() == nil && j.container.Host == k.Host && now != j.lease {
 		k.report(ctx, j, now)
 	}
 }

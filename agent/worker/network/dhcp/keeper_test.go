@@ -40,6 +40,7 @@ func newSite(t *testing.T, offers ...string) *site {
 		return cluster.Host{
 			Name: fmt.Sprint("h", n), Address: fmt.Sprintf("10.77.0.%d:7443", n), Key: fmt.Sprint("key", n),
 			Gossip: fmt.Sprintf("10.77.0.%d:7946", n), Capacity: cluster.Resources{MilliCPU: 1000, RAM: 4 << 30},
+			Level: cluster.CurrentLevel,
 		}
 	}
 	create := func(ip string) state.Command {
@@ -52,6 +53,7 @@ func newSite(t *testing.T, offers ...string) *site {
 		ID: "c1", CACert: []byte("cert"), CAKey: []byte("key"), GossipKey: []byte("0123456789abcdef"),
 		Pool: "10.77.0.0/24", PoolFirst: "10.77.0.10", PoolLast: "10.77.0.20",
 	}},
+		state.RaiseLevel{Level: cluster.CurrentLevel},
 		state.AddToken{Token: cluster.Token{ID: "t", Hash: "h", Expires: time.Now().Add(time.Hour)}},
 		state.AddHost{Host: host(2), TokenID: "t", At: time.Now()},
 		state.PutTemplate{Template: cluster.Template{
@@ -132,11 +134,14 @@ func (s *site) Release(runtime.DHCPClient, runtime.DHCPLease) error {
 }
 
 // start runs the keeper of a host until stop is called or the test ends.
-func (s *site) start(host string) (stop func()) {
+func (s *site) start(host string) (stop func()) { return s.startAhead(host, 0) }
+
+// startAhead is start for a host whose date is wrong.
+func (s *site) startAhead(host string, by time.Duration) (stop func()) {
 	ctx, stop := context.WithCancel(s.Context())
-	go func() {
-		_ = (&LeaseManager{Host: host, Store: s, Client: s, Log: slog.New(slog.DiscardHandler)}).Run(ctx)
-	}()
+	date := func() time.Time { return time.Now().Add(by) }
+	k := &LeaseManager{Host: host, Store: s, Client: s, Log: slog.New(slog.DiscardHandler), Date: date}
+	go func() { _ = k.Run(ctx) }()
 	return stop
 }
 
@@ -241,5 +246,36 @@ func TestOtherHostsDoNotEndALease(t *testing.T) {
 		s.after(2*leaseTime, "10.77.0.50", "")
 		s.start("h1")
 		s.after(0, "10.77.0.51", "")
+	})
+}
+
+const year = 365 * 24 * time.Hour
+
+func TestLeaseWithAFutureDateIsRenewedByAnyHost(t *testing.T) {
+	for _, host := range []string{"h1", "h2"} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newSite(t, "10.77.0.50")
+			stop := s.startAhead("h1", year)
+			s.after(0, "10.77.0.50", "")
+			stop()
+			s.start(host)
+			s.after(3*leaseTime, "10.77.0.50", "")
+			expires := s.State().Container(101).DHCPLeases[0].Expires
+			if s.left() <= 0 || time.Until(expires) != s.left() {
+				t.Errorf("%s: the server's lease ends in %v, and the record says %v", host, s.left(), expires)
+			}
+		})
+	}
+}
+
+func TestHostsWithDifferentDatesDoNotFloodTheServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, "10.77.0.50")
+		s.start("h1")
+		s.startAhead("h2", year)
+		s.after(10*time.Minute, "10.77.0.50", "")
+		if s.requests > 25 {
+			t.Errorf("the server got %d requests in 10 minutes", s.requests)
+		}
 	})
 }

@@ -50,11 +50,11 @@ func TestChooseBackups(t *testing.T) {
 	if want := "web=web2 new=old1 db=failed mail=replaced young=young1 "; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
-	if id, err := newestState("nas", all); id != "state2" || err != nil {
+	if id, err := newestState("nas", all, minute(0)); id != "state2" || err != nil {
 		t.Errorf("the newest state is %q: %v", id, err)
 	}
-	if _, err := newestState("nas",
-		append(all, cluster.Backup{Kind: cluster.BackupOfCluster, Cluster: "new"})); api.CodeOf(err) != api.CodeUsage {
+	all = append(all, cluster.Backup{Kind: cluster.BackupOfCluster, Cluster: "new"})
+	if _, err := newestState("nas", all, minute(0)); api.CodeOf(err) != api.CodeUsage {
 		t.Errorf("with the states of two clusters: %v", err)
 	}
 }
@@ -135,5 +135,33 @@ func TestFilesNeedTrustToReachTheHosts(t *testing.T) {
 		if begin.Options.Trust = true; checkTrust(state.NewState(), begin) != nil {
 			t.Errorf("%s is refused despite trust", name)
 		}
+	}
+}
+
+func TestBackupsWithAFutureDateDoNotCountAsTheNewest(t *testing.T) {
+	now := minute(10)
+	backup := func(id string, ctid int, at time.Time) cluster.Backup {
+		b := cluster.Backup{ID: id, Kind: cluster.BackupOfContainer, Name: fmt.Sprint(ctid), Container: ctid, Time: at}
+		if ctid == 0 {
+			b.Kind = cluster.BackupOfCluster
+		}
+		return b
+	}
+	all := []cluster.Backup{
+		backup("state", 0, minute(1)), backup("right", 101, minute(2)),
+		backup("wrong", 101, minute(0).Add(year)), backup("wrong-state", 0, minute(1).Add(year)),
+		backup("only", 102, minute(2).Add(year)),
+	}
+	if id, err := newestState("nas", all, now); err == nil || !strings.Contains(err.Error(), "future date") {
+		t.Errorf("the newest state is %q: %v", id, err)
+	}
+
+	m := &cluster.Manifest{
+		Backup: all[0], Cluster: &cluster.ClusterManifest{Containers: []cluster.Backup{all[1], all[4]}},
+	}
+	all, notes := demoteMisdated(m, all, now)
+	items, _ := chooseBackups(m, all)
+	if items[0].Backup != "right" || items[1].Backup != "only" || len(notes) != 1 {
+		t.Errorf("the items are %+v, and the notes %q", items, notes)
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/leader/placement"
@@ -24,8 +23,10 @@ type Controller struct {
 	ReadManifest ManifestReader
 }
 
+// newOperation returns an operation without a date. Its caller must not take that from time.Now, because it becomes the
+// date of a backup.
 func newOperation(kind cluster.OperationKind, job cluster.BackupJob) cluster.Operation {
-	return cluster.Operation{ID: store.NewID(), Kind: kind, Backup: &job, Started: time.Now().UTC()}
+	return cluster.Operation{ID: store.NewID(), Kind: kind, Backup: &job}
 }
 
 // backupOf returns a new backup of a container, or of the cluster's state if ct is nil.
@@ -56,6 +57,7 @@ func backupOfMany(
 }
 
 func (c *Controller) begin(ctx context.Context, op cluster.Operation) (*cluster.Operation, error) {
+	op.Started = c.Store.Date()
 	return store.CommitAs[*cluster.Operation](ctx, c.Store, state.BeginBackup{Operation: op})
 }
 
@@ -169,7 +171,7 @@ func (c *Controller) Stop(ctx context.Context, id string) (*cluster.Operation, e
 }
 
 func (c *Controller) end(ctx context.Context, end state.EndBackup) (*cluster.Operation, error) {
-	end.At = time.Now().UTC()
+	end.At = c.Store.Date()
 	return store.CommitAs[*cluster.Operation](ctx, c.Store, end)
 }
 

@@ -378,7 +378,7 @@ func (d *Duty) startRestore(ctx context.Context, parent *cluster.Operation, inde
 		}
 		skip.Error = err.Error()
 	}
-	skip.At = time.Now().UTC()
+	skip.At = d.Store.Date()
 	_, err := d.Store.Commit(ctx, skip)
 	return err
 }

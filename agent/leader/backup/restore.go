@@ -81,6 +81,7 @@ func (c *Controller) restore(ctx context.Context, begin state.BeginRestore) (op 
 	}
 	begin.Admin = caller.Unrestricted()
 	followRename(c.Store.State(), &begin)
+	begin.Operation.Started = c.Store.Date()
 	if begin.IsCopy() && begin.Original(c.Store.State()) == nil {
 		prepareCopy(c.Store.State(), &begin)
 	}
@@ -258,8 +259,9 @@ func (c *Controller) RestoreCluster(ctx context.Context, req api.ClusterRestoreR
 		return nil, err
 	}
 	slices.SortStableFunc(all, func(a, b cluster.Backup) int { return a.Time.Compare(b.Time) })
+	now := c.Store.Date()
 	if req.ID == "" {
-		if req.ID, err = newestState(t.Name, all); err != nil {
+		if req.ID, err = newestState(t.Name, all, now); err != nil {
 			return nil, err
 		}
 	}
@@ -267,19 +269,25 @@ func (c *Controller) RestoreCluster(ctx context.Context, req api.ClusterRestoreR
 	if err != nil {
 		return nil, err
 	}
+	all, warnings := demoteMisdated(m, all, now)
 	items, notes := chooseBackups(m, all)
+	notes = append(notes, warnings...)
 	op := newOperation(cluster.OpRestoreCluster,
 		cluster.BackupJob{Target: t.Name, ID: req.ID, Items: items, Notes: notes})
+	op.Started = now
 	return store.CommitAs[*cluster.Operation](ctx, c.Store, state.BeginClusterRestore{Operation: op, Manifest: *m})
 }
 
 // newestState returns the newest backup of a cluster's state. All is sorted by time. It does not guess between
-// clusters, because a new cluster may have backed up its empty state since.
-func newestState(target string, all []cluster.Backup) (string, error) {
-	var newest []cluster.Backup // of each cluster
+// clusters, because a new cluster may have backed up its empty state since. Nor does it guess whether a state with a
+// future date is newer than the others.
+func newestState(target string, all []cluster.Backup, now time.Time) (string, error) {
+	var newest []cluster.Backup // of each cluster, with and without a future date
 	for _, b := range slices.Backward(all) {
-		if b.Kind == cluster.BackupOfCluster &&
-			!slices.ContainsFunc(newest, func(o cluster.Backup) bool { return o.Cluster == b.Cluster }) {
+		supersedes := func(o cluster.Backup) bool {
+			return o.Cluster == b.Cluster && cluster.IsInFuture(o.Time, now) == cluster.IsInFuture(b.Time, now)
+		}
+		if b.Kind == cluster.BackupOfCluster && !slices.ContainsFunc(newest, supersedes) {
 			newest = append(newest, b)
 		}
 	}
@@ -294,9 +302,32 @@ func newestState(target string, all []cluster.Backup) (string, error) {
 	for _, b := range newest {
 		choices = append(choices, b.ID+" of "+b.Time.Format("2006-01-02 15:04:05 MST"))
 	}
+	if cluster.IsInFuture(newest[0].Time, now) {
+		return "", api.Errorf(api.CodeUsage, "give the ID of one",
+			"target %s has a state with a future date, so a clock is or was wrong; the newest may be any of %s", target,
+			strings.Join(choices, ", "))
+	}
 	return "", api.Errorf(api.CodeUsage, "give the ID of one",
 		"target %s has the states of %d clusters; their newest backups are %s", target, len(newest),
 		strings.Join(choices, ", "))
+}
+
+// demoteMisdated makes the backups with a future date the oldest, so that a container gets one only if it has no other.
+// It changes nothing if the cluster's manifest has such a date itself. The notes tell the user about either case.
+func demoteMisdated(m *cluster.Manifest, all []cluster.Backup, now time.Time) (_ []cluster.Backup, notes []string) {
+	if cluster.IsInFuture(m.Backup.Time, now) {
+		return all, []string{"the state has a future date, so containers that were created after it may be left out"}
+	}
+	first := slices.IndexFunc(all, func(b cluster.Backup) bool { return cluster.IsInFuture(b.Time, now) })
+	if first < 0 {
+		return all, nil
+	}
+	misdated := slices.Clone(all[first:])
+	for i := range misdated {
+		misdated[i].Time = time.Time{}
+	}
+	note := "the target has backups with a future date; a container gets one of them only if it has no other"
+	return append(misdated, all[:first]...), []string{note}
 }
 
 // chooseBackups returns an item for each container of a cluster's manifest, and for each that was backed up after it.

@@ -58,6 +58,9 @@ func TestWrongClockOfOneHostChangesNothing(t *testing.T) {
 			if time.Since(h.Node().Store.CredentialTime()) > time.Hour {
 				t.Errorf("%s accepts expired credentials", h.Config.Name)
 			}
+			if date := h.Node().Store.Date(); time.Since(date).Abs() > time.Hour {
+				t.Errorf("%s dates credentials and backups %s", h.Config.Name, date)
+			}
 			h.ClockError.Store(0)
 			clockWarnings(t, leader, 0)
 		}
@@ -109,4 +112,32 @@ func TestCredentialThatWouldExpireAtOnceIsRefused(t *testing.T) {
 		t.Errorf("a login: %v", err)
 	}
 	leader.JoinToken(14 * time.Hour)
+}
+
+// ClockError does not move time.Now, so the test shows with a single host which of the two dates a credential.
+func TestCredentialsGetTheDateOfTheCluster(t *testing.T) {
+	t.Parallel()
+	_, hosts := agenttest.NewCluster(t, 1)
+	h := hosts[0]
+	login := api.PasswordLogin{User: "ann", Password: "a long enough password"}
+	user := api.UserRequest{Name: login.User, Password: login.Password, Role: cluster.RoleOperator}
+	_, err := h.CreateUser(t.Context(), user)
+	agenttest.Must(t, err)
+	h.ClockError.Store(int64(48 * time.Hour))
+
+	h.JoinToken(time.Hour)
+	_, err = h.CreateAPIToken(t.Context(), login.User, time.Hour)
+	agenttest.Must(t, err)
+	_, err = h.LogIn(t.Context(), login)
+	agenttest.Must(t, err)
+	s := h.Node().Store.State()
+	dates := []time.Time{s.Tokens()[0].Created}
+	for _, token := range s.APITokens(login.User) {
+		dates = append(dates, token.Created)
+	}
+	for i, date := range dates {
+		if time.Until(date) < 24*time.Hour {
+			t.Errorf("credential %d has the date %s", i, date)
+		}
+	}
 }

@@ -29,7 +29,7 @@ func (ha *hostAPI) handleEnroll(r *http.Request, req api.EnrollRequest) (any, er
 		return nil, err
 	}
 	s := ha.Store.State()
-	now := time.Now().UTC()
+	now := ha.Store.Date()
 	settings := s.Settings()
 	if settings == nil {
 		return nil, rpc.ErrNoQuorum()
@@ -122,7 +122,7 @@ func (ha *hostAPI) handleTokenCreate(r *http.Request, req api.TokenRequest) (any
 	if settings == nil {
 		return nil, rpc.ErrNoQuorum()
 	}
-	text, rec, err := trust.NewToken(settings.CACert, time.Duration(req.TTL), time.Now().UTC())
+	text, rec, err := trust.NewToken(settings.CACert, time.Duration(req.TTL), ha.Store.Date())
 	if err != nil {
 		return nil, err
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"net/http"
 	"sync"
-	"time"
 
 	"golang.org/x/time/rate"
 
@@ -62,7 +61,7 @@ func (sa *sessionAPI) handleLink(r *http.Request, req api.LoginLinkRequest) (any
 			"user %s has created too many login links", user)
 	}
 	code, add, err := auth.NewLoginLink(r.Context(), req.User, cmp.Or(r.Header.Get(rpc.HeaderOrigin), sa.host),
-		time.Now().UTC())
+		sa.store.Date())
 	if err != nil {
 		return nil, err
 	}

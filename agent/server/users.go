@@ -54,13 +54,13 @@ func (ua *userAPI) handleTokens(r *http.Request) (any, error) {
 		return nil, rpc.NotFound("user", user, "vzcluster user ls")
 	}
 	ended := func(t *cluster.APIToken) bool {
-		return t.HasCreator() && !s.Credential(t.ID).Token.Expires.After(time.Now())
+		return t.HasCreator() && !s.Credential(t.ID).Token.Expires.After(ua.store.Date())
 	}
 	return api.ConvertAll(slices.DeleteFunc(s.APITokens(user), ended), api.NewAPIToken), nil
 }
 
 func (ua *userAPI) handleTokenCreate(r *http.Request, req api.APITokenRequest) (any, error) {
-	text, record := auth.NewToken(r.PathValue("name"), time.Now().UTC(),
+	text, record := auth.NewToken(r.PathValue("name"), ua.store.Date(),
 		cmp.Or(time.Duration(req.TTL), api.DefaultAPITokenTTL))
 	if err := ua.store.CheckUsable(record.Expires); err != nil {
 		return nil, err

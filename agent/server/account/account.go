@@ -21,6 +21,7 @@ import (
 
 // Store is the part of the store that this package needs.
 type Store interface {
+	Date() time.Time
 	CheckUsable(expires time.Time) error
 	State() *state.State
 	Commit(ctx context.Context, c state.Command) (any, error)
@@ -71,7 +72,7 @@ func ownCredential(r *http.Request, s *state.State) (cluster.Credential, error) 
 
 // openSession commits a login, and returns its session.
 func openSession(ctx context.Context, store Store, token string, login state.Command) (api.Session, error) {
-	if err := store.CheckUsable(time.Now().Add(auth.SessionLifetime)); err != nil {
+	if err := store.CheckUsable(store.Date().Add(auth.SessionLifetime)); err != nil {
 		return api.Session{}, err
 	}
 	result, err := store.Commit(ctx, login)
@@ -101,7 +102,7 @@ func (o ownTokens) handleAccount(r *http.Request) (any, error) {
 		id := auth.Identity(r.Context())
 		return api.Account{User: api.User{Name: id.User, Role: id.Role}, Local: true, Tokens: []api.APIToken{}}, nil
 	}
-	now := time.Now().UTC()
+	now := o.store.Date()
 	tokens := slices.DeleteFunc(s.APITokens(c.User.Name), func(t *cluster.APIToken) bool {
 		return t.Login.Local || !s.Credential(t.ID).Token.Expires.After(now)
 	})
@@ -119,7 +120,7 @@ func (o ownTokens) handleCreate(r *http.Request, req api.APITokenRequest) (any, 
 	if err := o.limits.take(bucket{userChanges, c.User.Name}); err != nil {
 		return nil, err
 	}
-	now := time.Now().UTC()
+	now := o.store.Date()
 	text, record := auth.NewToken(c.User.Name, now,
 		cmp.Or(time.Duration(req.TTL), min(api.DefaultAPITokenTTL, c.TokenLimit(now).Sub(now))))
 	if err := o.store.CheckUsable(record.Expires); err != nil {

@@ -106,8 +106,13 @@ func TestTOTPSteps(t *testing.T) {
 	}
 }
 
+// clockOnly is a Store that only tells the date.
+type clockOnly struct{ Store }
+
+func (clockOnly) Date() time.Time { return time.Now() }
+
 func TestCodeGuessesAreLimited(t *testing.T) {
-	p, a := newPasswords(nil, &limiter{}), strangerAttempt(cluster.User{}, "")
+	p, a := newPasswords(clockOnly{}, &limiter{}), strangerAttempt(cluster.User{}, "")
 	for i := range codeFailures.burst + 1 {
 		_, err := p.verifyCode(a, cluster.UserSecrets{TOTP: strings.Repeat("A", 32)}, "wrong")
 		if limited := api.CodeOf(err) == api.CodeRateLimited; err == nil || limited != (i == codeFailures.burst) {

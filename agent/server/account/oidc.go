@@ -138,7 +138,7 @@ func (o *openID) handleLogin(r *http.Request, req api.OIDCLogin) (any, error) {
 			"the identity provider lists %d groups for %s, and none has a role in this cluster", len(who.groups),
 			who.name)
 	}
-	token, record := auth.NewToken("", time.Now().UTC(), auth.SessionLifetime)
+	token, record := auth.NewToken("", o.store.Date(), auth.SessionLifetime)
 	return openSession(r.Context(), o.store, token,
 		state.LogInWithOIDC{Identity: identity, Name: who.name, Session: record})
 }

@@ -78,7 +78,7 @@ func (p *passwords) verifyCode(a attempt, secrets cluster.UserSecrets, code stri
 	if err := p.limits.take(a.codes); err != nil {
 		return 0, err
 	}
-	step := stepOf(secrets.TOTP, code, secrets.TOTPStep, time.Now())
+	step := stepOf(secrets.TOTP, code, secrets.TOTPStep, p.store.Date())
 	if step == 0 {
 		return 0, api.Errorf(api.CodeDenied, "wait for the next code, and check the clock of your device",
 			"the TOTP code is wrong or was already used")
@@ -106,7 +106,7 @@ func (p *passwords) handleLogin(r *http.Request, req api.PasswordLogin) (any, er
 	if err != nil {
 		return nil, err
 	}
-	token, record := auth.NewToken(u.Name, time.Now().UTC(), auth.SessionLifetime)
+	token, record := auth.NewToken(u.Name, p.store.Date(), auth.SessionLifetime)
 	session, err := openSession(r.Context(), p.store, token, state.LogInWithPassword{Session: record, Proof: proof})
 	session.Device = deviceKey(u.Secrets.Password)
 	return session, err

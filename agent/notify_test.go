@@ -15,6 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -143,5 +144,23 @@ func TestNotificationOfALostQuorum(t *testing.T) {
 	<-time.After(5 * l.Notify)
 	if all := hook.with(""); len(all) != 2 {
 		t.Errorf("got %+v", all)
+	}
+}
+
+func TestNotificationsContinueAfterTheClockIsSetBack(t *testing.T) {
+	t.Parallel()
+	l := &agenttest.Cluster{T: t, Notify: 20 * time.Millisecond}
+	l.Grow(1)
+	h := l.Hosts[0]
+	hook := addWebhook(h, "nobody", cluster.TopicBackup)
+	for i, clockError := range []time.Duration{48 * time.Hour, 0} {
+		h.ClockError.Store(int64(clockError))
+		damaged := cluster.BackupTarget{
+			Name: fmt.Sprint("nas", i), URL: fmt.Sprint("/mnt/", i), Repository: fmt.Sprint(i), Damaged: time.Now(),
+			Secrets: cluster.BackupSecrets{Password: "p"},
+		}
+		_, err := h.Node().Store.Commit(t.Context(), state.AddBackupTarget{Target: damaged})
+		agenttest.Must(t, err)
+		hook.await(damaged.Name + " is damaged")
 	}
 }

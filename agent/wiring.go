@@ -167,7 +167,7 @@ func (a *Agent) wireLeader(n *node) {
 			{Name: "correct schedules", Tick: leader.RewindSchedules(st), Date: leader.TrustedDate},
 			{Name: "run backups", Tick: backups.Tick, Wait: runner.Wait, Date: leader.BestDate},
 			{Name: "take scheduled snapshots", Tick: scheduled.Tick, Wait: scheduled.Wait, Date: leader.BestDate},
-			{Name: "send notifications", Tick: notifications.Tick, Wait: notifications.Wait, Date: leader.BestDate},
+			{Name: "send notifications", Tick: notifications.Tick, Wait: notifications.Wait},
 			{Name: "empty the trash", Tick: trash.Tick, Date: leader.TrustedDate},
 			{Name: "park and wake hosts", Tick: switcher.Tick, Wait: switcher.Wait},
 			{Name: "plan automatically", Tick: automation.Tick},

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"math"
 	"time"
 )
 
@@ -54,3 +55,12 @@ func ParseMoment(text string, now time.Time) (Moment, error) {
 
 // IsInFuture reports whether the time of something that has happened is so far ahead of now that a clock was wrong.
 func IsInFuture(happened, now time.Time) bool { return happened.Sub(now) > 10*time.Minute }
+
+// Age returns how long ago something has happened. If its date is in the future, nobody knows that. It then counts as
+// very old, so that no pause lasts until that date.
+func Age(happened, now time.Time) time.Duration {
+	if IsInFuture(happened, now) {
+		return math.MaxInt64
+	}
+	return now.Sub(happened)
+}

@@ -228,7 +228,7 @@ func (s Snapshot) cooldownBlocker(c cluster.Container) string {
 		if strings.HasPrefix(e.Why, forRelief) {
 			cooldown *= reliefCooldowns
 		}
-		if ago := s.Now.Sub(e.At); e.What == cluster.EventMoved && ago < cooldown {
+		if ago := cluster.Age(e.At, s.Now); e.What == cluster.EventMoved && ago < cooldown {
 			return fmt.Sprintf("it was migrated %s ago, within the cooldown of %s", ago.Round(time.Second), cooldown)
 		}
 	}

@@ -38,7 +38,7 @@ func NewDuty(s *Service, shortages Shortages) *Duty {
 	}}
 }
 
-// Tick starts the notifications that are due.
+// Tick starts the notifications that are due. Now must have a monotonic reading, so that no jump delays them.
 func (d *Duty) Tick(ctx context.Context, now time.Time) error {
 	if now.Sub(d.ticked) < d.Unit/ticksPerUnit {
 		return nil
@@ -57,12 +57,13 @@ func (d *Duty) Tick(ctx context.Context, now time.Time) error {
 	d.mu.Lock()
 	disks := maps.Clone(d.disks)
 	d.mu.Unlock()
+	at := instant{now, d.Store.Date()}
 	found := d.watch.markDue(findProblems(observation{
 		state: s, alive: d.Peers.Alive, disks: disks,
 		fault: func(host string) string { return d.Peers.Fault(host).Reason },
 		short: func(host string) ([]api.Shortage, bool) { return d.shortages(s, host, now) },
-	}), d.Unit, now)
-	d.notifiers.start(ctx, targets, func(nt *notifier, t *cluster.NotificationTarget) { nt.step(ctx, t, found, now) })
+	}), d.Unit, at)
+	d.notifiers.start(ctx, targets, func(nt *notifier, t *cluster.NotificationTarget) { nt.step(ctx, t, found, at) })
 	return nil
 }
 

@@ -29,7 +29,7 @@ type change struct {
 	known        []cluster.Problem // they last, and the target has been told
 }
 
-func compare(t *cluster.NotificationTarget, before []cluster.Problem, found []finding) (c change) {
+func compare(t *cluster.NotificationTarget, before []cluster.Problem, found []finding, date time.Time) (c change) {
 	left := map[string]cluster.Problem{}
 	for _, p := range before {
 		left[p.Key] = p
@@ -37,6 +37,7 @@ func compare(t *cluster.NotificationTarget, before []cluster.Problem, found []fi
 	for _, f := range found {
 		old, had := left[f.Key]
 		delete(left, f.Key)
+		precedesTarget := f.Once && f.Since.Before(t.Created) && !cluster.IsInFuture(t.Created, date)
 		switch {
 		case !slices.Contains(t.Topics, f.Topic):
 		case had && !old.Unsent:
@@ -46,7 +47,7 @@ func compare(t *cluster.NotificationTarget, before []cluster.Problem, found []fi
 		case had:
 			f.Since = old.Since
 			c.begun = append(c.begun, f.Problem)
-		case f.due && !(f.Once && f.Since.Before(t.Created)):
+		case f.due && !precedesTarget:
 			c.begun = append(c.begun, f.Problem)
 		}
 	}
@@ -114,7 +115,8 @@ func newNotifier(unit time.Duration, status cluster.DeliveryStatus) *notifier {
 }
 
 // step sends a notification if one is due, and updates the status.
-func (nt *notifier) step(ctx context.Context, t *cluster.NotificationTarget, found []finding, now time.Time) {
+func (nt *notifier) step(ctx context.Context, t *cluster.NotificationTarget, found []finding, at instant) {
+	now := at.now
 	if !nt.updated.Equal(t.Updated) {
 		if !nt.updated.IsZero() {
 			nt.status.Error = ""
@@ -124,7 +126,7 @@ func (nt *notifier) step(ctx context.Context, t *cluster.NotificationTarget, fou
 		nt.deferred = nil
 		nt.backoff.Reset()
 	}
-	c := compare(t, nt.status.Problems, found)
+	c := compare(t, nt.status.Problems, found, at.date)
 	if keys := c.keys(); !slices.Equal(keys, nt.waiting) {
 		if len(nt.waiting) == 0 {
 			nt.first = now
@@ -166,7 +168,7 @@ func (nt *notifier) step(ctx context.Context, t *cluster.NotificationTarget, fou
 	nt.backoff.Reset()
 	nt.waiting = nil
 	nt.deferred = nil
-	nt.status.Delivered = now.UTC()
+	nt.status.Delivered = at.date
 }
 
 // attempt sends a change to the recipients that lack it, and reports whether it needs no further attempt.

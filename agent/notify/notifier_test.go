@@ -47,7 +47,8 @@ func (b *bench) elect() {
 
 func (b *bench) run(d time.Duration, found ...finding) {
 	for end := b.now.Add(d); b.now.Before(end); b.now = b.now.Add(time.Second) {
-		b.notifier.step(b.t.Context(), &b.target, b.watch.markDue(slices.Clone(found), unit, b.now), b.now)
+		at := instant{b.now, b.now}
+		b.notifier.step(b.t.Context(), &b.target, b.watch.markDue(slices.Clone(found), unit, at), at)
 	}
 }
 
@@ -204,4 +205,11 @@ func TestTextIsBounded(t *testing.T) {
 	if len(m.Text) > webhookText || len(m.text(mailText)) > mailText || strings.Count(m.Text, " more\n") != 2 {
 		t.Errorf("%d bytes:\n%s", len(m.Text), m.Text)
 	}
+}
+
+func TestTargetWithAFutureDateIsToldOfFailovers(t *testing.T) {
+	b := newBench(t)
+	b.target.Created = b.now.AddDate(1, 0, 0)
+	b.run(time.Hour, failover("web"))
+	b.want("web")
 }

@@ -302,17 +302,24 @@ func (fs *findings) ofContainer(o observation, c *cluster.Container, backupDelay
 	fs.ofDisk(cluster.TopicContainerDisk, keyOf(c, "disk"), brief, nameOf(c), space, measured)
 }
 
+// instant is one moment by two clocks.
+type instant struct {
+	now  time.Time // has a monotonic reading, and times all delays
+	date time.Time // is shown and stored
+}
+
 // watch remembers since when each problem has lasted. The zero value is ready to use.
 type watch struct{ since map[string]time.Time }
 
 // markDue sets the time of each finding, and marks those that have lasted for their delay.
-func (w *watch) markDue(found []finding, unit time.Duration, now time.Time) []finding {
+func (w *watch) markDue(found []finding, unit time.Duration, at instant) []finding {
 	since := map[string]time.Time{}
 	for i := range found {
 		if f := &found[i]; f.delay != uncertain {
-			since[f.Key] = cmp.Or(w.since[f.Key], now)
-			f.Since = cmp.Or(f.Since, since[f.Key].UTC().Truncate(time.Second))
-			f.due = now.Sub(since[f.Key]) >= time.Duration(f.delay)*unit
+			since[f.Key] = cmp.Or(w.since[f.Key], at.now)
+			lasted := at.now.Sub(since[f.Key])
+			f.Since = cmp.Or(f.Since, at.date.Add(-lasted).Truncate(time.Second))
+			f.due = lasted >= time.Duration(f.delay)*unit
 		}
 	}
 	w.since = since

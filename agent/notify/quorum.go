@@ -96,7 +96,8 @@ func (w *QuorumWatcher) tick(ctx context.Context, now time.Time) {
 	} else {
 		w.covered = nil
 	}
-	found := w.watch.markDue(fs, w.Unit, now)
+	at := instant{now, w.Store.Date()}
+	found := w.watch.markDue(fs, w.Unit, at)
 	lossIsDue := len(found) > 0 && found[0].due
 	if lossIsDue && now.Sub(w.asked) >= w.Unit/2 && slices.ContainsFunc(targets, w.owes) {
 		w.asked = now
@@ -119,7 +120,7 @@ func (w *QuorumWatcher) tick(ctx context.Context, now time.Time) {
 				return
 			}
 		}
-		nt.step(ctx, t, found, now)
+		nt.step(ctx, t, found, at)
 	})
 }
 

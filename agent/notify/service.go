@@ -47,7 +47,7 @@ func (s *Service) Handlers() rpc.Handlers {
 }
 
 func (s *Service) handleAdd(r *http.Request, req api.NotificationTargetRequest) (any, error) {
-	t, err := newTarget(req, time.Now())
+	t, err := newTarget(req, s.Store.Date())
 	if err != nil {
 		return nil, err
 	}

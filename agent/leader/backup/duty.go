@@ -259,7 +259,7 @@ func (q *queue) admits(ct *cluster.Container) bool {
 	project := cluster.ProjectName(ct.Project)
 	byProject := map[string]int{}
 	for _, op := range q.load[ct.Host] {
-		passable := op.Backup.Project != project && q.now.Sub(op.Started) >= slowBackup
+		passable := op.Backup.Project != project && cluster.Age(op.Started, q.now) >= slowBackup
 		if op.Parent == q.parent.ID && !passable {
 			return false
 		}

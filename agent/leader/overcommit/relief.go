@@ -88,14 +88,14 @@ func (r *Relief) relieve(ctx context.Context, short scheduler.Shortage) (err err
 	s := r.Store.State()
 	now := time.Now()
 	var relief scheduler.Relief
-	leaving, avoided := migrationsFrom(s, short.Host, now.Add(-avoidFor))
+	leaving, avoided := migrationsFrom(s, short.Host, now, avoidFor)
 	fresh := placement.Freshness{MaxAge: measureInterval, Patience: measurePatience}
 	r.Placement.Measured(fresh, []string{short.Host}, func(snap scheduler.Snapshot) []cluster.Move {
 		snap.Cooldown = time.Duration(s.Automation().WithDefaults().RestMS) * time.Millisecond
 		snap.Failed = avoided
 		relief = scheduler.Relieve(snap, short, leaving)
 		if len(relief.Moves) == 0 && len(avoided) > 0 {
-			_, snap.Failed = migrationsFrom(s, short.Host, now.Add(-retryAfter))
+			_, snap.Failed = migrationsFrom(s, short.Host, now, retryAfter)
 			relief = scheduler.Relieve(snap, short, leaving)
 		}
 		return relief.Startable(s.Policy())
@@ -116,7 +116,7 @@ func (r *Relief) relieve(ctx context.Context, short scheduler.Shortage) (err err
 // migrationsFrom returns the containers that are leaving a host, and those that have failed to since a time, with the
 // reasons.
 func migrationsFrom(
-	s *state.State, host string, since time.Time,
+	s *state.State, host string, now time.Time, within time.Duration,
 ) (leaving []scheduler.Departure, failed map[int]string) {
 	failed = map[int]string{}
 	unsuccessful := []cluster.OperationStatus{cluster.OpAborted, cluster.OpFailed}
@@ -127,7 +127,7 @@ func migrationsFrom(
 		if op.Status == cluster.OpRunning {
 			leaving = append(leaving, scheduler.Departure{Container: op.Container, To: op.To, Began: op.Started})
 		}
-		if slices.Contains(unsuccessful, op.Status) && op.Ended.After(since) {
+		if slices.Contains(unsuccessful, op.Status) && cluster.Age(op.Ended, now) < within {
 			failed[op.Container] = op.Error
 		}
 	}

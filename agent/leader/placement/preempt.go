@@ -73,7 +73,7 @@ func (ps *Service) preempt(
 	if slices.ContainsFunc(s.Operations(), func(o *cluster.Operation) bool { return o.IsPlan() && o.Active() }) {
 		return why + "; preemption will be considered after the active plan finishes", nil
 	}
-	if again := nextPreemption(s, c); now.Before(again) {
+	if again := nextPreemption(s, c, now); now.Before(again) {
 		return fmt.Sprintf("%s; preemption failed and will be retried after %s", why, again.Format(time.RFC3339)), nil
 	}
 	if round.tries == 0 || now.Sub(ps.noPreemption[c.ID]) < preemptInterval {
@@ -122,10 +122,10 @@ func migrationsText(n int) string {
 
 // nextPreemption returns the earliest time of the next preemption for c. The backoff is derived from the recorded
 // plans, so it survives a change of leader.
-func nextPreemption(s *state.State, c *cluster.Container) (at time.Time) {
+func nextPreemption(s *state.State, c *cluster.Container, now time.Time) (at time.Time) {
 	wait := preemptRetry
 	for _, op := range s.Operations() {
-		if op.Kind != cluster.OpPreempt || op.Container != c.ID || !op.Final() {
+		if op.Kind != cluster.OpPreempt || op.Container != c.ID || !op.Final() || cluster.IsInFuture(op.Ended, now) {
 			continue
 		}
 		switch op.Status {

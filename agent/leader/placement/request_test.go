@@ -4,6 +4,7 @@ import (
 	"encoding/base64"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -24,7 +25,7 @@ func TestEqualContainersShareASpecification(t *testing.T) {
 
 func TestFirstPreemptionIsNotDelayed(t *testing.T) {
 	s := state.NewState()
-	if at := nextPreemption(s, &cluster.Container{ID: 101}); !at.IsZero() {
+	if at := nextPreemption(s, &cluster.Container{ID: 101}, time.Now()); !at.IsZero() {
 		t.Errorf("nothing was tried, and yet it may be tried after %s", at)
 	}
 }

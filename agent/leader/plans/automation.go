@@ -94,7 +94,7 @@ func (au *Automation) cooledDown(s *state.State, a cluster.Automation, now time.
 		if !op.IsPlan() {
 			continue
 		}
-		coolingDown := op.Final() && now.Sub(op.Ended) < time.Duration(a.CoolDownMS)*time.Millisecond
+		coolingDown := op.Final() && cluster.Age(op.Ended, now) < time.Duration(a.CoolDownMS)*time.Millisecond
 		if op.Active() || coolingDown {
 			return false
 		}
@@ -109,7 +109,7 @@ func (au *Automation) SteadySnapshot(a cluster.Automation, now time.Time) schedu
 	s := au.Store.State()
 	for i := range snap.Hosts {
 		v := &snap.Hosts[i]
-		if h := s.Host(v.Name); h != nil && now.Sub(h.Since) < snap.Cooldown {
+		if h := s.Host(v.Name); h != nil && cluster.Age(h.Since, now) < snap.Cooldown {
 			v.RecentlyOpened = true
 		}
 	}
@@ -135,7 +135,7 @@ const wakeBackoff = 24 * time.Hour
 // failedToFill reports whether a recent consolidation did not complete a migration to the host.
 func failedToFill(s *state.State, host string, now time.Time) bool {
 	return slices.ContainsFunc(s.Operations(), func(op *cluster.Operation) bool {
-		recent := op.Kind == cluster.OpConsolidate && op.Final() && now.Sub(op.Ended) < wakeBackoff
+		recent := op.Kind == cluster.OpConsolidate && op.Final() && cluster.Age(op.Ended, now) < wakeBackoff
 		return recent && slices.ContainsFunc(latestSteps(op.Steps),
 			func(m cluster.Move) bool { return m.To == host && m.Status != cluster.StepDone })
 	})
@@ -206,7 +206,7 @@ func (au *Automation) managePower(ctx context.Context, a cluster.Automation, now
 
 // stillShuttingDown reports whether a parked host would miss a wake-up.
 func stillShuttingDown(peers *peer.Client, timing config.Timing, h *cluster.Host, now time.Time) bool {
-	return peers.Alive(h.Name) && now.Sub(h.Since) < 2*timing.DeadHost
+	return peers.Alive(h.Name) && cluster.Age(h.Since, now) < 2*timing.DeadHost
 }
 
 // awaited returns the hosts that an active plan, or the one that is about to start, has yet to fill.

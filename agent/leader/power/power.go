@@ -48,7 +48,7 @@ const startTimeout = 5 * time.Minute
 
 // Overdue reports whether a waking host has failed, or takes so long that another one should be woken too.
 func Overdue(h *cluster.Host, now time.Time) bool {
-	late := h.State == cluster.HostWaking && now.Sub(h.Since) > WakeInterval
+	late := h.State == cluster.HostWaking && cluster.Age(h.Since, now) > WakeInterval
 	return late || h.State.WhyNotWoken(h.Detail) != ""
 }
 
@@ -166,7 +166,7 @@ func (pc *Controller) Tick(ctx context.Context, now time.Time) error {
 				pc.recordState(ctx, h, cluster.HostActive, "")
 				continue
 			}
-			late := now.Sub(h.Since) > startTimeout
+			late := cluster.Age(h.Since, now) > startTimeout
 			if late && h.State.WhyNotWoken(h.Detail) == "" {
 				why := fmt.Sprintf("it does not answer %.0f minutes after it was powered on", startTimeout.Minutes())
 				pc.reportNotWoken(ctx, h, why)
@@ -243,7 +243,8 @@ func (pc *Controller) wakeDue(h *cluster.Host) bool {
 		return true
 	}
 	last := attempt.(time.Time)
-	requestedAgain := h.Since.After(last) && h.State.WhyNotWoken(h.Detail) == ""
+	changedSince := h.Since.After(last) && !cluster.IsInFuture(h.Since, time.Now())
+	requestedAgain := changedSince && h.State.WhyNotWoken(h.Detail) == ""
 	return requestedAgain || time.Since(last) >= WakeInterval
 }
 

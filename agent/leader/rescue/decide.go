@@ -88,13 +88,13 @@ func decide(v view) decision {
 
 // avoids reports whether a container must not return to a host yet.
 func avoids(c *cluster.Container, host string, now time.Time) bool {
-	var until time.Time
+	avoided := false
 	avoidance := firstAvoidance
 	for _, e := range c.History {
 		if e.From == host && strings.HasPrefix(e.Why, cluster.LeftNetworkFault) {
-			until = e.At.Add(avoidance)
+			avoided = cluster.Age(e.At, now) < avoidance
 			avoidance *= 2
 		}
 	}
-	return now.Before(until)
+	return avoided
 }

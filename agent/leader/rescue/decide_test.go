@@ -80,3 +80,12 @@ func TestDecide(t *testing.T) {
 		}
 	}
 }
+
+func TestFaultWithAFutureDateIsNotAvoided(t *testing.T) {
+	now := time.Now()
+	c := &cluster.Container{}
+	c.History = append(c.History, cluster.Event{From: "a", Why: cluster.LeftNetworkFault, At: now.AddDate(1, 0, 0)})
+	if avoids(c, "a", now) {
+		t.Error("the host is avoided for a year")
+	}
+}

@@ -97,7 +97,7 @@ func due(
 	busy := map[string]bool{}
 	for _, op := range s.Operations() {
 		scheduled := op.Task != nil && op.Task.Schedule != ""
-		if scheduled && !op.Final() && now.Sub(op.Started) < taskTurn {
+		if scheduled && !op.Final() && cluster.Age(op.Started, now) < taskTurn {
 			busy[op.From] = true
 		}
 	}

@@ -25,7 +25,7 @@ func awaitedHost(s *state.State, c *cluster.Container, now time.Time) string {
 			m := op.Maintenance
 			return m != nil && !op.Final() && m.Stage != cluster.MaintenanceFill && m.Hosts[m.CurrentHost] == e.From
 		}
-		if now.Sub(e.At) < shortMaintenance && slices.ContainsFunc(s.Operations(), maintains) {
+		if cluster.Age(e.At, now) < shortMaintenance && slices.ContainsFunc(s.Operations(), maintains) {
 			return e.From
 		}
 		break

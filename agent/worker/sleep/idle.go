@@ -121,7 +121,7 @@ func (w *watch) compare(now time.Time, was, a runtime.Activity, elapsed time.Dur
 
 // woke records the end of a sleep. Planned wakes do not lengthen the idle time.
 func (w *watch) woke(now time.Time, asleep applied.Asleep, planned bool) {
-	slept := now.Sub(asleep.Since)
+	slept := max(now.Sub(asleep.Since), 0) // the clock may have been set back
 	w.sampled = time.Time{}
 	w.resumed = true
 	w.used = mark{}

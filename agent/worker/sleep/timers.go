@@ -47,10 +47,14 @@ type sleeper struct {
 // sleeper describes the entry of a sleeping container. One without --sleep-after would stay awake, so it has no debt.
 func (e *entry) sleeper(now time.Time, c *cluster.Container, a *applied.Asleep) sleeper {
 	d := e.debt
-	d.asleep(now.Sub(a.Since))
+	d.asleep(cluster.Age(a.Since, now))
 	failedLately := now.Sub(e.rest) < debtRetry
 	inDebt := c.SleepAfter != 0 && d.owed == maxDebt && !failedLately
-	return sleeper{id: c.ID, timer: a.Timer, inDebt: inDebt, waking: e.waking != nil}
+	timer := a.Timer
+	if !timer.IsZero() && cluster.IsInFuture(a.Since, now) { // the same wrong clock has dated the timer
+		timer = now
+	}
+	return sleeper{id: c.ID, timer: timer, inDebt: inDebt, waking: e.waking != nil}
 }
 
 // plannedWake is a wake for which no client waits.

@@ -107,3 +107,14 @@ func TestTurns(t *testing.T) {
 		}
 	}
 }
+
+func TestSleeperWithAFutureDateWakes(t *testing.T) {
+	c := &cluster.Container{}
+	c.SleepSettings = tenMinutes
+	nextYear := noon.AddDate(1, 0, 0)
+	var e entry
+	got := e.sleeper(noon, c, &applied.Asleep{Since: nextYear, Timer: nextYear.Add(time.Hour)})
+	if !got.inDebt || got.timer.After(noon) {
+		t.Errorf("its timers wait for a year: %+v", got)
+	}
+}

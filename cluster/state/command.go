@@ -194,7 +194,7 @@ var commands = map[Kind]row{
 	281: command[BeginCloneJob](),
 	282: command[EndCloneJob](FreesSpace, Awaited, recordsFact),
 	283: command[RewindSchedules](recordsFact),
-	284: command[ChangePool](Awaited, recordsFact), // a container keeps its interface in a network that is no longer granted
+	284: command[ChangePool](Awaited, recordsFact), // a network that is no longer granted is renumbered too
 	285: command[ReportPending](sentBy[struct{}](itsHost)),
 	286: command[BeginMount](Awaited, when(func(c BeginMount) bool { return c.Set.Rollback }, recordsFact)),
 }

@@ -25,7 +25,7 @@ type Renumbering struct {
 	Network   *cluster.Network
 	Was, Is   netip.Prefix        // the subnet
 	Addresses []RenumberedAddress // all of that pool, by CTID
-	// LostGateway is the former gateway if the pool now has none. A guest keeps that route, which it may have set itself.
+	// LostGateway is the former gateway if the pool now has none. A running guest keeps that route.
 	LostGateway string
 }
 

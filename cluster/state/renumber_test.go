@@ -40,8 +40,8 @@ func TestChangePool(t *testing.T) {
 }
 
 func TestChangePoolAfterARevokedGrant(t *testing.T) {
-	s := must(t, must(t, NewState(), threeHosts()...), addProject("acme", cluster.Quota{}), createIn("acme", 101, "web"),
-		withRules(cluster.ProjectRules{Networks: map[string]int64{}}),
+	s := must(t, must(t, NewState(), threeHosts()...), addProject("acme", cluster.Quota{}),
+		createIn("acme", 101, "web"), withRules(cluster.ProjectRules{Networks: map[string]int64{}}),
 		ChangePool{Pool: cluster.AddressPool{Prefix: "10.9.0.0/24", First: "10.9.0.2", Last: "10.9.0.99"}})
 	if got := s.Container(101).Addresses; !strings.HasPrefix(got[0], "10.9.0.") {
 		t.Errorf("it has %v", got)

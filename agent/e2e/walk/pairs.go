@@ -64,6 +64,8 @@ func (p *Pairs) count(s *step) {
 
 // String returns the counts.
 func (p *Pairs) String() string {
-	return fmt.Sprintf("%d of %d commands succeeded with %d flags, %d pairs in a row on one container, %d pairs at once",
-		len(p.succeeded), p.commands, len(p.flags), len(p.followed), len(p.overlapped))
+	return fmt.Sprintf(
+		"%d of %d commands succeeded with %d flags, %d pairs in a row on one container, %d pairs at once",
+		len(p.succeeded), p.commands, len(p.flags), len(p.followed), len(p.overlapped),
+	)
 }

@@ -155,7 +155,7 @@ func TestRestoreInPlaceOfARenamedContainerContinuesIt(t *testing.T) {
 		f.apply(begin)
 		restored := f.s.Container(f.s.Operation(op.ID).Container)
 		if m.Backup.IsOf(restored) != continues || (restored.Hostname == "a") != continues {
-			t.Errorf("in place of %s, it has the origin %v and the hostname %s", name, restored.Origin, restored.Hostname)
+			t.Errorf("as %s, it has the origin %v and the hostname %s", name, restored.Origin, restored.Hostname)
 		}
 	}
 }

@@ -113,7 +113,7 @@ func (r *Relief) relieve(ctx context.Context, short scheduler.Shortage) (err err
 	return err
 }
 
-// migrationsFrom returns the containers that are leaving a host, and those that have failed to since a time, with the
+// migrationsFrom returns the containers that are leaving a host, and those that have failed to within a time, with the
 // reasons.
 func migrationsFrom(
 	s *state.State, host string, now time.Time, within time.Duration,

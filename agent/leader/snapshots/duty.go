@@ -121,7 +121,9 @@ func due(
 				continue
 			}
 			// The newest comes first, so that one which cannot be deleted does not keep the later ones.
-			isHeld := func(snap cluster.Snapshot) bool { return s.Obstacle(operation.SnapshotChange(id, snap.Name)) != nil }
+			isHeld := func(snap cluster.Snapshot) bool {
+				return s.Obstacle(operation.SnapshotChange(id, snap.Name)) != nil
+			}
 			if free := slices.DeleteFunc(p.Expired(c), isHeld); len(free) > 0 {
 				begin(c, cluster.OpDropSnapshot, cluster.Task{Snapshot: free[0].Name, Schedule: p.Name})
 			}

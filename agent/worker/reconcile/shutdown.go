@@ -115,7 +115,7 @@ func (rc *Reconciler) seize(ctx context.Context, id int) (unlock func(), _ error
 		if takesPart && migration.Status == cluster.OpRunning {
 			commit, cancel := context.WithTimeout(ctx, reportTimeout)
 			abort := state.AbortMigration{Operation: migration.ID, Reason: reason, At: time.Now().UTC()}
-			_, _ = rc.Store.Commit(commit, abort) // it fails after the commit of the migration, which then ends by itself
+			_, _ = rc.Store.Commit(commit, abort) // a committed migration refuses it, and ends by itself
 			cancel()
 		}
 

@@ -46,3 +46,17 @@ func TestShutdownDuringASuspend(t *testing.T) {
 	s.wantResumed()
 	s.settle()
 }
+
+func TestShutdownDuringATaskWithoutAQuorum(t *testing.T) {
+	t.Parallel()
+	s := newStage(t, 2).newSubject(t)
+	s.hold(activity{run: takeSnapshot}, "freeze")
+	s.leader.Stop()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*agenttest.WaitTimeout)
+	defer cancel()
+	_, err := s.owner.Shutdown(ctx, api.ShutdownRequest{How: "suspend"})
+	agenttest.Must(t, err)
+	if memory, _ := s.owner.Engine.Suspension(s.id); memory == "" {
+		t.Error("the container was not suspended")
+	}
+}

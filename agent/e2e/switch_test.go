@@ -1,10 +1,13 @@
 package e2e
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"testing"
 
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/sys/fault"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
@@ -96,4 +99,38 @@ func TestSwitchKeepsTheMemoryAfterAFailover(t *testing.T) {
 	k.must(k.lab.Start(t.Context(), "host2"))
 	k.eventually("snapshot", "switch", "-y", "web", "s")
 	k.wantInside("web", "cat /dev/shm/note", "kept")
+}
+
+func TestShutdownKeepsTheMemoryOfASwitch(t *testing.T) {
+	c := newCrashLab(t, "switch-off", 1)
+	c.vz("run", victim, "--template", "busybox", "--ram", "64M", "--disk", "24M")
+	c.inside(victim, "touch /dev/shm/mark")
+	c.vz("snapshot", "create", victim, "old", "--memory")
+	c.inside(victim, "rm /dev/shm/mark")
+
+	hostOf := roles{localRole: "host1"}
+	hold := injection{role: localRole, point: "roots.exchange", action: fault.Hold}
+	c.arm(hostOf, hold)
+	switched := make(chan result, 1)
+	go func() { switched <- c.try("snapshot", "switch", "-y", victim, "old", "--timeout", "5s") }()
+	c.awaitHold(hostOf, hold, switched)
+	shutDown := make(chan result, 1)
+	go func() { shutDown <- c.try("shutdown") }()
+	c.waitFor("the beginning of the shutdown", recoveryTimeout, func() error {
+		log, err := os.ReadFile(c.lab.Log("host1"))
+		if err == nil && !bytes.Contains(log, []byte("shutting down the containers")) {
+			err = errors.New("the log does not show it")
+		}
+		return err
+	})
+	c.release(hostOf, hold)
+	if r := <-shutDown; r.code != 0 {
+		t.Fatal(r)
+	}
+	<-switched
+
+	c.must(c.lab.PowerOff(t.Context(), "host1"))
+	c.must(c.lab.Start(t.Context(), "host1"))
+	c.awaitState(victim, cluster.Running)
+	c.inside(victim, "cat /dev/shm/mark")
 }

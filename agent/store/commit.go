@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/peer"
@@ -117,6 +118,7 @@ func (s *Store) retryOnLeader(
 ) error {
 	delay := wait.Backoff{First: s.timing.Retry / 4, Max: 5 * s.timing.Retry}
 	err := rpc.ErrNoQuorum()
+	began := time.Now()
 	for {
 		leader, mine := s.Leader()
 		anotherLeads := leader != "" && leader != s.host
@@ -138,8 +140,15 @@ func (s *Store) retryOnLeader(
 		if ctx.Err() != nil {
 			return noLeaderError{fmt.Errorf("%w (%w)", err, context.Cause(ctx))}
 		}
+		if s.limitsWaits.Load() && time.Since(began) > s.timing.Quorum {
+			return noLeaderError{err}
+		}
 	}
 }
+
+// LimitWaitsForLeader makes commits and reads fail once they have found no leader for Timing.Quorum, as if their
+// contexts had ended. That includes those in progress.
+func (s *Store) LimitWaitsForLeader() { s.limitsWaits.Store(true) }
 
 // CheckSender returns an error with api.CodeDenied unless host may send c to the leader.
 func CheckSender(s *state.State, host string, c state.Command) error {

@@ -51,6 +51,8 @@ type Store struct {
 	timing   config.Timing
 	leading  atomic.Bool   // this host is the leader and has passed its first barrier
 	admitted chan struct{} // closed by Run when the replica shows this host with its key
+
+	limitsWaits atomic.Bool // see LimitWaitsForLeader
 }
 
 // Open starts the raft node that conf describes. It accepts raft connections from ln, and makes peers resolve host

@@ -45,12 +45,14 @@ var extraEndToEnd = []string{
 	"TestFaultsOfSharedStorage", "TestSavedMemoryOnSharedStorage", "TestSharedStorageWithoutAStandby",
 	"TestRemediesForALostVoter", "TestDrainOfTheOnlyVoterWithAFullDisk",
 	"TestShutdownEndsAMigrationAndRefusesTheNext", "TestLateHostDirectoryCostsASleeperNoMemory",
+	"TestShutdownKeepsTheMemoryOfASwitch",
 }
 
 // extra lists the other tests of the third tier.
 var extra = []testID{
 	{"agent/crossing", "TestRestoreInPlaceDuringEveryOperation"},
 	{"agent/crossing", "TestTemplateCreationDuringEveryOperation"},
+	{"agent/crossing", "TestShutdownDuringATaskWithoutAQuorum"},
 	{"agent/e2e/vm", "TestSQLiteMigrates"},
 }
 

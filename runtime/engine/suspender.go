@@ -39,10 +39,11 @@ type Suspender struct {
 
 // Suspension reports whether the memory of a container is on disk.
 func (su *Suspender) Suspension(id int) (runtime.Suspension, error) {
-	for name, is := range map[string]runtime.Suspension{memory: runtime.Suspended, memoryOld: runtime.Resuming} {
+	meanings := map[string]runtime.Suspension{memory: runtime.Suspended, memoryOld: runtime.Resuming}
+	for _, name := range []string{memory, memoryOld} { // if both exist, the first is newer
 		_, err := os.Stat(filepath.Join(su.dir.saved(id), name))
 		if err == nil {
-			return is, nil
+			return meanings[name], nil
 		}
 		if !errors.Is(err, fs.ErrNotExist) {
 			return "", fmt.Errorf("failed to check for saved memory of container %d: %w", id, err)

@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // reportTimeout limits a report during shutdown, when the other hosts may be shutting down too.
@@ -25,8 +26,11 @@ const reportTimeout = 5 * time.Second
 // shutdownTurn is how long the other containers wait for one that is being suspended or stopped.
 const shutdownTurn = time.Minute
 
-// migrationLimit is how long a shutdown waits for the outcome of a migration.
-const migrationLimit = time.Minute
+// seizeLimit is how long a shutdown waits for work that it cannot end. The shutdown unit allows ten minutes in all.
+const seizeLimit = 8 * time.Minute
+
+// outcomeLimit replaces seizeLimit for a migration that can be neither committed nor aborted.
+const outcomeLimit = time.Minute
 
 // Shutdown suspends or stops this host's containers in reverse boot order, and returns their number. Their desired
 // state is unchanged, so they run again when the host is back. It first ends the operations that could still be undone,
@@ -34,6 +38,8 @@ const migrationLimit = time.Minute
 func (rc *Reconciler) Shutdown(ctx context.Context, how string) (n int, err error) {
 	ctx = context.WithoutCancel(ctx) // the caller may disconnect
 	rc.Locks.ShutDown()
+	rc.Store.LimitWaitsForLeader() // the other hosts may be shutting down too, and a step waits with its lock held
+	rc.Log.Info("shutting down the containers", "how", how)
 	wait, cancel := context.WithTimeout(ctx, rc.Timing.Quorum)
 	defer cancel()
 	replayed := rc.Store.WaitReplayed(wait)
@@ -68,9 +74,7 @@ func (rc *Reconciler) Shutdown(ctx context.Context, how string) (n int, err erro
 func (rc *Reconciler) toShutDown(replayed bool) (found []*cluster.Container) {
 	s := rc.Store.State()
 	for _, c := range s.Containers() {
-		migration := s.ActiveMigration(c.ID)
-		arrives := migration != nil && migration.To == rc.Host
-		isHere := c.Host == rc.Host || arrives
+		isHere := c.Host == rc.Host || rc.takesPart(s.ActiveMigration(c.ID)) || rc.Locks.Held(c.ID, lock.Migration)
 		if !isHere || c.Operation != "" && !replayed {
 			continue
 		}
@@ -81,6 +85,12 @@ func (rc *Reconciler) toShutDown(replayed bool) (found []*cluster.Container) {
 		}
 	}
 	return found
+}
+
+// takesPart reports whether this host is the source or the target of a migration, which may be nil. The source of a
+// post-copy migration still has memory of the container after the commit.
+func (rc *Reconciler) takesPart(migration *cluster.Operation) bool {
+	return migration != nil && (migration.From == rc.Host || migration.To == rc.Host)
 }
 
 // shouldRun is also true for a container that this host has started at its boot, unknown to the cluster.
@@ -111,8 +121,9 @@ func (rc *Reconciler) seize(ctx context.Context, id int) (unlock func(), _ error
 			rc.Tasks.Interrupts.Interrupt(id, task.ID, reason)
 		}
 		migration := s.ActiveMigration(id)
-		takesPart := migration != nil && (migration.From == rc.Host || migration.To == rc.Host)
-		if takesPart && migration.Status == cluster.OpRunning {
+		limit := seizeLimit
+		if rc.takesPart(migration) && migration.Status == cluster.OpRunning {
+			limit = outcomeLimit
 			commit, cancel := context.WithTimeout(ctx, reportTimeout)
 			abort := state.AbortMigration{Operation: migration.ID, Reason: reason, At: time.Now().UTC()}
 			_, _ = rc.Store.Commit(commit, abort) // a committed migration refuses it, and ends by itself
@@ -120,16 +131,16 @@ func (rc *Reconciler) seize(ctx context.Context, id int) (unlock func(), _ error
 		}
 
 		unlock, locked := rc.Locks.Try(id, lock.Step, "a shutdown")
-		migrates := takesPart || rc.Locks.Held(id, lock.Migration) // a later migration waits for the lock
+		migrates := rc.takesPart(migration) || rc.Locks.Held(id, lock.Migration) // a later one waits for the lock
 		if locked && !migrates {
 			return unlock, nil
 		}
 		if locked {
 			unlock()
 		}
-		if migrates && time.Since(began) > migrationLimit {
+		if time.Since(began) > limit {
 			return nil, api.Errorf(api.CodeConflict, "repeat the command when it has ended",
-				"the migration of container %d has not ended, so the container may still run here", id)
+				"the work on container %d has not ended, so the container may still run here", id)
 		}
 	}
 }
@@ -156,7 +167,11 @@ func (rc *Reconciler) suspendOrStop(ctx context.Context, id int, how string, rep
 	if st.Frozen && !replayed {
 		return nil
 	}
-	if st.Frozen && c.Operation != "" { // its disks may be half replaced
+	if memory, _ := rc.Suspender.Suspension(id); memory == runtime.Resuming { // a switch leaves that to the next step
+		if _, err := rc.startContainer(ctx, c, true, &applied.Disks{}); err != nil {
+			return fmt.Errorf("failed to finish the resume of %s: %w", c.Ref(), err)
+		}
+	} else if st.Frozen && c.Operation != "" { // its disks may be half replaced
 		return api.Errorf(api.CodeConflict, "the next agent continues it",
 			"%s stays frozen, because its operation %s is unfinished", c.Ref(), c.Operation)
 	}

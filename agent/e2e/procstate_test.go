@@ -50,7 +50,9 @@ func (k *kit) startSelfState(c api.Container, name, args string) {
 
 func (k *kit) askSelfState(c api.Container, order string) (properties map[string]json.RawMessage) {
 	k.t.Helper()
-	out := k.inside(c.Name, "timeout 30 python3 /srv/selfstate.py "+order+" || journalctl -u selfstate-ready")
+	// "finish" waits for two connections in turn, each until its next SYN. That interval doubles with the age of the
+	// connection, so a slow machine makes it exceed half a minute.
+	out := k.inside(c.Name, "timeout 150 python3 /srv/selfstate.py "+order+" || journalctl -u selfstate-ready")
 	if err := json.Unmarshal([]byte(out), &properties); err != nil {
 		k.t.Fatalf("selfstate.py %s: %v: %s", order, err, out)
 	}

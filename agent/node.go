@@ -51,6 +51,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/trust"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
+	"github.com/vzcluster/vzcluster/runtime/sys/reserve"
 )
 
 // node holds the components that an agent runs once its host belongs to a cluster.
@@ -170,7 +171,10 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 	}
 	opened = append(opened, n.peers.Gossip)
 	n.finder = peer.NewFinder(n.peers, n.store, 5*a.deps.Timing.Retry)
-	n.localPool = &pools.Local{Trials: a.deps.Runtime.PoolTrials, Interval: a.deps.Timing.Measure / 3}
+	n.localPool = &pools.Local{
+		Trials: a.deps.Runtime.PoolTrials, Reserve: reserve.OfContainers(a.cfg.ContainersDir()),
+		Interval: a.deps.Timing.Measure / 3,
+	}
 	n.health = &health.Monitor{
 		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Timing: a.deps.Timing, Log: a.log,
 		StorageFault: n.localPool.Fault,

@@ -37,6 +37,14 @@ func (p *TargetInfo) AddFree(pool string, bytes int64) {
 // checkPools checks the space in each storage pool. It returns the requirements that remain for the data directory.
 func checkPools(o SourceInfo, p TargetInfo) (local runtime.Requirements, found []Blocker) {
 	local = o.Need
+	if o.Host == p.Host { // only the disks are copied, so the rest needs no space in a full data directory
+		local.Disk = 0
+		local.Saved = 0
+		for _, disk := range o.Disks {
+			local.Disk += disk.Files + disk.Snapshots
+			local.Saved += disk.Snapshots
+		}
+	}
 	for _, name := range slices.Sorted(maps.Keys(p.Pools)) {
 		pool := p.Pools[name]
 		var sum DiskNeed

@@ -8,7 +8,7 @@ import (
 )
 
 func TestEachStoragePoolNeedsItsOwnSpace(t *testing.T) {
-	o := SourceInfo{Level: cluster.CurrentLevel, Disks: map[string]DiskNeed{
+	o := SourceInfo{Host: "host1", Level: cluster.CurrentLevel, Disks: map[string]DiskNeed{
 		"": {Files: 10, Snapshots: 10}, "data": {Files: 100, Snapshots: 200, Shared: 50},
 	}}
 	o.Need.Disk, o.Need.Saved, o.Need.Shared = 325, 215, 50 // with 5 bytes of saved memory
@@ -33,5 +33,14 @@ func TestEachStoragePoolNeedsItsOwnSpace(t *testing.T) {
 		if !strings.Contains(said, tc.says) || tc.says == "" && said != "" {
 			t.Errorf("%+v: got %q", tc, said)
 		}
+	}
+}
+
+func TestMoveOutOfAFullDataDirectoryNeedsNoSpaceThere(t *testing.T) {
+	o := SourceInfo{Host: "host1", Level: cluster.CurrentLevel, Disks: map[string]DiskNeed{"": {Files: 10}}}
+	o.Need.Disk, o.Need.Saved = 15, 5
+	p := TargetInfo{Host: "host1", Pools: map[string]*PoolInfo{"fast": {Disks: []string{""}, Free: 10}}}
+	if found := CheckTarget(o, p); len(found) > 0 {
+		t.Errorf("it is refused: %+v", found)
 	}
 }

@@ -28,8 +28,9 @@ var damages = []struct {
 	}},
 }
 
-// notDamaged matches the disk images, saved memory, and the files that are a user's.
-var notDamaged = regexp.MustCompile(`\.img$|/saved/memory|/agent\.yaml$`)
+// notDamaged matches the disk images, saved memory, the files that are a user's, and all equal parts of the reserve
+// but one.
+var notDamaged = regexp.MustCompile(`\.img$|/saved/memory|/agent\.yaml$|/\.reserve/[1-9]`)
 
 // damagedHost is the host whose files are damaged.
 const damagedHost = "host2"

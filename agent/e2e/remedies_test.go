@@ -152,10 +152,66 @@ func TestRemediesForAFullDisk(t *testing.T) {
 			t.Errorf("%s: %v", command, r)
 		}
 	}
+	k.awaitOn("host2", "test $(ls "+ownDisk+"/templates | wc -l) = 1")
 	k.vz("start", "idle")
 	for name, file := range map[string]string{"live": "/dev/shm/note", "asleep": "/dev/shm/note", "idle": "/note"} {
 		k.wantInside(name, "cat "+file, "kept")
 	}
+}
+
+// TestStoragePoolFreesAFullDataDirectory needs the reserve, because the entries of all disks lie in the data directory.
+func TestStoragePoolFreesAFullDataDirectory(t *testing.T) {
+	k := ownLab(t, "to-pool", 2)
+	k.moveDataDirectory("host2")
+	const pool = "/etc/vzcluster/a-link-to-here-needs-a-block"
+	k.mustOn("host2", "mkdir "+pool)
+	k.vz("storage", "create", "spare", "--dir", pool, "--host", "host2")
+	for _, name := range []string{"runs", "idle"} {
+		k.run(name, "busybox", "--host", "host2", "--disk", "32M", "--wait-for-capacity")
+		k.awaitState(name, cluster.Running)
+		k.inside(name, "echo kept >/note")
+		k.vz("snapshot", "create", name, "old")
+	}
+	k.vz("stop", "--force", "idle")
+	k.awaitOn("host2", "test -s "+ownDisk+"/containers/.reserve/7")
+	for _, command := range []string{
+		"migrate idle --storage spare", "migrate runs --storage spare --mode near-live", "snapshot rm -y idle old",
+	} {
+		k.fillOwnDisk("host2")
+		k.vz(strings.Fields(command)...)
+	}
+	k.wantInside("runs", "cat /note", "kept")
+	k.mustOn("host2", "rm "+ownDisk+"/junk*")
+	k.awaitOn("host2", "test -s "+ownDisk+"/containers/.reserve/0")
+	k.vz("start", "idle")
+	k.wantInside("idle", "cat /note", "kept")
+}
+
+// awaitOn repeats a script on a host until it succeeds.
+func (k *kit) awaitOn(host, script string) {
+	k.t.Helper()
+	k.waitFor(script, recoveryTimeout, func() error {
+		if out, code := k.on(host, script); code != 0 {
+			return errors.New(out)
+		}
+		return nil
+	})
+}
+
+func TestOldCopyIsDeletedFromAFullDisk(t *testing.T) {
+	k := ownLab(t, "full-orphan", 3)
+	k.moveDataDirectory("host3")
+	k.run("web", "busybox", "--host", "host3", "--disk", "32M", "--ha", "--wait-for-capacity")
+	k.waitForText("standby.ready", "events", "web")
+	k.awaitOn("host3", "test -s "+ownDisk+"/containers/.reserve/7")
+	k.vz("stop", "--force", "web")
+	k.must(k.lab.Kill(t.Context(), "host3", true))
+	k.eventually("failover", "--force", "-y", "web")
+	k.fillOwnDisk("host3")
+	k.must(k.lab.Start(t.Context(), "host3"))
+	k.waitForText("web", "orphan", "ls")
+	k.fillOwnDisk("host3")
+	k.vz("orphan", "rm", "-y", "web")
 }
 
 func TestRemedyForFullDisksOfAllVoters(t *testing.T) {

@@ -25,6 +25,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/reserve"
 )
 
 // Names below Store.Dir. Everything is on the file system of the data, so that a rename moves a directory and a record
@@ -42,6 +43,9 @@ const (
 type Store struct {
 	Dir string // holds one directory per container, named by its CTID
 }
+
+// Reserve returns the space that is kept for the steps that free space or move a container's disks away.
+func (s Store) Reserve() reserve.Dir { return reserve.OfContainers(s.Dir) }
 
 func (s Store) containerDir(id int) string { return filepath.Join(s.Dir, strconv.Itoa(id)) }
 
@@ -203,6 +207,7 @@ func (s Store) addOrphan(o cluster.Orphan, move func(to string) error) (string, 
 	o.Record.Role = ""
 	o.ID = o.Name + "-" + hex.EncodeToString(suffix)
 	o.Since = time.Now().UTC()
+	s.Reserve().FreeIfFull() // only an orphan can be deleted by a user
 	err := makeDir(filepath.Join(s.Dir, orphansDir))
 	if err == nil {
 		err = makeDir(s.orphanPath(o.ID))

@@ -5,13 +5,14 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/sys/reserve"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -25,9 +26,12 @@ var (
 // The log preallocates space past its end, so that commands that free space can be committed on a full disk. It
 // allocates more when less than minReserve remains.
 const (
-	reserve    = 4 * maxCommand
-	minReserve = reserve / 2
+	maxReserve = 4 * maxCommand
+	minReserve = maxReserve / 2
 )
+
+// reserveIn returns the reserve of the log in dir. It has space only on ZFS, where the log cannot preallocate any.
+func reserveIn(dir string) reserve.Dir { return reserve.Dir(filepath.Join(dir, "reserve")) }
 
 // Full reports whether this replica's log cannot grow. The replica then leads only if it is the sole voter, and accepts
 // only commands that free space.
@@ -50,8 +54,8 @@ func ensureSpace(path string) bool {
 	if reserved() {
 		return true
 	}
-	err = unix.Fallocate(fd, unix.FALLOC_FL_KEEP_SIZE, 0, st.Size+reserve)
-	if isDiskFull(err) {
+	err = unix.Fallocate(fd, unix.FALLOC_FL_KEEP_SIZE, 0, st.Size+maxReserve)
+	if reserve.IsFull(err) {
 		return false
 	}
 	return reserved() || hasFreeBlocks(fd) // some file systems reserve nothing
@@ -61,15 +65,6 @@ func ensureSpace(path string) bool {
 func hasFreeBlocks(fd int) bool {
 	var st unix.Statfs_t
 	return unix.Fstatfs(fd, &st) != nil || st.Blocks == 0 || int64(st.Bfree)*st.Bsize >= minReserve
-}
-
-// isDiskFull reports whether a write failed for lack of disk space.
-func isDiskFull(err error) bool {
-	// Bolt keeps only the text of an error in the growth of its file.
-	endsIn := func(errno unix.Errno) bool {
-		return errors.Is(err, errno) || strings.HasSuffix(err.Error(), errno.Error())
-	}
-	return err != nil && slices.ContainsFunc([]unix.Errno{unix.ENOSPC, unix.EDQUOT}, endsIn)
 }
 
 const noCOW = 0x00800000 // FS_NOCOW_FL
@@ -140,7 +135,9 @@ func (s *Store) soleVoter() bool { return len(s.otherVoters()) == 0 }
 // watchSpace keeps space reserved for the log, and transfers leadership when the disk is full.
 func (s *Store) watchSpace() {
 	for was := false; ; {
-		ballastIn(s.cfg.Dir).keep()
+		if r := reserveIn(s.cfg.Dir); r.IsOnZFS() {
+			r.Grow()
+		}
 		full := s.Full()
 		if full && !was {
 			s.cfg.Log.Error("the disk that holds the cluster state is full; "+

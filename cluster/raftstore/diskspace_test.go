@@ -85,7 +85,7 @@ func TestFullDiskOfTheLeader(t *testing.T) {
 // The log allocates its reserved disk space, and allocates more when the file has grown into it.
 func TestLogReservesSpace(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
-	for _, size := range []int64{100, reserve} {
+	for _, size := range []int64{100, maxReserve} {
 		if err := errors.Join(os.WriteFile(path, nil, 0o600), os.Truncate(path, size)); err != nil {
 			t.Fatal(err)
 		}

@@ -8,6 +8,8 @@ import (
 
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/reserve"
 )
 
 // stableStore keeps terms and votes in the log's file. Raft answers heartbeats on connection goroutines that Shutdown
@@ -15,7 +17,7 @@ import (
 // reply, as if the host were already down.
 type stableStore struct {
 	*raftboltdb.BoltStore
-	ballast ballast
+	reserve reserve.Dir
 	stop    <-chan struct{} // closed before Close
 	mu      sync.RWMutex
 	closed  bool
@@ -24,7 +26,7 @@ type stableStore struct {
 // SetUint64 writes a term. It waits while the disk is full or fails, and never returns after Close.
 func (s *stableStore) SetUint64(key []byte, value uint64) error {
 	write := func() error { return s.write(key, value) }
-	return retryWhileUnwritable(s.stop, func() error { return s.ballast.spend(write) })
+	return retryWhileUnwritable(s.stop, func() error { return s.reserve.Spend(write) })
 }
 
 // retryWhileUnwritable retries write while the disk is full or fails. It exits the goroutine once stop is closed.
@@ -32,7 +34,7 @@ func retryWhileUnwritable(stop <-chan struct{}, write func() error) error {
 	for {
 		err := write()
 		diskFails := errors.Is(err, unix.EIO) || errors.Is(err, unix.EROFS)
-		if !diskFails && !isDiskFull(err) {
+		if !diskFails && !reserve.IsFull(err) {
 			return err
 		}
 		select {

@@ -10,6 +10,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/reserve"
 )
 
 // errStalled is the error of the messages that a leader withholds.
@@ -77,7 +79,7 @@ func (d *diskWatch) record(result *error, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	*result = err
-	if isDiskFull(err) {
+	if reserve.IsFull(err) {
 		*result = fmt.Errorf("%w: %w", unix.ENOSPC, err)
 	}
 }
@@ -106,7 +108,7 @@ func (d *diskWatch) status() (stalled bool, err error) {
 type watchedLog struct {
 	raft.LogStore
 	disk    *diskWatch
-	ballast ballast
+	reserve reserve.Dir
 }
 
 // StoreLog implements raft.LogStore.
@@ -115,7 +117,7 @@ func (l watchedLog) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft
 // StoreLogs implements raft.LogStore.
 func (l watchedLog) StoreLogs(entries []*raft.Log) error {
 	store := func() error { return l.LogStore.StoreLogs(entries) }
-	err := l.ballast.spend(func() error { return l.disk.write(store) })
+	err := l.reserve.Spend(func() error { return l.disk.write(store) })
 	l.disk.record(&l.disk.logErr, err)
 	return err
 }
@@ -128,7 +130,7 @@ func (s *Store) probeDisk() {
 			_, err = f.Write([]byte{0})
 			_ = f.Close() // the write was synchronous
 		}
-		if isDiskFull(err) {
+		if reserve.IsFull(err) {
 			return nil // the log has its own reserve
 		}
 		return err

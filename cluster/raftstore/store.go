@@ -172,10 +172,10 @@ func Open(cfg Config) (_ *Store, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("failed to open the raft log %s (is another agent using it?): %w", path, err)
 	}
-	terms := &stableStore{BoltStore: db, ballast: ballastIn(cfg.Dir), stop: s.stop}
+	terms := &stableStore{BoltStore: db, reserve: reserveIn(cfg.Dir), stop: s.stop}
 	s.closers = append(s.closers, terms)
 	s.disk = &diskWatch{before: cfg.BeforeWrite, pending: map[*int]struct{}{}}
-	cache, err := raft.NewLogCache(512, watchedLog{checkedLog{db}, s.disk, ballastIn(cfg.Dir)})
+	cache, err := raft.NewLogCache(512, watchedLog{checkedLog{db}, s.disk, reserveIn(cfg.Dir)})
 	if err != nil {
 		return nil, fmt.Errorf("failed to create the raft log cache: %w", err)
 	}

@@ -45,7 +45,8 @@ var extraEndToEnd = []string{
 	"TestFaultsOfSharedStorage", "TestSavedMemoryOnSharedStorage", "TestSharedStorageWithoutAStandby",
 	"TestRemediesForALostVoter", "TestDrainOfTheOnlyVoterWithAFullDisk",
 	"TestShutdownEndsAMigrationAndRefusesTheNext", "TestLateHostDirectoryCostsASleeperNoMemory",
-	"TestShutdownKeepsTheMemoryOfASwitch",
+	"TestShutdownKeepsTheMemoryOfASwitch", "TestOldCopyIsDeletedFromAFullDisk",
+	"TestStoragePoolFreesAFullDataDirectory",
 }
 
 // extra lists the other tests of the third tier.

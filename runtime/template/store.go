@@ -13,6 +13,7 @@ package template
 
 import (
 	"cmp"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -273,13 +274,10 @@ func (s *Store) Remove(digest string) error {
 	if err != nil {
 		return err
 	}
-	gone, err := os.MkdirTemp(s.dir, tempPrefix)
-	if err != nil {
-		return fmt.Errorf("failed to remove template %s: %w", digest, err)
-	}
+	gone := filepath.Join(s.dir, tempPrefix+rand.Text()) // a full disk has no space for a new directory
 	s.mu.Lock()
 	if err = loop.Unmount(filepath.Join(templateDir, mountDir)); err == nil {
-		err = os.Rename(templateDir, filepath.Join(gone, "gone"))
+		err = os.Rename(templateDir, gone)
 	}
 	s.mu.Unlock()
 	if errors.Is(err, fs.ErrNotExist) {

@@ -142,6 +142,7 @@ func (tc *Cache) deleteRemoved(digest string) {
 		tc.removed.Store(digest, time.Now().Add(recheck))
 		tc.Log.Debug("keeping a removed template that a local layer may need", "digest", digest, "error", err)
 	} else if err := tc.Local.Remove(digest); err != nil {
+		tc.removed.Store(digest, time.Now().Add(recheck))
 		tc.Log.Warn("failed to delete a removed template", "digest", digest, "error", err)
 	}
 }

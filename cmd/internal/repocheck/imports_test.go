@@ -141,6 +141,7 @@ func rules() []rule {
 		{"runtime", nil, "the contracts of a host are a leaf: they know nothing of the cluster"},
 		{"runtime/testenv/...", []string{"runtime/testenv"}, "the tests of every package may import it"},
 		{"runtime/sys/atomicfile", nil, everywhere},
+		{"runtime/sys/reserve", nil, everywhere},
 		{"runtime/sys/spare", nil, everywhere},
 		{"runtime/sys/budget", nil, everywhere},
 		{"runtime/sys/formatversion/...", nil, everywhere},
@@ -403,7 +404,7 @@ func withinAny(pkg string, patterns []string) bool {
 // portableLeaves may be imported by every package. They import only each other.
 func portableLeaves() []string {
 	return []string{
-		"runtime/sys/spare",
+		"runtime/sys/reserve", "runtime/sys/spare",
 		"runtime/sys/atomicfile", "runtime/sys/budget", "runtime/sys/compression", "runtime/sys/formatversion",
 		"runtime/sys/stall", "runtime/sys/wait",
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/disk/pool"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool/directory"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/reserve"
 )
 
 // Directories of a Catalog. Each holds links to disks, named by their IDs.
@@ -168,7 +169,8 @@ func (c *Catalog) deleteUnlessLinked(entry, target string, change func() error) 
 	}
 	c.busy.Store(idOf(target), true)
 	defer c.busy.Delete(idOf(target))
-	if err := c.link(notesDir, target); err != nil {
+	writeNote := func() error { return c.link(notesDir, target) }
+	if err := reserve.OfContainers(c.dirs[0]).Spend(writeNote); err != nil {
 		return err
 	}
 	err := change()

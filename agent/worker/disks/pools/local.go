@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool"
+	"github.com/vzcluster/vzcluster/runtime/sys/reserve"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -18,6 +19,7 @@ import (
 // there. The fault is not committed, since the replicated log may lie on the same disk.
 type Local struct {
 	Trials   worker.PoolTrials // nil: it has no faults
+	Reserve  reserve.Dir       // is refilled whenever there is space
 	Interval time.Duration
 
 	fault atomic.Value // string
@@ -39,6 +41,9 @@ func (l *Local) Run(ctx context.Context) error {
 			fault = cluster.LocalFault + unwritable(err).Error()
 		}
 		l.fault.Store(fault)
+		for grows := fault == ""; grows; {
+			grows = l.Reserve.Grow()
+		}
 	})
 	return nil
 }

@@ -73,6 +73,7 @@ func (mv *Mover) Move(ctx context.Context, t *operations.Task) error {
 		Task: t, volumes: op.Volumes, after: c.InStorage(op.Storage, op.Volumes), usesNextLayer: true,
 		completeMemory: m.keepProcesses, settleCopies: m.settleSnapshots,
 	}
+	t.Guard.Store.Reserve().FreeIfFull() // the entries of the disks stay in the data directory
 	writesWaited := t.Disks.WatchWrites(c.ID, op.Volumes)
 	err := m.copyWhileRunning(ctx)
 	waited := writesWaited()

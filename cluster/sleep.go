@@ -102,6 +102,11 @@ func (s *Status) IsSuspending() bool {
 // FailedWithMemory reports whether the container has failed, and its host still has its saved memory.
 func (c *Container) FailedWithMemory() bool { return c.State == Failed && c.SavedCPUClass != "" }
 
+// AwaitsResume reports whether the container should run, but still has only its suspended memory.
+func (c *Container) AwaitsResume() bool {
+	return c.Desired == WantRunning && (c.State == Suspended || c.FailedWithMemory())
+}
+
 // ShouldRun reports whether a migration must leave the container with processes. After a failed resume, only the
 // reconciler tries again, because it first reports the attempt.
 func (c *Container) ShouldRun() bool {

@@ -229,9 +229,12 @@ func (c ReportContainer) desiredAfter(old *cluster.Container) cluster.Desired {
 	wantedDown := old.Desired == cluster.WantStopped || old.Desired == cluster.WantSuspended
 	wasStopped := old.Desired == cluster.WantStopped && old.State == cluster.Stopped
 	haltedWithMemory := c.Halted && c.State == cluster.Suspended
+	notSuspended := c.Resumed && old.Desired == cluster.WantSuspended
 
 	switch {
-	case c.Resumed && old.Desired == cluster.WantSuspended:
+	case notSuspended && old.InTrash(): // nobody could stop it there
+		return cluster.WantStopped
+	case notSuspended:
 		return cluster.WantRunning
 	case c.Booted && wantedDown && old.Startable():
 		return cluster.WantRunning

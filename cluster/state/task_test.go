@@ -251,3 +251,12 @@ func TestSuspendFails(t *testing.T) {
 		t.Errorf("it is %+v", c)
 	}
 }
+
+func TestSuspendFailsInTheTrash(t *testing.T) {
+	s := must(t, must(t, NewState(), threeHosts()...), lifeCommands()...)
+	s = must(t, s, SetDesired{ID: 101, Desired: cluster.WantSuspended}, TrashContainer{ID: 101, At: at(7)},
+		ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Running, Resumed: true})
+	if c := s.Container(101); c.Desired != cluster.WantStopped {
+		t.Errorf("it should be %s", c.Desired)
+	}
+}

@@ -34,7 +34,12 @@ type TrashContainer struct {
 	// Expired makes the command fail with ErrStale unless the container has expired at that time.
 	Expired bool `json:"expired,omitempty" since:"3"`
 	Volumes bool `json:"volumes,omitempty" since:"3"` // see Container.DropsVolumes; Expired implies it
+	// KeepsMemory leaves a container suspended if it has not resumed yet. The commands in an older log lack it.
+	KeepsMemory bool `json:"keeps_memory,omitempty" since:"3"`
 }
+
+// KeepsMemoryLevel is the feature level of TrashContainer.KeepsMemory.
+const KeepsMemoryLevel cluster.Level = 3
 
 func (c TrashContainer) apply(s *State) (any, error) {
 	old, err := s.unlocked(c.ID)
@@ -60,6 +65,9 @@ func (c TrashContainer) apply(s *State) (any, error) {
 	ct.MarkVolumes(c.Volumes || c.Expired)
 	if ct.Desired == cluster.WantRunning {
 		ct.Desired = cluster.WantStopped // a suspended container keeps its memory
+		if c.KeepsMemory && old.AwaitsResume() {
+			ct.Desired = cluster.WantSuspended
+		}
 		ct.Epoch++
 	}
 	s.putContainer(&ct)

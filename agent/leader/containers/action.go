@@ -332,6 +332,7 @@ func (cc *Controller) trash(
 	ctx context.Context, c *cluster.Container, req api.ActionRequest,
 ) (*cluster.Container, error) {
 	trash := state.TrashContainer{ID: c.ID, At: time.Now().UTC(), Volumes: req.Volumes}
+	trash.KeepsMemory = cc.Store.State().Level() >= state.KeepsMemoryLevel
 	now, err := cc.Stopper().commit(ctx, ctx, operation.Change(c.ID), trash, req.Force)
 	if err != nil {
 		return nil, err

@@ -79,7 +79,7 @@ func (d *Duty) due(s *state.State, now time.Time) (commands []state.Command, exp
 			continue
 		}
 		if c.Expires.HasPassed(now) {
-			commands = append(commands, state.TrashContainer{ID: c.ID, At: now, Expired: true})
+			commands = append(commands, state.TrashContainer{ID: c.ID, At: now, Expired: true, KeepsMemory: true})
 			continue
 		}
 		if snap := leftSnapshot(s, c); snap != "" && d.Alive(c.Host) { // the task would tie it to a host that is down

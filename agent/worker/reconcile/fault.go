@@ -32,6 +32,15 @@ func faultOf(c *cluster.Container, err error) applied.Fault {
 	return ""
 }
 
+// faultOfResume is faultOf for a container with saved memory. A full disk is no fault then, because a failover would
+// cost the memory.
+func faultOfResume(c *cluster.Container, err error) applied.Fault {
+	if runtime.IsDiskFull(err) {
+		return ""
+	}
+	return faultOf(c, err)
+}
+
 // unexplainedTries is how often a restore must fail for an unknown cause before its memory counts as unusable.
 const unexplainedTries = 3
 

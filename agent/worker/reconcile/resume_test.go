@@ -4,11 +4,13 @@ import (
 	"errors"
 	"os"
 	"sync"
+	"syscall"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 )
@@ -98,4 +100,50 @@ func TestFailedResumeKeepsTheMemory(t *testing.T) {
 	agenttest.Must(t, err)
 	h.WaitForState("web", cluster.Running, 0)
 	wantOneBoot(h)
+}
+
+func TestTrashKeepsTheMemoryOfAFailedResume(t *testing.T) {
+	t.Parallel()
+	h, web := agenttest.OneHost(t)
+	h.Act("web", "suspend", api.ActionRequest{})
+	agenttest.Must(t, checkpoint.CPUClass.Write(h.Engine.MemoryDir(web.ID), runtime.CPUClass{Kind: "amd64"}))
+	h.Engine.With(func(e *agenttest.Engine) { e.ResumeErr = errors.New("the volume group is absent") })
+	h.WantRejected("web", "resume", api.ActionRequest{}, api.CodeFailed, "absent")
+
+	h.Act("web", "destroy", api.ActionRequest{})
+	agenttest.WaitUntil(t, "it rests in the trash", func() bool {
+		now := h.Node().Store.State().Container(web.ID).State
+		return now == cluster.Suspended || now == cluster.Stopped
+	})
+	h.Engine.With(func(e *agenttest.Engine) { e.ResumeErr = nil })
+	_, err := h.Node().Store.Commit(t.Context(), state.RestoreContainer{ID: web.ID})
+	agenttest.Must(t, err)
+	h.Act("web", "start", api.ActionRequest{})
+	wantOneBoot(h)
+}
+
+func TestResumeOnAFullDiskDoesNotFailOver(t *testing.T) {
+	t.Parallel()
+	r := agenttest.NewPair(t)
+	h := r.Owner
+	h.Act("web", "suspend", api.ActionRequest{})
+	h.Engine.With(func(e *agenttest.Engine) { e.ResumeErr = runtime.ResumeError{Err: syscall.ENOSPC} })
+	h.WantRejected("web", "resume", api.ActionRequest{}, api.CodeFailed, "space")
+	if c := h.Cluster.Leader().Node().Store.State().Container(r.ID); c.DiskFault != nil {
+		t.Fatalf("it fails over for %+v", c.DiskFault)
+	}
+	h.Engine.With(func(e *agenttest.Engine) { e.ResumeErr = nil })
+	if c := h.Act("web", "start", api.ActionRequest{}); c.Host != h.Config.Name {
+		t.Errorf("it runs on %s", c.Host)
+	}
+	wantOneBoot(h)
+}
+
+func TestStopOfASleeperThatCannotWakeSaysSo(t *testing.T) {
+	t.Parallel()
+	h, _ := agenttest.OneHost(t)
+	h.Act("web", "sleep", api.ActionRequest{})
+	h.Engine.With(func(e *agenttest.Engine) { e.ResumeErr = runtime.ResumeError{Err: syscall.ENOSPC} })
+	h.Act("web", "stop", api.ActionRequest{})
+	h.WantEvent(cluster.TypeWakeFailed, "no space")
 }

@@ -305,13 +305,16 @@ func (ss *SleepSteps) wake(
 		done.DNS = l.Applied.DNS
 		done.Hosts = l.Applied.Hosts
 	}
+	toStop := c.Desired != cluster.WantRunning || l.Sleep.Epoch != c.Epoch
+	if toStop {
+		rc.Guard.Store.Reserve().FreeIfFull()
+	}
 	ss.restores <- struct{}{}
 	turn := rc.Turns.Urgent()
 	var err error
 	done.Network, err = rc.startContainer(ctx, c, true, &done.Disks)
 	turn()
 	<-ss.restores
-	toStop := c.Desired != cluster.WantRunning || l.Sleep.Epoch != c.Epoch
 	known, _ := ss.failures.LoadAndDelete(c.ID)
 	failures, _ := known.(int)
 	var lost runtime.ResumeError
@@ -320,9 +323,10 @@ func (ss *SleepSteps) wake(
 	case ctx.Err() != nil:
 		return err
 	case toStop:
-		rc.Log.Warn("failed to wake a container for its shutdown", "container", c.ID, "error", err)
+		why := runtime.Explain(err, rc.Host)
+		rc.Record(c.NewEvent(cluster.TypeWakeFailed, "could not wake, and was stopped without a shutdown", why))
 		return rc.Suspender.DropMemory(ctx, c.ID)
-	case faultOf(c, err) != "" && !runtime.IsDiskFull(err): // a failover would cost its memory
+	case faultOfResume(c, err) != "":
 		a := l.Applied
 		a.Failed = runtime.Explain(err, rc.Host)
 		a.Fault = faultOf(c, err)

@@ -379,6 +379,9 @@ func (rc *Reconciler) start(
 		rc.Log.Error("failed to start a container", "container", c.ID, "error", err)
 		done.Failed = runtime.Explain(err, rc.Host)
 		done.Fault = faultOf(now, err)
+		if resuming {
+			done.Fault = faultOfResume(now, err)
+		}
 	}
 	if l.Memory == "" {
 		done.Hosts = done.Network

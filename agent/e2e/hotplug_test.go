@@ -87,6 +87,8 @@ func TestRefusedMountChangesNothing(t *testing.T) {
 	k.mustFail(7, []string{"cannot replace"}, "set", "holder", "--unbind", "/srv", "--volume", "spare:/srv")
 	k.inside("holder", "mount --bind /etc /mnt")
 	k.mustFail(7, []string{"/etc/app"}, "set", "holder", "--volume", "spare:/mnt/app")
+	k.inside("holder", "umount /mnt; mount -t tmpfs none /mnt")
+	k.mustFail(7, []string{"own mount"}, "set", "holder", "--volume", "spare:/mnt/app")
 	k.inside("holder", "umount /mnt")
 	wantUnchanged()
 
@@ -119,4 +121,18 @@ func TestRefusedMountChangesNothing(t *testing.T) {
 	k.vz("set", "holder", "--unbind", "/srv") // an idle copy does not keep it
 	k.run("heir", "busybox", "--volume", "held:/srv", "--host", k.otherHost(before.Host))
 	k.wantInside("heir", "cat /srv/file", "kept")
+}
+
+func TestMountPointOfAStoppedContainerIsResolved(t *testing.T) {
+	k := sharedLab(t)
+	k.createVolumes("linked", "engine")
+	k.run("linker", "busybox", "--feature", "nesting")
+	k.inside("linker", "ln -s /etc /link")
+	k.vz("stop", "--force", "linker")
+	k.vz("set", "linker", "--volume", "linked:/link/app", "--volume", "engine:/var/lib/docker")
+	k.vz("start", "linker")
+	k.migrate("linker")
+	k.vz("set", "linker", "--unbind", "/etc/app")
+	k.vz("set", "linker", "--volume", "linked:/run/app")
+	k.mustFail(7, []string{"stop the container"}, "set", "linker", "--unbind", "/var/lib/docker")
 }

@@ -22,7 +22,11 @@ func pendingChanges(scan runtime.Scan, want runtime.Spec) (out []cluster.Blocker
 	}
 	for _, f := range want.Mounts {
 		if !has(f.Path) {
-			add(fmt.Sprintf("its mount on %s is missing until the next start", f.Path))
+			out = append(out, cluster.Blocker{
+				What: fmt.Sprintf("its mount on %s is missing until the next start", f.Path),
+				Remedy: "restart it first; if that path has a symbolic link, stop it, unbind the path, and add the " +
+					"mount again",
+			})
 		}
 	}
 	for _, m := range scan.Mounts {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/rootfs/hotplug"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
@@ -55,6 +56,12 @@ func (m *Mounter) begin(ctx context.Context, s runtime.Spec, paths []string) (c 
 	c.guest = hotplug.Guest{
 		Init: st.PID, UIDBase: s.UIDBase, Mounts: s.Mounts,
 		Processes: func() ([]int, error) { return m.cgroups.PIDs(s.ID) },
+	}
+	for _, d := range m.oci.Volatile() {
+		c.guest.BootMounts = append(c.guest.BootMounts, "/"+d.Path)
+	}
+	for _, d := range nested.Dirs() {
+		c.guest.BootMounts = append(c.guest.BootMounts, d.Path())
 	}
 	_, _ = c.mountOnHost(ctx, c.kept...) // an older agent used other mount points; a fault of theirs does not matter
 	c.guest.Root, err = c.mountOnHost(ctx)
@@ -172,6 +179,9 @@ func (m *Mounter) Detach(ctx context.Context, s runtime.Spec, paths []string) (t
 	if err != nil {
 		return 0, err
 	}
+	if err := c.checkUncoversNoEngine(); err != nil {
+		return 0, err
+	}
 	for _, f := range c.changed {
 		_, _ = c.mountOnHost(ctx, f) // for a repeated call; a host directory that is gone must not prevent this one
 		if f.IsLocalVolume() {
@@ -198,6 +208,17 @@ func (c mountChange) undoAfter(ctx context.Context, failure error) error {
 		return errors.Join(failure, err)
 	}
 	return errors.Join(failure, c.guest.Attach(missing, func() error { return nil }))
+}
+
+// checkUncoversNoEngine refuses to uncover the data directory of a container engine. The next boot mounts the layer's
+// own directory there, which would hide what the processes have written meanwhile.
+func (c mountChange) checkUncoversNoEngine() error {
+	for _, d := range nested.Shown(nested.MountPoint(c.guest.Root), c.guest.Root) {
+		if d.CoveredBy(c.changed) && !d.CoveredBy(c.kept) {
+			return runtime.UnsupportedError("only a boot can mount its own " + d.Path() + "; stop the container first")
+		}
+	}
+	return nil
 }
 
 func (c mountChange) detachUnused(ctx context.Context) error {

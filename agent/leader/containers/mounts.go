@@ -42,7 +42,7 @@ func (m *mountChange) run(request context.Context) (*cluster.Container, []string
 	if err := m.CheckGivesWay(request, m.old); err != nil {
 		return nil, nil, err
 	}
-	m.resolvePaths(request)
+	m.notes = m.resolveMountPoints(request, m.old, m.set)
 	if err := m.checkRest(request); err != nil {
 		return nil, nil, err
 	}
@@ -109,31 +109,40 @@ func (m *mountChange) addTo(ctx context.Context, c *cluster.Container) (*cluster
 	return now, err
 }
 
-// resolvePaths replaces the new mount points that lead through symbolic links, because a checkpoint knows a mount by
-// its real path. If the host cannot tell, its task refuses such a link.
-func (m *mountChange) resolvePaths(ctx context.Context) {
-	var paths []string
-	for _, mount := range m.set.MountAdd {
-		paths = append(paths, mount.Path)
+// resolveMountPoints replaces the new mount points that lead through symbolic links, because a checkpoint knows a mount
+// by its real path. It returns a note for each. If the host cannot tell, the task of a running container refuses such a
+// link.
+func (cc *Controller) resolveMountPoints(
+	ctx context.Context, c *cluster.Container, set state.SetContainer,
+) (notes []string) {
+	added := set.MountAdd // its paths are replaced in place
+	hasRoot := c.State == cluster.Running || c.State == cluster.Stopped && c.HasLayer
+	isLocked := cc.Store.State().Obstacle(operation.Change(c.ID)) != nil // the request is then refused
+	if len(added) == 0 || !hasRoot || isLocked || !cc.Peers.Alive(c.Host) {
+		return nil
 	}
-	isLocked := m.Store.State().Obstacle(operation.Change(m.old.ID)) != nil // the request is then refused
-	if len(paths) == 0 || m.old.State != cluster.Running || isLocked {
-		return
+	var paths, resolved []string
+	for _, mount := range added {
+		paths = append(paths, mount.Path)
 	}
 	ctx, cancel := context.WithTimeout(ctx, rpc.DefaultWait)
 	defer cancel()
-	var resolved []string
-	err := m.Peers.Call(ctx, m.old.Host, api.RoutePeerResolve.With(m.old.ID), paths, &resolved)
+	err := cc.Peers.Call(ctx, c.Host, api.RoutePeerResolve.With(c.ID), paths, &resolved)
 	if err != nil || len(resolved) != len(paths) {
-		return
+		return nil
 	}
 	for i, path := range resolved {
 		isValid := cluster.Mount{Source: "/mnt", Path: paths[i]}.Check() == nil // otherwise the commit refuses it
-		if path != paths[i] && isValid {
-			m.set.MountAdd[i].Path = path
-			m.notes = append(m.notes, fmt.Sprintf("%s leads to %q, so that is the mount point", paths[i], path))
+		encloses := func(m cluster.Mount) bool { return strings.HasPrefix(paths[i], m.Path+"/") }
+		isHidden := c.State == cluster.Stopped && slices.ContainsFunc(c.Mounts, encloses) // its root has no mounts
+		staysThere := func(m cluster.Mount) bool { return m.Path == paths[i] && !slices.Contains(set.MountDel, m.Path) }
+		isTaken := slices.ContainsFunc(c.Mounts, staysThere) // the commit refuses it
+		if path != paths[i] && isValid && !isHidden && !isTaken {
+			added[i].Path = path
+			notes = append(notes, fmt.Sprintf("%s leads to %q, so that is the mount point", paths[i], path))
 		}
 	}
+	return notes
 }
 
 // checkRest refuses what would fail after the removal of mounts, and brings the new volumes, so that a mount point is

@@ -71,6 +71,7 @@ func (cc *Controller) Set(
 func (cc *Controller) change(
 	ctx context.Context, old *cluster.Container, set state.SetContainer,
 ) (now *cluster.Container, notes []string, err error) {
+	notes = cc.resolveMountPoints(ctx, old, set)
 	if err := cc.prepareSet(ctx, old, &set); err != nil {
 		return nil, nil, err
 	}

@@ -29,6 +29,8 @@ type Guest struct {
 	Root      string             // where the host has mounted its root
 	Mounts    []runtime.DirMount // all, also those that change
 	Processes func() ([]int, error)
+
+	BootMounts []string // the other mount points that a boot mounts before Mounts
 }
 
 // Partition divides mounts into those that the init of the container has, and the others. It fails if the host has one

@@ -192,10 +192,20 @@ func (g Guest) CheckCoverable(dir string) error {
 			}
 		}
 	}
+	if outer := all[0].mountAt(dir); outer.Info != nil && !isOnRoot && !g.mountsAtBoot(outer.Mountpoint) {
+		return refuse("%s lies in the container's own mount on %q, which would hide the new mount after a restart; "+
+			"choose another path", dir, outer.Mountpoint)
+	}
 	if err := checkUnused(all, dir); err != nil { // it also finds a process in a chroot
 		return err
 	}
 	return checkViews(all, dir)
+}
+
+// mountsAtBoot reports whether the host mounts something on a path before the init of the container runs.
+func (g Guest) mountsAtBoot(dir string) bool {
+	isThere := func(f runtime.DirMount) bool { return f.Path == dir }
+	return slices.Contains(g.BootMounts, dir) || slices.ContainsFunc(g.Mounts, isThere)
 }
 
 func errBound(dir string, ns *namespace, m proc.Mount) error {

@@ -45,7 +45,8 @@ type PoolChange struct {
 type Renumbering struct {
 	Network   Network         `json:"network"`
 	Addresses []AddressChange `json:"addresses"` // all in that address pool
-	// Outdated describes the name servers, firewall rules and allowed sources that still name a former address.
+	// Outdated describes the name servers, firewall rules and allowed sources that still name a former address, and the
+	// containers that get the change later.
 	Outdated []string `json:"outdated,omitempty"`
 }
 

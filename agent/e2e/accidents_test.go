@@ -175,6 +175,7 @@ func TestNetworkGetsAnotherSubnet(t *testing.T) {
 	}
 	k.inside("runs", "ip route | grep 'via 10.91.0.1' && ! ip address | grep 10.90.0")
 
+	k.vz("network", "create", "again", "--overlay", "--nat", "--pool", "10.90.0.0/24")
 	k.vz("network", "set", "inner", "--gateway", "10.91.0.2")
 	k.inside("runs", "timeout 30 sh -c 'until ip route | grep via.10.91.0.2; do sleep 0.1; done'")
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"net/http"
 	"net/netip"
+	"slices"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/config"
@@ -26,6 +28,9 @@ func (ra *resourceAPI) network(n *cluster.Network) api.Network {
 func (ra *resourceAPI) handleNetworkCreate(r *http.Request, req api.Network) (any, error) {
 	n, err := newNetwork(r, req)
 	if err != nil {
+		return nil, err
+	}
+	if err := ra.checkHostsAvoid(r.Context(), &cluster.Network{NAT: n.NAT}, n.Pools...); err != nil {
 		return nil, err
 	}
 	add := state.AddNetwork{Network: n}
@@ -131,8 +136,55 @@ func (ra *resourceAPI) handleNetworkPool(r *http.Request, pool cluster.AddressPo
 	if err := fillPool(&pool, n); err != nil {
 		return nil, err
 	}
+	if err := ra.checkHostsAvoid(r.Context(), n, pool); err != nil {
+		return nil, err
+	}
 	created, err := store.CommitAs[*cluster.Network](r.Context(), ra.Store, state.AddPool{Network: key, Pool: pool})
 	return toWire(ra.network)(created, err)
+}
+
+// addressReportTime is ample for a host to report that it has lost an address.
+const addressReportTime = 8 * time.Second
+
+// checkHostsAvoid refuses a new pool of a network with NAT if a host has an address in its subnet, as on a second LAN
+// for storage. The hosts would route that LAN into the network. The pools must be valid.
+func (ra *resourceAPI) checkHostsAvoid(ctx context.Context, n *cluster.Network, pools ...cluster.AddressPool) error {
+	if !n.NAT {
+		return nil
+	}
+	for _, pool := range pools {
+		// The hosts may still report the gateway of a network that was just removed.
+		ctx, cancel := context.WithTimeout(ctx, addressReportTime)
+		_ = ra.Store.WaitFor(ctx, func(s *state.State) bool { // the check below decides
+			_, address := ra.hostIn(s, pool, n.Pools)
+			return address != pool.Gateway
+		})
+		cancel()
+		if host, address := ra.hostIn(ra.Store.State(), pool, n.Pools); host != "" {
+			return api.Errorf(api.CodeConflict, "choose an unused range",
+				"%s has the address %s, and could no longer reach %s", host, address, pool.Prefix)
+		}
+	}
+	return nil
+}
+
+// hostIn returns a host that is up and has an address in the subnet of a pool but in none of the current ones, or "".
+func (ra *resourceAPI) hostIn(
+	s *state.State, pool cluster.AddressPool, current []cluster.AddressPool,
+) (host, address string) {
+	for _, h := range s.Hosts() {
+		for _, address := range h.Addresses {
+			a, _ := netip.ParseAddr(address)
+			contains := func(p cluster.AddressPool) bool {
+				subnet, _ := netip.ParsePrefix(p.Prefix)
+				return subnet.Contains(a)
+			}
+			if contains(pool) && !slices.ContainsFunc(current, contains) && ra.Peers.Alive(h.Name) {
+				return h.Name, address
+			}
+		}
+	}
+	return "", ""
 }
 
 // fillPool sets the defaults of a pool. Containers get the upper half of the prefix, or all of it in a routed network.

@@ -2,7 +2,9 @@ package server
 
 import (
 	"cmp"
+	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -19,6 +21,9 @@ func (ra *resourceAPI) handlePoolChange(r *http.Request, req api.PoolChange) (an
 	change := state.ChangePool{Network: key}
 	if n := s.Network(key); n != nil { // the state refuses an unknown one
 		if change.Pool, err = changedPool(n, req); err != nil {
+			return nil, err
+		}
+		if err := ra.checkHostsAvoid(r.Context(), n, change.Pool); err != nil {
 			return nil, err
 		}
 	}
@@ -38,8 +43,19 @@ func (ra *resourceAPI) handlePoolChange(r *http.Request, req api.PoolChange) (an
 				api.AddressChange{Container: c.Ref(), NIC: a.NIC, Was: a.Was.String(), Is: a.Is.String()})
 		}
 	}
-	reply.Outdated = done.Outdated(s)
+	reply.Outdated = append(done.Outdated(s), ra.unreachable(s, done.Addresses)...)
 	return reply, nil
+}
+
+// unreachable describes the containers that may go on running with their old settings, because their host is down.
+func (ra *resourceAPI) unreachable(s *state.State, addresses []state.RenumberedAddress) (found []string) {
+	for _, a := range addresses {
+		c := s.Container(a.Container)
+		if c != nil && c.WantsToRun() && !ra.Peers.Alive(c.Host) {
+			found = append(found, fmt.Sprintf("%s gets the change only when %s is back", c.Ref(), c.Host))
+		}
+	}
+	return slices.Compact(found)
 }
 
 // changedPool fills in what a request leaves out.

@@ -40,6 +40,22 @@ func configHash(nics []runtime.NIC) string {
 	return fmt.Sprintf("%.8x", h.Sum(nil))
 }
 
+// appliedHash returns the configHash of the settings that a container has. They differ from nics if a checkpoint has
+// overtaken a change, which the restore must then apply.
+func appliedHash(id int, nics []runtime.NIC) string {
+	wanted := configHash(nics)
+	for _, nic := range nics {
+		port, _ := find(naming.Port(id, nic.Index)) // the checkpoint reports a missing interface
+		if port == nil {
+			continue
+		}
+		if applied := port.Attrs().Alias; applied != "" && applied != wanted {
+			return applied
+		}
+	}
+	return wanted
+}
+
 // Settings implements runtime.Network.
 func (*transfer) Settings(pid int) (b []byte, err error) {
 	err = InNamespace(pid, func() error {
@@ -57,7 +73,7 @@ func (*transfer) Settings(pid int) (b []byte, err error) {
 
 // SaveState implements runtime.Network.
 func (t *transfer) SaveState(id, pid int, nics []runtime.NIC) (own runtime.NetworkState, err error) {
-	l := layout{ConfigHash: configHash(nics)}
+	l := layout{ConfigHash: appliedHash(id, nics)}
 	open := sync.OnceValues(func() (ends map[runtime.FlowEnd]bool, err error) {
 		err = InNamespace(pid, func() (err error) {
 			ends, err = flows.OpenEnds()

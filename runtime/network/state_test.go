@@ -233,6 +233,19 @@ func TestNetworkStateIsRestored(t *testing.T) {
 	}
 }
 
+func TestRestoreAppliesAChangeThatTheCheckpointHasOvertaken(t *testing.T) {
+	testenv.NeedRoot(t)
+	n, a, b := migrationPair(t, "true")
+	a.nic.Gateways = []netip.Addr{netip.MustParseAddr("10.77.0.254")}
+	b.nic = a.nic
+	if err := b.restoreState(n, a.networkState(t, n), true); err != nil {
+		t.Fatal(err)
+	}
+	if routes := b.sh(t, "ip route"); !strings.Contains(routes, "default via 10.77.0.254") {
+		t.Errorf("the routes are:\n%s", routes)
+	}
+}
+
 // A NIC that was added later has another index in the next namespace, possibly that of an interface created inside.
 func TestInterfacesWithOtherIndexes(t *testing.T) {
 	testenv.NeedRoot(t)

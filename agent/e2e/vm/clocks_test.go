@@ -2,12 +2,15 @@ package vm
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/lab/vm"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -117,4 +120,31 @@ func TestSystemdTimersFireOnce(t *testing.T) {
 	if got := k.inside("timers", "cat /root/fired"); got != "20\n90" {
 		t.Errorf("these have fired: %q", got)
 	}
+}
+
+// TestWrongClockIsCorrected sets the clock of the leader's kernel, which the tests on fake kernels cannot do.
+func TestWrongClockIsCorrected(t *testing.T) {
+	runAlone(t)
+	k := ownLab(t, vm.Options{Hosts: 2, Binary: shared.vzcluster, Memory: 768 << 20, NoProfiles: true})
+	k.run("web", "busybox", "--host", "host2", "--expires", "48h")
+	k.inside("web", "echo kept >/dev/shm/note")
+	waitForWarning := func(want bool) {
+		k.waitFor(fmt.Sprint("the status names a clock: ", want), func() error {
+			if status, _ := k.try(nil, "status"); status == "" || strings.Contains(status, "clock") != want {
+				return errors.New(status)
+			}
+			return nil
+		})
+	}
+	for _, jump := range []string{"+1 year", "-1 year"} {
+		k.on("host1", "date -s '"+jump+"'")
+		waitForWarning(true)
+		k.on("host1", fmt.Sprint("date -s @", time.Now().Unix()))
+		waitForWarning(false)
+		k.waitForCluster()
+		if note := k.inside("web", "cat /dev/shm/note"); note != "kept" {
+			t.Errorf("after a jump of %s, the container has %q", jump, note)
+		}
+	}
+	k.migrate("web")
 }

@@ -92,7 +92,7 @@ func (r *Root) setNames(e runtime.Edits) error {
 		files = guest.ResolverFiles(read, e.ResolvConf, e.DNSSetting)
 	}
 	if e.Hostname != "" {
-		files = append(files, guest.HostnameFiles(read, e.Hostname, e.FQDN, e.Addresses)...)
+		files = append(files, guest.ChangedHostnameFiles(read, e.Hostname, e.FQDN, e.Addresses)...)
 	}
 
 	for _, f := range files {

@@ -3,6 +3,7 @@ package guest
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"io/fs"
 	"net/netip"
 	"regexp"
@@ -23,12 +24,13 @@ const (
 // changes. The records are in the container, so they are also right for a snapshot, a backup and a clone.
 const (
 	hostnameRecord = "etc/vzcluster/applied-hostname"
+	hostsRecord    = "etc/vzcluster/applied-hosts"
 	resolverRecord = "etc/vzcluster/applied-dns"
 )
 
 // Records returns the files in which a host notes the names that it has applied. An import must delete them, because
 // they describe another container.
-func Records() []string { return []string{hostnameRecord, resolverRecord} }
+func Records() []string { return []string{hostnameRecord, hostsRecord, resolverRecord} }
 
 // Reader returns the content of a container's file. It fails for a link, a special file and a very large file.
 type Reader func(name string) ([]byte, error)
@@ -78,7 +80,21 @@ func HostnameFiles(r Reader, hostname, fqdn string, addresses []netip.Addr) (fil
 		hosts.setHosts(names, addresses)
 		files = append(files, r.replace(hostsFile, hosts.String())...)
 	}
-	return append(files, r.replace(hostnameRecord, hostname+"\n")...)
+	files = append(files, r.replace(hostnameRecord, hostname+"\n")...)
+	return append(files, r.replace(hostsRecord, hostsSetting(hostname, fqdn, addresses))...)
+}
+
+// ChangedHostnameFiles is HostnameFiles for a container that does not boot. It returns nothing if these settings were
+// applied last, so that a migration or a resume leaves the files as their owner has edited them.
+func ChangedHostnameFiles(r Reader, hostname, fqdn string, addresses []netip.Addr) []File {
+	if r.text(hostsRecord) == hostsSetting(hostname, fqdn, addresses) {
+		return nil
+	}
+	return HostnameFiles(r, hostname, fqdn, addresses)
+}
+
+func hostsSetting(hostname, fqdn string, addresses []netip.Addr) string {
+	return fmt.Sprintln(hostname, fqdn, addresses)
 }
 
 // withShortName appends a hostname and its first label, unless names has them.

@@ -45,6 +45,31 @@ func TestHostsAndHostnameKeepEdits(t *testing.T) {
 	d.want(t, hostnameFile, "new\n")
 }
 
+func TestRunningContainerGetsOnlyChangedNames(t *testing.T) {
+	for name, edit := range map[string]func(disk){
+		"appended line": func(d disk) { d[hostsFile] += "192.0.2.7 db\n" },
+		"deleted line":  func(d disk) { d[hostsFile] = strings.Replace(d[hostsFile], loopback6+"\n", "", 1) },
+		"replaced file": func(d disk) { d[hostsFile] = "192.0.2.7 db\n" },
+		"own hostname":  func(d disk) { d[hostnameFile] = "shop\n" },
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := disk{}
+			d.boot("web", "10.0.0.1", "", "")
+			edit(d)
+			update := func(address string) map[string]string {
+				addresses := []netip.Addr{netip.MustParseAddr(address)}
+				return contents(ChangedHostnameFiles(tree(d).ReadFile, "web", "", addresses))
+			}
+			if files := update("10.0.0.1"); len(files) > 0 {
+				t.Errorf("the same settings write %q", files)
+			}
+			if hosts := update("10.0.0.2")[hostsFile]; !strings.Contains(hosts, "10.0.0.2") {
+				t.Errorf("a new address leaves %q", hosts)
+			}
+		})
+	}
+}
+
 func TestResolverKeepsEdits(t *testing.T) {
 	const a, b, own = "nameserver ::a\n", "nameserver ::b\n", "nameserver ::1\n"
 	for name, c := range map[string]struct{ from, to, setting, want string }{

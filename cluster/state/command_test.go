@@ -44,7 +44,7 @@ func everyCommand() []Command {
 		SetContainer{ID: 101, Values: merged(cluster.ValuesOf(limits), cluster.Values{"name": name})},
 		ReportContainer{
 			101, "h1", math.MaxUint64, cluster.Running, "fine", true, true, true, true, "m", 2, "failed", gib, gib,
-			"class", at(1), true,
+			"class", at(1), true, true,
 		},
 		RemoveContainer{101, "h1", 1},
 		BeginMigration{op},

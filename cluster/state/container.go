@@ -236,6 +236,8 @@ func (c ReportContainer) desiredAfter(old *cluster.Container) cluster.Desired {
 		return cluster.WantStopped
 	case notSuspended:
 		return cluster.WantRunning
+	case c.CannotShutDown && old.Desired == cluster.WantStopped:
+		return cluster.WantSuspended
 	case c.Booted && wantedDown && old.Startable():
 		return cluster.WantRunning
 	case haltedWithMemory && old.Desired == cluster.WantRunning:
@@ -276,6 +278,8 @@ type ReportContainer struct {
 	Ended time.Time `json:"ended,omitzero" since:"3"`
 	// StaysAwake turns off its automatic sleep.
 	StaysAwake bool `json:"stays_awake,omitempty" since:"3"`
+	// CannotShutDown turns a stop into a suspend, because the container sleeps and cannot wake at present.
+	CannotShutDown bool `json:"cannot_shut_down,omitempty" since:"3"`
 }
 
 func (c ReportContainer) apply(s *State) (any, error) {

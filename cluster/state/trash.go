@@ -38,7 +38,7 @@ type TrashContainer struct {
 	KeepsMemory bool `json:"keeps_memory,omitempty" since:"3"`
 }
 
-// KeepsMemoryLevel is the feature level of TrashContainer.KeepsMemory.
+// KeepsMemoryLevel is the feature level of TrashContainer.KeepsMemory and ReportContainer.CannotShutDown.
 const KeepsMemoryLevel cluster.Level = 3
 
 func (c TrashContainer) apply(s *State) (any, error) {

@@ -55,8 +55,15 @@ func (cc *Controller) Act(
 	if err == nil || request.Err() != nil {
 		return c, err
 	}
+	now, unknown := cc.Store.Find(request, ct)
+	if unknown != nil {
+		return c, err
+	}
+	// A host does not know that a stop is forced, so it suspends a sleeping container that cannot wake.
+	isForcedStop := action == "stop" && req.Force
+	keptMemory := isForcedStop && api.CodeOf(err) == api.CodeFailed && now.Desired == cluster.WantSuspended
 	// The host may have been found to be down only during the request.
-	if c, unknown := cc.Store.Find(request, ct); unknown == nil && cc.mayReassign(request, c, action) {
+	if keptMemory || cc.mayReassign(request, now, action) {
 		return cc.act(request, ct, action, req)
 	}
 	return c, err
@@ -186,9 +193,14 @@ func stops(want cluster.Desired) bool {
 
 // errNotResumed refuses a request that would cost a failed container its saved memory.
 func errNotResumed(c *cluster.Container) error {
-	return api.Errorf(api.CodeRefused,
-		fmt.Sprintf("resume it with 'vzcluster start %s', or discard its memory with 'vzcluster stop --force %s'",
-			c.Key(), c.Key()), "%s has failed to resume, and still has its saved memory", c.Ref())
+	return api.Errorf(api.CodeRefused, resumeOrDiscard(c), "%s has failed to resume, and still has its saved memory",
+		c.Ref())
+}
+
+// resumeOrDiscard is the remedy for a container whose saved memory prevents a request.
+func resumeOrDiscard(c *cluster.Container) string {
+	return fmt.Sprintf("resume it with 'vzcluster start %s', or discard its memory with 'vzcluster stop --force %[1]s'",
+		c.Key())
 }
 
 // checkAction rejects an action that cannot succeed or would discard a suspended container's memory without --force.
@@ -202,9 +214,7 @@ func (cc *Controller) checkAction(
 	case c.IsSuspending() && discardsMemory: // a restart would resume it, and a stop would skip its shutdown
 		return state.ErrSuspending(c)
 	case c.State == cluster.Suspended && discardsMemory:
-		return api.Errorf(api.CodeRefused,
-			fmt.Sprintf("resume it with 'vzcluster start %s', or discard its memory with 'vzcluster stop --force %s'",
-				c.Key(), c.Key()), "%s is suspended", c.Ref())
+		return api.Errorf(api.CodeRefused, resumeOrDiscard(c), "%s is suspended", c.Ref())
 	case c.FailedWithMemory() && discardsMemory:
 		return errNotResumed(c)
 	case c.State == cluster.Suspended && resumes:

@@ -36,6 +36,7 @@ func Reached(want cluster.Desired) Condition {
 		}
 
 		exited := c.State == cluster.Stopped && cluster.Finished(c.State, c.Detail)
+		suspendsInstead := want == cluster.WantStopped && c.Desired == cluster.WantSuspended
 		switch {
 		case want == cluster.WantSuspended && c.Desired == cluster.WantRunning && c.Detail != "":
 			return true, api.Errorf(codeOfFailure(c.Detail), "it is still running", "failed to suspend %s: %s", c.Ref(),
@@ -44,6 +45,13 @@ func Reached(want cluster.Desired) Condition {
 			return true, nil
 		case want == cluster.WantRunning && c.Remove && c.InTrash():
 			return true, api.Errorf(api.CodeFailed, "it is in the trash", "%s has ended: %s", c.Ref(), c.Detail)
+		case suspendsInstead && c.IsSuspending():
+			return false, nil
+		case suspendsInstead && c.InTrash(): // a container keeps its memory there
+			return true, nil
+		case suspendsInstead:
+			return true, api.Errorf(api.CodeFailed, "see 'vzcluster events "+c.Key()+"'; "+resumeOrDiscard(c),
+				"%s could not wake for its shutdown, and is suspended instead", c.Ref())
 		case c.Desired != want:
 			return true, api.Errorf(api.CodeConflict, "", "another request changed the desired state of %s to %s",
 				c.Ref(), c.Desired)

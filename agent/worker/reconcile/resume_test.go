@@ -139,11 +139,47 @@ func TestResumeOnAFullDiskDoesNotFailOver(t *testing.T) {
 	wantOneBoot(h)
 }
 
-func TestStopOfASleeperThatCannotWakeSaysSo(t *testing.T) {
-	t.Parallel()
-	h, _ := agenttest.OneHost(t)
+// sleeperOnAFullDisk returns a host whose container cannot wake until freeSpace is called.
+func sleeperOnAFullDisk(t *testing.T) (h *agenttest.Host, id int, freeSpace func()) {
+	h, web := agenttest.OneHost(t)
 	h.Act("web", "sleep", api.ActionRequest{})
 	h.Engine.With(func(e *agenttest.Engine) { e.ResumeErr = runtime.ResumeError{Err: syscall.ENOSPC} })
-	h.Act("web", "stop", api.ActionRequest{})
+	return h, web.ID, func() { h.Engine.With(func(e *agenttest.Engine) { e.ResumeErr = nil }) }
+}
+
+func TestStopOfASleeperThatCannotWakeKeepsItsMemory(t *testing.T) {
+	t.Parallel()
+	h, _, freeSpace := sleeperOnAFullDisk(t)
+	h.WantRejected("web", "stop", api.ActionRequest{}, api.CodeFailed, "suspended instead")
+	h.WantEvent(cluster.TypeWakeFailed, "no space")
+	freeSpace()
+	h.Act("web", "start", api.ActionRequest{})
+	wantOneBoot(h)
+}
+
+func TestTrashKeepsTheMemoryOfASleeperThatCannotWake(t *testing.T) {
+	t.Parallel()
+	h, id, freeSpace := sleeperOnAFullDisk(t)
+	h.Act("web", "destroy", api.ActionRequest{})
+	freeSpace()
+	_, err := h.Node().Store.Commit(t.Context(), state.RestoreContainer{ID: id})
+	agenttest.Must(t, err)
+	h.Act("web", "start", api.ActionRequest{})
+	wantOneBoot(h)
+}
+
+func TestForcedStopEndsASleeperThatCannotWake(t *testing.T) {
+	t.Parallel()
+	h, _, _ := sleeperOnAFullDisk(t)
+	if c := h.Act("web", "stop", api.ActionRequest{Force: true}); c.State != cluster.Stopped {
+		t.Errorf("it is %s", c.State)
+	}
+	h.Act("web", "start", api.ActionRequest{}) // a resume would fail
+}
+
+func TestRestartBootsASleeperThatCannotWake(t *testing.T) {
+	t.Parallel()
+	h, _, _ := sleeperOnAFullDisk(t)
+	h.Act("web", "restart", api.ActionRequest{})
 	h.WantEvent(cluster.TypeWakeFailed, "no space")
 }

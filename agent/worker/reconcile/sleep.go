@@ -323,9 +323,7 @@ func (ss *SleepSteps) wake(
 	case ctx.Err() != nil:
 		return err
 	case toStop:
-		why := runtime.Explain(err, rc.Host)
-		rc.Record(c.NewEvent(cluster.TypeWakeFailed, "could not wake, and was stopped without a shutdown", why))
-		return rc.Suspender.DropMemory(ctx, c.ID)
+		return ss.skipShutdown(ctx, c, err)
 	case faultOfResume(c, err) != "":
 		a := l.Applied
 		a.Failed = runtime.Explain(err, rc.Host)
@@ -349,6 +347,30 @@ func (ss *SleepSteps) wake(
 
 	err = ss.endStandIn(ctx, c.ID, c)
 	return errors.Join(err, rc.Applied.Record(c.ID, done)) // the container runs, even if its stand-in is left
+}
+
+// skipShutdown handles a container that has failed to wake for its shutdown. A stop becomes a suspend, because the
+// programs may have data that they have not written yet. A restart is a request to give up the memory.
+func (ss *SleepSteps) skipShutdown(ctx context.Context, c *cluster.Container, cause error) error {
+	rc := ss.rc
+	why := runtime.Explain(cause, rc.Host)
+	mayResumeLater := !errors.Is(cause, formatversion.ErrOlder)
+	canReport := rc.Store.State().Level() >= state.KeepsMemoryLevel
+	keepsMemory := c.Desired == cluster.WantStopped && mayResumeLater && canReport
+	if !keepsMemory {
+		rc.Record(c.NewEvent(cluster.TypeWakeFailed, "could not wake, and was stopped without a shutdown", why))
+		return rc.Suspender.DropMemory(ctx, c.ID)
+	}
+
+	rc.Record(c.NewEvent(cluster.TypeWakeFailed, "could not wake for its shutdown, and keeps its memory", why))
+	now, err := rc.commitReport(ctx, state.ReportContainer{
+		ID: c.ID, Host: rc.Host, Generation: c.Generation, State: cluster.Stopping, CannotShutDown: true,
+	})
+	if now == nil || now.Desired != cluster.WantSuspended {
+		return err
+	}
+	// The next step must not wake it again while the replica still shows the stop.
+	return rc.Applied.Record(c.ID, applied.State{Generation: now.Generation, Epoch: now.Epoch})
 }
 
 // sleepOn ends a wake that has left the memory intact, so that it is repeated after a pause.

@@ -139,6 +139,7 @@ func TestWrongClockIsCorrected(t *testing.T) {
 	for _, jump := range []string{"+1 year", "-1 year"} {
 		k.on("host1", "date -s '"+jump+"'")
 		waitForWarning(true)
+		time.Sleep(5 * time.Second) // nothing may happen; the leader looks for expired containers once a second
 		k.on("host1", fmt.Sprint("date -s @", time.Now().Unix()))
 		waitForWarning(false)
 		k.waitForCluster()

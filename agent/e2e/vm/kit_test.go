@@ -144,9 +144,8 @@ func (k *kit) run(name, template string, flags ...string) api.Container {
 	k.t.Helper()
 	if _, err := k.try(nil, "template", "show", template); err != nil {
 		args := []string{"template", "build", template}
-		if template == debian {
-			// The same packages as in the other end-to-end tests, so the build is cached.
-			args = append(args, "--include", "redis-server,nginx")
+		if packages := debianPackages[template]; packages != "" {
+			args = append(args, "--suite", debian, "--include", packages)
 		}
 		k.vz(args...)
 	}
@@ -157,6 +156,15 @@ func (k *kit) run(name, template string, flags ...string) api.Container {
 
 // debian is the template with systemd and real services.
 const debian = "debian-12"
+
+// debianPackages has the packages of each Debian template. The other end-to-end tests use the same ones, so the builds
+// are cached. A lab imports each template once, because an emulated machine needs minutes for that.
+var debianPackages = map[string]string{
+	debian:       "redis-server,nginx",
+	"docker":     "busybox-static,docker-compose,docker.io",
+	"podman":     "aardvark-dns,busybox-static,crun,iptables,netavark,nginx,podman,redis-tools,slirp4netns,uidmap",
+	"postgresql": "cron,nginx,postgresql,python3,redis-server",
+}
 
 func (k *kit) inside(name, script string) string {
 	k.t.Helper()

@@ -13,8 +13,6 @@ import (
 func TestPodmanOnCgroupV2(t *testing.T) {
 	testenv.NeedLong(t)
 	k := sharedLab(t)
-	k.vz("template", "build", "podman", "--suite", debian, // as in the other end-to-end tests, so the build is cached
-		"--include", "aardvark-dns,busybox-static,crun,iptables,netavark,nginx,podman,redis-tools,slirp4netns,uidmap")
 	k.run("outer", "podman", "--feature", "nesting", "--ram", "512M", "--cpus", "1", "--wait", "--timeout", "8m")
 	k.vz("runscript", "outer", "../testdata/podman.sh")
 }
@@ -24,8 +22,6 @@ func TestPodmanOnCgroupV2(t *testing.T) {
 func TestDockerOnCgroupV2(t *testing.T) {
 	testenv.NeedLong(t)
 	k := sharedLab(t)
-	k.vz("template", "build", "docker", "--suite", debian, // as in the other end-to-end tests, so the build is cached
-		"--include", "busybox-static,docker-compose,docker.io")
 	k.run("outer", "docker", "--feature", "nesting", "--ram", "512M", "--cpus", "1", "--wait", "--timeout", "8m")
 	k.vz("runscript", "outer", "../testdata/docker.sh")
 
@@ -45,7 +41,6 @@ func TestDockerOnCgroupV2(t *testing.T) {
 func TestDockerMigratesLive(t *testing.T) {
 	testenv.NeedLong(t)
 	k := sharedLab(t)
-	k.vz("template", "build", "docker", "--suite", debian, "--include", "busybox-static,docker-compose,docker.io")
 	k.run("live", "docker", "--feature", "nesting", "--ram", "768M", "--wait", "--timeout", "8m")
 	k.vz("runscript", "live", "../testdata/docker.sh")
 	k.vz("runscript", "live", "../testdata/docker-sqlite.sh")

@@ -296,9 +296,7 @@ func (k *kit) cutPowerAtTheCommit() {
 
 // moveAndFailOverPostgreSQL counts the commits that a client outside has seen.
 func (k *kit) moveAndFailOverPostgreSQL() {
-	// The same packages as in the other end-to-end tests, so the build is cached.
-	k.vz("template", "build", debian, "--include", "cron,nginx,postgresql,python3,redis-server")
-	c := k.run("pg", debian, "--host", "host1", "--disk", "1G", "--ram", "384M", "--storage", "common")
+	c := k.run("pg", "postgresql", "--host", "host1", "--disk", "1G", "--ram", "384M", "--storage", "common")
 	k.inside("pg", `cd /etc/postgresql/*/main && echo "listen_addresses = '*'" >conf.d/test.conf &&
 		echo 'host all all 0.0.0.0/0 trust' >>pg_hba.conf && sync; systemctl is-system-running --wait
 		systemctl disable --now nginx redis-server cron; systemctl restart postgresql@15-main; sync`)

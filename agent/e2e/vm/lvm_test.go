@@ -141,7 +141,7 @@ func (k *kit) liveInLVM(storage string) {
 	name := "in-" + storage
 	k.vz("volume", "create", name, "--size", "32M", "--storage", storage)
 	k.vzAfterTest("volume", "rm", "-y", name)
-	c := k.run(name, "busybox", "--host", "host2", "--disk", "64M", "--storage", storage, "--volume", name+":/data",
+	c := k.run(name, "busybox", "--host", "host2", "--disk", "112M", "--storage", storage, "--volume", name+":/data",
 		"--write-rate", "50M")
 	if loops := k.on("host2", "losetup --list | grep -v templates | grep /var/lib/vzcluster || true"); loops != "" {
 		k.t.Errorf("the container has loop devices: %s", loops)
@@ -151,10 +151,10 @@ func (k *kit) liveInLVM(storage string) {
 		device+" rbps=max wbps=52428800") {
 		k.t.Errorf("the volume is on %s, and the limits are %q", device, limits)
 	}
-	k.inside(name, "echo before >/data/note; dd if=/dev/urandom of=/kept bs=1M count=24 conv=fsync")
+	k.inside(name, "echo before >/data/note; dd if=/dev/urandom of=/kept bs=1M count=72 conv=fsync")
 	k.vz("snapshot", "create", name, "s")
 	k.inside(name, "echo after >/data/note")
-	k.vz("set", name, "--disk", "128M")
+	k.vz("set", name, "--disk", "176M")
 	k.inside(name, "dd if=/dev/zero of=/large bs=1M count=80 conv=fsync && rm /large")
 
 	db := k.openDatabases(name)
@@ -164,8 +164,8 @@ func (k *kit) liveInLVM(storage string) {
 	back := k.migrate(name)
 	read := k.readFromVolumes() - before
 	k.t.Logf("the return read %d KiB and sent %d KiB", read>>10, back.Bytes>>10)
-	// A comparison reads the 24 MiB on both hosts, and again for the snapshot.
-	if read > 44<<20 || back.Bytes > 20<<20 {
+	// The hosts compare the regions that have changed or are mostly free. That is less than one reading of /kept.
+	if read >= 72<<20 || back.Bytes > 20<<20 {
 		k.t.Error("the return has read or sent data that has not changed")
 	}
 	db.Check("the return")
@@ -181,7 +181,7 @@ func (k *kit) liveInLVM(storage string) {
 
 	k.vz("snapshot", "switch", "-y", name, "s")
 	k.vz("stop", name)
-	k.vz("set", name, "--disk", "48M")
+	k.vz("set", name, "--disk", "96M")
 	k.vz("start", name)
 	if note := k.inside(name, "cat /data/note"); note != "before" {
 		k.t.Errorf("the snapshot has the note %q", note)

@@ -199,6 +199,25 @@ func TestAddressesChangeWhileTheMemoryIsSaved(t *testing.T) {
 	}
 }
 
+func TestMigrationLeavesTheHostsFileAlone(t *testing.T) {
+	k := sharedLab(t)
+	k.run("edited", "busybox", "--host", "host1")
+	want := k.inside("edited", "sed -i /ip6-loopback/d /etc/hosts; echo 192.0.2.7 db >>/etc/hosts; cat /etc/hosts")
+	k.migrate("edited", "host2")
+	k.vz("set", "edited", "--firewall", "allow tcp/80") // it returns when the host has updated all files
+	k.wantInside("edited", "cat /etc/hosts", want)
+}
+
+// The disks of commit cb6ff804 have no such record.
+func TestFullContainerStartsWithoutTheRecordOfItsAddresses(t *testing.T) {
+	k := sharedLab(t)
+	k.run("crammed", "busybox", "--disk", "16M")
+	k.inside("crammed", `rm /etc/vzcluster/applied-hosts; sync; cat /dev/zero >/junk; sync
+		while echo >/junk$((n += 1)); do :; done; sync`)
+	k.vz("stop", "--force", "crammed")
+	k.vz("start", "crammed")
+}
+
 func TestSleeperLosesAnInterfaceButNotItsMemory(t *testing.T) {
 	k := ownLab(t, "nic-del", 1)
 	k.vz("network", "create", "inner", "--overlay", "--pool", "10.90.0.0/24")

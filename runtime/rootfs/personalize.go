@@ -127,7 +127,7 @@ func (p personalizer) network() error {
 	resolver := guest.ResolverFiles(p.read, p.spec.ResolvConf(), p.spec.DNSSetting)
 	hostname := guest.HostnameFiles(p.read, p.spec.Hostname, p.spec.FQDN, p.spec.Addresses())
 	for _, f := range slices.Concat(resolver, hostname) {
-		if err := p.write(f.Name, []byte(f.Content), f.Mode); err != nil {
+		if err := p.write(f.Name, []byte(f.Content), f.Mode); err != nil && !f.IsOptional() {
 			return err
 		}
 	}

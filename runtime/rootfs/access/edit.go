@@ -100,7 +100,7 @@ func (r *Root) setNames(e runtime.Edits) error {
 		if r.overwrite(f.Name, f.Content) == nil {
 			continue
 		}
-		if err := r.replace(f.Name, []byte(f.Content), f.Mode, 0, 0); err != nil {
+		if err := r.replace(f.Name, []byte(f.Content), f.Mode, 0, 0); err != nil && !f.IsOptional() {
 			return err
 		}
 	}

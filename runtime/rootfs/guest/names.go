@@ -32,6 +32,9 @@ const (
 // they describe another container.
 func Records() []string { return []string{hostnameRecord, hostsRecord, resolverRecord} }
 
+// IsOptional reports whether a container works without the file. Its full disk must not fail a start for such a file.
+func (f File) IsOptional() bool { return f.Name == hostsRecord }
+
 // Reader returns the content of a container's file. It fails for a link, a special file and a very large file.
 type Reader func(name string) ([]byte, error)
 

@@ -51,7 +51,7 @@ func Reached(want cluster.Desired) Condition {
 			return true, nil
 		case suspendsInstead:
 			return true, api.Errorf(api.CodeFailed, "see 'vzcluster events "+c.Key()+"'; "+resumeOrDiscard(c),
-				"%s could not wake for its shutdown, and is suspended instead", c.Ref())
+				"%s could not wake for its shutdown, and keeps its saved memory", c.Ref())
 		case c.Desired != want:
 			return true, api.Errorf(api.CodeConflict, "", "another request changed the desired state of %s to %s",
 				c.Ref(), c.Desired)

@@ -150,7 +150,7 @@ func sleeperOnAFullDisk(t *testing.T) (h *agenttest.Host, id int, freeSpace func
 func TestStopOfASleeperThatCannotWakeKeepsItsMemory(t *testing.T) {
 	t.Parallel()
 	h, _, freeSpace := sleeperOnAFullDisk(t)
-	h.WantRejected("web", "stop", api.ActionRequest{}, api.CodeFailed, "suspended instead")
+	h.WantRejected("web", "stop", api.ActionRequest{}, api.CodeFailed, "keeps its saved memory")
 	h.WantEvent(cluster.TypeWakeFailed, "no space")
 	freeSpace()
 	h.Act("web", "start", api.ActionRequest{})

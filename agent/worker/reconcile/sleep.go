@@ -323,7 +323,7 @@ func (ss *SleepSteps) wake(
 	case ctx.Err() != nil:
 		return err
 	case toStop:
-		return ss.skipShutdown(ctx, c, err)
+		return skipShutdown(ctx, rc, c, err)
 	case faultOfResume(c, err) != "":
 		a := l.Applied
 		a.Failed = runtime.Explain(err, rc.Host)
@@ -349,26 +349,32 @@ func (ss *SleepSteps) wake(
 	return errors.Join(err, rc.Applied.Record(c.ID, done)) // the container runs, even if its stand-in is left
 }
 
-// skipShutdown handles a container that has failed to wake for its shutdown. A stop becomes a suspend, because the
-// programs may have data that they have not written yet. A restart is a request to give up the memory.
-func (ss *SleepSteps) skipShutdown(ctx context.Context, c *cluster.Container, cause error) error {
-	rc := ss.rc
+// suspendsInstead reports whether a container that has failed to wake for its shutdown keeps its memory, in which its
+// programs may have data that they have not written yet.
+func suspendsInstead(c *cluster.Container, cause error) bool {
+	restarts := c.Desired != cluster.WantStopped // that is a request to give up the memory
+	lost, _ := errors.AsType[runtime.ResumeError](cause)
+	canNeverResume := lost.Remedy != ""
+	blocksReplacement := c.Replaced && len(c.Mounts) > 0 // a suspended container remains the writer of its volumes
+	return !restarts && !canNeverResume && !blocksReplacement
+}
+
+// skipShutdown suspends or stops a container that has failed to wake for its shutdown.
+func skipShutdown(ctx context.Context, rc *Reconciler, c *cluster.Container, cause error) error {
 	why := runtime.Explain(cause, rc.Host)
-	mayResumeLater := !errors.Is(cause, formatversion.ErrOlder)
 	canReport := rc.Store.State().Level() >= state.KeepsMemoryLevel
-	keepsMemory := c.Desired == cluster.WantStopped && mayResumeLater && canReport
-	if !keepsMemory {
+	if !canReport || !suspendsInstead(c, cause) {
 		rc.Record(c.NewEvent(cluster.TypeWakeFailed, "could not wake, and was stopped without a shutdown", why))
 		return rc.Suspender.DropMemory(ctx, c.ID)
 	}
 
-	rc.Record(c.NewEvent(cluster.TypeWakeFailed, "could not wake for its shutdown, and keeps its memory", why))
 	now, err := rc.commitReport(ctx, state.ReportContainer{
 		ID: c.ID, Host: rc.Host, Generation: c.Generation, State: cluster.Stopping, CannotShutDown: true,
 	})
 	if now == nil || now.Desired != cluster.WantSuspended {
 		return err
 	}
+	rc.Record(c.NewEvent(cluster.TypeWakeFailed, "could not wake for its shutdown", why))
 	// The next step must not wake it again while the replica still shows the stop.
 	return rc.Applied.Record(c.ID, applied.State{Generation: now.Generation, Epoch: now.Epoch})
 }

@@ -11,8 +11,8 @@ import (
 )
 
 // keepDetaching makes a program on a host detach an interface from its bridge for as long as the interface exists.
-func (h *haLab) keepDetaching(host, name string) {
-	h.on(host, "setsid sh -c 'while ip link set "+name+" nomaster; do sleep 0.5; done' </dev/null >/dev/null 2>&1 &")
+func (k *kit) keepDetaching(host, name string) {
+	k.on(host, "setsid sh -c 'while ip link set "+name+" nomaster; do sleep 0.5; done' </dev/null >/dev/null 2>&1 &")
 }
 
 // strand breaks the container's port. It waits until the fault was shown, the owner is empty, the fault has ended, and

@@ -71,6 +71,11 @@ func TestRemediesForLostData(t *testing.T) {
 		k.mustFail(1, []string{"is missing"}, "start", "web")
 	}
 
+	lose("tar -cSf ../copy.tar --remove-files $id volumes/" + source + " volume-owners/" + source + ".json")
+	k.mustOn("host1", "cd /var/lib/vzcluster/containers; tar -xf ../copy.tar") // without extended attributes
+	k.vz("start", "web")
+	k.wantInside("web", "cat /note", "kept")
+
 	lose("rm -r volumes/" + source)
 	k.vz("set", "web", "--unbind", "/data")
 	k.vz("volume", "rm", "-y", "data")
@@ -140,12 +145,15 @@ func TestRemediesForAFullDisk(t *testing.T) {
 	}
 	k.vz("sleep", "asleep")
 	k.vz("snapshot", "create", "junk", "old")
+	k.vz("volume", "create", "unused", "--size", "16M")
+	k.vz("set", "junk", "--volume", "unused:/data")
+	k.vz("set", "junk", "--unbind", "/data")
 	if r := k.at("host2", nil, "template", "import", "spare", unpackBusybox(t, "spare")); r.code != 0 {
 		t.Fatal(r)
 	}
 	for _, command := range []string{
 		"exec live -- true", "migrate live host1", "stop idle", "migrate idle host1", "migrate asleep host1",
-		"snapshot rm -y junk old", "destroy -y junk", "trash empty -y", "template rm spare",
+		"snapshot rm -y junk old", "destroy -y junk", "trash empty -y", "template rm spare", "volume rm -y unused",
 	} {
 		k.fillOwnDisk("host2")
 		if r := k.try(strings.Fields(command)...); r.code != 0 {
@@ -153,6 +161,7 @@ func TestRemediesForAFullDisk(t *testing.T) {
 		}
 	}
 	k.awaitOn("host2", "test $(ls "+ownDisk+"/templates | wc -l) = 1")
+	k.awaitOn("host2", "test $(ls "+ownDisk+"/containers/volumes | wc -l) = 0")
 	k.vz("start", "idle")
 	for name, file := range map[string]string{"live": "/dev/shm/note", "asleep": "/dev/shm/note", "idle": "/note"} {
 		k.wantInside(name, "cat "+file, "kept")
@@ -383,4 +392,67 @@ func TestStartOverDuringAMigration(t *testing.T) {
 	k.vz("start", "web")
 	k.migrate("web", "host2")
 	k.wantInside("web", "cat /note", "kept")
+}
+
+func TestRemediesForASleeperThatCannotShutDown(t *testing.T) {
+	testenv.NeedLong(t)
+	k := ownLab(t, "no-wake", 1)
+	dir := filepath.Join(shared.dir, k.lab.Name()+"-site")
+	k.mustOn("host1", "mkdir "+dir)
+	for _, name := range []string{"kept", "forced", "trashed"} {
+		k.run(name, "busybox", "--host", "host1", "--bind", dir+":/site")
+		k.inside(name, "touch /dev/shm/mark")
+		k.vz("sleep", name)
+	}
+	k.mustOn("host1", "mv "+dir+" "+dir+".away")
+	k.mustFail(1, []string{"start kept", "stop --force kept"}, "stop", "kept")
+	k.vz("stop", "--force", "forced")
+	k.vz("destroy", "-y", "trashed")
+
+	k.mustOn("host1", "mv "+dir+".away "+dir)
+	k.vz("trash", "restore", "trashed")
+	for name, want := range map[string]string{"kept": "mark", "forced": "", "trashed": "mark"} {
+		k.vz("start", name)
+		k.wantInside(name, "ls /dev/shm", want)
+	}
+}
+
+func TestRemediesForANetworkFault(t *testing.T) {
+	testenv.NeedLong(t)
+	k := ownLab(t, "no-port", 2)
+	for name, remedy := range map[string]string{"moved": "migrate moved", "drained": "host drain host2"} {
+		c := k.run(name, "busybox", "--host", "host2")
+		k.inside(name, "echo kept >/dev/shm/note")
+		k.keepDetaching("host2", fmt.Sprint("vz", c.ID))
+		k.waitForNetworkFault(name, fmt.Sprint("vz", c.ID))
+		k.vz(strings.Fields(remedy)...)
+		k.wantInside(name, "cat /dev/shm/note", "kept")
+		k.awaitOn(lab.Outside, "busybox ping -c1 -W1 "+address(c))
+		k.vz("host", "activate", "host2")
+		k.waitForOutput("network fault", false, "status")
+	}
+}
+
+func TestRemedyForAClusterStateWithAFutureDate(t *testing.T) {
+	testenv.NeedLong(t)
+	k := ownLab(t, "postdated", 1)
+	b := k.backupClient("host1")
+	target := b.addDirectory()
+	backUpState := func() string {
+		return b.done(b.Create(t.Context(), api.BackupRequest{All: true})).Backup.Items[0].Backup
+	}
+	k.postdate(target, backUpState())
+	k.vz("project", "create", "later")
+	newest := backUpState()
+	k.must(k.lab.Down(t.Context()))
+
+	k = ownLab(t, "redated", 1)
+	found := api.BackupTargetRequest{Name: "found", URL: target.URL, Password: target.Password}
+	_, err := k.backupClient("host1").AddTarget(t.Context(), found)
+	k.must(err)
+	if r := k.try("backup", "restore", "--cluster"); r.code == 0 || !strings.Contains(r.String(), "future date") {
+		t.Fatalf("it must ask for an ID: %v", r)
+	}
+	k.vz("backup", "restore", "--cluster", newest)
+	k.vz("project", "show", "later")
 }

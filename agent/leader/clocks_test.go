@@ -2,6 +2,7 @@ package leader_test
 
 import (
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -140,4 +141,21 @@ func TestCredentialsGetTheDateOfTheCluster(t *testing.T) {
 			t.Errorf("credential %d has the date %s", i, date)
 		}
 	}
+}
+
+func TestTokenWithAFutureDateCanBeCreatedAgain(t *testing.T) {
+	t.Parallel()
+	_, hosts := agenttest.NewCluster(t, 1)
+	h := hosts[0]
+	_, err := h.CreateUser(t.Context(), api.UserRequest{Name: "ann", Role: cluster.RoleOperator})
+	agenttest.Must(t, err)
+	useNewToken := func(wantStatus int) {
+		token, err := h.CreateAPIToken(t.Context(), "ann", time.Hour)
+		agenttest.Must(t, err)
+		h.ClockError.Store(0)
+		h.As(token.Token).Want(wantStatus, api.RouteStatus, "")
+	}
+	h.ClockError.Store(int64(365 * 24 * time.Hour))
+	useNewToken(http.StatusUnauthorized)
+	useNewToken(http.StatusOK)
 }

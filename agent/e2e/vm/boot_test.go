@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/lab/vm"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
@@ -61,6 +62,19 @@ func TestContainersSurviveTheirHosts(t *testing.T) {
 		k.waitForStates(map[string]cluster.ContainerState{"stopped": cluster.Running, "asleep": cluster.Suspended}, 0)
 		h.checkAll(k)
 	})
+}
+
+// TestHungAgentIsRestarted runs a remedy of docs/recovery.md that needs the real unit of the agent.
+func TestHungAgentIsRestarted(t *testing.T) {
+	runAlone(t)
+	k := ownLab(t, vm.Options{Hosts: 1, Binary: shared.vzcluster, Memory: 768 << 20, NoProfiles: true})
+	k.run("web", "busybox")
+	k.inside("web", "touch /dev/shm/mark")
+	// A frozen agent handles no signal, so systemd must kill it.
+	k.administer(`cd /sys/fs/cgroup; mkdir hung; echo 1 >hung/cgroup.freeze
+		systemctl show -P MainPID vzcluster >hung/cgroup.procs; systemctl restart vzcluster; rmdir hung`)
+	k.waitForCluster()
+	k.inside("web", "cat /dev/shm/mark")
 }
 
 // bootFixture is a set of containers that use everything a host must set up again when it boots. "rich" and the

@@ -208,13 +208,13 @@ func TestMigrationLeavesTheHostsFileAlone(t *testing.T) {
 	k.wantInside("edited", "cat /etc/hosts", want)
 }
 
-// The disks of commit cb6ff804 have no such record.
-func TestFullContainerStartsWithoutTheRecordOfItsAddresses(t *testing.T) {
+func TestContainerWithoutInodesStartsOnALargerDisk(t *testing.T) {
 	k := sharedLab(t)
 	k.run("crammed", "busybox", "--disk", "16M")
-	k.inside("crammed", `rm /etc/vzcluster/applied-hosts; sync; cat /dev/zero >/junk; sync
-		while echo >/junk$((n += 1)); do :; done; sync`)
+	k.inside("crammed", "while true >/junk$((n += 1)); do :; done; sync")
 	k.vz("stop", "--force", "crammed")
+	k.mustFail(1, []string{"no free inodes"}, "start", "crammed")
+	k.vz("set", "crammed", "--disk", "256M")
 	k.vz("start", "crammed")
 }
 

@@ -298,6 +298,8 @@ func (r *Roots) overlay(ctx context.Context, spec runtime.Spec, template, layer,
 			if err := dropIndex(r.path(id, layerDir)); err != nil {
 				return fmt.Errorf("failed to rebuild the overlay index of container %d: %w", id, err)
 			}
+		case errors.Is(err, unix.ENOSPC) && lacksInodes(layer): // overlayfs creates files at each mount
+			return fmt.Errorf("failed to mount the root of container %d: %w: %w", id, runtime.ErrContainerInodes, err)
 		case errors.Is(err, unix.EBUSY) && time.Now().Before(deadline):
 			if err := wait.Sleep(ctx, 20*time.Millisecond); err != nil {
 				return fmt.Errorf("failed to mount the root of container %d: the layer is still in use: %w", id, err)
@@ -306,6 +308,13 @@ func (r *Roots) overlay(ctx context.Context, spec runtime.Spec, template, layer,
 			return fmt.Errorf("failed to mount the root of container %d with overlayfs: %w", id, err)
 		}
 	}
+}
+
+// lacksInodes reports whether a layer has too few free inodes for the temporary files of a mount.
+func lacksInodes(layer string) bool {
+	const needed = 4
+	var st unix.Statfs_t
+	return unix.Statfs(layer, &st) == nil && st.Ffree < needed
 }
 
 // Unmount implements runtime.Roots. A busy root is detached and disappears with its last user.

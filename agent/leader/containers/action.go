@@ -51,12 +51,20 @@ func actions() map[string]cluster.Desired {
 func (cc *Controller) Act(
 	request context.Context, ct, action string, req api.ActionRequest,
 ) (*cluster.Container, error) {
-	c, err := cc.act(request, ct, action, req)
+	if _, known := actions()[action]; !known {
+		return nil, api.Errorf(api.CodeUsage, "use start, stop, restart, suspend, resume, sleep or destroy",
+			"unknown container action %q", action)
+	}
+	found, err := cc.Store.Find(request, ct)
+	if err != nil {
+		return nil, err
+	}
+	c, err := cc.act(request, found, action, req)
 	if err == nil || request.Err() != nil {
 		return c, err
 	}
-	now, unknown := cc.Store.Find(request, ct)
-	if unknown != nil {
+	now := cc.Store.State().Container(found.ID) // its name may belong to another container by now
+	if CheckSame(found, now) != nil {
 		return c, err
 	}
 	// A host does not know that a stop is forced, so it suspends a sleeping container that cannot wake.
@@ -64,7 +72,7 @@ func (cc *Controller) Act(
 	keptMemory := isForcedStop && api.CodeOf(err) == api.CodeFailed && now.Desired == cluster.WantSuspended
 	// The host may have been found to be down only during the request.
 	if keptMemory || cc.mayReassign(request, now, action) {
-		return cc.act(request, ct, action, req)
+		return cc.act(request, now, action, req)
 	}
 	return c, err
 }
@@ -76,17 +84,9 @@ func (cc *Controller) mayReassign(ctx context.Context, c *cluster.Container, act
 }
 
 func (cc *Controller) act(
-	request context.Context, ct, action string, req api.ActionRequest,
-) (*cluster.Container, error) {
-	want, known := actions()[action]
-	if !known {
-		return nil, api.Errorf(api.CodeUsage, "use start, stop, restart, suspend, resume, sleep or destroy",
-			"unknown container action %q", action)
-	}
-	c, err := cc.Store.Find(request, ct)
-	if err != nil {
-		return nil, err
-	}
+	request context.Context, c *cluster.Container, action string, req api.ActionRequest,
+) (_ *cluster.Container, err error) {
+	want := actions()[action]
 	if req.Wait <= 0 {
 		req.Wait = api.Duration(rpc.DefaultWait)
 	}

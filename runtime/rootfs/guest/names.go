@@ -75,6 +75,7 @@ func HostnameFiles(r Reader, hostname, fqdn string, addresses []netip.Addr) (fil
 	if renamedInside && validHostname.MatchString(current) {
 		names = withShortName(withShortName(nil, current), hostname)
 	}
+	var applied []File
 	if old, err := r(hostsFile); err == nil || errors.Is(err, fs.ErrNotExist) {
 		hosts := parseShared(string(old))
 		if recorded == "" {
@@ -82,9 +83,9 @@ func HostnameFiles(r Reader, hostname, fqdn string, addresses []netip.Addr) (fil
 		}
 		hosts.setHosts(names, addresses)
 		files = append(files, r.replace(hostsFile, hosts.String())...)
+		applied = r.replace(hostsRecord, hostsSetting(hostname, fqdn, addresses))
 	}
-	files = append(files, r.replace(hostnameRecord, hostname+"\n")...)
-	return append(files, r.replace(hostsRecord, hostsSetting(hostname, fqdn, addresses))...)
+	return slices.Concat(files, r.replace(hostnameRecord, hostname+"\n"), applied)
 }
 
 // ChangedHostnameFiles is HostnameFiles for a container that does not boot. It returns nothing if these settings were

@@ -1,6 +1,7 @@
 package guest
 
 import (
+	"io/fs"
 	"maps"
 	"net/netip"
 	"regexp"
@@ -90,4 +91,19 @@ func TestResolverKeepsEdits(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestAddressIsAppliedWhenHostsCanBeReadAgain(t *testing.T) {
+	d := disk{}
+	d.boot("web", "10.0.0.1", "", "")
+	moved := []netip.Addr{netip.MustParseAddr("10.0.0.2")}
+	failing := func(name string) ([]byte, error) {
+		if name == hostsFile {
+			return nil, fs.ErrInvalid
+		}
+		return tree(d).ReadFile(name)
+	}
+	maps.Copy(d, contents(ChangedHostnameFiles(failing, "web", "", moved)))
+	maps.Copy(d, contents(ChangedHostnameFiles(tree(d).ReadFile, "web", "", moved)))
+	d.want(t, hostsFile, loopbacks+"10.0.0.2\tweb\n")
 }

@@ -340,12 +340,34 @@ func uses(pid int, matches fileTest) bool {
 		}
 	}
 	err := proc.EachDescriptor(pid, func(d proc.Descriptor) error {
-		if matches(proc.Path(pid, fmt.Sprint("fd/", d.FD)), d.Target) {
+		isBoundThere := d.IsSocket() && isBoundTo(pid, d.FD, matches)
+		if isBoundThere || matches(proc.Path(pid, fmt.Sprint("fd/", d.FD)), d.Target) {
 			return errFound
 		}
 		return nil
 	})
 	return errors.Is(err, errFound)
+}
+
+// isBoundTo reports whether a socket of a process is a Unix socket whose file matches.
+func isBoundTo(pid, number int, matches fileTest) bool {
+	const openUnixFile = unix.SIOCPROTOPRIVATE // SIOCUNIXFILE; it has other meanings in other domains
+	socket, err := proc.Dup(pid, number)
+	if err != nil {
+		return false
+	}
+	defer unix.Close(socket)
+	if domain, _ := unix.GetsockoptInt(socket, unix.SOL_SOCKET, unix.SO_DOMAIN); domain != unix.AF_UNIX {
+		return false
+	}
+	file, err := unix.IoctlRetInt(socket, openUnixFile)
+	if err != nil {
+		return false
+	}
+	defer unix.Close(file)
+	link := fmt.Sprint("/proc/self/fd/", file)
+	target, err := os.Readlink(link)
+	return err == nil && matches(link, target)
 }
 
 // releaseTimeout is how long the file system of a volume may outlast its last known mount. Each new mount namespace on

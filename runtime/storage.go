@@ -145,6 +145,8 @@ type Storage interface {
 	Stat(image string) (ImageInfo, error)
 	// Create creates an empty image, completely or not at all. It leaves an existing image unchanged.
 	Create(image string, limit Space) error
+	// CreateSparse creates a missing image in LocalPool without a reservation, even if that pool is nearly full.
+	CreateSparse(image string, limit Space) error
 	// Occupancy measures images and a directory tree together. A shared block counts once, and what is missing as 0.
 	// After In(LocalPool), so does what lies in other pools.
 	Occupancy(images []string, dir string) Occupancy

@@ -207,6 +207,9 @@ func (g *Guard) Prepare(ctx context.Context, c *cluster.Container, need Need) er
 	}
 	want := s.ContainerStamp(c)
 	r, present, err := g.readContainer(c.ID)
+	if need == Migrating && !present { // it has never run, or exists only to take a volume away
+		g.Store.Reserve().FreeIfFull()
+	}
 	switch {
 	case err != nil || !present || r.Same(want):
 	case r.Cluster == "" && need == Nothing:

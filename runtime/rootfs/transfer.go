@@ -25,9 +25,23 @@ func (l *Layers) excluded(withMemory bool) []string {
 	return l.volatile
 }
 
+// createDespite creates a sparse image if a full data directory has refused the usual one, so that a container that has
+// never run can leave its host too. It returns the refusal if that does not help.
+func (l *Layers) createDespite(refusal error, pool, image string, limit runtime.Space) error {
+	isLocal := pool == "" || pool == runtime.LocalPool
+	if !isLocal || !runtime.IsDiskFull(refusal) {
+		return refusal
+	}
+	if l.storage.CreateSparse(image, limit) != nil {
+		return refusal
+	}
+	return nil
+}
+
 // ReadDisks implements runtime.Layers.
 func (l *Layers) ReadDisks(spec runtime.Spec, volumes []string, withMemory bool) ([]runtime.DiskReader, error) {
-	if err := l.roots.createLayer(spec); err != nil {
+	err := l.roots.createLayer(spec)
+	if err := l.createDespite(err, spec.Storage, entry.Layer(l.roots.path(spec.ID)), spec.Limits.Disk); err != nil {
 		return nil, err
 	}
 	layer, err := l.storage.Read(entry.Layer(l.roots.path(spec.ID)), l.excluded(withMemory)...)
@@ -37,7 +51,9 @@ func (l *Layers) ReadDisks(spec runtime.Spec, volumes []string, withMemory bool)
 	disks := []runtime.DiskReader{layer}
 	for _, name := range volumes {
 		var volume runtime.DiskReader
-		if err = l.volumes.create(spec, name); err == nil {
+		err = l.volumes.create(spec, name)
+		err = l.createDespite(err, volumeOf(spec, name).Storage, l.volumes.image(name), volumeLimit(spec, name))
+		if err == nil {
 			volume, err = l.storage.Read(l.volumes.image(name))
 		}
 		if err != nil {

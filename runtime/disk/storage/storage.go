@@ -74,6 +74,26 @@ func (s Images) create(image string, limit runtime.Space) error {
 	return s.replace(image, func(p place) error { return p.createEmpty(limit, s.reserves(limit)) })
 }
 
+// CreateSparse implements runtime.Storage.
+func (s Images) CreateSparse(image string, limit runtime.Space) error {
+	_, err, _ := creating.Do(image, func() (any, error) {
+		if _, err := os.Lstat(image); !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+		return nil, s.in(runtime.LocalPool).replace(image, func(p place) error {
+			size := newLayout(limit).size(limit)
+			if err := p.pool.Create(context.Background(), p.ID, 0, false); err != nil { // it would refuse any size
+				return err
+			}
+			if err := os.Truncate(p.path(), size); err != nil {
+				return err
+			}
+			return format(p.path(), size, limit)
+		})
+	})
+	return err
+}
+
 // createEmpty creates the disk with an empty file system.
 func (p place) createEmpty(limit runtime.Space, reserve bool) error {
 	size := newLayout(limit).size(limit)

@@ -16,6 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/files"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/innernet"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/namespaces"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tmpfs"
@@ -41,6 +42,7 @@ type restore struct {
 	namespaces   namespaces.State
 	connections  *tcp.Restore
 	networks     *innernet.Restore
+	routes       *network.LastResort
 	tcpLocked    bool // the container must not send until all its sockets and then its firewall exist
 }
 
@@ -86,6 +88,7 @@ func (r *restore) run() (int, error) {
 func (r *restore) end(err error) error {
 	_ = r.steps.wait() // after a failure of CRIU, steps may still run
 	r.connections.Close()
+	_ = r.routes.Remove() // they remain only after a failure
 	r.networks.Close()
 	if r.tmpfs != nil {
 		r.tmpfs.Close()

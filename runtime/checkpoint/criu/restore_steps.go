@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/files"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/innernet"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/namespaces"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/network"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/overlays"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/runtimes"
@@ -51,12 +52,15 @@ func restoreSteps() []step[*restore] {
 		{"lock TCP", postSetupNamespaces, postSetupNamespaces, (*restore).lockTCP},
 		{"wait for network", postSetupNamespaces, postSetupNamespaces, (*restore).waitForNetwork},
 		{"configure networks", postSetupNamespaces, postSetupNamespaces, (*restore).configureNetworks},
+		{"add routes", postSetupNamespaces, postSetupNamespaces, (*restore).addRoutes},
 		{"list processes", postRestore, postRestore, (*restore).listProcesses},
 		{"apply namespaces", postRestore, restoreEnd, (*restore).applyNamespaces},
 		{"renew start times", postRestore, postRestoreReply, (*restore).renewStartTimes},
 		{"apply firewall", postRestore, postRestoreReply, (*restore).applyFirewall},
 		{"apply processes", postRestore, postRestore, (*restore).applyProcesses},
 		{"reset connections", postRestore, postRestore, (*restore).resetConnections},
+		{"recreate connections", postRestore, postRestore, (*restore).recreateConnections},
+		{"remove routes", postRestore, postRestore, (*restore).removeRoutes},
 		{"apply connections", postRestore, postRestore, (*restore).applyConnections},
 		{"apply descriptors", postRestoreReply, restoreEnd, (*restore).applyDescriptors},
 		{"freeze", preResume, preResume, (*restore).freeze}, // first in its phase: no failure may skip it
@@ -187,6 +191,14 @@ func (r *restore) lockTCP() error {
 
 func (r *restore) waitForNetwork() error { return r.hooks.Connected() }
 
+func (r *restore) addRoutes() (err error) {
+	r.routes, err = network.AddLastResort(r.initPID())
+	return err
+}
+
+// removeRoutes comes before any connection may send, because the container itself would answer with a reset.
+func (r *restore) removeRoutes() error { return r.routes.Remove() }
+
 func (r *restore) listProcesses() (err error) {
 	r.pids, err = r.ct.PIDs()
 	return err
@@ -208,13 +220,12 @@ func (r *restore) applyProcesses() error {
 
 func (r *restore) resetConnections() error { return r.connections.Reset(r.pids) }
 
-// applyConnections recreates the connections before the firewall exists, and lets them send once it does.
+func (r *restore) recreateConnections() error { return r.connections.Recreate() }
+
+// applyConnections lets the recreated connections send once the firewall exists.
 func (r *restore) applyConnections() error {
 	if !r.tcpLocked {
 		return nil
-	}
-	if err := r.connections.Recreate(); err != nil {
-		return err
 	}
 	connected := wait.Async(func() error { return r.networks.Connect(r.initPID()) })
 	err := r.hooks.Firewall(r.initPID())

@@ -65,13 +65,14 @@ func readNetwork(b *budget.Budget, init int, pids []int, last *runtime.Activity)
 		a.HalfClosed = slices.Clone(last.HalfClosed)
 	} else {
 		tables = append(tables, "tcp", "tcp6")
-		if hasOwnInterfaces(files["dev"]) {
-			inside = findNested(b, init, pids)
+		if !hasOwnInterfaces(files["dev"]) {
+			pids = nil // no other namespace can reach the outside
 		}
+		inside = findNested(b, init, pids)
 	}
 	for _, name := range tables {
 		err := proc.Lines(proc.Path(init, "net/"+name), func(line []byte) error {
-			return b.Spend("the sockets", addSocket(&a, name, string(line), inside.addresses))
+			return b.Spend("the sockets", addSocket(&a, name, string(line), inside))
 		})
 		if err != nil && !lacksIPv6(name, err) {
 			return a, err
@@ -165,8 +166,8 @@ func number(word string, base int) int64 {
 }
 
 // addSocket adds a line of a table such as "tcp6", if the socket can exchange packets with the outside. It returns the
-// bytes that a has grown by. Own has further addresses of the container.
-func addSocket(a *runtime.Activity, table, line string, own map[netip.Addr]bool) (cost int) {
+// bytes that a has grown by.
+func addSocket(a *runtime.Activity, table, line string, inside nested) (cost int) {
 	f := strings.Fields(line)
 	const inode = 9
 	if len(f) <= inode {
@@ -175,7 +176,7 @@ func addSocket(a *runtime.Activity, table, line string, own map[netip.Addr]bool)
 	local := endpoint(f[1])
 	remote := endpoint(f[2])
 	state := number(f[3], 16)
-	connectedToItself := (local.Addr() == remote.Addr() || own[remote.Addr()]) && remote.Port() != 0
+	connectedToItself := (local.Addr() == remote.Addr() || inside.addresses[remote.Addr()]) && remote.Port() != 0
 	if !local.IsValid() || local.Addr().IsLoopback() || connectedToItself {
 		return 0
 	}
@@ -198,6 +199,7 @@ func addSocket(a *runtime.Activity, table, line string, own map[netip.Addr]bool)
 	case state == unix.BPF_TCP_CLOSE_WAIT && number(unsent, 16) == 0:
 		a.HalfClosed = append(a.HalfClosed, remote)
 		return socketCost
+	case inside.hasLost(local.Addr()):
 	case state != unix.BPF_TCP_TIME_WAIT && state != unix.BPF_TCP_CLOSE && !abandoned:
 		a.Peer = remote
 	}

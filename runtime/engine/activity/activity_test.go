@@ -55,7 +55,7 @@ func TestSockets(t *testing.T) {
 func parseTables(tables map[string]string) (a runtime.Activity) {
 	for name, text := range tables {
 		for line := range strings.Lines(text) {
-			addSocket(&a, name, line, nil)
+			addSocket(&a, name, line, nested{})
 		}
 	}
 	sortSockets(&a)
@@ -157,5 +157,25 @@ func TestReadCountsAndFindsTheTimer(t *testing.T) {
 	fmt.Fprint(c, "x")
 	if after, _ := Read(self, nil, nil); after.Datagrams.Sent <= before.Datagrams.Sent {
 		t.Errorf("a datagram on the loopback interface changed %+v to %+v", before, after)
+	}
+}
+
+func TestConnectionOfALostAddressIsNoActivity(t *testing.T) {
+	const line = "0: 0100000A:0050 0200000A:9000 01 00000000:00000000 00:00000000 00000000 0 0 77"
+	only := func(address string) map[netip.Addr]bool { return map[netip.Addr]bool{netip.MustParseAddr(address): true} }
+	for name, c := range map[string]struct {
+		inside nested
+		counts bool
+	}{
+		"own address":       {nested{addresses: only("10.0.0.1")}, true},
+		"lost address":      {nested{addresses: only("10.0.1.1")}, false},
+		"local range":       {nested{addresses: only("10.0.1.1"), hasRanges: true}, true},
+		"unknown addresses": {nested{}, true},
+	} {
+		var a runtime.Activity
+		addSocket(&a, "tcp", line, c.inside)
+		if a.Peer.IsValid() != c.counts {
+			t.Errorf("%s: the peer is %v", name, a.Peer)
+		}
 	}
 }

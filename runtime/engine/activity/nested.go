@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/budget"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
@@ -15,6 +17,13 @@ import (
 type nested struct {
 	members   []int               // one process of each
 	addresses map[netip.Addr]bool // of those and of the first namespace
+	hasRanges bool                // a route makes further addresses local, as for a transparent proxy
+}
+
+// hasLost reports whether the local address of a socket no longer exists, so that no packet can reach the socket.
+func (n nested) hasLost(address netip.Addr) bool {
+	knowsAll := len(n.addresses) > 0 && !n.hasRanges
+	return knowsAll && !n.addresses[address]
 }
 
 func findNested(b *budget.Budget, init int, pids []int) nested {
@@ -27,13 +36,11 @@ func findNested(b *budget.Budget, init int, pids []int) nested {
 			n.addAddresses(b, pid)
 		}
 	}
-	if len(n.members) > 0 {
-		n.addAddresses(b, init)
-	}
+	n.addAddresses(b, init)
 	return n
 }
 
-func (n nested) addAddresses(b *budget.Budget, pid int) {
+func (n *nested) addAddresses(b *budget.Budget, pid int) {
 	add := func(address netip.Addr) error {
 		n.addresses[address] = true
 		return b.Spend("the addresses", socketCost)
@@ -43,6 +50,9 @@ func (n nested) addAddresses(b *budget.Budget, pid int) {
 		text := strings.TrimSpace(string(line))
 		if text == "/32 host LOCAL" {
 			return add(leaf)
+		}
+		if strings.HasSuffix(text, " LOCAL") && !leaf.IsLoopback() {
+			n.hasRanges = true
 		}
 		if address, isLeaf := strings.CutPrefix(text, "|-- "); isLeaf {
 			leaf, _ = netip.ParseAddr(address)
@@ -55,6 +65,15 @@ func (n nested) addAddresses(b *budget.Budget, pid int) {
 		address, _ := netip.AddrFromSlice(raw)
 		return add(address)
 	})
+	_ = proc.Lines(proc.Path(pid, "net/ipv6_route"), func(line []byte) error {
+		const length, flags = 1, 8
+		f := strings.Fields(string(line))
+		isLocal := len(f) > flags && number(f[flags], 16)&unix.RTF_LOCAL != 0
+		if isLocal && number(f[length], 16) < 128 {
+			n.hasRanges = true
+		}
+		return b.Spend("the routes", 0)
+	})
 }
 
 // addConnections adds those that leave the container. Their listeners are reached only through the container's rules.
@@ -63,7 +82,7 @@ func (n nested) addConnections(b *budget.Budget, a *runtime.Activity) {
 	for _, pid := range n.members {
 		for _, table := range []string{"tcp", "tcp6"} {
 			_ = proc.Lines(proc.Path(pid, "net/"+table), func(line []byte) error {
-				return b.Spend("the sockets", addSocket(a, table, string(line), n.addresses))
+				return b.Spend("the sockets", addSocket(a, table, string(line), n))
 			})
 		}
 	}

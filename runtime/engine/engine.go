@@ -53,6 +53,8 @@ type Disks interface {
 	ClassifyDiskFull(id int, err error) error
 	// WithHeadroom calls do while the mounted layer may exceed its limit a little. The container must not run.
 	WithHeadroom(id int, do func() error) error
+	// CheckRemount returns why the root of a running container could not be mounted again.
+	CheckRemount(id int) error
 	// SetLimit changes the limit of a running container's layer.
 	SetLimit(id int, limit runtime.Space) error
 	// CheckResize returns why the layer or a volume could not get a new size.

@@ -88,6 +88,9 @@ func (su *Suspender) BeginSaving(ctx context.Context, s runtime.Spec, images str
 }
 
 func (su *Suspender) beginSaving(ctx context.Context, s runtime.Spec, images string) (*saving, error) {
+	if err := su.disks.CheckRemount(s.ID); err != nil {
+		return nil, err
+	}
 	dir, err := su.snapshots.CreateSavedDir(s.ID)
 	if err != nil {
 		return nil, err

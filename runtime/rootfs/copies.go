@@ -19,9 +19,9 @@ const copiesDir, copiedImages = "copies", "images"
 
 // copyMounter mounts the copies of one container's disks.
 type copyMounter struct {
-	storage runtime.Storage
-	dir     string
-	ids     *os.File
+	roots *Roots
+	dir   string
+	ids   *os.File
 }
 
 func (m copyMounter) root() string { return filepath.Join(m.dir, "root") }
@@ -32,7 +32,7 @@ func (r *Roots) MountCopies(spec runtime.Spec, template string, copies runtime.D
 	if err != nil {
 		return "", err
 	}
-	m := copyMounter{r.storage, r.path(spec.ID, copiesDir), ids}
+	m := copyMounter{r, r.path(spec.ID, copiesDir), ids}
 	if err := m.mountLayer(template, copies.Layer); err != nil {
 		return "", fmt.Errorf("failed to mount the copy of the layer: %w", err)
 	}
@@ -49,7 +49,7 @@ func (m copyMounter) mountImage(image, name string) (string, error) {
 	if err := os.MkdirAll(at, 0o700); err != nil {
 		return "", err
 	}
-	return at, m.storage.Mount(image, at, 0, runtime.Space{})
+	return at, m.roots.storage.Mount(image, at, 0, runtime.Space{})
 }
 
 func (m copyMounter) bind(from, to string, attributes uint64) error {
@@ -76,7 +76,7 @@ func (m copyMounter) mountLayer(template, image string) error {
 		return err
 	}
 	needsIndex := checkNeedsNoIndex(whole) != nil
-	if err := mountReadOnly(lower, layer, m.root(), needsIndex); err != nil {
+	if err := m.roots.mountReadOnly(lower, whole, layer, m.root(), needsIndex); err != nil {
 		return err
 	}
 	engines := filepath.Join(whole, nested.Top)

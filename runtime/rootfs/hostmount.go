@@ -15,6 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/files/rootdir"
 	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/spare"
 )
 
 // hostMountsDir contains the mount points of MountOnHost: one for the root and one per snapshot.
@@ -63,18 +64,26 @@ func (r *Roots) mountLayerOnHost(spec runtime.Spec, template, to string) error {
 		return err
 	}
 	layer := r.path(spec.ID, layerDir)
-	options := fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s,"+overlayOptions,
-		escape(template), escape(filepath.Join(layer, upperDir)), escape(filepath.Join(layer, workDir)))
-	err := unix.Mount("overlay", to, "overlay", unix.MS_NOSUID|unix.MS_NODEV, options)
+	err := r.mountIndexed(template, layer, layer, to, 0)
 	if errors.Is(err, unix.ESTALE) { // as in overlay
 		if err = dropIndex(layer); err == nil {
-			err = unix.Mount("overlay", to, "overlay", unix.MS_NOSUID|unix.MS_NODEV, options)
+			err = r.mountIndexed(template, layer, layer, to, 0)
 		}
 	}
 	if err != nil {
 		return err
 	}
 	return nested.Attach(filepath.Join(layer, nested.Top), to, unix.MOUNT_ATTR_NOSUID|unix.MOUNT_ATTR_NODEV)
+}
+
+// mountIndexed mounts the overlay of a template and a layer, which may be full. The overlay uses the path view, which
+// is the layer or an idmapped mount of it.
+func (r *Roots) mountIndexed(template, layer, view, to string, flags uintptr) error {
+	options := fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s,"+overlayOptions,
+		escape(template), escape(filepath.Join(view, upperDir)), escape(filepath.Join(view, workDir)))
+	return r.withHeadroom(layer, spare.ForMount, func() error {
+		return unix.Mount("overlay", to, "overlay", unix.MS_NOSUID|unix.MS_NODEV|flags, options)
+	})
 }
 
 // errNeedsIndex means that a layer shows the right files only as the upper layer of an overlay.
@@ -112,7 +121,7 @@ func (r *Roots) mountImageOnHost(id int, template, image, to string, isCopy bool
 		err = checkNeedsNoIndex(at)
 	}
 	if err == nil {
-		err = mountReadOnly(template, at, to, isCopy)
+		err = r.mountReadOnly(template, at, at, to, isCopy)
 	}
 	if err == nil {
 		err = nested.Attach(filepath.Join(at, nested.Top), to,
@@ -121,15 +130,13 @@ func (r *Roots) mountImageOnHost(id int, template, image, to string, isCopy bool
 	return errors.Join(err, r.storage.Unmount(at), r.removeHostMountPoint(id, name))
 }
 
-// mountReadOnly mounts the overlay of a template and a layer. Only withIndex writes to the layer.
-func mountReadOnly(template, layer, to string, withIndex bool) error {
+// mountReadOnly is like mountIndexed. Only withIndex writes to the layer.
+func (r *Roots) mountReadOnly(template, layer, view, to string, withIndex bool) error {
 	const flags = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_RDONLY
-	upper := escape(filepath.Join(layer, upperDir))
+	upper := escape(filepath.Join(view, upperDir))
 	if withIndex {
-		options := fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s,"+overlayOptions,
-			escape(template), upper, escape(filepath.Join(layer, workDir)))
 		// After ESTALE, the next boot drops the index too.
-		if err := unix.Mount("overlay", to, "overlay", flags, options); !errors.Is(err, unix.ESTALE) {
+		if err := r.mountIndexed(template, layer, view, to, flags); !errors.Is(err, unix.ESTALE) {
 			return err
 		}
 	}

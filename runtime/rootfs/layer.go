@@ -15,6 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/entry"
 	"github.com/vzcluster/vzcluster/runtime/files/fstree"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/spare"
 )
 
 // The private layer is the image entry.Layer, mounted on layerDir. The next layer is built next to it.
@@ -143,7 +144,15 @@ func (l *Layers) ClassifyDiskFull(id int, err error) error {
 
 // WithHeadroom calls do while the mounted layer may exceed its limit a little. The container must not run.
 func (l *Layers) WithHeadroom(id int, do func() error) error {
-	return l.storage.WithHeadroom(l.roots.path(id, layerDir), do)
+	return l.roots.withHeadroom(l.roots.path(id, layerDir), spare.ForBoot, do)
+}
+
+// CheckRemount returns runtime.ErrContainerInodes if the root of a running container could not be mounted again.
+func (l *Layers) CheckRemount(id int) error {
+	if spare.IsExhausted(l.roots.path(id, layerDir)) {
+		return runtime.ErrContainerInodes
+	}
+	return nil
 }
 
 // SetLimit changes the limit of a running container's layer.

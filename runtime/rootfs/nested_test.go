@@ -58,7 +58,7 @@ func TestDataThatCannotBeMovedStays(t *testing.T) {
 	if got := nested.Shown(nested.MountPoint(s.root), s.root); len(got) > 0 {
 		t.Errorf("%s were moved", got)
 	}
-	s.wantIn(s.root, "ls var/lib/docker; ls ../layer", "large\nlost+found\nnested\nupper\nwork")
+	s.wantIn(s.root, "ls var/lib/docker; ls ../layer", "large\nlost+found\nnested\nspare\nupper\nwork")
 }
 
 func TestFullDiskGetsNestedDirectories(t *testing.T) {

@@ -31,6 +31,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
 	"github.com/vzcluster/vzcluster/runtime/files/fstree"
 	"github.com/vzcluster/vzcluster/runtime/rootfs/idmap"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/spare"
 	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
@@ -203,7 +204,9 @@ func (r *Roots) mountRoot(ctx context.Context, spec runtime.Spec, template strin
 		mount = r.mountIdmappedOverlay
 	}
 	// Overlayfs creates a directory at each mount. If it cannot, it mounts read-only and reports no error.
-	err = r.storage.WithHeadroom(r.path(spec.ID, layerDir), func() error { return mount(ctx, spec, template, ids) })
+	err = r.withHeadroom(r.path(spec.ID, layerDir), spare.ForMount, func() error {
+		return mount(ctx, spec, template, ids)
+	})
 	// The root does not depend on the intermediate mounts, so they can be unmounted at once.
 	if err := errors.Join(err, r.unbind(spec.ID)); err != nil {
 		return err
@@ -298,7 +301,7 @@ func (r *Roots) overlay(ctx context.Context, spec runtime.Spec, template, layer,
 			if err := dropIndex(r.path(id, layerDir)); err != nil {
 				return fmt.Errorf("failed to rebuild the overlay index of container %d: %w", id, err)
 			}
-		case errors.Is(err, unix.ENOSPC) && lacksInodes(layer): // overlayfs creates files at each mount
+		case errors.Is(err, unix.ENOSPC) && spare.IsExhausted(layer):
 			return fmt.Errorf("failed to mount the root of container %d: %w: %w", id, runtime.ErrContainerInodes, err)
 		case errors.Is(err, unix.EBUSY) && time.Now().Before(deadline):
 			if err := wait.Sleep(ctx, 20*time.Millisecond); err != nil {
@@ -310,11 +313,9 @@ func (r *Roots) overlay(ctx context.Context, spec runtime.Spec, template, layer,
 	}
 }
 
-// lacksInodes reports whether a layer has too few free inodes for the temporary files of a mount.
-func lacksInodes(layer string) bool {
-	const needed = 4
-	var st unix.Statfs_t
-	return unix.Statfs(layer, &st) == nil && st.Ffree < needed
+// withHeadroom calls do while a mounted layer may use the blocks and inodes that are withheld from its container.
+func (r *Roots) withHeadroom(layer string, inodes spare.Share, do func() error) error {
+	return r.storage.WithHeadroom(layer, func() error { return spare.Lend(layer, inodes, do) })
 }
 
 // Unmount implements runtime.Roots. A busy root is detached and disappears with its last user.

@@ -108,7 +108,7 @@ func rules() []rule {
 	libraries := slices.Clip(append(system, "runtime/files/fstree", "runtime/files/rootdir", "runtime/files/tarfile",
 		"runtime/disk/anondev", "runtime/disk/blockcopy", "runtime/disk/blocktrace", "runtime/disk/loop",
 		"runtime/disk/mapper", "runtime/disk/pool", "runtime/disk/position", "runtime/rootfs/guest",
-		"runtime/rootfs/idmap", "runtime/rootfs/nested"))
+		"runtime/rootfs/idmap", "runtime/rootfs/nested", "runtime/rootfs/spare"))
 	networkLibraries := []string{
 		"runtime/network/host/naming", "runtime/network/packet", "runtime/network/kernel/conntrack",
 		"runtime/network/kernel/flows",

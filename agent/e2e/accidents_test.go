@@ -180,6 +180,56 @@ func TestNetworkGetsAnotherSubnet(t *testing.T) {
 	k.inside("runs", "timeout 30 sh -c 'until ip route | grep via.10.91.0.2; do sleep 0.1; done'")
 }
 
+// Without a gateway, no route leads to the former addresses.
+func TestConnectionsOfAFormerSubnetCostNoMemory(t *testing.T) {
+	t.Run("IPv4", func(t *testing.T) { strandConnections(t, "10.90.0.0/24", "10.91.0.0/24") })
+	t.Run("IPv6", func(t *testing.T) { strandConnections(t, "fd90::/64", "fd91::/64") })
+}
+
+func strandConnections(t *testing.T, from, to string) {
+	k := ownLab(t, "stranded", 2)
+	k.vz("network", "create", "inner", "--overlay", "--pool", from)
+	names := []string{"server", "client"}
+	for _, name := range names {
+		k.run(name, "busybox", "--network", "inner", "--host", "host1")
+		k.inside(name, "touch /dev/shm/mark; setsid nc -ll -p 99 -e cat </dev/null >/dev/null 2>&1 &")
+		k.waitInside(name, "netstat -tln | grep :99")
+	}
+	peer := address(k.show("server"))
+	for _, name := range names {
+		k.inside(name, `exec </dev/null >/dev/null 2>&1
+			setsid sh -c "sleep 1000 | nc `+peer+` 99" &
+			setsid sh -c "while echo; do sleep 0.2; done | nc `+peer+` 99" &`)
+	}
+	k.waitInside("server", "[ $(netstat -tn | grep -c ESTABLISHED) = 6 ]")
+	k.vz("suspend", "client")
+	k.vz("network", "set", "inner", "--pool", to, "--yes")
+	k.vz("start", "client")
+	for _, name := range names {
+		k.waitInside(name, "! ip address | grep -e 10.90.0 -e fd90::")
+		k.migrate(name, "host2")
+		k.vz("sleep", name)
+		k.inside(name, "killall nc") // the kernel keeps these connections without a descriptor
+		k.vz("suspend", name)
+		k.vz("resume", name)
+		k.inside(name, "cat /dev/shm/mark && ! (ip route show table all; ip -6 route) | grep 2147483647")
+	}
+}
+
+func TestUnixSocketCountsAsAUseOfItsDirectory(t *testing.T) {
+	k := sharedLab(t)
+	k.vz("volume", "create", "sockets", "--size", "16M")
+	k.removeVolumeAfter("sockets")
+	k.run("logger", "busybox")
+	for _, flag := range []string{"--volume=sockets:/sockets", "--unbind=/sockets"} {
+		k.inside("logger", "mkdir -p /sockets; rm -f /sockets/log; ln -sf /sockets/log /dev/log; syslogd")
+		k.waitInside("logger", "test -S /sockets/log")
+		k.mustFail(7, []string{`in use by "syslogd"`}, "set", "logger", flag)
+		k.waitInside("logger", "! killall syslogd")
+		k.vz("set", "logger", flag)
+	}
+}
+
 func TestAddressesChangeWhileTheMemoryIsSaved(t *testing.T) {
 	k := sharedLab(t)
 	k.run("twofold", "busybox")
@@ -208,14 +258,51 @@ func TestMigrationLeavesTheHostsFileAlone(t *testing.T) {
 	k.wantInside("edited", "cat /etc/hosts", want)
 }
 
-func TestContainerWithoutInodesStartsOnALargerDisk(t *testing.T) {
+const useAllInodes = `dir=$(mktemp -u /junkXXXXXX); while true >$dir$((n += 1)); do :; done; sync`
+
+// The container takes back every inode that an operation frees.
+func TestContainerWithoutInodesSurvivesEveryOperation(t *testing.T) {
 	k := sharedLab(t)
-	k.run("crammed", "busybox", "--disk", "16M")
-	k.inside("crammed", "while true >/junk$((n += 1)); do :; done; sync")
-	k.vz("stop", "--force", "crammed")
-	k.mustFail(1, []string{"no free inodes"}, "start", "crammed")
-	k.vz("set", "crammed", "--disk", "256M")
+	k.run("crammed", "busybox", "--disk", "16M", "--host", "host1")
+	k.inside("crammed", `touch /dev/shm/mark; exec 3>/deleted; rm /deleted /etc/vzcluster/applied-hosts
+		setsid sleep 10000 </dev/null >/dev/null 2>&1 &`)
+	do := func(commands string) {
+		k.inside("crammed", useAllInodes)
+		for command := range strings.SplitSeq(commands, ";") {
+			k.vz(strings.Fields(command)...)
+		}
+	}
+	for _, commands := range []string{
+		"set crammed --hostname other",
+		"suspend crammed; resume crammed",
+		"sleep crammed",
+		"migrate crammed host2",
+		"snapshot create crammed full --memory; snapshot switch -y crammed full",
+	} {
+		do(commands)
+		k.inside("crammed", "cat /dev/shm/mark")
+	}
+	do("stop --force crammed; mount crammed; umount crammed; start crammed")
+	do("stop --force crammed; migrate crammed host1; start crammed")
+	do("clone crammed crammed2; start crammed2; destroy -y --now --force crammed2")
+	file := filepath.Join(t.TempDir(), "full.vzbackup")
+	do("backup export crammed " + file + "; destroy -y --now --force crammed; backup import " + file)
 	k.vz("start", "crammed")
+}
+
+func TestContainerWithoutSpareInodesKeepsItsMemory(t *testing.T) {
+	k := sharedLab(t)
+	c := k.run("no-spare", "busybox", "--disk", "16M")
+	k.mustOn(c.Host, fmt.Sprintf("rm -r /var/lib/vzcluster/containers/%d/layer/spare", c.ID))
+	k.inside("no-spare", "touch /dev/shm/mark; "+useAllInodes)
+	k.mustFail(1, []string{"no free inodes"}, "suspend", "no-spare")
+	k.mustFail(7, []string{"no free inodes"}, "sleep", "no-spare")
+	k.inside("no-spare", "cat /dev/shm/mark; "+useAllInodes)
+
+	k.vz("stop", "--force", "no-spare")
+	k.mustFail(1, []string{"no free inodes"}, "start", "no-spare")
+	k.vz("set", "no-spare", "--disk", "256M")
+	k.vz("start", "no-spare")
 }
 
 func TestSleeperLosesAnInterfaceButNotItsMemory(t *testing.T) {

@@ -117,21 +117,37 @@ func TestRemediesForLostData(t *testing.T) {
 	k.vz("backup", "export", "own", file)
 }
 
-func TestRemedyForALostDataDirectory(t *testing.T) {
-	k := ownLab(t, "lost-disk", 1)
-	k.moveDataDirectory("host1")
-	k.must(k.lab.Kill(t.Context(), "host1", true))
-	k.mustOn("host1", "umount -l "+ownDisk)
-	started := wait.Async(func() error { return k.lab.Start(t.Context(), "host1") })
+// giveUpDataDirectory takes the disk of a host away, and follows the remedy that the agent names.
+func (k *kit) giveUpDataDirectory(host string) {
+	k.moveDataDirectory(host)
+	k.must(k.lab.Kill(k.t.Context(), host, true))
+	k.mustOn(host, "umount -l "+ownDisk)
+	started := wait.Async(func() error { return k.lab.Start(k.t.Context(), host) })
 	k.waitFor("the remedy", recoveryTimeout, func() error {
-		if r := k.try("status"); !strings.Contains(r.String(), "delete /etc/vzcluster/data-mount") {
+		if r := k.at(host, nil, "status"); !strings.Contains(r.String(), "delete /etc/vzcluster/data-mount") {
 			return errors.New(r.String())
 		}
 		return nil
 	})
-	k.mustOn("host1", "rm /etc/vzcluster/data-mount")
+	k.mustOn(host, "rm /etc/vzcluster/data-mount")
 	k.must(started())
+}
+
+func TestRemedyForALostDataDirectory(t *testing.T) {
+	k := ownLab(t, "lost-disk", 1)
+	k.giveUpDataDirectory("host1")
 	k.vz("init")
+}
+
+func TestRemedyForALostDataDirectoryOfAVoter(t *testing.T) {
+	testenv.NeedLong(t)
+	k := ownLab(t, "voter-disk", 3)
+	k.entry = "host1"
+	k.giveUpDataDirectory("host3")
+	k.eventually("host", "leave", "host3", "--force", "--yes")
+	k.join("host3")
+	k.waitForMembers(k.lab.Hosts())
+	k.run("web", "busybox", "--host", "host3", "--disk", "16M")
 }
 
 // TestRemediesForAFullDisk takes back the space that each command frees.
@@ -144,16 +160,23 @@ func TestRemediesForAFullDisk(t *testing.T) {
 		k.inside(name, "echo kept | tee /note /dev/shm/note")
 	}
 	k.vz("sleep", "asleep")
+	k.vz("volume", "create", "empty", "--size", "16M")
+	k.vz("create", "fresh", "--template", "busybox", "--host", "host2", "--disk", "128M", "--volume", "empty:/data")
 	k.vz("snapshot", "create", "junk", "old")
-	k.vz("volume", "create", "unused", "--size", "16M")
-	k.vz("set", "junk", "--volume", "unused:/data")
-	k.vz("set", "junk", "--unbind", "/data")
+	for _, volume := range []string{"unused", "wanted"} {
+		k.vz("volume", "create", volume, "--size", "16M")
+		k.vz("set", "junk", "--volume", volume+":/data")
+		k.inside("junk", "echo kept >/data/note")
+		k.vz("set", "junk", "--unbind", "/data")
+	}
 	if r := k.at("host2", nil, "template", "import", "spare", unpackBusybox(t, "spare")); r.code != 0 {
 		t.Fatal(r)
 	}
+	k.awaitOn("host2", "test -s "+ownDisk+"/containers/.reserve/7")
 	for _, command := range []string{
 		"exec live -- true", "migrate live host1", "stop idle", "migrate idle host1", "migrate asleep host1",
 		"snapshot rm -y junk old", "destroy -y junk", "trash empty -y", "template rm spare", "volume rm -y unused",
+		"set live --volume wanted:/data", "migrate fresh host1", "start fresh",
 	} {
 		k.fillOwnDisk("host2")
 		if r := k.try(strings.Fields(command)...); r.code != 0 {
@@ -162,6 +185,7 @@ func TestRemediesForAFullDisk(t *testing.T) {
 	}
 	k.awaitOn("host2", "test $(ls "+ownDisk+"/templates | wc -l) = 1")
 	k.awaitOn("host2", "test $(ls "+ownDisk+"/containers/volumes | wc -l) = 0")
+	k.wantInside("live", "cat /data/note", "kept")
 	k.vz("start", "idle")
 	for name, file := range map[string]string{"live": "/dev/shm/note", "asleep": "/dev/shm/note", "idle": "/note"} {
 		k.wantInside(name, "cat "+file, "kept")
@@ -314,6 +338,12 @@ func TestRemediesWithBackups(t *testing.T) {
 	}
 }
 
+func (k *kit) replaceAddress(host, address string) {
+	k.mustOn(host, `set -- $(ip -o address show to `+k.lab.Address(host)+`); device=$2; prefix=$4
+		ip address del $prefix dev $device
+		ip address add `+address+`/${prefix#*/} dev $device`)
+}
+
 // Without "advertise", the agent follows a change of its host's address by itself.
 func TestRunningHostGetsAnotherAddress(t *testing.T) {
 	testenv.NeedLong(t)
@@ -326,9 +356,7 @@ func TestRunningHostGetsAnotherAddress(t *testing.T) {
 	k.run("web", "busybox", "--host", "host2")
 	k.inside("web", "echo kept >/dev/shm/note")
 
-	k.mustOn("host2", `set -- $(ip -o address show to `+old+`); device=$2; prefix=$4
-		ip address del $prefix dev $device
-		ip address add `+moved+`/${prefix#*/} dev $device`)
+	k.replaceAddress("host2", moved)
 	k.waitForOutput(moved, true, "host", "ls", "-o", "wide")
 	k.waitForHealth("host2", "")
 	k.waitForOutput(moved, true, "exec", "web", "--", "cat", "/etc/resolv.conf")
@@ -455,4 +483,72 @@ func TestRemedyForAClusterStateWithAFutureDate(t *testing.T) {
 	}
 	k.vz("backup", "restore", "--cluster", newest)
 	k.vz("project", "show", "later")
+}
+
+func TestRemediesForHostsThatReturnAfterARecovery(t *testing.T) {
+	testenv.NeedLong(t)
+	k := ownLab(t, "returning", 3)
+	k.run("web", "busybox", "--host", "host3")
+	k.inside("web", "echo kept >/note; sync")
+	k.must(k.lab.PowerOff(t.Context(), "host2"))
+	k.must(k.lab.PowerOff(t.Context(), "host3"))
+	k.entry = "host1"
+	k.eventually("recover", "--dry-run")
+	k.vz("recover", "--yes", "--keep", "host2") // it would be refused if the dry run had recovered the cluster
+	k.eventually("volume", "create", "data")
+
+	k.must(k.lab.Start(t.Context(), "host2"))
+	k.must(k.lab.WaitReady(t.Context(), "host2"))
+	k.must(k.lab.Start(t.Context(), "host3"))
+	k.entry = "host3"
+	k.eventually("recover", "--rejoin", "--yes")
+	k.entry = "host1"
+	k.waitForMembers(k.lab.Hosts())
+	k.eventually("exec", "web", "--", "grep", "kept", "/note")
+}
+
+func TestRemedyForNewAddressesOfAllHosts(t *testing.T) {
+	testenv.NeedLong(t)
+	k := ownLab(t, "all-moved", 2)
+	k.run("web", "busybox", "--host", "host2")
+	k.inside("web", "echo kept >/dev/shm/note")
+	moved := map[string]string{"host1": "10.77.0.31", "host2": "10.77.0.32"}
+	for host, address := range moved {
+		k.must(k.lab.Kill(t.Context(), host, true))
+		k.replaceAddress(host, address)
+		k.mustOn(host, `sed -i 's/`+k.lab.Address(host)+`\b/`+address+`/' /etc/vzcluster/agent.yaml`)
+	}
+	for host := range moved {
+		k.must(k.lab.Start(t.Context(), host))
+	}
+	k.entry = "host1"
+	k.eventually("host", "reconnect", moved["host2"])
+	k.eventually("migrate", "web", "host1")
+	for _, address := range []string{"192.0.2.2", "198.51.100.2"} {
+		k.vz("host", "set", "host2", "--power", "ipmi", "--power-address", address, "--power-user", "admin",
+			"--power-password", "bmc.secret")
+		k.waitForOutput(address, true, "host", "ls", "-o", "json")
+	}
+	k.wantInside("web", "cat /dev/shm/note", "kept")
+}
+
+func TestRemedyOfRestoringAWholeDataDirectory(t *testing.T) {
+	testenv.NeedLong(t)
+	k := ownLab(t, "whole-dir", 3)
+	k.entry = "host1"
+	k.run("web", "busybox", "--host", "host3", "--disk", "64M")
+	backup := filepath.Join(shared.dir, k.lab.Name()+".backup")
+	whileStopped := func(script string) {
+		k.vz("stop", "web")
+		k.must(k.lab.Kill(t.Context(), "host3", true))
+		k.mustOn("host3", "cd /var/lib/vzcluster; findmnt -rno TARGET | grep ^$PWD/ | tac | xargs umount; "+script)
+		k.must(k.lab.Start(t.Context(), "host3"))
+		k.eventually("start", "web")
+	}
+	k.inside("web", "echo old >/note")
+	whileStopped("cp -ax . " + backup)
+	k.inside("web", "echo new >/note")
+	whileStopped("rm -rf --one-file-system ./*; cp -a " + backup + "/. .")
+	k.wantInside("web", "cat /note", "old")
+	k.migrate("web", "host1")
 }

@@ -94,7 +94,8 @@ func checkUnmount(ct *cluster.Container, paths []string) error {
 
 func errNotMounted(ct *cluster.Container, path string) error {
 	return cluster.Refuse(cluster.ErrInvalid,
-		"%s has no directory mounted on %q; 'vzcluster show %s' lists its mounts", ct.Ref(), path, ct.Key())
+		"%s has no directory mounted on %q; 'vzcluster show %s' lists its mounts, with symbolic links resolved",
+		ct.Ref(), path, ct.Key())
 }
 
 // dropMounts removes the mounts that an ended task has taken from the processes, or has failed to give them.

@@ -120,7 +120,7 @@ func (r *Runc) readSpec(id int) (*specs.Spec, error) {
 		err = json.Unmarshal(b, &spec)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("failed to read the specification of container %d: %w", id, err)
+		return nil, fmt.Errorf("failed to read the specification of container %d: %w; restart the container", id, err)
 	}
 	return &spec, nil
 }

@@ -77,6 +77,24 @@ func TestHungAgentIsRestarted(t *testing.T) {
 	k.inside("web", "cat /dev/shm/mark")
 }
 
+// A removed host must boot without its containers.
+func TestDisabledAgentStartsNoContainer(t *testing.T) {
+	runAlone(t)
+	k := ownLab(t, vm.Options{Hosts: 1, Binary: shared.vzcluster, Memory: 768 << 20, NoProfiles: true})
+	k.run("web", "busybox")
+	// The lab waits for an agent after a reboot, so this unit starts one after it has looked at the booted machine.
+	k.administer(`cd /etc/systemd/system; cp /opt/lab/*.service .
+		sed -i 's|exec sh /opt/lab/start|grep -v ^systemctl /opt/lab/start >/run/start; sh /run/start|' lab.service
+		systemctl enable vzcluster vzcluster-shutdown; systemctl disable vzcluster
+		printf '%s\n' '[Unit]' After=multi-user.target '[Service]' Type=oneshot \
+			'ExecStart=-sh -c "(systemctl is-active vzcluster; grep -c /containers/ /proc/mounts) >/run/seen"' \
+			'ExecStart=systemctl start --no-block vzcluster' >/etc/systemd/system/look.service
+		systemctl add-wants multi-user.target look.service`)
+	k.reboot()
+	k.waitForCluster()
+	k.administer(`cat /run/seen >&2; test "$(xargs </run/seen)" = "inactive 0"`)
+}
+
 // bootFixture is a set of containers that use everything a host must set up again when it boots. "rich" and the
 // suspended "asleep" are on one host, "plain" and "stopped" on the other.
 type bootFixture struct {

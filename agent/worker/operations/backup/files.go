@@ -168,6 +168,11 @@ func (x *excerpt) diskOf(m cluster.Mount) string {
 	return ""
 }
 
+// showsCovered reports whether the container would see the files that a mount covers, because its volume is new.
+func (x *excerpt) showsCovered(m cluster.Mount) bool {
+	return slices.ContainsFunc(x.manifest.Disks, func(d disk) bool { return d.Volume == m.Volume && d.isNewVolume() })
+}
+
 // within reports whether name is dir or below it, and returns the rest.
 func within(name, dir string) (rest string, ok bool) {
 	return strings.CutPrefix(name+"/", strings.TrimSuffix(dir, "/")+"/")
@@ -273,6 +278,9 @@ func (x *excerpt) mount(files tree.Tree, root, name string) (places []string, er
 		}
 		if err := os.MkdirAll(at, 0o755); err != nil {
 			return nil, err
+		}
+		if x.showsCovered(mounts[i]) {
+			continue
 		}
 		if err := unix.Mount(filepath.Join(files.Dir, top), at, "", unix.MS_BIND, ""); err != nil {
 			return nil, os.NewSyscallError("mount", err)

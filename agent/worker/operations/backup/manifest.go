@@ -35,6 +35,10 @@ type disk struct {
 	Files int64 `json:"files"`
 }
 
+// isNewVolume reports whether a volume has nothing but its empty directory, not even the mark of a start. The next
+// start of its container fills it with the files that it covers.
+func (d disk) isNewVolume() bool { return d.Volume != "" && d.Files == 1 }
+
 var errDamagedManifest = cluster.Refuse(cluster.ErrInvalid, "the manifest of the backup is damaged; use another backup")
 
 func parseManifest(raw []byte) (*manifest, error) {

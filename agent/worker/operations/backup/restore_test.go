@@ -171,6 +171,29 @@ func TestSingleFiles(t *testing.T) {
 	}
 }
 
+func TestSingleFilesBelowANewVolume(t *testing.T) {
+	t.Parallel()
+	c := newHost(t).newContainer()
+	target := c.newTarget()
+	expect := func(want string) {
+		t.Helper()
+		id, _ := c.backUp(target)
+		var archive bytes.Buffer
+		must(t, c.Files(t.Context(), target, id, "/srv/data", &archive))
+		if got := list(t, &archive); got != want {
+			t.Errorf("the archive has %q, want %q", got, want)
+		}
+	}
+	must(t, unix.Unmount(filepath.Join(c.root, "srv/data"), 0))
+	c.sh("echo covered >srv/data/file")
+	expect("data/ data/file=covered\n")
+
+	// A volume that was emptied after a start hides the originals.
+	must(t, c.roots.Volumes().Seed(t.Context(), c.spec, c.root))
+	must(t, os.Remove(filepath.Join(runtime.MountPoint(c.root, c.spec.Mounts[0]), "file")))
+	expect("data/")
+}
+
 // list returns the names and contents of an archive's entries.
 func list(t *testing.T, archive io.Reader) string {
 	var all []string

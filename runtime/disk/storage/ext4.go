@@ -156,20 +156,21 @@ func (p place) superblock() (sb superblock, size int64, err error) {
 func readSuperblock(d *pool.Disk) (sb superblock, err error) {
 	b := make([]byte, superblockSize)
 	err = withFirstBlock(d, func(block []byte) error {
-		if !isSpare(block) { // see guarded
+		if !hasRightSum(block) { // it has no spare; see guarded
 			block = block[superblockSize:]
 		}
 		copy(b, block)
 		return nil
 	})
-	if err != nil || binary.LittleEndian.Uint16(b[0x38:]) != unix.EXT4_SUPER_MAGIC {
+	if err != nil || !isSuperblock(b) {
 		return sb, errors.Join(fmt.Errorf("%s contains no ext4 file system", d.Name()), err)
 	}
 	u32 := func(offset int) int64 { return int64(binary.LittleEndian.Uint32(b[offset:])) }
 	blocks := u32(0x04) | u32(0x150)<<32
 	free := u32(0x0c) | u32(0x158)<<32
 	overhead := u32(0x248)
-	sb = superblock{size: blocks * blockSize, hasErrors: b[stateOffset]&stateErrors != 0, metaBG: b[0x60]&0x10 != 0}
+	sb = superblock{size: blocks * blockSize, metaBG: b[0x60]&0x10 != 0}
+	sb.hasErrors = b[stateOffset]&stateErrors != 0 || !hasRightSum(b)
 	sb.needsRecovery = b[0x60]&0x4 != 0
 	sb.layout = layout{
 		groupSize: u32(0x20) * blockSize, groupInodes: u32(0x28), journal: u32(0x14c), packed: 1 << b[0x174],

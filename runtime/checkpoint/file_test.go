@@ -119,3 +119,11 @@ func TestFailedDurableWriteKeepsTheFile(t *testing.T) {
 		t.Errorf("read %v, %v", got, err)
 	}
 }
+
+func TestDamagedFootprintCountsAsMissing(t *testing.T) {
+	images := t.TempDir()
+	must(t, os.WriteFile(Footprint.Path(images), nil, 0o600))
+	if f, err := LoadFootprint(images, 1<<20); err != nil || f.Limit != 1<<20 {
+		t.Errorf("got %+v: %v", f, err)
+	}
+}

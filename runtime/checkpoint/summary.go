@@ -1,6 +1,7 @@
 package checkpoint
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
@@ -69,9 +70,13 @@ func CheckKernel(images string, lacks []string) error {
 	return err
 }
 
-// LoadFootprint returns the footprint of a checkpoint under a new memory limit. It is empty if none was saved.
+// LoadFootprint returns the footprint of a checkpoint under a new memory limit. It is empty if none was saved, or if
+// its file is damaged, because a restore does not need it.
 func LoadFootprint(images string, limit int64) (runtime.Footprint, error) {
 	f, err := Footprint.Read(images)
+	if errors.Is(err, ErrInvalid) {
+		return runtime.Footprint{Limit: limit}, nil
+	}
 	if err != nil {
 		return f, fmt.Errorf("failed to read the memory use of a checkpoint: %w", err)
 	}

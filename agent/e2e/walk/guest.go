@@ -7,6 +7,8 @@ import (
 	"io"
 	"maps"
 	"net"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/e2e/walk/commands"
 	"github.com/vzcluster/vzcluster/agent/e2e/walk/model"
 	"github.com/vzcluster/vzcluster/agent/lab"
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/network"
 )
 
@@ -48,7 +51,7 @@ func (o *observer) readGuest(ctx context.Context, ct string, facts model.Facts) 
 	c := o.container(ct)
 	var got answer
 	for _, endpoint := range o.endpoints(c) {
-		other, err := o.ask(ctx, endpoint, "get")
+		other, err := o.askAfterChange(ctx, endpoint, secondAddresses(c))
 		if err != nil {
 			return nil, err
 		}
@@ -70,7 +73,16 @@ func (o *observer) readGuest(ctx context.Context, ct string, facts model.Facts) 
 		facts[model.Content+path] = got[path]
 	}
 
-	want := answer{"hostname": c.Hostname, "ram": fmt.Sprint(c.RAM)}
+	want := answer{
+		"hostname": c.Hostname, "ram": fmt.Sprint(c.RAM), "eth1": secondAddresses(c), "directory": "", "access": "",
+	}
+	if m, found := hostDirectory(c); found {
+		want["directory"] = m.Source
+		want["access"] = "rw"
+		if m.ReadOnly {
+			want["access"] = "ro"
+		}
+	}
 	if len(c.NameServers) > 0 {
 		want["nameserver"] = c.NameServers[0]
 	}
@@ -82,13 +94,60 @@ func (o *observer) readGuest(ctx context.Context, ct string, facts model.Facts) 
 	return problems, nil
 }
 
-// writeGuest lets a guest write a word to its files, its memory and its volumes, and sync them.
+// secondAddresses returns the IPv4 addresses of eth1 in the form of the guest's answer.
+func secondAddresses(c api.Container) string {
+	var words []string
+	for _, nic := range c.NICs {
+		for _, prefix := range nic.Addresses {
+			if nic.Name == "eth1" && !strings.Contains(prefix, ":") {
+				words = append(words, "inet", prefix)
+			}
+		}
+	}
+	return strings.Join(words, " ")
+}
+
+func hostDirectory(c api.Container) (m cluster.Mount, found bool) {
+	for _, m := range c.Mounts {
+		if m.Path == commands.DirectoryPath {
+			return m, true
+		}
+	}
+	return m, false
+}
+
+// writeGuest lets a guest write a word to its files, its memory and its mounts, and sync them.
 func (o *observer) writeGuest(ctx context.Context, ct, word string) error {
-	got, err := o.ask(ctx, o.endpoints(o.container(ct))[0], "put "+word)
-	if err == nil && got["error"] != "" {
+	c := o.container(ct)
+	got, err := o.ask(ctx, o.endpoints(c)[0], "put "+word)
+	if err != nil {
+		return err
+	}
+	if got["error"] != "" {
 		return errors.New(got["error"])
 	}
+
+	m, found := hostDirectory(c)
+	if !found || m.ReadOnly {
+		return nil
+	}
+	last, err := os.ReadFile(filepath.Join(m.Source, "last"))
+	if err == nil && strings.TrimSpace(string(last)) != word {
+		return fmt.Errorf("the host directory has %q instead of %q", last, word)
+	}
 	return err
+}
+
+// askAfterChange reads a guest, and gives it time to get the addresses of eth1, because `network set` does not wait.
+func (o *observer) askAfterChange(ctx context.Context, endpoint, addresses string) (answer, error) {
+	deadline := time.Now().Add(answerLimit)
+	for {
+		got, err := o.ask(ctx, endpoint, "get")
+		if err != nil || got["eth1"] == addresses || time.Now().After(deadline) {
+			return got, err
+		}
+		time.Sleep(200 * time.Millisecond)
+	}
 }
 
 // ask sends a request from the machine outside of the cluster, until it gets a whole answer.

@@ -225,6 +225,9 @@ func containerFacts(c api.Container) model.Facts {
 		facts[model.Mount+path] = ""
 	}
 	for _, m := range c.Mounts {
+		if m.Path == commands.DirectoryPath {
+			continue // the fact "bind" has it
+		}
 		facts[model.Mount+m.Path] = m.Source
 		if m.ReadOnly {
 			facts[model.Mount+m.Path] += model.ReadOnly

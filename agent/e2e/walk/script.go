@@ -127,11 +127,15 @@ func (p *printer) step(s *step) {
 		p.line("%s", line)
 	}
 	if f := s.fault; f != nil {
+		cause := f.kind + " " + f.host
 		repair := "start " + f.host
-		if f.kind == partition {
+		switch f.kind {
+		case partition:
 			repair = "heal"
+		case newHostname:
+			cause = fmt.Sprintf("exec %s -- sh -c %s; lab kill %[1]s", f.host, quote(renameHost))
 		}
-		p.line("sleep %g; lab %s %s; sleep %g; lab %s", f.delay.Seconds(), f.kind, f.host, f.lasts.Seconds(), repair)
+		p.line("sleep %g; lab %s; sleep %g; lab %s", f.delay.Seconds(), cause, f.lasts.Seconds(), repair)
 	}
 	if concurrent || slices.ContainsFunc(s.calls, func(c *call) bool { return c.code != 0 }) {
 		p.line("rest")

@@ -1,6 +1,7 @@
 # Prepares an empty lab for a walk. $vz is the program, $lab the name of the lab, and $work an empty directory.
 # $docker is empty, or the archive of a Debian template with Docker.
-mkdir -p "$work/notes" "$work/root"
+mkdir -p "$work/notes" "$work/root" "$work/directory"
+echo "$work/directory" >"$work/directory/source"
 for color in red green blue; do echo $color >"$work/notes/$color"; done
 (
 	cd "$work/root"
@@ -28,6 +29,7 @@ for color in red green blue; do echo $color >"$work/notes/$color"; done
 		#!/bin/sh
 		read -r verb word
 		while read -r _ path _ options _; do
+			[ $path != /dir ] || echo "access ${options%%,*}"
 			case $path in /) path=/rec fd=7 ;; /dev/shm) fd=6 ;; /v1) fd=8 ;; /v2) fd=9 ;; *) continue ;; esac
 			if [ "$verb" = put ] && [ "${options%%,*}" = rw ]; then
 				yes "$word" | head -n 3000 >$path/data
@@ -41,8 +43,11 @@ for color in red green blue; do echo $color >"$work/notes/$color"; done
 			if [ "$data" = "$log" ]; then echo $path $data; else echo $path data $data and log $log; fi
 		done </proc/mounts 2>/dev/null
 		[ "$verb" != put ] || /write "$word"
+		[ "$verb" != put ] || { [ ! -e /dir/source ] || echo "$word" >/dir/last; } 2>/dev/null
 		show() { [ ! -e "$2" ] || { read -r value <"$2"; echo "$1 $value"; }; }
 		show note /note
+		show directory /dir/source
+		echo eth1 $(busybox ip -4 address show eth1 2>/dev/null | grep -o 'inet [^ ]*')
 		show hostname /proc/sys/kernel/hostname
 		show ram /sys/fs/cgroup/memory.max
 		show ram /sys/fs/cgroup/memory/memory.limit_in_bytes
@@ -80,8 +85,10 @@ for host in host1 host2 host3; do
 		'cd /etc/vzcluster && mkdir -p fast hooks && echo "#!/bin/sh" >hooks/walk && chmod 755 hooks/walk'
 done
 "$vz" storage create fast --dir /etc/vzcluster/fast
+"$vz" network create inner --overlay --pool 10.90.0.0/24
 "$vz" project create a --ports 20000-20099 --containers 4 --ram 260M --disk 1500M
 "$vz" project create b --ports 20000-20099 --containers 3 --ram 200M
+for project in a b; do "$vz" project set $project --grant-network inner; done
 if [ -n "$docker" ]; then
 	"$vz" project set a --nesting --containers 2 --ram 8G --disk 40G
 	"$vz" project set b --nesting --containers 2 --ram 8G --disk 40G

@@ -137,12 +137,16 @@ func (s *step) noteBirths(before, after model.World) {
 	}
 }
 
-// The kinds of faults, named like the commands of `vzcluster lab`.
+// The kinds of faults. All but the last are named like the commands of `vzcluster lab`.
 const (
-	killAgent = "kill"
-	powerOff  = "poweroff"
-	partition = "partition"
+	killAgent   = "kill"
+	powerOff    = "poweroff"
+	partition   = "partition"
+	newHostname = "rename" // renameHost, followed by killAgent
 )
+
+// renameHost gives a machine another hostname. It first removes the name that the lab has configured for the agent.
+const renameHost = `sed -i 's/^name:.*/name: ""/' /etc/vzcluster/agent.yaml && hostname renamed-$$`
 
 // fault is a fault of a host, which ends within its step.
 type fault struct {
@@ -192,6 +196,8 @@ func (r runner) inject(ctx context.Context, f *fault) (err error) {
 	switch f.kind {
 	case killAgent:
 		err = r.lab.Kill(ctx, f.host, true)
+	case newHostname:
+		err = r.rename(ctx, f.host)
 	case powerOff:
 		err = r.lab.PowerOff(ctx, f.host)
 	case partition:
@@ -205,6 +211,18 @@ func (r runner) inject(ctx context.Context, f *fault) (err error) {
 		return r.lab.Heal()
 	}
 	return r.lab.Start(ctx, f.host)
+}
+
+func (r runner) rename(ctx context.Context, host string) error {
+	var out bytes.Buffer
+	code, err := r.lab.Exec(ctx, host, []string{"sh", "-c", renameHost}, nil, &out, &out)
+	if err != nil {
+		return err
+	}
+	if code != 0 {
+		return fmt.Errorf("exit code %d: %s", code, &out)
+	}
+	return r.lab.Kill(ctx, host, true)
 }
 
 // process prepares a program for which vzcluster asks the agent of a host.

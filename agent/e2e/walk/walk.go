@@ -223,11 +223,11 @@ func (w *walk) drawCall(c commands.Command, position int) *call {
 
 func (w *walk) drawFault(owner string) *fault {
 	f := &fault{
-		kind:  w.pick([]string{killAgent, killAgent, killAgent, powerOff, partition}),
+		kind:  w.pick([]string{killAgent, killAgent, newHostname, powerOff, partition}),
 		host:  cmp.Or(w.pick([]string{owner, w.observer.leader, ""}), w.pick(w.Lab.Hosts())),
 		delay: w.soon(1500 * time.Millisecond),
 	}
-	if f.kind != killAgent {
+	if f.kind == powerOff || f.kind == partition {
 		f.lasts = []time.Duration{time.Second, time.Second, 14 * time.Second}[w.random.IntN(3)] // or beyond a lease
 	}
 	return f
@@ -362,7 +362,8 @@ func (w *walk) askGuests(ctx context.Context, s *step, seen model.World) (asked 
 	for _, ct := range seen.IDs(model.Container) {
 		facts := seen.Get(model.Container, ct)
 		was := w.seen.Get(model.Container, ct)
-		changed := was[model.Owner] != facts[model.Owner] || was[model.State] != facts[model.State]
+		differs := func(name string) bool { return was[name] != facts[name] }
+		changed := differs(model.Owner) || differs(model.State) || differs("nic-add")
 		concerned := changed || slices.Contains(s.containers(), ct) || w.chance(0.1)
 		spared := facts[model.Asleep] == model.Yes && w.chance(0.6)
 		if facts[model.State] != model.Up || s.fault == nil && !s.readAll && (!concerned || spared) {

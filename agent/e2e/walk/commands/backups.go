@@ -132,6 +132,7 @@ func (d *draw) drawPlace(saved model.Facts) bool {
 		}
 	}
 	d.mayFail(saved["pin"] != "none" || saved["disabled"] != "false" || saved["nic-add"] != "")
+	d.mayFail(isTiedByDirectory(saved))
 	d.mayFail(!d.fits(project, 1, 1))
 	d.needsHosts()
 	return true

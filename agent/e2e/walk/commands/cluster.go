@@ -32,7 +32,7 @@ func clusterRows() []row {
 		{"project resume", 40, stepwise | upkeep, nil, drawResumeProject, always(resumeProject)},
 		{"network create", 1, 0, lacksNetwork, drawCreateNetwork, always(putNetwork)},
 		{"network add-pool", 0.2, 0, nil, drawAddPool, always(putNetwork)},
-		{"network set", 0.5, 0, nil, drawRenumber, always(renumber)},
+		{"network set", 2.5, 0, nil, drawRenumber, always(renumber)},
 		{"network rm", 0.2, 0, nil, drawNetwork, always(removeNetwork)},
 	}
 }
@@ -272,6 +272,7 @@ func drawRenumber(d *draw) bool {
 	d.flag("pool", subnet+"0/24")
 	d.maybe(0.3, "first", subnet+"20")
 	d.maybe(0.3, "last", subnet+"220")
+	d.maybe(0.5, "gateway", subnet+"1", subnet+"254", "none")
 	return drawNetwork(d)
 }
 

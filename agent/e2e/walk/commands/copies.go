@@ -83,9 +83,10 @@ func drawSwitch(d *draw) bool {
 
 // sameMounts reports whether a container and a copy of it are known to have the same mounts.
 func sameMounts(saved, ct model.Facts) bool {
-	return !slices.ContainsFunc(model.Paths(), func(path string) bool {
+	volumesDiffer := slices.ContainsFunc(model.Paths(), func(path string) bool {
 		return !saved.Is(model.Mount+path, ct[model.Mount+path])
 	})
+	return !volumesDiffer && saved.Is("bind", ct["bind"])
 }
 
 // takeFiles gives a container what a snapshot restores, apart from the hostname and the volumes.

@@ -56,9 +56,9 @@ func Exclusions() []Exclusion {
 		because("the guest of the walk boots BusyBox's init, without cloud-init, services or an SSH server",
 			"* --entrypoint --command --user --workdir --stop-signal --user-data --ssh-key", "clone --restart"),
 		because("the walk reaches its guests on the default network, and has one further plain overlay",
-			"* --network", "network set --floating --gateway", "network create --nat --routed --floating --gateway",
-			"network add-pool --gateway", "run --nic-add", "create --nic-add"),
-		because("the model has no directories of hosts", "* --bind", "volume create --on --shared"),
+			"* --network", "network set --floating", "network create --nat --routed --floating --gateway",
+			"network add-pool --gateway"),
+		because("the model has only managed volumes; --bind mounts its host directory", "volume create --on --shared"),
 		because("it needs a file that the walk does not make",
 			"* --env-file", "script import", "consolidate --plan", "import --config --acl-id --snapshot --repair",
 			"template import --keyring --signature --files-only", "orphan adopt --template"),
@@ -101,7 +101,7 @@ func sampleWorld(random *rand.Rand) model.World {
 		model.Owner: "host1", model.Trashed: model.No, model.State: pick("up|stopped"), hostMount: pick("||/|s1"),
 		"ip": "10.77.1.1,10.77.1.2", "publish": pick("|auto:80"), "nic-add": pick("|eth1"), "scripts": "[start]",
 		model.Mount + "/v1": "v1", model.Mounted + "/v1": "v1", model.Mount + "/v2": "", model.Mounted + "/v2": "",
-		HasMemory: pick("yes|no"), origin: "101",
+		HasMemory: pick("yes|no"), origin: "101", "bind": pick("|/srv:/dir:shared"),
 	}
 	w := model.World{}
 	w.Put(model.Container, "101", ct)

@@ -134,7 +134,7 @@ func (r row) drawIn(random *rand.Rand, s Situation) (Command, float64) {
 // ordinary reports whether a container has none of the properties for which the documentation refuses some commands.
 func ordinary(w model.World, ct model.Facts) bool {
 	project := w.Get(model.Project, ct["project"])
-	unbound := ct["pin"] == "none" && ct["numa"] == "none" && ct["disabled"] == "false" && ct["bind"] == ""
+	unbound := ct["pin"] == "none" && ct["numa"] == "none" && ct["disabled"] == "false" && !isTiedByDirectory(ct)
 	settled := !ct.MountsPending() && ct.Is(hostMount, "") && !ct.Is(featuresPending, model.Yes)
 	return unbound && settled && open(project) && !sharesVolume(w, ct)
 }

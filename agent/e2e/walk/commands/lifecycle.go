@@ -72,6 +72,13 @@ func drawCreate(d *draw) bool {
 			d.drawVolume(project, path)
 		}
 	}
+	if d.chance(0.15) {
+		d.drawDirectory()
+	}
+	if !lacksNetwork(d) {
+		d.mayFail(d.maybe(0.25, "nic-add", "eth1,network="+extraNetwork)) // the project may have lost its grant
+	}
+	d.mayFail(rulesOutHA(d.value("bind")) && d.Has("ha"))
 	d.maybe(0.3, "publish", "auto:80")
 	d.maybe(0.05, "wait-for-capacity")
 	if d.Has("wait-for-capacity") && (len(cordoned(d.World)) > 0 || !d.MustSucceed || !hasExtraPool(d)) {
@@ -166,7 +173,7 @@ func create(c *change) bool {
 		return false
 	}
 	for _, name := range c.newNames(c.arg(0) + c.value("name")) {
-		_, ct := c.bear(project, name, model.Facts{"hostname": name, "env": ""})
+		_, ct := c.bear(project, name, model.Facts{"hostname": name, "env": "", "bind": ""})
 		if ct == nil {
 			return false
 		}

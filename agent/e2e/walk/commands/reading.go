@@ -45,7 +45,7 @@ func ReadBackups(w model.World) (list []Command) {
 			c := Global(name, id)
 			c.Flags = append(c.Flags, "project="+saved["project"], "name=reader", "start=true")
 			c.Flags = append(c.Flags, flags...)
-			c.MustSucceed = saved["disabled"] == "false" && saved["nic-add"] == ""
+			c.MustSucceed = saved["disabled"] == "false" && saved["nic-add"] == "" && !isTiedByDirectory(saved)
 			list = append(list, c)
 		}
 	}

@@ -142,6 +142,12 @@ func drawSet(d *draw) bool {
 		_, writes := model.Source(d.ct[model.Mount+path])
 		d.mayFail(writes && d.ct[model.State] != model.Stopped) // the server opens those that it finds at its boot
 		d.mayFail(!mountsChange)
+	case d.chance(0.2) && d.ct.Is("bind", ""):
+		d.drawDirectory()
+		d.mayFail(!mountsChange)
+	case d.chance(0.3) && d.ct["bind"] != "":
+		d.flag("unbind", DirectoryPath)
+		d.mayFail(!mountsChange)
 	case d.chance(0.15):
 		d.drawNetworkChange()
 	case d.maybe(0.04, "name", d.newName(project)):
@@ -154,6 +160,8 @@ func drawSet(d *draw) bool {
 	for len(d.Flags) == 0 {
 		d.drawSettings(0.025, d.ct, func(setting) bool { return true })
 	}
+	d.mayFail(rulesOutHA(d.value("bind")) && d.ct["ha"] != "false")
+	d.mayFail(rulesOutHA(d.ct["bind"]) && (d.Has("ha") || d.Has("rpo")))
 	d.mayFail(d.Has("ram") && !d.fits(project, 1, 0))
 	d.mayFail(d.Has("disk") && (!isStopped(d) || !d.fits(project, 0, 1))) // the agent may lack CAP_SYS_RESOURCE
 	return true
@@ -237,7 +245,7 @@ func (c *change) applySettings(ct model.Facts) bool {
 
 	for _, flag := range c.Flags {
 		switch name, value := splitFlag(flag); name {
-		case "storage":
+		case "storage", "bind":
 			ct[name] = value
 		case "expires":
 			if value != "never" {
@@ -259,7 +267,11 @@ func (c *change) applySettings(ct model.Facts) bool {
 		case "unset-env":
 			ct["env"] = ""
 		case "unbind":
-			ct[model.Mount+value] = ""
+			if value == DirectoryPath {
+				ct["bind"] = ""
+			} else {
+				ct[model.Mount+value] = ""
+			}
 		case "volume":
 			if !c.mount(ct, value) {
 				return false

@@ -2,6 +2,7 @@ package network
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -24,17 +25,40 @@ func (l *Layout) Adapt(r runtime.Renaming) error {
 			l.Interfaces[at].Data = reported.encode(noneOf())
 		}
 	}
+	withinSubnets := l.withinSubnets(r)
 	for _, kind := range listings() {
+		renaming := withinSubnets
+		if kind.get == unix.RTM_GETRULE {
+			renaming = r
+		}
 		for at, entry := range l.Listed[kind.name] {
 			a, err := parse(entry, kind.head)
 			if err != nil {
 				return err
 			}
-			kind.translate(a, r)
+			kind.translate(a, renaming)
 			l.Listed[kind.name][at] = slices.Concat(entry[:kind.head], a.encode(noneOf()))
 		}
 	}
 	return nil
+}
+
+// withinSubnets leaves out the addresses whose counterparts lie in another subnet. Their routes would lead to the former
+// subnet. The restore replaces such an address as after `network set`, and the kernel then deletes its routes.
+func (l *Layout) withinSubnets(r runtime.Renaming) runtime.Renaming {
+	r.Addresses = maps.Clone(r.Addresses)
+	for _, entry := range l.Listed["address"] {
+		a, err := parse(entry, unix.SizeofIfAddrmsg)
+		if err != nil {
+			continue // the caller reports it
+		}
+		address, _ := netip.AddrFromSlice(a.get(unix.IFA_ADDRESS))
+		subnet := netip.PrefixFrom(address, int(entry[1]))
+		if !subnet.IsSingleIP() && !subnet.Contains(r.Address(address)) {
+			delete(r.Addresses, address)
+		}
+	}
+	return r
 }
 
 // translate changes the attributes of an entry in place.

@@ -151,11 +151,24 @@ func (cc *Controller) setDesired(
 	if err != nil {
 		return nil, err
 	}
+	if want == cluster.WantSuspended && c.FailedWithMemory() {
+		awaitEndOfFailure(ctx, cc, c.ID)
+	}
 	now, err = cc.waitUnlessStalled(ctx, now, want, restart, req.Force)
 	if err == nil && want == cluster.WantSuspended {
 		waitForPool(ctx, cc.Store, c.ID)
 	}
 	return now, err
+}
+
+// awaitEndOfFailure gives a host time to replace the report of a failed resume, which is no failure of the suspend that
+// follows. The host repeats a failure that lasts without a change of the record.
+func awaitEndOfFailure(ctx context.Context, cc *Controller, id int) {
+	const patience = 5 * time.Second
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	hasEnded := func(c *cluster.Container) (bool, error) { return c == nil || c.State != cluster.Failed, nil }
+	_, _ = cc.Wait(ctx, id, hasEnded) // the next wait reports what remains
 }
 
 // awaitSuspend returns the record of a container when no suspend of it is in progress.

@@ -147,7 +147,8 @@ func New(c Config) (e Engine) {
 	}
 	e.Execer = &Execer{guests: guests, dir: dir, oci: c.OCI, cgroups: freezer, disks: c.Disks, sessions: sessions}
 	e.Updater = &Updater{
-		oci: c.OCI, cgroups: c.Cgroups, network: c.Network, disks: c.Disks, volumes: c.Volumes, rootFS: e.RootFS,
+		dir: dir, oci: c.OCI, cgroups: c.Cgroups, network: c.Network, disks: c.Disks, volumes: c.Volumes,
+		rootFS: e.RootFS,
 	}
 	prover := &prover{
 		dir: dir, oci: c.OCI, cgroups: freezer.Cgroups, network: c.Network, criu: c.Checkpoints, roots: c.Roots,

@@ -15,6 +15,7 @@ import (
 
 // Updater changes the settings of running containers.
 type Updater struct {
+	dir     dataDir
 	oci     runtime.OCI
 	cgroups runtime.Cgroups
 	network runtime.Ports
@@ -38,6 +39,11 @@ func (u *Updater) Check(id int, c runtime.Change) error {
 		if _, err := hostpath.FindDir(f.Source); err != nil {
 			return err
 		}
+		record := hostpath.MountRecord{Dir: f.Source, Containers: string(u.dir)}
+		if err := record.Check(); err != nil {
+			return err
+		}
+		_ = record.Update() // the next mount tries again, and logs a failure
 	}
 	for _, file := range c.Devices {
 		if _, err := hostpath.FindDevice(file); err != nil {

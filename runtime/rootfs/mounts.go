@@ -65,7 +65,7 @@ func (r *Roots) mountDir(spec runtime.Spec, f runtime.DirMount, to string) error
 	if mounted, err := r.ensureMountPoint(spec.ID, to); err != nil || mounted {
 		return errors.Join(err, checkSameDir(to, f, st))
 	}
-	record := hostpath.MountRecord{Dir: f.Source, In: r.path(spec.ID)}
+	record := hostpath.MountRecord{Dir: f.Source, Containers: r.dir}
 	if err := record.Check(); err != nil {
 		return runtime.NotReadyError{Err: err}
 	}

@@ -2,7 +2,9 @@ package hostpath
 
 import (
 	"crypto/sha256"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 
@@ -12,15 +14,16 @@ import (
 )
 
 // MountRecord remembers the mount point that holds a directory. Without it, a file system that is not mounted yet would
-// look like an empty directory, and its late mount would hide what was written there.
+// look like an empty directory, and its late mount would hide what was written there. All containers of a host share
+// the record, so it also protects one that has never run with the directory.
 type MountRecord struct {
-	Dir string // an absolute path
-	In  string // the directory that keeps the record, as a symbolic link to the mount point
+	Dir        string // an absolute path
+	Containers string // the directory of the host's containers, below which the record is a link to the mount point
 }
 
 func (r MountRecord) link() string {
 	sum := sha256.Sum256([]byte(r.Dir))
-	return filepath.Join(r.In, fmt.Sprintf("mount-%x", sum[:8]))
+	return filepath.Join(r.Containers, ".mounts", fmt.Sprintf("%x", sum[:8]))
 }
 
 // Check returns a runtime.UnsupportedError if Dir is empty, and the file system that last held it is not mounted.
@@ -45,7 +48,13 @@ func (r MountRecord) Update() error {
 	if err := os.RemoveAll(r.link()); err != nil || mountPoint == "/" {
 		return err
 	}
-	return os.Symlink(mountPoint, r.link())
+	if err := os.MkdirAll(filepath.Dir(r.link()), 0o700); err != nil {
+		return err
+	}
+	if err := os.Symlink(mountPoint, r.link()); !errors.Is(err, fs.ErrExist) { // containers start concurrently
+		return err
+	}
+	return nil
 }
 
 // MountPointOf returns the mount point of the file system that holds an existing directory.

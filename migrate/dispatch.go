@@ -50,6 +50,9 @@ func (mgr *Manager) hasMarker(op *cluster.Operation) bool {
 }
 
 func (mgr *Manager) writeMarker(op *cluster.Operation) error {
+	if mgr.source.FreeInodes != nil {
+		mgr.source.FreeInodes()
+	}
 	f, err := mgr.source.Disk.Open(mgr.sourceMarker(op), os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
 		return fmt.Errorf("failed to record the start of the migration: %w", err)

@@ -34,9 +34,12 @@ type Source struct {
 	// MemoryDir takes the place of Dir for the migrations that begin while IsFull reports true. Both may be unset.
 	MemoryDir string
 	IsFull    func() bool
-	Hook      Hook
-	Log       *slog.Logger
-	Memory    func() Memory // returns a reader for one migration; nil disables pre-copy
+	// FreeInodes is called before a migration creates its first file in Dir. It may be nil.
+	FreeInodes func()
+
+	Hook   Hook
+	Log    *slog.Logger
+	Memory func() Memory // returns a reader for one migration; nil disables pre-copy
 	// NewPageSource serves post-copy pages from the frozen processes pids. Nil disables post-copy.
 	NewPageSource func(send *memory.Sender, pids []int) (PageSource, error)
 	Dial          func(ctx context.Context, host string) (io.ReadWriteCloser, error)

@@ -145,6 +145,9 @@ type Storage interface {
 	Stat(image string) (ImageInfo, error)
 	// Create creates an empty image, completely or not at all. It leaves an existing image unchanged.
 	Create(image string, limit Space) error
+	// CheckSpace returns an error that matches ENOSPC if an image has no reservation, and its storage pool is full. A
+	// mount of that image would soon become read-only.
+	CheckSpace(image string) error
 	// CreateSparse creates a missing image in LocalPool without a reservation, even if that pool is nearly full.
 	CreateSparse(image string, limit Space) error
 	// Occupancy measures images and a directory tree together. A shared block counts once, and what is missing as 0.

@@ -55,6 +55,8 @@ type Disks interface {
 	WithHeadroom(id int, do func() error) error
 	// CheckRemount returns why the root of a running container could not be mounted again.
 	CheckRemount(id int) error
+	// CheckSpace returns an error if a disk of the container would become read-only because its storage pool is full.
+	CheckSpace(spec runtime.Spec) error
 	// SetLimit changes the limit of a running container's layer.
 	SetLimit(id int, limit runtime.Space) error
 	// CheckResize returns why the layer or a volume could not get a new size.

@@ -115,6 +115,9 @@ func (su *Suspender) resume(ctx context.Context, s runtime.Spec) error {
 	if err := su.checkpointer.ClearImages(ctx, old); err != nil {
 		return err
 	}
+	if err := su.disks.CheckSpace(s); err != nil { // a failed disk would end the processes
+		return runtime.ResumeError{Err: err}
+	}
 	err := su.RestoreHeld(ctx, s, images)
 	if errors.Is(err, runtime.ErrCopyRan) {
 		err = fmt.Errorf("%w; its saved memory is outdated, so its next start boots it", err)

@@ -155,6 +155,17 @@ func (l *Layers) CheckRemount(id int) error {
 	return nil
 }
 
+// CheckSpace is runtime.Storage.CheckSpace for the layer and the volumes of a container.
+func (l *Layers) CheckSpace(spec runtime.Spec) error {
+	err := l.storage.CheckSpace(entry.Layer(l.roots.path(spec.ID)))
+	for _, f := range spec.Mounts {
+		if err == nil && f.IsLocalVolume() {
+			err = l.storage.CheckSpace(l.volumes.image(f.Source))
+		}
+	}
+	return err
+}
+
 // SetLimit changes the limit of a running container's layer.
 func (l *Layers) SetLimit(id int, limit runtime.Space) error {
 	if err := l.storage.Resize(entry.Layer(l.roots.path(id)), limit, true); err != nil {

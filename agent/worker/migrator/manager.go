@@ -22,6 +22,7 @@ import (
 	"github.com/vzcluster/vzcluster/migrate/estimate"
 	"github.com/vzcluster/vzcluster/migrate/memory"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/reserve"
 )
 
 // Engine lists the parts of the runtime that only migrations use.
@@ -83,6 +84,7 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 		},
 		LastMigration: func(container int) *cluster.MoveResult { return h.Store.State().LastMove(container) },
 		Measure:       estimate.Measure,
+		FreeInodes:    func() { h.Guard.Store.Reserve().FreeInodes() },
 		Checked:       func(container int) migrate.Check { return h.recent.take(container, time.Now()) },
 	}
 	target := &migrate.Target{
@@ -98,11 +100,13 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 	return mv, mv
 }
 
-// isFull reports whether a directory lacks the space for the checkpoint of an outgoing migration.
+// isFull reports whether a directory lacks the space or the inodes for the checkpoint of an outgoing migration.
 func isFull(dir string) bool {
 	const needed = 32 << 20
+	const neededInodes = 10_000 // each process and each thread has files of its own
 	var st syscall.Statfs_t
-	return syscall.Statfs(dir, &st) == nil && st.Blocks > 0 && int64(st.Bavail)*st.Bsize < needed
+	lacksSpace := syscall.Statfs(dir, &st) == nil && st.Blocks > 0 && int64(st.Bavail)*st.Bsize < needed
+	return lacksSpace || reserve.HasFewerInodes(dir, neededInodes)
 }
 
 // openPages opens the page store of a container in its images directory.

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"slices"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 	"github.com/vzcluster/vzcluster/runtime/disk/changes"
@@ -25,6 +27,18 @@ func (p place) needSpace(bytes int64) error {
 		return nil
 	}
 	return directory.NeedSpace(p.path(), bytes)
+}
+
+// CheckSpace implements runtime.Storage. It returns nil for what it cannot tell, such as a block device.
+func (s Images) CheckSpace(image string) error {
+	p, err := s.locate(image)
+	if err != nil || !p.isFile() || directory.IsReserved(p.path()) {
+		return nil //nolint:nilerr // the mount reports it
+	}
+	if lacks, _ := lacksBlocks(p.path()); lacks {
+		return fmt.Errorf("%s has no reserved space, and its storage pool %s is full: %w", image, p.Pool, unix.ENOSPC)
+	}
+	return nil
 }
 
 // stopCopyOnWrite prepares an unused image on btrfs for a reservation.

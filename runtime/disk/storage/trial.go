@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool"
 	"github.com/vzcluster/vzcluster/runtime/disk/pool/directory"
+	"github.com/vzcluster/vzcluster/runtime/sys/reserve"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -78,18 +79,27 @@ func (t Trials) Probe(ctx context.Context, d pool.Definition) error {
 
 // checkNotFull causes no write, so that an idle host's disk stays idle. A ZFS quota shows in statfs too.
 func checkNotFull(dir string) error {
+	lacks, err := lacksBlocks(dir)
+	switch {
+	case err != nil:
+		return err
+	case lacks:
+		return unix.ENOSPC
+	case reserve.HasFewerInodes(dir, reserve.LowInodes):
+		return reserve.ErrNoInodes
+	}
+	return nil
+}
+
+// lacksBlocks reports whether the file system of a path has almost no free space.
+func lacksBlocks(path string) (bool, error) {
 	const leastAvailable = 4 << 20
 	const leastFree = 32 << 20 // root may use more than is available, but ext4 keeps up to 16 MiB of that for itself
 	var st unix.Statfs_t
-	if err := unix.Statfs(dir, &st); err != nil {
-		return os.NewSyscallError("statfs", err)
+	if err := unix.Statfs(path, &st); err != nil {
+		return false, os.NewSyscallError("statfs", err)
 	}
-	lacksBlocks := int64(st.Bavail)*st.Bsize < leastAvailable && int64(st.Bfree)*st.Bsize < leastFree
-	lacksInodes := st.Files > 0 && st.Ffree == 0
-	if lacksBlocks || lacksInodes {
-		return unix.ENOSPC
-	}
-	return nil
+	return int64(st.Bavail)*st.Bsize < leastAvailable && int64(st.Bfree)*st.Bsize < leastFree, nil
 }
 
 // Clean deletes the disk that an interrupted trial has left, if any. It fails while a trial runs.

@@ -1,8 +1,8 @@
 // Package reserve holds some space of a file system for the writes that must succeed when it is full, because they
-// lead to free space. The space lies in several files: at a ZFS quota, ftruncate(2) fails with EDQUOT although it
-// shortens the file (seen with OpenZFS 2.3.9).
+// lead to free space. It holds inodes too. The space lies in several files: at a ZFS quota, ftruncate(2) fails with
+// EDQUOT although it shortens the file (seen with OpenZFS 2.3.9).
 //
-// The one rule for callers: call Grow from time to time, because nothing else replaces the space that was spent.
+// The one rule for callers: call Grow and GrowInodes from time to time, because nothing else replaces what was spent.
 package reserve
 
 import (
@@ -98,6 +98,9 @@ func (l layout) write(path string) error {
 // of write.
 func (d Dir) Spend(write func() error) error {
 	err := write()
+	if IsFull(err) && d.FreeInodes() {
+		err = write()
+	}
 	if !IsFull(err) {
 		return err
 	}
@@ -117,6 +120,7 @@ func (d Dir) Spend(write func() error) error {
 // FreeIfFull frees about one part if the disk is full. It prepares a step that writes several small files and cannot be
 // repeated. That step reports the error if the space is not enough.
 func (d Dir) FreeIfFull() {
+	d.FreeInodes()
 	l, available := d.fileSystem()
 	if l.parts == 0 || available > l.partSize {
 		return

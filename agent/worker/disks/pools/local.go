@@ -34,16 +34,22 @@ func (l *Local) Run(ctx context.Context) error {
 	_ = l.Trials.Clean(ctx, d) // otherwise the next trial does that
 	wait.Every(ctx.Done(), l.Interval, func() {
 		fault := ""
+		// A full disk is no cluster.LocalFault, because its containers can still migrate live.
 		switch err := l.Trials.Probe(ctx, d); {
-		case errors.Is(err, unix.ENOSPC): // no cluster.LocalFault, because its containers can still migrate live
+		case errors.Is(err, reserve.ErrNoInodes):
+			fault = "its disk is full: the data directory has no free inodes; delete files there"
+		case errors.Is(err, unix.ENOSPC):
 			fault = "its disk is full: the data directory has no space left"
 		case err != nil:
 			fault = cluster.LocalFault + unwritable(err).Error()
 		}
 		l.fault.Store(fault)
-		for grows := fault == ""; grows; {
-			grows = l.Reserve.Grow()
+		if fault != "" {
+			return
 		}
+		for l.Reserve.Grow() {
+		}
+		l.Reserve.GrowInodes()
 	})
 	return nil
 }

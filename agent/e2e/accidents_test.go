@@ -76,6 +76,33 @@ func TestFullDataDirectoryCostsASleeperNoMemory(t *testing.T) {
 	k.inside("web", "cat /dev/shm/mark")
 }
 
+// The data directory has space, so nothing else keeps the memory from being restored.
+func TestFullPoolOfAThinDiskCostsNoMemory(t *testing.T) {
+	k := ownLab(t, "full-thin", 1)
+	k.addDisk("host1")
+	k.vz("storage", "create", "thin", "--dir", ownDisk)
+	k.vz("volume", "create", "data", "--storage", "thin")
+	k.run("asleep", "busybox", "--disk", "32M", "--storage", "thin")
+	k.run("suspended", "busybox", "--volume", "data:/data")
+	for _, name := range []string{"asleep", "suspended"} {
+		k.inside(name, "touch /dev/shm/mark; httpd </dev/null >/dev/null 2>&1")
+	}
+	k.vz("sleep", "asleep")
+	k.vz("suspend", "suspended")
+
+	k.fillOwnDisk("host1")
+	k.on(lab.Outside, "curl --noproxy '*' -sm3 http://"+address(k.show("asleep")))
+	k.mustFail(1, []string{"no space is left"}, "resume", "suspended")
+	if state := k.show("asleep").State; state != cluster.Sleeping {
+		t.Errorf("the container is %s on a full disk", state)
+	}
+
+	k.mustOn("host1", "rm "+ownDisk+"/junk*; sync -f "+ownDisk)
+	k.vz("start", "suspended")
+	k.inside("suspended", "cat /dev/shm/mark && echo new >/data/file && sync /data/file")
+	k.inside("asleep", "cat /dev/shm/mark && echo new >/file && sync /file")
+}
+
 func TestCommandsAfterAFailedWakeCostNoMemory(t *testing.T) {
 	k := ownLab(t, "failed-wake", 2)
 	c := k.run("web", "busybox", "--host", "host2", "--disk", "64M")
@@ -102,6 +129,8 @@ func TestCommandsAfterAFailedWakeCostNoMemory(t *testing.T) {
 
 	k.vz("suspend", "web")
 	k.mustOn("host2", "mount --bind /bin/false "+config.FindProgram("criu"))
+	wantFailure("resume", "failed")
+	k.vz("suspend", "web")
 	wantFailure("resume", "failed")
 	k.waitFor("a migration between two attempts", recoveryTimeout, func() error {
 		if r := k.try("migrate", "web", "host1"); r.code != 0 {
@@ -152,6 +181,7 @@ func TestNetworkGetsAnotherSubnet(t *testing.T) {
 			"--publish", fmt.Sprint(8000+i, ":80"))
 		k.inside(name, "httpd -h /etc </dev/null >/dev/null 2>&1")
 	}
+	k.vz("snapshot", "create", "runs", "before", "--memory")
 	k.vz("sleep", "sleep")
 	k.vz("suspend", "suspend")
 	change := []string{"network", "set", "inner", "--pool", "10.91.0.0/24"}
@@ -174,6 +204,8 @@ func TestNetworkGetsAnotherSubnet(t *testing.T) {
 		})
 	}
 	k.inside("runs", "ip route | grep 'via 10.91.0.1' && ! ip address | grep 10.90.0")
+	k.vz("clone", "runs", "copy", "--memory", "--snapshot", "before")
+	k.inside("copy", "ip route | grep 'via 10.91.0.1' && ! (ip address; ip route) | grep 10.90.0")
 
 	k.vz("network", "create", "again", "--overlay", "--nat", "--pool", "10.90.0.0/24")
 	k.vz("network", "set", "inner", "--gateway", "10.91.0.2")
@@ -346,9 +378,15 @@ func TestContainersWaitForTheMountOfTheirHostDirectory(t *testing.T) {
 	}
 	k.inside("wakes", "touch /dev/shm/mark; httpd </dev/null >/dev/null 2>&1")
 	k.vz("sleep", "wakes")
+	other := dir + "-other" // no container has run with it
+	k.mustOn("host1", fmt.Sprintf("mkdir %s; mount --bind %s %[1]s", other, disk))
+	k.vz("create", "added", "--template", "busybox", "--host", "host1")
+	k.vz("set", "added", "--bind", other+":/site")
 	k.must(k.lab.PowerOff(t.Context(), "host1"))
 	k.must(k.lab.Start(t.Context(), "host1"))
 	k.waitForText("nothing is mounted on "+dir, "show", "boots")
+	k.mustFail(1, []string{"nothing is mounted on " + dir}, "clone", "boots", "copy", "--start")
+	k.mustFail(1, []string{"nothing is mounted on " + other}, "start", "added")
 	k.on(lab.Outside, "curl --noproxy '*' -sm2 http://"+address(k.show("wakes")))
 
 	k.mustOn("host1", fmt.Sprintf("mount --bind %s %s", disk, dir))

@@ -30,7 +30,7 @@ var damages = []struct {
 
 // notDamaged matches the disk images, saved memory, the files that are a user's, and all equal parts of the reserve
 // but one.
-var notDamaged = regexp.MustCompile(`\.img$|/saved/memory|/agent\.yaml$|/\.reserve/[1-9]`)
+var notDamaged = regexp.MustCompile(`\.img$|/saved/memory|/agent\.yaml$|/\.reserve/(inodes/)?[1-9]`)
 
 // damagedHost is the host whose files are damaged.
 const damagedHost = "host2"

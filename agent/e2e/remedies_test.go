@@ -150,9 +150,43 @@ func TestRemedyForALostDataDirectoryOfAVoter(t *testing.T) {
 	k.run("web", "busybox", "--host", "host3", "--disk", "16M")
 }
 
-// TestRemediesForAFullDisk takes back the space that each command frees.
+func TestRemedyForALostIdentity(t *testing.T) {
+	testenv.NeedLong(t)
+	k := ownLab(t, "no-identity", 2)
+	k.entry = "host1"
+	k.run("web", "busybox", "--host", "host2", "--disk", "16M")
+	k.inside("web", "echo kept >/note; sync")
+	k.must(k.lab.Kill(t.Context(), "host2", true))
+	k.mustOn("host2", "truncate -s 9 /var/lib/vzcluster/identity/*")
+	k.waitForOutput("web", true, "host", "leave", "host2", "--force", "--dry-run")
+	k.vz("show", "web")
+	k.eventually("host", "leave", "host2", "--force", "--yes")
+
+	k.mustOn("host2", "cd /var/lib/vzcluster; rm -r identity raft")
+	k.must(k.lab.Start(t.Context(), "host2"))
+	k.join("host2")
+	k.eventually("orphan", "adopt", "web")
+	k.vz("start", "web")
+	k.wantInside("web", "cat /note", "kept")
+}
+
 func TestRemediesForAFullDisk(t *testing.T) {
 	k := ownLab(t, "no-byte", 2)
+	k.followRemediesForAFullDisk(func() { k.fillOwnDisk("host2") }, "no space left")
+	k.awaitOn("host2", "test $(ls "+ownDisk+"/containers/volumes | wc -l) = 0") // cached copies give way too
+}
+
+func TestRemediesForADiskWithoutInodes(t *testing.T) {
+	k := ownLab(t, "no-inode", 2)
+	k.followRemediesForAFullDisk(func() {
+		k.mustOn("host2", "mountpoint "+ownDisk+"; cd "+ownDisk+`; last=$(df --output=iavail . | tail -n 1)
+			seq -f "junk$$-%g" $last | xargs -r touch || true`)
+	}, "no free inodes")
+}
+
+// followRemediesForAFullDisk calls fill to take back what each command frees on host2.
+func (k *kit) followRemediesForAFullDisk(fill func(), warning string) {
+	t := k.t
 	k.moveDataDirectory("host2")
 	for _, name := range []string{"live", "idle", "asleep", "junk"} {
 		k.run(name, "busybox", "--host", "host2", "--disk", "32M", "--wait-for-capacity")
@@ -172,19 +206,21 @@ func TestRemediesForAFullDisk(t *testing.T) {
 	if r := k.at("host2", nil, "template", "import", "spare", unpackBusybox(t, "spare")); r.code != 0 {
 		t.Fatal(r)
 	}
-	k.awaitOn("host2", "test -s "+ownDisk+"/containers/.reserve/7")
+	k.awaitOn("host2", "test -e "+ownDisk+"/containers/.reserve/inodes/255")
+	fill()
+	k.waitForText(warning, "status")
 	for _, command := range []string{
 		"exec live -- true", "migrate live host1", "stop idle", "migrate idle host1", "migrate asleep host1",
 		"snapshot rm -y junk old", "destroy -y junk", "trash empty -y", "template rm spare", "volume rm -y unused",
 		"set live --volume wanted:/data", "migrate fresh host1", "start fresh",
 	} {
-		k.fillOwnDisk("host2")
+		fill()
 		if r := k.try(strings.Fields(command)...); r.code != 0 {
 			t.Errorf("%s: %v", command, r)
 		}
 	}
 	k.awaitOn("host2", "test $(ls "+ownDisk+"/templates | wc -l) = 1")
-	k.awaitOn("host2", "test $(ls "+ownDisk+"/containers/volumes | wc -l) = 0")
+	k.awaitOn("host2", "! ls "+ownDisk+"/containers/volumes | grep -e unused -e wanted")
 	k.wantInside("live", "cat /data/note", "kept")
 	k.vz("start", "idle")
 	for name, file := range map[string]string{"live": "/dev/shm/note", "asleep": "/dev/shm/note", "idle": "/note"} {

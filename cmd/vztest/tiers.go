@@ -46,7 +46,7 @@ var extraEndToEnd = []string{
 	"TestRemediesForALostVoter", "TestDrainOfTheOnlyVoterWithAFullDisk",
 	"TestShutdownEndsAMigrationAndRefusesTheNext", "TestLateHostDirectoryCostsASleeperNoMemory",
 	"TestShutdownKeepsTheMemoryOfASwitch", "TestOldCopyIsDeletedFromAFullDisk",
-	"TestStoragePoolFreesAFullDataDirectory",
+	"TestStoragePoolFreesAFullDataDirectory", "TestRemediesForADiskWithoutInodes",
 }
 
 // extra lists the other tests of the third tier.

@@ -162,7 +162,9 @@ func TestReadCountsAndFindsTheTimer(t *testing.T) {
 
 func TestConnectionOfALostAddressIsNoActivity(t *testing.T) {
 	const line = "0: 0100000A:0050 0200000A:9000 01 00000000:00000000 00:00000000 00000000 0 0 77"
-	only := func(address string) map[netip.Addr]bool { return map[netip.Addr]bool{netip.MustParseAddr(address): true} }
+	only := func(address string) map[netip.Addr]bool {
+		return map[netip.Addr]bool{netip.MustParseAddr(address): true}
+	}
 	for name, c := range map[string]struct {
 		inside nested
 		counts bool

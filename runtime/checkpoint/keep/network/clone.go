@@ -43,8 +43,8 @@ func (l *Layout) Adapt(r runtime.Renaming) error {
 	return nil
 }
 
-// withinSubnets leaves out the addresses whose counterparts lie in another subnet. Their routes would lead to the former
-// subnet. The restore replaces such an address as after `network set`, and the kernel then deletes its routes.
+// withinSubnets leaves out the addresses whose counterparts lie in another subnet. Their routes would lead to the
+// former subnet. The restore replaces such an address as after `network set`, and the kernel then deletes its routes.
 func (l *Layout) withinSubnets(r runtime.Renaming) runtime.Renaming {
 	r.Addresses = maps.Clone(r.Addresses)
 	for _, entry := range l.Listed["address"] {

@@ -245,8 +245,13 @@ func (c *change) applySettings(ct model.Facts) bool {
 
 	for _, flag := range c.Flags {
 		switch name, value := splitFlag(flag); name {
-		case "storage", "bind":
+		case "storage":
 			ct[name] = value
+		case "bind":
+			ct[name] = value
+			if isTiedByDirectory(ct) {
+				ct.Forget("pin") // it is pinned to the host that it has at that moment
+			}
 		case "expires":
 			if value != "never" {
 				value = model.Without("never")

@@ -157,9 +157,15 @@ func unrestOf(c api.Container) string {
 		return fmt.Sprintf("is %s, and should be %s: %s", c.State, c.Desired, c.Detail)
 	case c.Trashed.IsZero() && c.Expires.HasPassed(time.Now().Add(time.Minute)):
 		return "has expired"
+	case c.Trashed.IsZero() && slices.ContainsFunc(c.Snapshots, isTemporary):
+		return "has the temporary snapshot of a clone"
 	}
 	return ""
 }
+
+// isTemporary reports whether the leader deletes a snapshot by itself. It does so within a second after the last
+// operation of the container, unless that is in the trash.
+func isTemporary(s api.Snapshot) bool { return strings.HasPrefix(s.Name, "clone-") }
 
 func stateOf(state string) string {
 	if state == string(cluster.Running) || state == string(cluster.Sleeping) {
@@ -182,7 +188,7 @@ func (o *observer) readWorld(ctx context.Context) (model.World, error) {
 	for _, c := range o.containers {
 		id := strconv.Itoa(c.ID)
 		seen.Put(model.Container, id, containerFacts(c))
-		for _, s := range c.Snapshots {
+		for _, s := range slices.DeleteFunc(slices.Clone(c.Snapshots), isTemporary) {
 			seen.Put(model.Snapshot, id+"/"+s.Name, model.Facts{commands.HasMemory: yesNo(s.Memory)})
 		}
 	}

@@ -148,9 +148,10 @@ func rules() []rule {
 		{"runtime/sys/stall", nil, everywhere},
 		{"runtime/sys/wait", nil, everywhere},
 		{"runtime/sys/inherited", nil, onHosts},
+		{"runtime/sys/confined", nil, onHosts},
 		{"runtime/sys/kernel", nil, onHosts},
 		{"runtime/sys/osthread", nil, onHosts},
-		{"runtime/sys/proc", []string{"runtime/sys/budget"}, onHosts},
+		{"runtime/sys/proc", []string{"runtime/sys/budget", "runtime/sys/confined"}, onHosts},
 		{"runtime/sys/socketpair", nil, onHosts},
 		{"runtime/sys/...", system, library},
 		{
@@ -414,7 +415,7 @@ func portableLeaves() []string {
 func hostLeaves() []string {
 	return []string{
 		"runtime/sys/inherited", "runtime/sys/kernel", "runtime/sys/osthread", "runtime/sys/proc",
-		"runtime/sys/socketpair",
+		"runtime/sys/confined", "runtime/sys/socketpair",
 	}
 }
 

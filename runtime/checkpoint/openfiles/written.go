@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/sys/confined"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -77,8 +78,8 @@ func eachSocketFile(init int, use func(path string)) {
 
 // resolve returns a path without symbolic links, or the path itself if its directory is missing.
 func resolve(root *os.File, path string) string {
-	dir, err := unix.Openat2(int(root.Fd()), filepath.Dir(path), &unix.OpenHow{
-		Flags: unix.O_PATH | unix.O_CLOEXEC, Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS,
+	dir, err := confined.Open(int(root.Fd()), filepath.Dir(path), unix.OpenHow{
+		Flags: unix.O_PATH, Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS,
 	})
 	if err != nil {
 		return path

@@ -6,6 +6,8 @@ import (
 	"strconv"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/confined"
 )
 
 // Ways in which Confined resolves a path.
@@ -26,16 +28,11 @@ type Confined struct {
 
 // OpenFile implements Root. Errors have the path as it is seen from the directory.
 func (c Confined) OpenFile(name string, flags int, mode os.FileMode) (*os.File, error) {
-	how := &unix.OpenHow{Flags: uint64(flags | unix.O_CLOEXEC), Mode: uint64(mode), Resolve: c.Resolve}
-	for {
-		n, err := unix.Openat2(fd(c.Dir), name, how)
-		if err == nil {
-			return os.NewFile(uintptr(n), name), nil
-		}
-		if err != unix.EAGAIN && err != unix.EINTR { // a concurrent rename
-			return nil, pathError("open", path.Join("/", name), err)
-		}
+	n, err := confined.Open(fd(c.Dir), name, unix.OpenHow{Flags: uint64(flags), Mode: uint64(mode), Resolve: c.Resolve})
+	if err != nil {
+		return nil, pathError("open", path.Join("/", name), err)
 	}
+	return os.NewFile(uintptr(n), name), nil
 }
 
 // Lookup opens an entry. It follows a symbolic link in the last element only if a slash follows it.

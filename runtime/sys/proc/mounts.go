@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/sys/budget"
+	"github.com/vzcluster/vzcluster/runtime/sys/confined"
 )
 
 // Mount is a mount in the mount namespace of a process.
@@ -112,13 +113,7 @@ func (m Mount) open(flags uint64) (fd int, err error) {
 
 // OpenAt is openat2 for a directory that a container controls. It follows no symbolic link.
 func OpenAt(dir int, name string, flags, resolve uint64) (int, error) {
-	how := unix.OpenHow{Flags: flags | unix.O_CLOEXEC, Resolve: resolve | unix.RESOLVE_NO_SYMLINKS}
-	for {
-		// EAGAIN means that a rename or mount raced with the lookup.
-		if fd, err := unix.Openat2(dir, name, &how); !errors.Is(err, unix.EAGAIN) && !errors.Is(err, unix.EINTR) {
-			return fd, err
-		}
-	}
+	return confined.Open(dir, name, unix.OpenHow{Flags: flags, Resolve: resolve | unix.RESOLVE_NO_SYMLINKS})
 }
 
 // DirEntry is a directory entry with its inode number, which package os does not return.

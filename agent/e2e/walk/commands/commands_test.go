@@ -62,6 +62,18 @@ func TestOutcomes(t *testing.T) {
 	}
 }
 
+func TestOverlappingDeletionsMayBothSucceed(t *testing.T) {
+	deletion := Result{Command: On("101", "destroy", "yes", "force", "now"), Outcome: Done}
+	w := sample()
+	worlds := model.Predict([]model.World{w}, Changes([]Result{deletion, deletion}, w))
+	if len(worlds) != 1 || worlds[0].Get(model.Container, "101") != nil {
+		t.Fatalf("the worlds are %v", worlds)
+	}
+	if later := model.Predict(worlds, Changes([]Result{deletion}, w)); len(later) != 0 {
+		t.Errorf("a later deletion may succeed too: %v", later)
+	}
+}
+
 func TestNoEffectPanicsOnADrawnCommand(t *testing.T) {
 	random := rand.New(rand.NewPCG(2, 2))
 	for range 500 {

@@ -107,7 +107,8 @@ func Changes(results []Result, seen model.World) (changes []model.Change) {
 
 func (r row) apply(c *change) bool {
 	if r.traits&ofContainer != 0 && c.ct == nil {
-		return false
+		joinsDeletion := c.Name == "destroy" && c.Has("now") && !c.alone // both commands wait for the same end
+		return joinsDeletion
 	}
 	if !c.alone {
 		for _, ct := range c.world.IDs(model.Container) {

@@ -70,6 +70,7 @@ func decompressBody(self, peer string, res *http.Response) error {
 		res.Body.Close()
 		return err
 	}
+	res.ContentLength = -1 // a length in the response is that of the compressed stream
 	res.Body = struct {
 		io.Reader
 		io.Closer

@@ -1,7 +1,9 @@
 package admin
 
 import (
+	"cmp"
 	"context"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -119,8 +121,10 @@ Example:
 			&cli.StringFlag{Name: "hook", Usage: "run '`NAME` maintain HOST' from hooks_dir on each drained host"}),
 		Action: command.WithClient(0,
 			-1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				hosts := cmp.Or(strings.Join(c.Args().Slice(), ", "), "all hosts")
 				return runPlan(ctx, e, c, planRun{
-					cl: cl, name: "maintenance", emptyText: "there is nothing to maintain",
+					cl: cl, name: "maintenance", emptyText: "the maintenance needs no migrations",
+					question: "maintain " + hosts + "?",
 					start: func(dry bool) (api.Operation, error) {
 						r := planRequest(c, dry)
 						r.Hosts = c.Args().Slice()

@@ -79,13 +79,8 @@ func runPlan(ctx context.Context, e *command.Env, c *cli.Context, p planRun) err
 	if refused != nil {
 		return refused
 	}
-	hasEffect := !plan.Empty() || p.question != ""
-	if c.Bool("save") && hasEffect {
-		op, err := p.start(false)
-		if err != nil {
-			return err
-		}
-		return showSavedPlan(e, c, op)
+	if c.Bool("save") {
+		return savePlan(e, c, p)
 	}
 	if !plan.Empty() {
 		if plan.Error != "" {
@@ -154,8 +149,16 @@ func planRequest(c *cli.Context, dry bool) api.PlanRequest {
 	}
 }
 
-// showSavedPlan prints a saved plan and how to approve it.
-func showSavedPlan(e *command.Env, c *cli.Context, op api.Operation) error {
+// savePlan saves a plan, and prints it and how to approve it. The leader saves no plan that has nothing to do. A plan
+// without migrations may still have work, such as the hook of a maintenance.
+func savePlan(e *command.Env, c *cli.Context, p planRun) error {
+	op, err := p.start(false)
+	if err != nil {
+		return err
+	}
+	if op.ID == "" {
+		return showPlan(e, c, op, p, nil)
+	}
 	e.Progressf("saved plan %[1]s; "+
 		"review it with 'vzcluster plan show %[1]s' and run it with 'vzcluster plan approve %[1]s'", op.ID)
 	v := view.Plan(op)

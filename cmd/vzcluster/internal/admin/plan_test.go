@@ -45,6 +45,41 @@ func TestPlansAreSavedAndActedOn(t *testing.T) {
 	}
 }
 
+// A plan without migrations can still run a hook, or wait for a migration that brings a container.
+func TestOnlyTheLeaderDecidesWhetherAPlanIsSaved(t *testing.T) {
+	nothing := api.Operation{Operation: cluster.Operation{Status: cluster.OpDone}}
+	saved := api.Operation{Operation: cluster.Operation{ID: "p1", Status: cluster.OpProposed}}
+	oneStep := nothing
+	oneStep.Steps = []cluster.Move{{Name: "web", From: "h1", To: "h2"}}
+	for line, route := range map[string]api.Route{
+		"maintain --save h1": api.RouteMaintain, "host drain --save h1": api.RouteDrain,
+		"rebalance --save": api.RouteRebalance, "consolidate --save": api.RouteConsolidate,
+	} {
+		run := func(preview, result api.Operation) clitest.Result {
+			return newAgent(t, map[api.Route]any{
+				route: clitest.Sequence(preview, result), api.RouteHosts: clitest.Hosts(),
+				api.RouteContainers: []api.Container{},
+			}).Run(strings.Fields(line)...)
+		}
+		if r := run(nothing, saved); r.Code != 0 || !strings.Contains(r.Stderr, "plan approve p1") {
+			t.Errorf("%s after an empty preview: %+v", line, r)
+		}
+		if r := run(oneStep, nothing); r.Code != 0 || strings.Contains(r.Stderr, "saved plan") {
+			t.Errorf("%s with nothing left to do: %+v", line, r)
+		}
+	}
+}
+
+func TestMaintenanceOfAnEmptyHostNeedsConfirmation(t *testing.T) {
+	f := newAgent(t, map[api.Route]any{
+		api.RouteMaintain: api.Operation{Operation: cluster.Operation{Status: cluster.OpDone}},
+	})
+	r := f.RunWith(clitest.OnTerminal, "n\n", "maintain", "--hook", "reboot", "h1")
+	if r.Code == 0 || !strings.Contains(r.Stderr, "maintain h1?") || len(f.Requests) != 1 {
+		t.Errorf("%+v after the requests %q", r, f.Requests)
+	}
+}
+
 func TestSettingsChangeOnlyGivenFlags(t *testing.T) {
 	s := api.Settings{
 		Policy: cluster.Policy{Placement: cluster.Pack}, Automation: cluster.Automation{Rebalance: true, Spare: 9},

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
@@ -51,6 +52,13 @@ func TestJournalStreamsAreRenamed(t *testing.T) {
 		return cmd.Process.Pid, func() { _ = cmd.Process.Kill(); _ = cmd.Wait() }
 	}
 	old, end := journal()
+	// Start returns when execve has closed the inherited descriptors. Linux sets the new name only after that.
+	for deadline := time.Now().Add(time.Minute); !isJournal(old); time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) {
+			end()
+			t.Fatalf("process %d did not get the name of journald", old)
+		}
+	}
 	name := streamName(old, 0)
 	if err := os.WriteFile(filepath.Join(directory, name), []byte("of a service"), 0o600); err != nil {
 		t.Fatal(err)

@@ -350,6 +350,27 @@ func TestAdmittedConnectionsContinue(t *testing.T) {
 	})
 }
 
+// A connection survives its first rule only if the peer answers a keepalive, because the server speaks first.
+func TestUnansweredKeepalivesAreRepeated(t *testing.T) {
+	testenv.NeedPrograms(t, "nft")
+	forBothVersions(t, func(f *firewallTest) {
+		client, server := f.open(f.peer, f.guarded, 22)
+		const dropFirstKeepalives = `table inet loss { chain input { type filter hook input priority 0;
+			tcp sport 22 numgen inc mod 1000 < 3 drop; }; }`
+		f.must(InNamespace(f.peer.pid, exec.Command("nft", dropFirstKeepalives).Run))
+		f.set(&runtime.Firewall{DenyOut: true})
+		f.says("after a loss", server, client)
+
+		// The peer has just answered. Linux lets it ignore the keepalives of the next 500 ms.
+		f.set(nil)
+		f.must(InNamespace(f.guarded.pid, func() error {
+			return os.WriteFile("/proc/sys/net/ipv4/tcp_invalid_ratelimit", []byte("0"), 0)
+		}))
+		f.set(&runtime.Firewall{DenyOut: true})
+		f.says("after the peer's rate limit", server, client)
+	})
+}
+
 func TestClosedConnectionsExpireSoon(t *testing.T) {
 	testenv.NeedPrograms(t, "nft")
 	forBothVersions(t, func(f *firewallTest) {

@@ -43,7 +43,7 @@ func Reset(ctx context.Context, all []runtime.Flow) (err error) {
 		return nil
 	}
 	return withSender(untrackedMark, func(s sender) error {
-		answers, err := capture(false)
+		answers, err := capture(arriving)
 		if err != nil {
 			return err
 		}
@@ -217,24 +217,45 @@ const (
 	bufferSize  = 64 << 20 // bytes; a limit, not an allocation
 )
 
-// capture returns a socket that reads the small packets that arrive on any interface, before NAT, and optionally those
-// that leave.
-func capture(outgoing bool) (*os.File, error) {
-	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
-	if err != nil {
-		return nil, err
-	}
-	f := os.NewFile(uintptr(fd), "packets")
+// traffic selects the packets of a capture.
+type traffic int
+
+const (
+	arriving       traffic = iota // on any interface, before NAT
+	beyondLoopback                // in both directions; the probes for local ends pass the loopback interface
+)
+
+// filter returns a classic BPF program that accepts small packets.
+func (t traffic) filter() []unix.SockFilter {
+	const hardwareType = 0xfffff000 + 28 // SKF_AD_OFF + SKF_AD_HATYPE in linux/filter.h
 	small := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_LEN},
 		{Code: unix.BPF_JMP | unix.BPF_JGT | unix.BPF_K, K: maxCaptured, Jt: 1},
 		{Code: unix.BPF_RET | unix.BPF_K, K: maxCaptured},
 		{Code: unix.BPF_RET | unix.BPF_K},
 	}
+	if t == arriving {
+		return small
+	}
+	return append([]unix.SockFilter{
+		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: hardwareType},
+		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: unix.ARPHRD_LOOPBACK, Jf: 1},
+		{Code: unix.BPF_RET | unix.BPF_K},
+	}, small...)
+}
+
+// capture returns a socket that reads the small packets of some traffic.
+func capture(of traffic) (*os.File, error) {
+	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	if err != nil {
+		return nil, err
+	}
+	f := os.NewFile(uintptr(fd), "packets")
+	filter := of.filter()
 	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, bufferSize)
 	err = unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER,
-		&unix.SockFprog{Len: uint16(len(small)), Filter: &small[0]})
-	if err == nil && !outgoing {
+		&unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]})
+	if err == nil && of == arriving {
 		err = unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1)
 	}
 	if err == nil {

@@ -144,6 +144,9 @@ func (c SetPlan) apply(s *State) (any, error) {
 		if err := s.checkNoOtherPlan(&op); err != nil {
 			return nil, err
 		}
+		if old.Status == cluster.OpProposed && old.Maintenance != nil {
+			op.Maintenance = s.withCurrentHostState(*old.Maintenance)
+		}
 	case c.Status == cluster.OpPaused && old.Status == cluster.OpRunning:
 	default:
 		return nil, cluster.Refuse(cluster.ErrConflict, "the %s %s is %s and cannot become %s", old.Kind, old.ID,
@@ -151,6 +154,17 @@ func (c SetPlan) apply(s *State) (any, error) {
 	}
 	s.putOperation(&op)
 	return &op, nil
+}
+
+// withCurrentHostState updates a maintenance that has waited for approval. Its host may have been cordoned meanwhile.
+func (s *State) withCurrentHostState(m cluster.Maintenance) *cluster.Maintenance {
+	if len(m.Hosts) == 0 {
+		return &m
+	}
+	if h := s.Host(m.Hosts[0]); h != nil {
+		m.State = h.State
+	}
+	return &m
 }
 
 // activePlan returns a plan whose steps may change.

@@ -33,7 +33,7 @@ func (ex *Executor) nextMaintenanceStage(ctx context.Context, plan *cluster.Oper
 		if err := ex.waitForReturn(ctx, plan.ID, host); err != nil || !ex.isRunning(plan.ID) {
 			return false, err
 		}
-		if err := ex.Power.SetHostState(ctx, host, maint.State, ""); err != nil {
+		if err := ex.undoCordon(ctx, host, maint.State); err != nil {
 			return false, err
 		}
 		maint.Stage = cluster.MaintenanceFill
@@ -52,6 +52,16 @@ func (ex *Executor) nextMaintenanceStage(ctx context.Context, plan *cluster.Oper
 	maint.State = next.State
 	maint.Boot = ""
 	return true, ex.extend(ctx, plan, nil, &maint)
+}
+
+// undoCordon activates a host that its maintenance has cordoned. Any other state is a person's decision, and remains.
+func (ex *Executor) undoCordon(ctx context.Context, host string, before cluster.HostState) error {
+	h := ex.Store.State().Host(host)
+	isCordoned := h != nil && h.State == cluster.HostCordoned
+	if !isCordoned || before == cluster.HostCordoned {
+		return nil
+	}
+	return ex.Power.SetHostState(ctx, host, cluster.HostActive, "")
 }
 
 // drainForMaintenance cordons and drains the current host. Once it is empty, the plan advances to the hook or pauses.

@@ -115,6 +115,49 @@ func TestHostDiesBeforeItsDrain(t *testing.T) {
 	})
 }
 
+// A person's decision about a host outlasts a maintenance that was planned before it.
+func TestMaintenanceKeepsLaterHostState(t *testing.T) {
+	t.Parallel()
+	_, hosts := agenttest.NewCluster(t, 3)
+	h, ctx := hosts[0], t.Context()
+	h.WaitForThreeVoters()
+	set := func(to cluster.HostState) {
+		t.Helper()
+		_, err := h.SetHostState(ctx, "host2", to)
+		agenttest.Must(t, err)
+	}
+	const active, cordoned = cluster.HostActive, cluster.HostCordoned
+	for _, c := range []struct{ saved, approved, paused, want cluster.HostState }{
+		{saved: active, approved: cordoned, want: cordoned},
+		{saved: cordoned, approved: active, want: active},
+		{saved: cordoned, approved: cordoned, paused: active, want: active},
+	} {
+		set(c.saved)
+		op, err := h.Maintain(ctx, api.PlanRequest{Hosts: []string{"host2"}, Save: true})
+		agenttest.Must(t, err)
+		set(c.approved)
+		_, err = h.ActOnPlan(ctx, op.ID, "approve")
+		agenttest.Must(t, err)
+		agenttest.Eventually(t, "the plan pauses", func() error {
+			if now, err := h.Operation(ctx, op.ID, 0); err != nil || now.Status != cluster.OpPaused {
+				return fmt.Errorf("it is %s, %w", now.Status, errors.Join(err))
+			}
+			return nil
+		})
+		if c.paused != "" {
+			set(c.paused)
+		}
+		_, err = h.ActOnPlan(ctx, op.ID, "resume")
+		agenttest.Must(t, err)
+		op = h.Finished(op.ID)
+		all, err := h.Hosts(ctx)
+		agenttest.Must(t, err)
+		if op.Status != cluster.OpDone || all[1].State != c.want {
+			t.Errorf("%+v: the plan is %s, and %s is %s", c, op.Status, all[1].Name, all[1].State)
+		}
+	}
+}
+
 // Two containers that do not fit on the same host swap hosts through a third one.
 func TestRequestedSwapUsesThirdHost(t *testing.T) {
 	t.Parallel()

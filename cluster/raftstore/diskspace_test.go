@@ -72,9 +72,8 @@ func TestFullDiskOfTheLeader(t *testing.T) {
 			func() bool { return stores[2].IsLeader() })
 		disks[1].full.Store(false)
 		mustApply(t, leaderOf(t, stores[2], stores[1]), tokenCommand(string("ab"[round])))
-		if stores[0].IsLeader() {
-			t.Error("the one without space leads")
-		}
+		// The other two elect and commit without it, so it can learn of their term later.
+		eventually(t, "the one without space steps down", func() bool { return !stores[0].IsLeader() })
 		disks[0].full.Store(false)
 		for _, s := range stores {
 			eventually(t, s.cfg.Name+" catches up", func() bool { return hasToken(s, string("ab"[round])) })

@@ -117,6 +117,34 @@ func TestKernelWaitsForTheChoiceOfAVictim(t *testing.T) {
 	wantKills(t, m, ct+1, kills.Load())
 }
 
+// While the host stays short, the kernel kills the next decoy as soon as the last has exited. Each kill must lead to a
+// call and to a new decoy, or else the kernel runs out of decoys and kills the neighbor.
+func TestLastingShortageUsesOneDecoyPerCall(t *testing.T) {
+	const rounds, reaperDelay = 40, 2 * time.Second
+	victim := make(chan int, 1)
+	var calls, killedDecoys atomic.Int64
+	m := shortHost(t, func(m *Manager) bool {
+		if calls.Add(1) != rounds {
+			return true
+		}
+		killedDecoys.Store(keyOrZero(m.memory.at(m.parent, "decoys"), m.memory.kills, "oom_kill"))
+		return m.Kill(ct+1, <-victim, func() {}) == nil
+	})
+	startHog(t, m, m.Path(ct), 32, 1000).filled()
+
+	began := time.Now()
+	worker := startHog(t, m, m.Path(ct+1), 48, 0)
+	victim <- worker.Process.Pid
+	if worker.filled() {
+		t.Error("the worker has got memory that the host lacks")
+	}
+	reaped := int64(time.Since(began) / reaperDelay) // the kernel does not wait longer for one decoy
+	if killed := killedDecoys.Load(); killed > rounds+reaped {
+		t.Errorf("the kernel has killed %d decoys for %d calls", killed, rounds)
+	}
+	wantKills(t, m, ct, 0)
+}
+
 func TestKernelChoosesIfNothingIsFreed(t *testing.T) {
 	m := shortHost(t, func(*Manager) bool { return false })
 	if startHog(t, m, m.Path(ct), 80, 0).filled() {

@@ -51,6 +51,9 @@ func (t *Trap) Run(ctx context.Context) error {
 	defer t.endAll()
 	handled := t.Kills()
 	for ctx.Err() == nil {
+		// The kernel counts a kill before it sends the signal, so the count below includes all of these decoys. One
+		// that is killed later must stay: the kernel would take the next as soon as it has exited, and none would remain.
+		killed := t.killedDecoys()
 		switch {
 		case t.Kills() != handled: // it does not rise if another program has killed a decoy
 			if !t.Free() {
@@ -58,14 +61,14 @@ func (t *Trap) Run(ctx context.Context) error {
 				_ = wait.Sleep(ctx, kernelsTurn)
 			}
 			handled = t.Kills()
-		case t.alive() < decoys: // one at a time, because that is slow on a busy host
+		case len(t.decoys)-len(killed) < decoys: // one at a time, because that is slow on a busy host
 			d, err := t.start()
 			if err != nil {
 				return fmt.Errorf("failed to start a decoy for the OOM killer: %w", err)
 			}
 			t.decoys = append(t.decoys, d)
 		default:
-			t.endKilled()
+			t.end(killed)
 			select {
 			case <-ctx.Done():
 			case <-t.killed:
@@ -75,24 +78,16 @@ func (t *Trap) Run(ctx context.Context) error {
 	return nil
 }
 
-func (t *Trap) alive() (n int) {
-	for _, d := range t.decoys {
-		if !d.killed.Load() {
-			n++
-		}
-	}
-	return n
+func (t *Trap) killedDecoys() []*decoy {
+	return slices.DeleteFunc(slices.Clone(t.decoys), func(d *decoy) bool { return !d.killed.Load() })
 }
 
-// endKilled lets the killed decoys exit. Until then they hold back the next OOM kill.
-func (t *Trap) endKilled() {
-	t.decoys = slices.DeleteFunc(t.decoys, func(d *decoy) bool {
-		killed := d.killed.Load()
-		if killed {
-			d.end()
-		}
-		return killed
-	})
+// end lets killed decoys exit. Until then they hold back the next OOM kill.
+func (t *Trap) end(killed []*decoy) {
+	for _, d := range killed {
+		d.end()
+	}
+	t.decoys = slices.DeleteFunc(t.decoys, func(d *decoy) bool { return slices.Contains(killed, d) })
 }
 
 func (t *Trap) endAll() {

@@ -58,7 +58,11 @@ func (ex *Executor) nextMaintenanceStage(ctx context.Context, plan *cluster.Oper
 func (ex *Executor) undoCordon(ctx context.Context, host string, before cluster.HostState) error {
 	h := ex.Store.State().Host(host)
 	isCordoned := h != nil && h.State == cluster.HostCordoned
-	if !isCordoned || before == cluster.HostCordoned {
+	if !isCordoned {
+		return nil
+	}
+	byPerson := before == cluster.HostCordoned || h.Detail != "" // the plan's own cordon has no reason
+	if byPerson {
 		return nil
 	}
 	return ex.Power.SetHostState(ctx, host, cluster.HostActive, "")

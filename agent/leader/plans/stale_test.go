@@ -138,12 +138,7 @@ func TestMaintenanceKeepsLaterHostState(t *testing.T) {
 		set(c.approved)
 		_, err = h.ActOnPlan(ctx, op.ID, "approve")
 		agenttest.Must(t, err)
-		agenttest.Eventually(t, "the plan pauses", func() error {
-			if now, err := h.Operation(ctx, op.ID, 0); err != nil || now.Status != cluster.OpPaused {
-				return fmt.Errorf("it is %s, %w", now.Status, errors.Join(err))
-			}
-			return nil
-		})
+		waitUntilPaused(t, h, op.ID)
 		if c.paused != "" {
 			set(c.paused)
 		}
@@ -156,6 +151,47 @@ func TestMaintenanceKeepsLaterHostState(t *testing.T) {
 			t.Errorf("%+v: the plan is %s, and %s is %s", c, op.Status, all[1].Name, all[1].State)
 		}
 	}
+}
+
+// A person finds a defect during the maintenance, and cordons the host. The containers must not return to it.
+func TestCordonDuringMaintenanceRemains(t *testing.T) {
+	t.Parallel()
+	_, hosts := agenttest.NewCluster(t, 3)
+	h, ctx := hosts[0], t.Context()
+	h.WaitForThreeVoters()
+	h.RunOn("host2", "web", 100<<20)
+	for _, want := range []cluster.HostState{cluster.HostActive, cluster.HostCordoned} {
+		op, err := h.Maintain(ctx, api.PlanRequest{Hosts: []string{"host2"}})
+		agenttest.Must(t, err)
+		waitUntilPaused(t, h, op.ID)
+		if want == cluster.HostCordoned {
+			_, err = h.SetHostState(ctx, "host2", want)
+			agenttest.Must(t, err)
+		}
+		_, err = h.ActOnPlan(ctx, op.ID, "resume")
+		agenttest.Must(t, err)
+		op = h.Finished(op.ID)
+
+		all, err := h.Hosts(ctx)
+		agenttest.Must(t, err)
+		web, err := h.Container(ctx, "web")
+		agenttest.Must(t, err)
+		returned := web.Host == "host2"
+		if op.Status != cluster.OpDone || all[1].State != want || returned != (want == cluster.HostActive) {
+			t.Errorf("the plan is %s (%s), host2 is %s instead of %s, and web is on %s",
+				op.Status, op.Error, all[1].State, want, web.Host)
+		}
+	}
+}
+
+func waitUntilPaused(t *testing.T, h *agenttest.Host, plan string) {
+	t.Helper()
+	agenttest.Eventually(t, "the plan pauses", func() error {
+		if now, err := h.Operation(t.Context(), plan, 0); err != nil || now.Status != cluster.OpPaused {
+			return fmt.Errorf("it is %s, %w", now.Status, errors.Join(err))
+		}
+		return nil
+	})
 }
 
 // Two containers that do not fit on the same host swap hosts through a third one.

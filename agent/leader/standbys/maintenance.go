@@ -21,11 +21,7 @@ func awaitedHost(s *state.State, c *cluster.Container, now time.Time) string {
 		if e.What != cluster.EventMoved {
 			continue
 		}
-		maintains := func(op *cluster.Operation) bool {
-			m := op.Maintenance
-			return m != nil && !op.Final() && m.Stage != cluster.MaintenanceFill && m.Hosts[m.CurrentHost] == e.From
-		}
-		if cluster.Age(e.At, now) < shortMaintenance && slices.ContainsFunc(s.Operations(), maintains) {
+		if cluster.Age(e.At, now) < shortMaintenance && s.InMaintenance(e.From) {
 			return e.From
 		}
 		break

@@ -52,7 +52,7 @@ func (t *Trap) Run(ctx context.Context) error {
 	handled := t.Kills()
 	for ctx.Err() == nil {
 		// The kernel counts a kill before it sends the signal, so the count below includes all of these decoys. One
-		// that is killed later must stay: the kernel would take the next as soon as it has exited, and none would remain.
+		// that is killed later must stay until it is replaced, because the kernel takes the next when it exits.
 		killed := t.killedDecoys()
 		switch {
 		case t.Kills() != handled: // it does not rise if another program has killed a decoy

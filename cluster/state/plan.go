@@ -83,20 +83,6 @@ func (s *State) PreemptionFor(id int) *cluster.Operation {
 	return nil
 }
 
-// InMaintenance reports whether a maintenance is draining a host, running its hook or waiting for its return.
-func (s *State) InMaintenance(host string) bool {
-	for _, o := range s.operations {
-		m := o.Maintenance
-		if m == nil || !o.Active() || m.Stage == cluster.MaintenanceFill {
-			continue
-		}
-		if m.Hosts[m.CurrentHost] == host {
-			return true
-		}
-	}
-	return false
-}
-
 // maxProposals limits the plans that await approval. The oldest is dropped first.
 const maxProposals = 50
 

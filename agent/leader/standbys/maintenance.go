@@ -21,7 +21,11 @@ func awaitedHost(s *state.State, c *cluster.Container, now time.Time) string {
 		if e.What != cluster.EventMoved {
 			continue
 		}
-		if cluster.Age(e.At, now) < shortMaintenance && s.InMaintenance(e.From) {
+		maintains := func(op *cluster.Operation) bool {
+			m := op.Maintenance
+			return m != nil && !op.Final() && m.Stage != cluster.MaintenanceFill && m.Hosts[m.CurrentHost] == e.From
+		}
+		if cluster.Age(e.At, now) < shortMaintenance && slices.ContainsFunc(s.Operations(), maintains) {
 			return e.From
 		}
 		break

@@ -35,7 +35,7 @@ const (
 
 // Trap keeps decoys in a memory cgroup. They are chosen when any cgroup above it, or the machine, runs out of memory.
 type Trap struct {
-	// Enter moves a process into the cgroup, and Kills returns the number of OOM kills in it.
+	// Enter moves a process into the cgroup, and Kills returns the number of OOM kills in it, or 0 on an error.
 	Enter func(pid int) error
 	Kills func() int64
 	// Free is called while the kernel waits. It reports whether it has freed memory.
@@ -55,12 +55,12 @@ func (t *Trap) Run(ctx context.Context) error {
 		// that is killed later must stay until it is replaced, because the kernel takes the next when it exits.
 		killed := t.killedDecoys()
 		switch {
-		case t.Kills() != handled: // it does not rise if another program has killed a decoy
+		case t.Kills() > handled: // it does not rise if another program has killed a decoy
 			if !t.Free() {
 				t.endAll()
 				_ = wait.Sleep(ctx, kernelsTurn)
 			}
-			handled = t.Kills()
+			handled = max(handled+1, t.Kills())
 		case len(t.decoys)-len(killed) < decoys: // one at a time, because that is slow on a busy host
 			d, err := t.start()
 			if err != nil {

@@ -53,11 +53,7 @@ func (ha *hostAPI) handleHosts(*http.Request) (any, error) {
 }
 
 func (ha *hostAPI) handleHostState(r *http.Request, req api.HostStateRequest) (any, error) {
-	change := state.SetHostState{Name: r.PathValue("host"), State: req.State}
-	if req.State == cluster.HostCordoned && ha.Store.State().InMaintenance(change.Name) {
-		change.Detail = "requested by a user" // the maintenance undoes only a cordon without a reason
-	}
-	h, err := store.CommitAs[*cluster.Host](r.Context(), ha.Store, change)
+	h, err := ha.Power.SetByUser(r.Context(), r.PathValue("host"), req.State)
 	if err != nil {
 		return nil, err
 	}

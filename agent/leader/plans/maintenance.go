@@ -33,8 +33,10 @@ func (ex *Executor) nextMaintenanceStage(ctx context.Context, plan *cluster.Oper
 		if err := ex.waitForReturn(ctx, plan.ID, host); err != nil || !ex.isRunning(plan.ID) {
 			return false, err
 		}
-		if err := ex.undoCordon(ctx, host, maint.State); err != nil {
-			return false, err
+		if maint.State != cluster.HostCordoned {
+			if err := ex.Power.UndoCordon(ctx, host); err != nil {
+				return false, err
+			}
 		}
 		maint.Stage = cluster.MaintenanceFill
 		return true, ex.extend(ctx, plan, ex.returnSteps(plan, maint), &maint)
@@ -52,20 +54,6 @@ func (ex *Executor) nextMaintenanceStage(ctx context.Context, plan *cluster.Oper
 	maint.State = next.State
 	maint.Boot = ""
 	return true, ex.extend(ctx, plan, nil, &maint)
-}
-
-// undoCordon activates a host that its maintenance has cordoned. Any other state is a person's decision, and remains.
-func (ex *Executor) undoCordon(ctx context.Context, host string, before cluster.HostState) error {
-	h := ex.Store.State().Host(host)
-	isCordoned := h != nil && h.State == cluster.HostCordoned
-	if !isCordoned {
-		return nil
-	}
-	byPerson := before == cluster.HostCordoned || h.Detail != "" // the plan's own cordon has no reason
-	if byPerson {
-		return nil
-	}
-	return ex.Power.SetHostState(ctx, host, cluster.HostActive, "")
 }
 
 // drainForMaintenance cordons and drains the current host. Once it is empty, the plan advances to the hook or pauses.

@@ -35,6 +35,8 @@ type Controller struct {
 	handing   sync.Map // host -> time.Time since when its parking waits for a floating address
 	switching sync.Map // set of the hosts whose power is being switched
 	running   sync.WaitGroup
+
+	cordons sync.Mutex // keeps a user's cordon from falling between the check and the commit of UndoCordon
 }
 
 // Wait blocks until the switches that Tick started have returned.
@@ -138,6 +140,29 @@ func (pc *Controller) Cordon(ctx context.Context, host string) error {
 	_, err := store.CommitAs[*cluster.Host](ctx, pc.Store,
 		state.SetHostState{Name: host, State: cluster.HostCordoned, At: time.Now().UTC()})
 	return err
+}
+
+// UndoCordon activates a host that Cordon has cordoned, unless a user has set its state since.
+func (pc *Controller) UndoCordon(ctx context.Context, host string) error {
+	pc.cordons.Lock()
+	defer pc.cordons.Unlock()
+	h := pc.Store.State().Host(host)
+	cordonedByPlan := h != nil && h.State == cluster.HostCordoned && h.Detail == ""
+	if !cordonedByPlan {
+		return nil
+	}
+	return pc.SetHostState(ctx, host, cluster.HostActive, "")
+}
+
+// SetByUser cordons or activates a host. The cordon has a reason, which protects it from UndoCordon.
+func (pc *Controller) SetByUser(ctx context.Context, host string, to cluster.HostState) (*cluster.Host, error) {
+	pc.cordons.Lock()
+	defer pc.cordons.Unlock()
+	change := state.SetHostState{Name: host, State: to}
+	if to == cluster.HostCordoned {
+		change.Detail = "requested by a user"
+	}
+	return store.CommitAs[*cluster.Host](ctx, pc.Store, change)
 }
 
 // Tick advances the hosts that are being parked or woken. Power switches run in the background, one per host.

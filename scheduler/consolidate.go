@@ -141,6 +141,10 @@ func (c *consolidation) blocker(host int, h HostView) string {
 	if h.RecentlyOpened && len(c.on[host]) > 0 {
 		return h.Name + " was uncordoned or woken too recently"
 	}
+	staysOn := c.snap.MustPark && h.Power == ""
+	if staysOn && len(c.on[host]) > 0 {
+		return h.Name + " has no power method"
+	}
 	for _, i := range c.model.largestFirst(c.containers, host) {
 		if c.model.items[i].fixed {
 			return fmt.Sprintf("%s holds %s: %s", h.Name, c.containers[i].Name, c.snap.autoMoveBlocker(c.containers[i]))

@@ -89,6 +89,7 @@ type Snapshot struct {
 	Seed        uint64        // breaks ties between hosts; 0: by name
 	Uses        map[int]Use   // measured use by CTID; a missing container counts as idle
 	MayRestart  bool          // as a last resort, a plan may restart containers for another CPU class or kernel
+	MustPark    bool          // a consolidation empties only hosts that have a power method
 	cores       map[int]int64 // original cores of the containers whose limits atPeak raised
 	keepApart   bool          // see Model.keepApart
 	useHeadroom bool          // see Model.lendHeadroom

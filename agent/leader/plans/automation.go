@@ -121,11 +121,13 @@ func (au *Automation) SteadySnapshot(a cluster.Automation, now time.Time) schedu
 func (au *Automation) consolidation(s *state.State, a cluster.Automation, now time.Time) scheduler.Plan {
 	snap := au.SteadySnapshot(a, now)
 	var parked []string
+	plan := consolidate
 	if a.Park {
+		plan = consolidateToPark
 		parked = slices.DeleteFunc(wakeable(s), func(host string) bool { return failedToFill(s, host, now) })
 	}
 	return scheduler.NextConsolidation(snap, a.Spare, parked,
-		func(snap scheduler.Snapshot, limit int) scheduler.Plan { return consolidate(s, snap, limit, parked) })
+		func(snap scheduler.Snapshot, limit int) scheduler.Plan { return plan(s, snap, limit, parked) })
 }
 
 // wakeBackoff is how long automatic plans do not wake a host that a plan failed to fill. Otherwise a lasting fault

@@ -31,6 +31,25 @@ func consolidate(s *state.State, snap scheduler.Snapshot, limit int, parked []st
 	return waking
 }
 
+// consolidateToPark is consolidate for a plan that parks the hosts that it frees. It empties a host without a power
+// method only if leaving all such hosts in use would not park more of the others.
+func consolidateToPark(s *state.State, snap scheduler.Snapshot, limit int, parked []string) scheduler.Plan {
+	plan := consolidate(s, snap, limit, parked)
+	staysOn := func(host string) bool {
+		h := s.Host(host)
+		return h == nil || h.Power.Method == ""
+	}
+	parkable := slices.DeleteFunc(slices.Clone(plan.Freed), staysOn)
+	if len(parkable) == len(plan.Freed) {
+		return plan
+	}
+	snap.MustPark = true
+	if parking := consolidate(s, snap, limit, parked); len(parking.Freed) > len(parkable) {
+		return parking
+	}
+	return plan
+}
+
 // wakeable returns the parked hosts that can be powered on.
 func wakeable(s *state.State) (hosts []string) {
 	for _, h := range s.Workers() {

@@ -66,7 +66,7 @@ func (pl *Planner) Consolidate(ctx context.Context, req api.PlanRequest) (*clust
 			if !req.Park {
 				return consolidate(s, snap, req.Max, nil)
 			}
-			return consolidate(s, snap, req.Max, wakeable(s))
+			return consolidateToPark(s, snap, req.Max, wakeable(s))
 		})
 }
 

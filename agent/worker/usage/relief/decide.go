@@ -29,6 +29,11 @@ func (c container) withinGuarantee() bool { return c.guarantee > 0 && c.Used <= 
 
 func (h host) level(percent int64) int64 { return h.fill.Size / 100 * percent }
 
+// reliefComes reports whether a migration is about to free memory.
+func (h host) reliefComes() bool {
+	return slices.ContainsFunc(h.containers, func(c container) bool { return c.leaving })
+}
+
 const (
 	// throttlePercent is the level up to which nothing is throttled.
 	throttlePercent = 80
@@ -72,7 +77,7 @@ func nextBrakes(h host, brakes map[int]brake, now time.Time) map[int]brake {
 		}
 	}
 	budget := (h.level(ceilingPercent) - h.fill.Used) / int64(scheduler.Lookahead/time.Second)
-	reliefComes := slices.ContainsFunc(h.containers, func(c container) bool { return c.leaving })
+	reliefComes := h.reliefComes()
 	for _, c := range growing {
 		allowed := max(budget/int64(len(growing)), leastRate)
 		b, braked := brakes[c.id]
@@ -148,26 +153,37 @@ const (
 	thrashPercent, thrashBytes = 2, 128 << 20
 	thrashTime, killPause      = 5 * time.Second, time.Second
 	thrashRefaults             = 1 << 20
+	// longestStall is how long a host may thrash while a migration is about to free memory.
+	longestStall = 2 * time.Minute
 )
 
 // thrashing finds a host that is out of memory while the kernel kills nothing. The kernel can go on for minutes to drop
 // the executables of the containers and to read them again, and all containers stall meanwhile.
 type thrashing struct {
-	due      time.Time // zero while memory is available
+	since    time.Time // zero while memory is available
+	due      time.Time // likewise
 	refaults int64     // at the start
 }
 
-// lasts adds a reading, and reports whether a process must be killed.
-func (t *thrashing) lasts(r monitor.Reading, now time.Time) bool {
+// lasts adds a reading, and reports whether a process must be killed. A throttle on cgroup v2 drops executables too, so
+// a host that waits for a migration can look like one that nothing helps.
+func (t *thrashing) lasts(r monitor.Reading, reliefComes bool, now time.Time) bool {
 	if r.Available >= min(r.Fill.Size/100*thrashPercent, thrashBytes) {
 		*t = thrashing{}
+		return false
+	}
+	since := cmp.Or(t.since, now)
+	restarted := thrashing{since: since, due: now.Add(thrashTime), refaults: r.Refaulted}
+	waitsForRelief := reliefComes && now.Sub(since) < longestStall
+	if waitsForRelief {
+		*t = restarted // the memory is free only a moment after the migration
 		return false
 	}
 	if now.Before(t.due) {
 		return false
 	}
 	thrashed := !t.due.IsZero() && r.Refaulted-t.refaults >= thrashRefaults
-	*t = thrashing{due: now.Add(thrashTime), refaults: r.Refaulted}
+	*t = restarted
 	return thrashed
 }
 

@@ -119,14 +119,21 @@ func TestThrottleWaitsForAMigration(t *testing.T) {
 func TestThrashing(t *testing.T) {
 	for name, c := range map[string]struct {
 		available, refaults int64 // MiB, and pages per second
+		migrates            int   // for how many seconds a container is leaving
 		want                int   // the second of the first kill
-	}{"thrashes": {10, 1000, 5}, "full and calm": {10, 1, -1}, "reads files": {30, 1000, -1}} {
+	}{
+		"thrashes":                   {10, 1000, 0, 5},
+		"full and calm":              {10, 1, 0, -1},
+		"reads files":                {30, 1000, 0, -1},
+		"a migration does not help":  {10, 1000, 51, 55},
+		"a migration takes too long": {10, 1000, 600, 124},
+	} {
 		var watch thrashing
 		got := -1
 		for second := 0; second < 600 && got < 0; second++ {
 			r := monitor.Reading{Fill: hostWith().fill, Available: c.available * mib}
 			r.Refaulted = c.refaults * 4096 * int64(second)
-			if watch.lasts(r, time.Unix(int64(second), 0)) {
+			if watch.lasts(r, second < c.migrates, time.Unix(int64(second), 0)) {
 				got = second
 			}
 		}

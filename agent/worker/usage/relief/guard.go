@@ -112,7 +112,7 @@ func (g *Reliever) step(now time.Time) (short bool) {
 		g.applyBrakes(nil)
 		return false
 	}
-	if g.thrashing.lasts(r, now) && g.Killer.kill(true) {
+	if g.thrashing.lasts(r, h.reliefComes(), now) && g.Killer.kill(true) {
 		g.thrashing.killed(time.Now())
 	}
 	brakes := nextBrakes(h, g.brakes, now)

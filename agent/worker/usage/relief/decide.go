@@ -160,8 +160,8 @@ const (
 // thrashing finds a host that is out of memory while the kernel kills nothing. The kernel can go on for minutes to drop
 // the executables of the containers and to read them again, and all containers stall meanwhile.
 type thrashing struct {
-	since    time.Time // zero while memory is available
-	due      time.Time // likewise
+	since    time.Time // when the host was last known not to thrash
+	due      time.Time // zero while memory is available
 	refaults int64     // at the start
 }
 
@@ -184,6 +184,9 @@ func (t *thrashing) lasts(r monitor.Reading, reliefComes bool, now time.Time) bo
 	}
 	thrashed := !t.due.IsZero() && r.Refaulted-t.refaults >= thrashRefaults
 	*t = restarted
+	if !thrashed {
+		t.since = now
+	}
 	return thrashed
 }
 

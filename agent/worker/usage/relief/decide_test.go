@@ -143,6 +143,19 @@ func TestThrashing(t *testing.T) {
 	}
 }
 
+// A host may be full for minutes before another one has woken. Only a stall counts against the wait for a migration.
+func TestCalmTimeDoesNotShortenTheWaitForAMigration(t *testing.T) {
+	const calmSeconds, migrationSeconds = 300, 60
+	var watch thrashing
+	for second := range int64(calmSeconds + migrationSeconds) {
+		r := monitor.Reading{Fill: hostWith().fill, Available: 10 * mib}
+		r.Refaulted = max(second-calmSeconds, 0) * mib
+		if watch.lasts(r, second >= calmSeconds, time.Unix(second, 0)) {
+			t.Fatalf("killed in second %d", second)
+		}
+	}
+}
+
 // condition describes a container for the order of kills. Sizes are in MiB.
 type condition struct {
 	used, mean, demand, guarantee int64
